@@ -14,9 +14,14 @@ use super::database::Copies;
 use super::job::Work;
 use super::stored_log::needed_index;
 use super::{Action, Actions, Config, Fault, Job, Member, Node};
-use crate::raft::{LogId, Persist, PersistId};
+use crate::raft::{LogId, LogIndex, Persist, PersistId};
 use crate::replica::{self, ReplicaView, StateMachine};
 use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter, SaveSnapshot};
+use crate::time::Micros;
+
+/// The time between two tries to save a state that has been unfit for a snapshot. A command may have mended it, and
+/// the warning should then end without waiting for the log to grow.
+const VIEW_RETRY: Micros = 30_000_000;
 
 /// Tracks the log writes in progress and the log's upkeep job, which creates spare segments and removes old
 /// files.
@@ -43,6 +48,8 @@ pub(super) struct DiskWork {
     pub(super) save_error: Option<DiskError>,
     /// The state machine's own reason, if its view has made the last snapshot fail.
     pub(super) view_error: Option<String>,
+    /// When the state is next tried after a `view_error`, and the applied index at which it was last tried.
+    view_retry: (Micros, LogIndex),
     /// The snapshots that are made of a state on disk. `None` if the state is in memory.
     pub(super) copies: Option<Box<Copies>>,
 }
@@ -177,12 +184,25 @@ impl<S: StateMachine> Node<S> {
             self.disk.upkeep = UpkeepState::Idle;
         }
         self.refresh_space();
+        self.retry_view();
         let quiet = !core::mem::take(&mut self.disk.is_busy) && self.disk.is_quiet();
         let Some(Member { replica, log }) = self.member.as_mut().filter(|_| quiet) else { return };
         log.note_commit(replica.raft().promise().held);
         if let Some(batch) = log.idle_mark() {
             self.disk.submit(batch, None, out);
             self.disk.is_busy = false;
+        }
+    }
+
+    /// Asks for another snapshot if the state has made the last one fail, and may have changed since.
+    fn retry_view(&mut self) {
+        let (at, tried) = self.disk.view_retry;
+        if let Some(replica) = self.replica().filter(|it| self.disk.view_error.is_some() && it.may_save())
+            && at <= self.now.mono
+            && tried < replica.applied().index
+        {
+            self.disk.view_retry.1 = replica.applied().index;
+            self.inbox.push(replica::Event::TakeSnapshot);
         }
     }
 
@@ -270,6 +290,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.snapshots_failed += 1;
         self.inbox.push(replica::Event::SnapshotNotSaved);
         if let Some(why) = &self.disk.view_error {
+            self.disk.view_retry.0 = self.now.mono.saturating_add(VIEW_RETRY);
             return out.warn(format!(
                 "could not save a snapshot: {why}; this node goes on serving, but its log grows until a snapshot \
                  succeeds; remove that value with a command, or fix its type in a new build"

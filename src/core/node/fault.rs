@@ -71,7 +71,9 @@ impl fmt::Display for Fault {
                 "this node's state differs from the majority's at index {index}, so the node does not start until \
                  that state is replaced; remove and re-add the node, with an empty directory and without its database. \
                  If this happens again, the state machine is not deterministic: quorate::sim::check_machine finds out \
-                 why, or check_database for a state on disk"
+                 why, or check_database for a state on disk. If a new build has only changed how the digest is computed, \
+                 go back to the old build instead, and delete the file {} in the directory",
+                crate::storage::FileName::Diverged { index: *index }
             ),
         }
     }

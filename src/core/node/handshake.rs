@@ -120,14 +120,18 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
         return reject(Severity::Retry, text);
     }
     if known.cluster.is_none() && facts.cluster.is_none() && facts.founders != known.founders {
-        return reject(
-            Severity::Retry,
-            format!(
-                "node {id} and node {} were started with different lists in --cluster; use the \
-                 same list for both; a node that may not found, or that a cluster has called, founds with nobody",
-                known.own
+        let own = known.own;
+        // A founder inverts its hash when it gives up founding.
+        let text = match facts.founders == !known.founders {
+            true => format!(
+                "node {id} and node {own} do not found a cluster, because one of them waits to be added: it has \
+                 --may-found no, or an existing cluster has called it; see its log"
             ),
-        );
+            false => format!(
+                "node {id} and node {own} were started with different lists in --cluster; use the same list for both"
+            ),
+        };
+        return reject(Severity::Retry, text);
     }
     Ok(())
 }

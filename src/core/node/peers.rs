@@ -98,6 +98,7 @@ impl<S: StateMachine> Node<S> {
     fn link_lost(&mut self, peer: NodeId, link: LinkId, out: &mut Actions<S>) {
         self.record_match(peer);
         self.forwards_lost(link, out);
+        self.divergence.peer_lost(peer);
         self.check_reach();
         if self.member.is_some() {
             self.inbox.push(replica::Event::Unreachable { peer });
@@ -304,10 +305,12 @@ impl<S: StateMachine> Node<S> {
         // Trust the announced catalog change only if the peer belongs to a cluster. An empty node of release
         // 0.1.4 repeats positions that it has heard from any cluster.
         self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
-        if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
+        let is_unknown = self.links.incarnation(peer).is_none();
+        let has_restarted = self.links.set_incarnation(peer, incarnation);
+        if has_restarted && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
-            self.divergence.peer_restarted(peer);
         }
+        self.divergence.peer_connected(peer, is_unknown || has_restarted);
         self.rejections.accepted_by(peer);
         self.check_reach();
         // A node that waits for its repair is accepted and rejected in turns, and would repeat each warning.

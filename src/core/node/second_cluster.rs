@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use super::links::{LONGEST_PAUSE, Stage};
 use super::{Actions, LinkId, Node};
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::raft::{EntryKind, NodeId, Recovered};
+use crate::raft::{Configuration, EntryKind, NodeId, Recovered};
 use crate::replica::StateMachine;
 use crate::storage::{ClusterId, FileName};
 use crate::time::Micros;
@@ -45,6 +45,8 @@ pub(super) struct Caution {
     /// The time before which this founder does not found.
     pub(super) listens_until: Option<Micros>,
     probation_until: Micros,
+    /// The members with which the cluster on probation was founded. The settings may have changed since.
+    first_members: Vec<NodeId>,
     has_warned: bool,
 }
 
@@ -76,9 +78,13 @@ impl<S: StateMachine> Node<S> {
     /// Puts this node on probation if `recovered` is the log of a new cluster that has no command yet.
     pub(super) fn begin_probation(&mut self, recovered: &Recovered) {
         let count = |kind| recovered.entries.iter().filter(|entry| entry.kind == kind).count();
-        let is_new = recovered.snapshot.is_none()
-            && recovered.entries.iter().next().is_some_and(|it| it.id.index == 1);
-        if is_new && count(EntryKind::Configuration) == 1 && count(EntryKind::Command) == 0 {
+        if let Some(first) = recovered.entries.iter().next().filter(|it| it.id.index == 1)
+            && recovered.snapshot.is_none()
+            && (count(EntryKind::Configuration), count(EntryKind::Command)) == (1, 0)
+            && let Ok(Configuration { members, .. }) = Configuration::from_cbor(&first.data)
+            && members.contains_key(&self.config.raft.id)
+        {
+            self.caution.first_members = members.into_keys().collect();
             self.caution.probation_until = self.now.mono.saturating_add(PROBATION);
         }
     }
@@ -92,7 +98,7 @@ impl<S: StateMachine> Node<S> {
         self.now.mono < self.caution.probation_until
             && cluster.is_some_and(|it| Some(it) != own)
             && !members.contains_key(&caller)
-            && members.keys().eq(self.config.founders.keys())
+            && members.keys().eq(&self.caution.first_members)
             && !planted!("claimed-founder-goes-on")
     }
 

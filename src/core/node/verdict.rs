@@ -47,8 +47,9 @@ impl<S: StateMachine> Node<S> {
         Fault::Fenced(format!(
             "this node has founded a new cluster in an empty directory, but node {caller} of an older cluster counts \
              it as a member. It has stopped and kept its files, which alone have the writes that it has acknowledged \
-             since. To return to the older cluster, move the directory away, run 'quorate member replace \
-             {own}=PEER/CLIENT' at that cluster, and start this node with --join. To keep the new cluster instead, \
+             since. To return to the older cluster, first change this node's settings to --join, or it founds again. \
+             Then move the directory away, run 'quorate member replace {own}=PEER/CLIENT' at that cluster, and start \
+             this node. To keep the new cluster instead, \
              stop all nodes of the older one, and delete the file {verdict} in the directory"
         ))
     }

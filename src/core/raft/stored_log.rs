@@ -116,6 +116,12 @@ fn previous(peer: &Progress, newest: Option<&SnapshotMeta>) -> Option<LogId> {
 }
 
 impl Raft {
+    /// Returns whether the driver can read old entries from its disk.
+    #[inline]
+    pub(crate) fn has_stored_log(&self) -> bool {
+        self.stored.is_some()
+    }
+
     /// Declares that the embedder can read the durable entries from index `first` on, and will answer
     /// [`Action::ReadEntries`]. A leader then sends those entries to a follower that needs them after they
     /// have left memory. Without this call, such a follower gets a snapshot.

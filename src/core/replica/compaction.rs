@@ -36,7 +36,8 @@ impl<S: StateMachine> Replica<S> {
     /// entries stay on disk.
     #[inline]
     pub(super) fn shorten_log(&mut self, out: &mut Actions<S>) {
-        if let Some(keep) = self.policy.held_bytes(self.raft.is_snapshot_awaited())
+        if let Some(keep) =
+            self.policy.held_bytes(self.raft.is_snapshot_awaited(), self.raft.has_stored_log())
             && let Some(gone) = self.raft.shorten_log(self.machine.applied.index, keep)
         {
             out.push(Action::Discard(Garbage::Entries(gone)));

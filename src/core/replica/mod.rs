@@ -466,7 +466,7 @@ impl<S: StateMachine> Replica<S> {
     ///
     /// Does nothing unless `measure_log_by_restart` is in effect.
     pub(crate) fn release_log(&mut self, index: LogIndex) -> Option<raft::Discarded> {
-        self.policy.held_bytes(false)?;
+        self.policy.held_bytes(false, false)?;
         self.raft.shorten_log(index.min(self.machine.applied.index), self.config.raft.trailing_bytes / 8)
     }
 

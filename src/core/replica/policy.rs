@@ -288,15 +288,16 @@ impl SnapshotPolicy {
     }
 
     /// Returns how many bytes of the log to keep in memory for lagging followers. The amount shrinks under
-    /// memory pressure. Returns `None`, meaning no limit, unless the log is measured by restart cost and so may
-    /// outgrow memory.
+    /// memory pressure. Returns `None`, meaning no limit, unless the log may outgrow memory: because it is
+    /// measured by restart cost, or because snapshots fail and the log `is_readable` from the disk.
     ///
     /// `is_awaited` says that a follower is waiting for a snapshot. More is kept in that case, because the
     /// snapshot is useless to the follower without the entries that follow it.
     #[inline]
-    pub(super) fn held_bytes(&self, is_awaited: bool) -> Option<usize> {
+    pub(super) fn held_bytes(&self, is_awaited: bool, is_readable: bool) -> Option<usize> {
+        let may_be_long = self.entry_cost.is_some() || (self.retry_at > 0 && is_readable);
         let (most, least) =
-            (self.entry_cost.and_then(|_| self.threshold())?, self.memory_budget.soft(budget::LOG) as u64);
+            (may_be_long.then(|| self.threshold())??, self.memory_budget.soft(budget::LOG) as u64);
         let bytes = match self.memory_budget.pressure {
             Pressure::Low | Pressure::High if is_awaited => most,
             Pressure::Low => least.max(self.size() / 8),
@@ -440,7 +441,7 @@ mod tests {
         assert!(!policy.is_due());
         policy.applied(1);
         assert!(policy.is_due());
-        assert_eq!(policy.held_bytes(false), Some(5_000));
+        assert_eq!(policy.held_bytes(false, true), Some(5_000));
         policy.taken();
         policy.applied(5_000);
         assert!(policy.is_pressing());

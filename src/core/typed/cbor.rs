@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::Problem;
-use super::watch::{FailureDepth, UNKNOWN_FIELD, Watched};
+use super::watch::{FailureDepth, Parsed, UNKNOWN_FIELD, Watched};
 use super::{fields, shape};
 
 /// Inputs of up to this number of bytes are decoded with a scratch buffer on the stack, without an allocation.
@@ -34,9 +34,15 @@ const MAX_BUFFER: usize = 1 << 20;
 /// The length of an encoding, in bytes, from which a value is dropped before it is decoded as a check.
 const LARGE: usize = 16 << 20;
 
-/// The maximum number of different names that are examined among the vanished fields of one value. Each costs a
-/// decoding of the whole value.
-const MAX_SUSPECTS: usize = 64;
+/// The number of vanished fields that are examined in a value of any size. Each costs a decoding of the whole value.
+const MIN_SUSPECTS: usize = 64;
+
+/// More vanished fields are examined in a small value, until the decodings add up to this number of bytes.
+const EXAMINED_BYTES: usize = 1 << 20;
+
+/// The encodings of `true`, `1`, `"1"`, `[1]` and `["1"]`. A flattened `Option` swallows the error of a doubled field,
+/// so a field with an empty value is also tried with these. A type that knows the field then gives another value.
+const FILLED: [&[u8]; 5] = [b"\xf5", b"\x01", b"\x611", b"\x81\x01", b"\x81\x611"];
 
 /// Appends `value` to `out` as CBOR.
 ///
@@ -58,7 +64,7 @@ pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> 
 ///
 /// Returns a message that explains why the bytes are not a valid `T` for this build, and names the field.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    read_plainly(bytes).map_err(|problem| problem.to_string())
+    read_plainly(bytes).map(|it| it.value).map_err(|problem| problem.to_string())
 }
 
 /// Like [`decode`], but also rejects unknown fields within types with `#[serde(flatten)]`, `tag` or `untagged`. A
@@ -68,11 +74,11 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 ///
 /// Returns a message that explains why the bytes are not a valid `T` for this build, and names the field.
 pub fn decode_checked<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    read_exactly(bytes).map_err(|problem| problem.to_string())
+    read_exactly(bytes).map(|it| it.value).map_err(|problem| problem.to_string())
 }
 
 /// One of the three functions that decode a value.
-pub(super) type Read<T> = fn(&[u8]) -> Result<T, Problem>;
+pub(super) type Read<T> = fn(&[u8]) -> Result<Parsed<T>, Problem>;
 
 /// Appends `value` to `out`, if `read` gives the same value back. Otherwise `out` is unchanged.
 pub(super) fn write_verified<T: Serialize>(
@@ -83,11 +89,12 @@ pub(super) fn write_verified<T: Serialize>(
     let (start, original) = (out.len(), shape::of(value.borrow())?);
     write(value.borrow(), out)?;
     // The original only serves to say where the two values differ, which is not worth another copy of a large state.
-    let value = Some(value).filter(|_| out.len() - start < LARGE || original.has_null_in_some);
-    let compare = |decoded| match (shape::of(&decoded)? == original, value) {
-        (true, _) => Ok(()),
-        (false, Some(value)) => Err(shape::difference(value.borrow(), &decoded)),
-        (false, None) => Err(Problem::new(shape::CHANGED)),
+    let value = Some(value).filter(|_| out.len() - start < LARGE || original.nulls_in_some > 0);
+    let compare = |Parsed { value: decoded, is_buffered }| {
+        if !original.can_be_lost(is_buffered) || original.survives_as(&shape::of(&decoded)?, is_buffered) {
+            return Ok(());
+        }
+        Err(value.map_or_else(|| Problem::new(shape::CHANGED), |it| shape::difference(it.borrow(), &decoded)))
     };
     read(&out[start..]).and_then(compare).inspect_err(|_| out.truncate(start))
 }
@@ -105,21 +112,21 @@ pub(super) fn write<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Pr
 }
 
 /// Decodes a value, and skips unknown fields.
-pub(super) fn read_leniently<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    read::<T, false>(bytes).map(|it| it.value)
+pub(super) fn read_leniently<T: DeserializeOwned>(bytes: &[u8]) -> Result<Parsed<T>, Problem> {
+    read::<T, false>(bytes)
 }
 
 /// Decodes a value, and refuses unknown fields unless `flatten`, `tag` or `untagged` hides them.
-pub(super) fn read_plainly<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    read::<T, true>(bytes).map(|it| it.value)
+pub(super) fn read_plainly<T: DeserializeOwned>(bytes: &[u8]) -> Result<Parsed<T>, Problem> {
+    read::<T, true>(bytes)
 }
 
 /// Decodes a value, and refuses all unknown fields.
-pub(super) fn read_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    let Watched { value, is_buffered } = read::<T, true>(bytes)?;
-    match is_buffered.then(|| skipped_field(bytes, &value)).flatten() {
+pub(super) fn read_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<Parsed<T>, Problem> {
+    let parsed = read_plainly::<T>(bytes)?;
+    match parsed.is_buffered.then(|| skipped_field(bytes, &parsed.value)).flatten() {
         Some(field) => Err(field.locate(Problem::new(UNKNOWN_FIELD), bytes)),
-        None => Ok(value),
+        None => Ok(parsed),
     }
 }
 
@@ -127,20 +134,24 @@ pub(super) fn read_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Res
 fn skipped_field<T: Serialize + DeserializeOwned>(bytes: &[u8], value: &T) -> Option<fields::Member> {
     let mut again = Vec::with_capacity(bytes.len());
     write(value, &mut again).ok().filter(|()| again != bytes)?;
-    let suspects = fields::vanished(bytes, &again);
-    let is_skipped = |suspect: &Vec<fields::Member>| {
-        let Ok(other) = read_leniently::<T>(&fields::doubled(bytes, suspect)) else { return false };
+    let (firsts, others) = fields::vanished(bytes, &again);
+    let mut gives_same_value = |changed: Vec<u8>| {
+        let Ok(Parsed { value: other, .. }) = read_leniently::<T>(&changed) else { return false };
         again.clear();
         shape::of(&other).ok() == shape::of(value).ok()
             && write(&other, &mut again).is_ok()
             && !again.windows(fields::MARKER.len()).any(|it| it == fields::MARKER)
     };
-    suspects.into_iter().take(MAX_SUSPECTS).find(is_skipped)?.into_iter().next()
+    let mut suspects = firsts.into_iter().chain(others).take(MIN_SUSPECTS.max(EXAMINED_BYTES / bytes.len()));
+    suspects.find(|field| {
+        gives_same_value(field.doubled(bytes))
+            && (!field.is_tiny() || FILLED.iter().all(|value| gives_same_value(field.replaced(bytes, value))))
+    })
 }
 
-fn read<T: DeserializeOwned, const IS_STRICT: bool>(bytes: &[u8]) -> Result<Watched<T, IS_STRICT>, Problem> {
-    let (problem, end) = match parse(bytes) {
-        (Ok(value), end) if end == bytes.len() => return Ok(value),
+fn read<T: DeserializeOwned, const IS_STRICT: bool>(bytes: &[u8]) -> Result<Parsed<T>, Problem> {
+    let (problem, end) = match parse::<Watched<T, IS_STRICT>>(bytes) {
+        (Ok(Watched(parsed)), end) if end == bytes.len() => return Ok(parsed),
         (Ok(_), _) => return Err(Problem::new("bytes follow the value")),
         (Err(problem), end) => (problem, end),
     };

@@ -1,13 +1,13 @@
 //! Finds fields in encoded CBOR without knowing its type: the path to an offset, and the fields that one encoding
 //! has and another lacks.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::problem::Problem;
 
@@ -138,79 +138,98 @@ impl Member {
     }
 }
 
-/// Calls `visit` for each entry of each map within the item at `at`, with a hash of the entry's path. The entry's
-/// value is searched too if `visit` returns true.
-fn each_entry(
-    bytes: &[u8],
-    at: usize,
-    (path, depth): (u64, usize),
-    visit: &mut dyn FnMut(u64, &Member) -> bool,
-) {
-    for (position, member) in members(bytes, at, depth).enumerate() {
-        // A key can be a struct too. All keys of a map share one path, because a key changes when it loses a field.
-        if !member.key.is_empty() {
-            each_entry(bytes, member.key.start, (!path, member.depth), visit);
-        }
-        let position = (position as u64).to_le_bytes();
-        let step = if member.key.is_empty() { &position } else { &bytes[member.key.clone()] };
-        let path = xxh3_64_with_seed(step, path);
-        if member.key.is_empty() || visit(path, &member) {
-            each_entry(bytes, member.key.end, (path, member.depth), visit);
-        }
-    }
+/// An entry of a map with a text as its key, and the hashes by which it is compared.
+struct Field {
+    entry: Member,
+    /// A hash of the keys and positions that lead to the entry.
+    path: u64,
+    /// A hash of the key and the value. It ignores the order of members, which a `HashSet` changes.
+    content: u64,
+    /// A hash of the key and of all keys beside it. Fields of the same kind probably belong to the same type.
+    kind: u64,
 }
 
-/// Returns the entries with a text as their key that `input` has and `output` lacks, grouped by that text. The groups
-/// are in the order of the input, and no entry lies within another.
-pub(super) fn vanished(input: &[u8], output: &[u8]) -> Vec<Vec<Member>> {
-    let mut paths = Vec::new();
-    each_entry(output, 0, (0, 0), &mut |path, _| {
-        paths.push(path);
-        true
+/// Calls `visit` for each field within the encoded `item`, and returns a hash of that item.
+fn each_field(
+    bytes: &[u8],
+    item: Range<usize>,
+    (path, depth): (u64, usize),
+    visit: &mut dyn FnMut(Field),
+) -> u64 {
+    let members: Vec<_> = members(bytes, item.start, depth).collect();
+    if members.is_empty() {
+        return xxh3_64(&bytes[item]);
+    }
+    let keys = members.iter().map(|it| xxh3_64(&bytes[it.key.clone()])).fold(0, u64::wrapping_add);
+    let hash = |(position, entry): (u64, Member)| {
+        let (key, position) = (&bytes[entry.key.clone()], position.to_le_bytes());
+        // A key can be a struct too. All keys of a map share one path, because a key changes when it loses a field.
+        let name = if key.is_empty() {
+            0
+        } else {
+            each_field(bytes, entry.key.clone(), (!path, entry.depth), visit)
+        };
+        let path = xxh3_64_with_seed(if key.is_empty() { &position } else { key }, path);
+        let value = each_field(bytes, entry.key.end..entry.end, (path, entry.depth), visit);
+        let content = xxh3_64_with_seed(&value.to_le_bytes(), name);
+        if key.first().is_some_and(|first| first >> 5 == TEXT) {
+            visit(Field { entry, path, content, kind: xxh3_64_with_seed(key, keys) });
+        }
+        content
+    };
+    (0..).zip(members).map(hash).fold(0, u64::wrapping_add)
+}
+
+/// Returns the fields that `input` has and `output` lacks, in the order of the input. The first list has the first
+/// field of each kind, and the second list has the others.
+pub(super) fn vanished(input: &[u8], output: &[u8]) -> (Vec<Member>, Vec<Member>) {
+    let (mut paths, mut contents) = (Vec::new(), Vec::new());
+    each_field(output, 0..output.len(), (0, 0), &mut |field| {
+        paths.push(field.path);
+        contents.push(field.content);
     });
     paths.sort_unstable();
-    let mut groups = BTreeMap::<&[u8], (Vec<Member>, i64)>::new();
-    each_entry(input, 0, (0, 0), &mut |path, entry| {
-        let is_kept = paths.binary_search(&path).is_ok();
-        if !is_kept && input[entry.key.start] >> 5 == TEXT {
-            groups.entry(&input[entry.key.clone()]).or_default().0.push(entry.clone());
+    contents.sort_unstable();
+    let (mut moved, mut found) = (Vec::new(), Vec::new());
+    each_field(input, 0..input.len(), (0, 0), &mut |field| {
+        found.push(field.content);
+        if paths.binary_search(&field.path).is_err() {
+            moved.push(field);
         }
-        is_kept
     });
-    if groups.is_empty() {
-        return Vec::new();
+    found.sort_unstable();
+    // A field that has only moved, within a `HashSet` or with a renamed parent, occurs as often as before.
+    let count =
+        |all: &[u64], hash| all.partition_point(|it| *it <= hash) - all.partition_point(|it| *it < hash);
+    moved.retain(|field| count(&found, field.content) > count(&contents, field.content));
+    moved.sort_unstable_by_key(|field| field.entry.key.start);
+    let (mut kinds, mut lists) = (BTreeSet::new(), (Vec::new(), Vec::new()));
+    for field in moved {
+        if kinds.insert(field.kind) { &mut lists.0 } else { &mut lists.1 }.push(field.entry);
     }
-    // The elements of a `HashSet` change their positions. Their fields seem to vanish, but occur as often as before.
-    for (bytes, sign) in [(input, 1), (output, -1)] {
-        each_entry(bytes, 0, (0, 0), &mut |_, entry| {
-            groups.get_mut(&bytes[entry.key.clone()]).into_iter().for_each(|(_, surplus)| *surplus += sign);
-            true
-        });
-    }
-    let mut groups: Vec<_> =
-        groups.into_values().filter(|(_, surplus)| *surplus > 0).map(|(it, _)| it).collect();
-    groups.sort_by_key(|group| group[0].end);
-    groups
+    lists
 }
 
-/// Returns a copy of `bytes` in which each of `entries` occurs twice, with [`MARKER`] as its value.
-pub(super) fn doubled(bytes: &[u8], entries: &[Member]) -> Vec<u8> {
-    let mut edits = Vec::new();
-    for Member { container, key, end, .. } in entries {
-        if let Some(Head { argument: Some(len), end, .. }) = head(bytes, *container) {
-            edits.push((*container..end, [&[MAP << 5 | 27][..], &(len + 1).to_be_bytes()].concat()));
+impl Member {
+    /// Returns whether the value is one byte long, as null, false, 0 and empty strings, lists and maps are.
+    pub(super) fn is_tiny(&self) -> bool {
+        self.end - self.key.end == 1
+    }
+
+    /// Returns a copy of `bytes` in which this entry has the encoded `value`.
+    pub(super) fn replaced(&self, bytes: &[u8], value: &[u8]) -> Vec<u8> {
+        [&bytes[..self.key.end], value, &bytes[self.end..]].concat()
+    }
+
+    /// Returns a copy of `bytes` in which this entry occurs twice, with [`MARKER`] as its value.
+    pub(super) fn doubled(&self, bytes: &[u8]) -> Vec<u8> {
+        let mut copy = self.replaced(bytes, &[MARKER, &bytes[self.key.clone()], MARKER].concat());
+        if let Some(Head { argument: Some(len), end, .. }) = head(bytes, self.container) {
+            copy.splice(
+                self.container..end,
+                [MAP << 5 | 27].into_iter().chain(len.saturating_add(1).to_be_bytes()),
+            );
         }
-        edits.push((key.end..*end, [MARKER, &bytes[key.clone()], MARKER].concat()));
+        copy
     }
-    edits.sort_by_key(|(range, _)| range.start);
-    // A map that has the same key twice is edited twice, and is then malformed.
-    edits.dedup_by_key(|(range, _)| range.start);
-    let (mut copy, mut copied) = (Vec::with_capacity(bytes.len()), 0);
-    for (range, replacement) in edits {
-        copy.extend_from_slice(&bytes[copied..range.start]);
-        copy.extend(replacement);
-        copied = range.end;
-    }
-    copy.extend_from_slice(&bytes[copied..]);
-    copy
 }

@@ -61,12 +61,13 @@
 //! | more than 256 levels of nesting | ciborium does not read deeper | a flat map with paths as keys |
 //! | an `IpAddr` or a `u128` within `flatten`, `tag` or `untagged` | serde's buffer cannot give it back | a string |
 //! | a variant of an `untagged` enum that an earlier variant also fits | serde takes the first that fits | a tag |
+//! | `None` of a flattened struct whose fields are all optional | serde finds an empty struct | no `Option` around it |
 //! | `skip_serializing_if` without a matching `default` | the field is missing, or gets another value | the default |
 //!
 //! A refused command or query fails with [`CallError::Encoding`], and a refused reply with
 //! [`CallError::UnreadableReply`]. A refused state fails only its snapshot: the node keeps its log, goes on serving,
-//! and tries again as the log grows. Its log lines and its [warnings](crate::node::Node::warnings) name the value.
-//! Remove that value soon, because the log takes memory and disk space until a snapshot succeeds.
+//! and tries again every 30 seconds. Its log lines and its [warnings](crate::node::Node::warnings) name the value.
+//! Remove that value soon, because the log on disk grows until a snapshot succeeds.
 //!
 //! The [test cluster](crate::node::testing) panics right after the command that makes a state unfit:
 //!
@@ -86,8 +87,11 @@
 //! // snapshot: … a Some(None), Some(()) or Some(null) would come back as None; use an enum, at `nickname`
 //! ```
 //!
-//! The check compares types, fields and variants. It cannot see a field with `#[serde(skip)]`, or two variants of an
-//! untagged enum that have the same content.
+//! The check compares types, fields and variants. It cannot see a field with `#[serde(skip)]`, a `Some` that
+//! `skip_serializing_if` leaves out, or two variants of an untagged enum that have the same content. A value that your
+//! own `Deserialize` changes, for example by removing duplicates, is accepted unless the type also has `flatten`,
+//! `tag` or `untagged`. Keep such a value in its final form in the state,
+//! or a node that has loaded a snapshot differs from the others.
 //!
 //! # The files
 //!
@@ -270,7 +274,7 @@ pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallErro
         // Release 0.1.7 gives no reason.
         [] => Err("the node could not decode the query, or could not encode its reply".into()),
         [FAILED, text @ ..] => Err(String::from_utf8_lossy(text).into_owned()),
-        reply => cbor::read_leniently(reply).map_err(|problem| problem.to_string()),
+        reply => cbor::read_leniently(reply).map(|it| it.value).map_err(|problem| problem.to_string()),
     };
     decoded.map_err(CallError::UnreadableReply)
 }
@@ -288,7 +292,7 @@ impl<C> Default for Decoded<C> {
 impl<C: Serialize + DeserializeOwned> Decoded<C> {
     /// Decodes `command` and keeps the result. Returns whether the command could be decoded.
     fn keep(&self, command: &[u8]) -> bool {
-        let decoded = cbor::read_exactly(command).ok().map(|decoded| (xxh3_64(command), decoded));
+        let decoded = cbor::read_exactly(command).ok().map(|decoded| (xxh3_64(command), decoded.value));
         let is_understood = decoded.is_some();
         self.0.set(decoded);
         is_understood

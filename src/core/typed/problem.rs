@@ -5,6 +5,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::replica::Reason;
+
 /// The number of steps that are shown at each end of a long path.
 const SHOWN_STEPS: usize = 3;
 
@@ -44,6 +46,20 @@ impl Problem {
     pub(super) fn unwrapped(mut self) -> Self {
         self.steps.pop();
         self
+    }
+
+    /// Returns the text in a form that fits into a [`Reason`]. A long text keeps the beginning of its reason and the
+    /// end of its path, because one of them names the field.
+    pub(super) fn into_reason(mut self) -> Reason {
+        loop {
+            let text = self.to_string();
+            match self.why.chars().count() {
+                _ if Reason::new(&text).as_str() == text => return Reason::new(&text),
+                len if len > SHOWN_KEY + 1 => self.why = one_line(&self.why, len - 2),
+                _ if self.steps.len() > 1 => self.steps.truncate(self.steps.len() - 1),
+                _ => return Reason::new(&text),
+            }
+        }
     }
 }
 

@@ -9,6 +9,10 @@
 //! and the variants. The serializer here writes nothing. It reports one *part* for each number, string and
 //! container, which is a hash of its type and its place. The place leaves out the position within a list or a map,
 //! because a `HashSet` comes back in another order.
+//!
+//! A type may change its value on purpose while it deserializes itself, for example by removing duplicates. So a
+//! change counts only if it has one of the three causes that no author intends: a lost `Some`, a skipped field that
+//! comes back with a value, or serde's guess in a type with `flatten`, `tag` or `untagged`.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,21 +30,48 @@ const MAX_DEPTH: u16 = 256;
 pub(super) const TOO_DEEP: &str = "it has more than 256 levels of nesting";
 const LOST_SOME: &str = "a Some(None), Some(()) or Some(null) would come back as None; use an enum";
 pub(super) const CHANGED: &str =
-    "a value would come back as another; check `untagged`, `skip_serializing_if` and `default`";
+    "a value would come back as another; check `untagged`, `flatten` and `skip_serializing_if`";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Shape {
     /// The sum of the value's parts.
     sum: u64,
-    pub(super) has_null_in_some: bool,
+    pub(super) nulls_in_some: u64,
+    skipped_fields: u64,
+}
+
+impl Shape {
+    /// Returns whether a round trip could change a value of this shape by accident. `is_buffered` says that the type
+    /// has `flatten`, `tag` or `untagged`.
+    pub(super) fn can_be_lost(&self, is_buffered: bool) -> bool {
+        is_buffered || self.nulls_in_some > 0 || self.skipped_fields > 0
+    }
+
+    /// Returns whether a value of this shape has lost nothing by accident, if it comes back with the shape `decoded`.
+    pub(super) fn survives_as(&self, decoded: &Self, is_buffered: bool) -> bool {
+        (!is_buffered || self.sum == decoded.sum)
+            && self.nulls_in_some <= decoded.nulls_in_some
+            && self.skipped_fields <= decoded.skipped_fields
+    }
+}
+
+/// What is special about a part.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mark {
+    Plain,
+    /// The part is a null directly within a `Some`.
+    NullInSome,
+    /// The part is a field that `skip_serializing_if` has left out.
+    Skipped,
 }
 
 /// Returns the shape of `value`. Fails if the value is too deep, or if its `Serialize` fails.
 pub(super) fn of<T: Serialize>(value: &T) -> Result<Shape, Problem> {
     let mut shape = Shape::default();
-    walk(value, &mut |part, is_null_in_some| {
+    walk(value, &mut |part, mark| {
         shape.sum = shape.sum.wrapping_add(part);
-        shape.has_null_in_some |= is_null_in_some;
+        shape.nulls_in_some += u64::from(mark == Mark::NullInSome);
+        shape.skipped_fields += u64::from(mark == Mark::Skipped);
         None
     })?;
     Ok(shape)
@@ -49,7 +80,7 @@ pub(super) fn of<T: Serialize>(value: &T) -> Result<Shape, Problem> {
 /// Fails like [`of`], and also for a null directly within a `Some`. This is the check for a type that cannot be
 /// decoded here.
 pub(super) fn refuse_lost_some<T: Serialize>(value: &T) -> Result<(), Problem> {
-    walk(value, &mut |_, is_null_in_some| is_null_in_some.then_some(LOST_SOME))
+    walk(value, &mut |_, mark| (mark == Mark::NullInSome).then_some(LOST_SOME))
 }
 
 /// Returns the first part of `original` that is missing in `decoded`.
@@ -60,18 +91,18 @@ pub(super) fn difference<T: Serialize>(original: &T, decoded: &T) -> Problem {
         *counts.entry(part).or_default() += 1;
         None
     });
-    let compared = walk(original, &mut |part, is_null_in_some| match counts.get_mut(&part) {
+    let compared = walk(original, &mut |part, mark| match counts.get_mut(&part) {
         Some(count @ 1..) => {
             *count -= 1;
             None
         }
-        _ => Some(if is_null_in_some { LOST_SOME } else { CHANGED }),
+        _ => Some(if mark == Mark::NullInSome { LOST_SOME } else { CHANGED }),
     });
     counted.and(compared).err().unwrap_or_else(|| Problem::new(CHANGED))
 }
 
-/// Receives each part, and whether the part is a null directly within a `Some`. Returns a reason to end the walk.
-type Judge<'a> = &'a mut dyn FnMut(u64, bool) -> Option<&'static str>;
+/// Receives each part. Returns a reason to end the walk.
+type Judge<'a> = &'a mut dyn FnMut(u64, Mark) -> Option<&'static str>;
 
 fn walk<T: Serialize>(value: &T, judge: Judge<'_>) -> Result<(), Problem> {
     value.serialize(Walk { judge, place: 0, depth: 0, wrappers: 0, is_in_some: false })
@@ -102,7 +133,8 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     #[inline]
     fn report(&mut self, kind: &str, is_null: bool) -> Result<(), Problem> {
-        let verdict = (self.judge)(named(self.place, kind), is_null && self.is_in_some);
+        let mark = if is_null && self.is_in_some { Mark::NullInSome } else { Mark::Plain };
+        let verdict = (self.judge)(named(self.place, kind), mark);
         verdict.map_or(Ok(()), |why| Err(Problem::new(why)))
     }
 
@@ -304,7 +336,8 @@ macro_rules! structs {
             }
 
             fn skip_field(&mut self, name: Name) -> Result<(), Problem> {
-                self.member(!xxh3_64(name.as_bytes()), &(), |problem| problem.in_field(name))
+                let Some(why) = (self.judge)(!named(self.place, name), Mark::Skipped) else { return Ok(()) };
+                Err(self.variant.into_iter().fold(Problem::new(why).in_field(name), Problem::in_field))
             }
         })*}
     };

@@ -4,7 +4,7 @@
 //! leave that outermost value out of their paths.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::Serialize;
@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::problem::Problem;
 use super::{cbor, shape};
-use crate::replica::{Reason, RestoreError, StateError, View};
+use crate::replica::{RestoreError, StateError, View};
 
 /// Selects whether saving and restoring a state may silently lose information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,5 +121,6 @@ pub fn restore<T: Serialize + DeserializeOwned>(bytes: &[u8], rules: Rules) -> R
         return Err(RestoreError::Malformed("the checksum is wrong"));
     }
     rules.reader()(body)
-        .map_err(|problem| RestoreError::Incompatible(Reason::new(&problem.unwrapped().to_string())))
+        .map(|it| it.value)
+        .map_err(|problem| RestoreError::Incompatible(problem.unwrapped().into_reason()))
 }

@@ -127,6 +127,20 @@ fn old_build_rejects_a_snapshot_with_an_unknown_field() {
 }
 
 #[test]
+fn long_error_of_a_snapshot_still_names_the_field() {
+    #[derive(Serialize, Deserialize)]
+    struct Account<T> {
+        quota: T,
+    }
+    type Tenants<T> = (u8, BTreeMap<String, BTreeMap<String, Account<T>>>);
+    let (long, mut bytes) = (|| "x".repeat(300), Vec::new());
+    let state: Tenants<String> = (1, [(long(), [(long(), Account { quota: long() })].into())].into());
+    snapshot::Writer::new(state, Rules::Strict).read(usize::MAX, &mut bytes);
+    let error = snapshot::restore::<Tenants<u8>>(&bytes, Rules::Strict).err().unwrap().to_string();
+    assert!(error.contains("invalid type: string") && error.ends_with(".quota`"), "{error}");
+}
+
+#[test]
 fn apply_ignores_the_decode_cache_if_it_holds_a_different_command() {
     let (mut store, context) = (Typed::<Store>::empty(0), Context::at(1, 1));
     assert!(store.understands(&encode_checked(&put("k", "skipped")).unwrap()));

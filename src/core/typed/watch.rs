@@ -19,12 +19,15 @@ use serde::de::{
 
 pub(super) const UNKNOWN_FIELD: &str = "unknown field";
 
-/// A value with what was seen while it was deserialized. If `IS_STRICT` is set, an unknown field is an error.
-pub(super) struct Watched<T, const IS_STRICT: bool> {
+/// A value with what was seen while it was deserialized.
+pub(super) struct Parsed<T> {
     pub(super) value: T,
     /// Whether the type has copied a part of its input, so that it may have skipped fields unseen.
     pub(super) is_buffered: bool,
 }
+
+/// Deserializes a `T` under watch. If `IS_STRICT` is set, an unknown field is an error.
+pub(super) struct Watched<T, const IS_STRICT: bool>(pub(super) Parsed<T>);
 
 impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for Watched<T, IS_STRICT> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -34,7 +37,7 @@ impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for Watch
         if seen.has_unknown_field.get() {
             return Err(D::Error::custom(UNKNOWN_FIELD));
         }
-        Ok(Self { value, is_buffered: seen.is_buffered.get() })
+        Ok(Self(Parsed { value, is_buffered: seen.is_buffered.get() }))
     }
 }
 
@@ -54,6 +57,8 @@ struct Seen {
     is_strict: bool,
     is_buffered: Cell<bool>,
     has_unknown_field: Cell<bool>,
+    /// The name of the struct whose first field is being read.
+    entered: Cell<Option<Name>>,
     /// The number of fields and elements out of which an error has been returned.
     depth: Cell<usize>,
 }
@@ -102,8 +107,18 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
     deserialize_containers! {
         deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_newtype_struct(name: Name)
-        deserialize_tuple_struct(name: Name, len: usize) deserialize_struct(name: Name, fields: &'static [Name])
-        deserialize_enum(name: Name, variants: &'static [Name])
+        deserialize_tuple_struct(name: Name, len: usize) deserialize_enum(name: Name, variants: &'static [Name])
+    }
+
+    #[inline]
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: Name,
+        fields: &'static [Name],
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        self.1.entered.set(Some(name));
+        self.0.deserialize_struct(name, fields, Watch(visitor, self.1))
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
@@ -112,11 +127,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        if self.1.is_strict {
-            self.1.has_unknown_field.set(true);
-            return Err(D::Error::custom(UNKNOWN_FIELD));
+        if !self.1.is_strict {
+            return self.0.deserialize_ignored_any(visitor);
         }
-        self.0.deserialize_ignored_any(visitor)
+        // A struct with `#[serde(tag)]` writes its own name as its first field, and skips that without any loss.
+        if self.1.entered.get().is_some_and(|name| String::deserialize(self.0).is_ok_and(|text| text == name))
+        {
+            return visitor.visit_unit();
+        }
+        self.1.has_unknown_field.set(true);
+        Err(D::Error::custom(UNKNOWN_FIELD))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -194,7 +214,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Watch<'_, A> {
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.1.leave(self.0.next_value_seed(Watch(seed, self.1)))
+        let value = self.0.next_value_seed(Watch(seed, self.1));
+        self.1.entered.set(None);
+        self.1.leave(value)
     }
 
     fn size_hint(&self) -> Option<usize> {

@@ -17,7 +17,7 @@ const FIRST: NodeId = NodeId(1);
 fn grown(seed: u64, (founders, size): (u64, u64), options: &[fn(&mut Node<KvStore>)]) -> Checked<World> {
     let settings = Settings { spares: size - founders, ..Settings::new(seed, founders) };
     let mut world = World::new(CHECKER, settings, options)?;
-    let writes = 1 + world.rng.below(100);
+    let writes = 20 + world.rng.below(80);
     world.write_many(writes)?;
     for id in (founders + 1..=size).map(NodeId) {
         let member = world.cluster.enrol(id, &world.members(), false)?;

@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use quorate::codec::resp::Value;
 
-use super::{Options, PAUSE, applications, ask_leader, field};
+use super::{Options, PATIENCE, PAUSE, applications, ask_leader, field};
 use crate::cli::{Failure, printable, say};
+use crate::tools::blocking_client::BlockingConnection;
 use crate::tools::node_info::NodeInfo;
 
 /// The time within which a healthy member is expected to reconnect to the leader.
@@ -37,6 +38,8 @@ struct Sight {
     addresses: Vec<String>,
     /// The other members, each as `ID=PEER/CLIENT`.
     others: Vec<String>,
+    /// Whether a node of another cluster answers at the client address that the replacement is to have.
+    has_founded: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +53,9 @@ enum Step {
     /// Wait for the added node to connect. The process that asked to join may have exited, so the operator may
     /// have to start it again.
     AwaitStart,
+    /// Wait, because the node has founded a second cluster. Nobody calls a node that has been removed, so a founder
+    /// that is started empty with its old settings cannot know better.
+    AwaitNewSettings,
     Promote,
 }
 
@@ -58,6 +64,7 @@ enum Step {
 fn next_step(sight: &Sight, has_added: bool, has_waited: bool) -> Step {
     match &sight.disk {
         None if sight.applicants.len() == 1 => Step::Add,
+        None if sight.has_founded => Step::AwaitNewSettings,
         None => Step::AwaitGreeting,
         Some(_) if sight.is_connected => Step::Promote,
         // Remove the old member without waiting. While the old disk is in the configuration, the members reject
@@ -111,7 +118,7 @@ impl Changes {
 pub(super) fn run(options: &mut Options) -> Result<(), Failure> {
     let argv = options.command.clone();
     let (id, addresses, force) = (&argv[2], &argv[3..5], &argv[5..]);
-    let sight = look(options, id)?;
+    let sight = look(options, id, addresses)?;
     check_addresses(&sight, id, addresses).map_err(Failure::not_done)?;
     say(what_is_lost(id, &info(options, "keyspace")?, sight.group));
     if options.is_dry_run {
@@ -145,7 +152,7 @@ fn replace(
     let (began, mut last) = (Instant::now(), None);
     let (mut end, mut pause) = (began + RECONNECT + options.target.timeout, PAUSE);
     loop {
-        let sight = look(options, id)?;
+        let sight = look(options, id, addresses)?;
         let step = next_step(&sight, changes.has_added, began.elapsed() >= RECONNECT);
         let is_new = last.replace(step) != Some(step);
         match step {
@@ -166,7 +173,7 @@ fn replace(
                 changes.has_added = true;
                 say(format_args!("added node {id} with its new directory"));
             }
-            Step::AwaitReturn | Step::AwaitGreeting | Step::AwaitStart => {
+            Step::AwaitReturn | Step::AwaitGreeting | Step::AwaitStart | Step::AwaitNewSettings => {
                 if is_new {
                     say(waiting(id, step, &sight));
                 }
@@ -179,7 +186,8 @@ fn replace(
     }
 }
 
-fn look(options: &mut Options, id: &str) -> Result<Sight, Failure> {
+/// Inspects the cluster, and whatever runs at the peer and client `addresses` of the replacement.
+fn look(options: &mut Options, id: &str, addresses: &[String]) -> Result<Sight, Failure> {
     options.command = vec!["MEMBER".into(), "LIST".into()];
     let members = if let Value::Array(all) = ask_leader(options)? { all } else { Vec::new() };
     let member = members.iter().find(|it| field(it, "id") == id && field(it, "role") != "applicant");
@@ -188,7 +196,14 @@ fn look(options: &mut Options, id: &str) -> Result<Sight, Failure> {
     let others = leader.groups().into_iter().filter(|it| Some(it.id) != leader.number("shard_group"));
     let is_other = |it: &&Value| field(it, "id") != id && field(it, "role") != "applicant";
     let place = |it| format!("{}={}/{}", field(it, "id"), field(it, "peer"), field(it, "client"));
+    let cluster_at = |client: &String| {
+        let until = Instant::now() + PATIENCE;
+        let mut node = BlockingConnection::connect_with(&options.connector, client, until).ok()?;
+        NodeInfo::ask(&mut node, until).ok().filter(|it| it.text("node_id") == Some(id))?.cluster()
+    };
+    let cluster = addresses.last().filter(|_| member.is_none()).and_then(cluster_at);
     Ok(Sight {
+        has_founded: cluster.is_some() && cluster != leader.cluster(),
         others: members.iter().filter(is_other).map(place).collect(),
         foreign: others.flat_map(|group| group.nodes.into_iter().map(move |it| (it, group.id))).collect(),
         addresses: member.iter().flat_map(|it| [field(it, "peer"), field(it, "client")]).collect(),
@@ -220,7 +235,9 @@ fn plan(id: &str, sight: &Sight) -> String {
         Step::Promote => {
             format!("node {id} is connected: it would stay, and be promoted unless it is a voter")
         }
-        Step::Add | Step::AwaitGreeting => format!("node {id} is no member: it would be added and promoted"),
+        Step::Add | Step::AwaitGreeting | Step::AwaitNewSettings => {
+            format!("node {id} is no member: it would be added and promoted")
+        }
         Step::Remove | Step::AwaitReturn | Step::AwaitStart => {
             format!("node {id} is not connected: it would be removed, added again and promoted")
         }
@@ -235,6 +252,9 @@ fn waiting(id: &str, step: Step, sight: &Sight) -> String {
             "node {id} is not connected; giving it {seconds} s to return. Do not start it empty yet"
         );
     }
+    if step == Step::AwaitNewSettings {
+        return has_founded(id, sight);
+    }
     let directory = if step == Step::AwaitStart { "that directory" } else { "an empty directory" };
     format!(
         "waiting for node {id}: start it now with {directory}, even if it was refused before. Unless its --cluster \
@@ -243,7 +263,19 @@ fn waiting(id: &str, step: Step, sight: &Sight) -> String {
     )
 }
 
+fn has_founded(id: &str, sight: &Sight) -> String {
+    format!(
+        "node {id} serves a second cluster: stop it now, and move its directory away, which alone has the writes that \
+         it has acknowledged. Then start it with --join {} instead of --cluster, with --listen-peer and \
+         --listen-client",
+        printable(&sight.others.join(","))
+    )
+}
+
 fn why_stuck(id: &str, sight: &Sight) -> String {
+    if sight.has_founded {
+        return has_founded(id, sight);
+    }
     let disks: Vec<_> = sight.applicants.iter().map(String::as_str).collect();
     if disks.len() > 1 {
         let disks = disks.join(", ");
@@ -284,6 +316,14 @@ mod tests {
         assert_eq!(next_step(&absent(Some("old"), &["new"]), false, false), Step::Remove);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, false), Step::AwaitReturn);
         assert_eq!(next_step(&absent(Some("old"), &[]), false, true), Step::Remove);
+    }
+
+    #[test]
+    fn member_replace_says_that_the_removed_node_has_founded_a_second_cluster() {
+        let sight = Sight { has_founded: true, others: vec!["2=b:1/b:2".into()], ..absent(None, &[]) };
+        for text in [waiting("1", next_step(&sight, false, true), &sight), why_stuck("1", &sight)] {
+            assert!(text.contains("serves a second cluster") && text.contains("--join 2=b:1/b:2"), "{text}");
+        }
     }
 
     #[test]

@@ -122,8 +122,17 @@ async fn state_that_cannot_be_saved_fails_only_its_snapshots_until_a_command_rem
         nodes[0].shutdown().await.unwrap();
         nodes[0] = site.start(1, 3);
     }
+    // The log does not fill the memory, and a new node gets it from the disk.
+    let (new, leader): (Of<PLAIN>, _) = (site.start(4, 3), nodes[1].role().borrow().leader.unwrap());
+    let leader = &nodes[leader.0 as usize - 1];
+    let log = leader.status().await.unwrap().raft.unwrap();
+    assert!(log.last.index - log.first_index < 20, "{log:?}");
+    leader.add_learner(4, 4).await.unwrap();
+    assert_eq!(new.inspect(|it| it.total).await, Ok(61));
+    leader.remove(4).await.unwrap();
+
     nodes[0].write((7, Some("ann".into()))).await.unwrap().unwrap();
-    fill(&nodes[0]).await;
+    sleep(8 * A_WHILE).await;
     for node in &nodes {
         let (status, warnings) = (node.status().await.unwrap(), node.warnings().await.unwrap());
         assert!(
@@ -177,6 +186,40 @@ async fn replies_that_differ_warn_at_every_node_until_the_odd_node_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replies_that_a_restarted_node_replays_are_compared() {
+    let site = Site::default();
+    let nodes: [Of<PLAIN>; 3] = [1, 2, 3].map(|id| site.start(id, 3));
+    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    sleep(A_WHILE).await;
+    nodes[2].shutdown().await.unwrap();
+    // The second restart must not end the warning.
+    for _ in 0..2 {
+        let odd: Of<ODD> = site.start(3, 3);
+        sleep(A_WHILE).await;
+        assert_eq!(odd.warnings().await.unwrap().len(), 2);
+        for node in &nodes[..2] {
+            assert!(node.warnings().await.unwrap().concat().contains("differs from node 3"));
+        }
+        odd.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_has_halted_does_not_help_to_halt_another() {
+    let site = Site::default();
+    let nodes: [Of<WITH_DIGEST>; 3] = [1, 2, 3].map(|id| site.start(id, 3));
+    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    sleep(A_WHILE).await;
+    nodes[2].shutdown().await.unwrap();
+    halted::<Typed<Profiles<ODD_WITH_DIGEST>>>(&site.start(3, 3)).await;
+    nodes[1].shutdown().await.unwrap();
+    let _odd: Of<ODD_WITH_DIGEST> = site.start(2, 3);
+    sleep(A_WHILE).await;
+    let warnings = nodes[0].warnings().await.expect("node 1 has halted");
+    assert!(warnings.concat().contains("differs from node 2"), "{warnings:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn rolling_upgrade_that_adds_a_digest_halts_nobody() {
     let site = Site::default();
     let mut old: Vec<Of<PLAIN>> = (1..=3).map(|id| site.start(id, 3)).collect();
@@ -217,6 +260,20 @@ async fn wiped_first_node_stops_when_its_old_cluster_calls() {
         assert!(message.contains("of an older cluster counts it as a member"), "{message}");
     }
     assert_eq!(value(&others[0]).await, "old");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_cluster_yields_although_its_founder_has_got_other_settings() {
+    let mut site = Site::default();
+    for node in site.grown_and_wiped().await {
+        node.shutdown().await.unwrap();
+    }
+    let first: Node = site.start(1, 1);
+    sleep(A_WHILE).await;
+    first.shutdown().await.unwrap();
+    let first: Node = site.spawn(config(1, [(2, 2), (3, 3)]));
+    let _old: [Node; 2] = [2, 3].map(|id| site.start(id, 1));
+    assert!(halted(&first).await.contains("of an older cluster counts it as a member"));
 }
 
 #[tokio::test(start_paused = true)]

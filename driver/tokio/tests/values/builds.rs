@@ -1,5 +1,7 @@
 //! Tests of builds with different types: an old build notices each field that it would drop, and no other.
 
+#![expect(clippy::disallowed_types, reason = "users store sets whose order changes")]
+
 use std::collections::{BTreeMap, HashSet};
 
 use quorate_core::raft::{self, Entry, EntryKind, LogId, Stamp};
@@ -71,6 +73,64 @@ fn unknown_field_is_named_however_its_type_is_declared() {
 }
 
 #[test]
+fn unknown_field_is_noticed_beside_a_known_field_of_the_same_name() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "op")]
+    enum Op {
+        Bare,
+        Defaulted {
+            #[serde(default)]
+            name: Option<u8>,
+        },
+        Renamed {
+            #[serde(alias = "name")]
+            title: Value,
+        },
+        Nested {
+            #[serde(alias = "old")]
+            new: Limits,
+        },
+    }
+    let lost = json!({"op": "Bare", "name": 1});
+    let found = [
+        read::<Vec<Op>>(&json!([{"op": "Defaulted"}, lost])),
+        read::<Vec<Op>>(&json!([{"op": "Renamed", "name": 1}, lost])),
+        read::<Op>(&json!({"op": "Nested", "old": {"most": 1, "least": 0}})),
+    ];
+    assert_eq!(
+        found,
+        ["[1].name", "[1].name", "old.least"].map(|path| Err(format!("unknown field, at `{path}`")))
+    );
+}
+
+#[test]
+fn struct_with_a_tag_skips_only_its_own_name() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    struct Event {
+        limits: Limits,
+    }
+    assert!(encode_checked(&vec![Event { limits: Limits { most: 1 } }]).is_ok());
+    let unknown = |path| Err(format!("unknown field, at `{path}`"));
+    assert_eq!(read::<Event>(&json!({"kind": "Other", "limits": {"most": 1}})), unknown("kind"));
+    assert_eq!(read::<Limits>(&json!({"most": 1, "new": "Limits"})), unknown("new"));
+}
+
+#[test]
+fn value_that_its_own_type_tidies_up_is_accepted() {
+    #[derive(Serialize, Deserialize)]
+    struct Form {
+        #[serde(deserialize_with = "empty_as_none")]
+        note: Option<String>,
+    }
+    fn empty_as_none<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+        Ok(Option::<String>::deserialize(from)?.filter(|it| !it.is_empty()))
+    }
+    let written = encode_checked(&Form { note: Some(String::new()) }).unwrap();
+    assert_eq!(decode_checked::<Form>(&written).map(|it| it.note), Ok(None));
+}
+
+#[test]
 fn unknown_field_is_noticed_within_a_key() {
     #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     struct Name {
@@ -119,6 +179,18 @@ fn field_that_a_build_reads_but_does_not_write_is_not_unknown() {
     ]);
     assert_eq!(read::<Vec<Later>>(&written), Ok(()));
     assert_eq!(read::<Later>(&json!({"op": "Retired", "old": 1})), Ok(()));
+
+    #[derive(Serialize, Deserialize)]
+    struct Note {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Optional {
+        #[serde(flatten)]
+        note: Option<Note>,
+    }
+    assert_eq!(read::<Optional>(&json!({"note": null})), Ok(()));
 
     let some = (0..20).flat_map(|n| [Tagged::Lease { ttl: n }, Tagged::Put { key: n.to_string() }]);
     assert!(encode_checked(&some.collect::<HashSet<_>>()).is_ok());

@@ -3,6 +3,8 @@
 //! Plain ciborium is the oracle. A value that it gives back equal must come back equal on each of the three ways,
 //! and any other value must be refused with a reason.
 
+#![expect(clippy::disallowed_types, reason = "users store sets whose order changes")]
+
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::net::IpAddr;

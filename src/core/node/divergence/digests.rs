@@ -62,6 +62,10 @@ impl Digests {
         self.samples.back().map_or(0, |it| it.index)
     }
 
+    pub(super) fn forget(&mut self, peer: NodeId) {
+        self.claims.0.values_mut().for_each(|claims| _ = claims.remove(&peer));
+    }
+
     fn at(&self, index: LogIndex) -> Option<Sample> {
         self.samples.iter().rev().chain(&self.announced).find(|it| it.index == index).copied()
     }

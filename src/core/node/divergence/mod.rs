@@ -74,10 +74,20 @@ pub(super) struct Divergence {
 }
 
 impl Divergence {
-    /// Forgets that the replies of `peer` have differed, because it has restarted, perhaps with another build.
-    /// Replies that agree later prove nothing, so no other event ends that warning.
-    pub(super) fn peer_restarted(&mut self, peer: NodeId) {
-        self.differences.remove(&(Kind::Replies, peer));
+    /// Starts to compare all recent replies again, because `peer` has connected and may have replayed its log.
+    ///
+    /// If the peer `is_new_process`, it may run another build, so an earlier difference in its replies is forgotten
+    /// until it shows again. Replies that agree later prove nothing, so no other event ends that warning.
+    pub(super) fn peer_connected(&mut self, peer: NodeId, is_new_process: bool) {
+        self.replies = replies::Ranges::default();
+        if is_new_process {
+            self.differences.remove(&(Kind::Replies, peer));
+        }
+    }
+
+    /// Forgets the digests of `peer`, which has disconnected. A node that has halted must not help to halt another.
+    pub(super) fn peer_lost(&mut self, peer: NodeId) {
+        self.digests.forget(peer);
     }
 }
 
@@ -108,7 +118,7 @@ impl<S: StateMachine> Node<S> {
         member.replica.choose_reply_hashing(digest);
         // The replies go first, because a verdict on a digest can depend on them.
         if member.replica.reply_hashes().is_some() {
-            self.announce_replies(false, out);
+            self.announce_replies(None, out);
         }
         self.sample_digest(digests::Sample { index, digest, blank }, out);
     }
@@ -117,8 +127,8 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn housekeep_comparisons(&mut self, out: &mut Actions<S>) {
         let members = &self.roster.configuration.members;
         self.divergence.differences.retain(|(_, peer), _| members.contains_key(peer));
+        self.housekeep_replies(out);
         if self.role == Role::Leader {
-            self.announce_replies(true, out);
             self.announce_newest_digest(out);
         }
     }

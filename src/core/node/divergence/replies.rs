@@ -1,4 +1,7 @@
-//! Compares the replies that nodes have given to the same entries. The leader chooses the ranges of entries.
+//! Compares the replies that nodes have given to the same entries.
+//!
+//! The leader chooses the ranges of entries, and the others answer. A node that has restarted or joined has replayed
+//! older entries too. So each node announces a range of its own for the entries that no answer has covered.
 
 use alloc::vec::Vec;
 
@@ -11,32 +14,49 @@ use crate::replica::StateMachine;
 /// The leader announces a range once it has this many entries. A replica keeps the hashes of four times as many.
 const RANGE_LEN: LogIndex = 2048;
 
+/// The most entries that a node compares again after a peer has connected.
+const LOOK_BACK: LogIndex = 2 * RANGE_LEN;
+
 /// The last index of a range of entries, and the index before its first.
 type Range = (LogIndex, LogIndex);
 
 #[derive(Debug, Default)]
 pub(super) struct Ranges {
     claims: Claims<Range>,
-    /// The end of the newest range that this node has announced or answered.
+    /// The index up to which this node has announced or answered ranges without a gap.
     announced: LogIndex,
+    /// The applied index of a second ago. A follower gives the leader that long to announce an entry.
+    applied_before: LogIndex,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Answers the claims for the ranges that this node has applied by now. A leader also announces the next range if
-    /// that is long enough, or if `is_due` is set.
-    pub(super) fn announce_replies(&mut self, is_due: bool, out: &mut Actions<S>) {
-        let (own, Ranges { claims, announced }) = (self.config.raft.id, &self.divergence.replies);
+    /// Announces the replies that are still to be compared. Runs once a second.
+    pub(super) fn housekeep_replies(&mut self, out: &mut Actions<S>) {
+        let applied = self.replica().map_or(0, |it| it.context().index);
+        let before = core::mem::replace(&mut self.divergence.replies.applied_before, applied);
+        self.announce_replies(Some(if self.role == Role::Leader { applied } else { before }), out);
+    }
+
+    /// Answers the claims for the ranges that this node has applied by now. Also announces the next range if that
+    /// begins before the index `due`, or if this node leads and the range is long enough.
+    pub(super) fn announce_replies(&mut self, due: Option<LogIndex>, out: &mut Actions<S>) {
+        let (own, Ranges { claims, announced, .. }) = (self.config.raft.id, &self.divergence.replies);
         let Some((replica, hashes)) = self.replica().and_then(|it| Some((it, it.reply_hashes()?))) else {
             return;
         };
-        let (last, after) = (replica.context().index, hashes.first().max(*announced));
-        let is_next_due = self.role == Role::Leader && last > after && (is_due || last - after >= RANGE_LEN);
+        let last = replica.context().index;
+        let oldest = hashes.first().max(last.saturating_sub(LOOK_BACK));
+        let after = oldest.max(*announced);
+        let is_next_due =
+            Some(after) < due || (self.role == Role::Leader && last.saturating_sub(after) >= RANGE_LEN);
         let hash = |range @ (last, after): Range| Some((range, hashes.between(after, last)?));
         let awaited = claims.0.keys().filter(|range| claims.awaits(**range, own)).copied().filter_map(hash);
         let next = is_next_due.then_some((last, after)).and_then(hash).filter(|(_, hash)| *hash != 0);
         for ((last, after), hash) in awaited.chain(next).collect::<Vec<_>>() {
             let ranges = &mut self.divergence.replies;
-            ranges.announced = ranges.announced.max(last);
+            if after <= oldest.max(ranges.announced) {
+                ranges.announced = ranges.announced.max(last);
+            }
             ranges.claims.record((last, after), own, hash.into());
             self.broadcast(&PeerMessage::Replies { after, last, hash }, out);
             self.compare_replies((last, after), out);
@@ -52,7 +72,7 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         self.divergence.replies.claims.record((last, after), peer, hash.into());
-        self.announce_replies(false, out);
+        self.announce_replies(None, out);
         self.compare_replies((last, after), out);
     }
 
