@@ -19,7 +19,7 @@ use crate::replica::{self, ReplicaView, StateMachine};
 use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter, SaveSnapshot};
 use crate::time::Micros;
 
-/// The time between two tries to save a state that has been unfit for a snapshot. A command may have mended it, and
+/// The time between two tries to save a state that has been unfit for a snapshot. A command may have fixed it, and
 /// the warning should then end without waiting for the log to grow.
 const VIEW_RETRY: Micros = 30_000_000;
 

@@ -90,8 +90,8 @@ pub(super) fn write_verified<T: Serialize>(
     write(value.borrow(), out)?;
     // The original only serves to say where the two values differ, which is not worth another copy of a large state.
     let value = Some(value).filter(|_| out.len() - start < LARGE || original.nulls_in_some > 0);
-    let compare = |Parsed { value: decoded, is_buffered }| {
-        if !original.can_be_lost(is_buffered) || original.survives_as(&shape::of(&decoded)?, is_buffered) {
+    let compare = |Parsed { value: decoded, has_guessed, .. }| {
+        if !original.can_be_lost(has_guessed) || original.survives_as(&shape::of(&decoded)?, has_guessed) {
             return Ok(());
         }
         Err(value.map_or_else(|| Problem::new(shape::CHANGED), |it| shape::difference(it.borrow(), &decoded)))
@@ -134,7 +134,7 @@ pub(super) fn read_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Res
 fn skipped_field<T: Serialize + DeserializeOwned>(bytes: &[u8], value: &T) -> Option<fields::Member> {
     let mut again = Vec::with_capacity(bytes.len());
     write(value, &mut again).ok().filter(|()| again != bytes)?;
-    let (firsts, others) = fields::vanished(bytes, &again);
+    let [firsts, others, moved] = fields::vanished(bytes, &again);
     let mut gives_same_value = |changed: Vec<u8>| {
         let Ok(Parsed { value: other, .. }) = read_leniently::<T>(&changed) else { return false };
         again.clear();
@@ -142,8 +142,9 @@ fn skipped_field<T: Serialize + DeserializeOwned>(bytes: &[u8], value: &T) -> Op
             && write(&other, &mut again).is_ok()
             && !again.windows(fields::MARKER.len()).any(|it| it == fields::MARKER)
     };
-    let mut suspects = firsts.into_iter().chain(others).take(MIN_SUSPECTS.max(EXAMINED_BYTES / bytes.len()));
-    suspects.find(|field| {
+    let (affordable, firsts) = (EXAMINED_BYTES / bytes.len(), firsts.into_iter());
+    let suspects = firsts.chain(others).take(MIN_SUSPECTS.max(affordable));
+    suspects.chain(moved.into_iter().take(affordable)).find(|field| {
         gives_same_value(field.doubled(bytes))
             && (!field.is_tiny() || FILLED.iter().all(|value| gives_same_value(field.replaced(bytes, value))))
     })

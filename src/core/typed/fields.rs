@@ -181,8 +181,9 @@ fn each_field(
 }
 
 /// Returns the fields that `input` has and `output` lacks, in the order of the input. The first list has the first
-/// field of each kind, and the second list has the others.
-pub(super) fn vanished(input: &[u8], output: &[u8]) -> (Vec<Member>, Vec<Member>) {
+/// field of each kind, and the second list has the others. The third has a field of each kind that seems only to have
+/// moved, which may be a coincidence.
+pub(super) fn vanished(input: &[u8], output: &[u8]) -> [Vec<Member>; 3] {
     let (mut paths, mut contents) = (Vec::new(), Vec::new());
     each_field(output, 0..output.len(), (0, 0), &mut |field| {
         paths.push(field.path);
@@ -201,11 +202,15 @@ pub(super) fn vanished(input: &[u8], output: &[u8]) -> (Vec<Member>, Vec<Member>
     // A field that has only moved, within a `HashSet` or with a renamed parent, occurs as often as before.
     let count =
         |all: &[u64], hash| all.partition_point(|it| *it <= hash) - all.partition_point(|it| *it < hash);
-    moved.retain(|field| count(&found, field.content) > count(&contents, field.content));
     moved.sort_unstable_by_key(|field| field.entry.key.start);
-    let (mut kinds, mut lists) = (BTreeSet::new(), (Vec::new(), Vec::new()));
+    let (mut kinds, mut lists) = (BTreeSet::new(), <[Vec<Member>; 3]>::default());
     for field in moved {
-        if kinds.insert(field.kind) { &mut lists.0 } else { &mut lists.1 }.push(field.entry);
+        let is_lost = count(&found, field.content) > count(&contents, field.content);
+        match (is_lost, kinds.insert((is_lost, field.kind))) {
+            (true, is_first) => lists[usize::from(!is_first)].push(field.entry),
+            (false, true) => lists[2].push(field.entry),
+            (false, false) => {}
+        }
     }
     lists
 }

@@ -41,15 +41,15 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// Returns whether a round trip could change a value of this shape by accident. `is_buffered` says that the type
+    /// Returns whether a round trip could change a value of this shape by accident. `has_guessed` says that the type
     /// has `flatten`, `tag` or `untagged`.
-    pub(super) fn can_be_lost(&self, is_buffered: bool) -> bool {
-        is_buffered || self.nulls_in_some > 0 || self.skipped_fields > 0
+    pub(super) fn can_be_lost(&self, has_guessed: bool) -> bool {
+        has_guessed || self.nulls_in_some > 0 || self.skipped_fields > 0
     }
 
     /// Returns whether a value of this shape has lost nothing by accident, if it comes back with the shape `decoded`.
-    pub(super) fn survives_as(&self, decoded: &Self, is_buffered: bool) -> bool {
-        (!is_buffered || self.sum == decoded.sum)
+    pub(super) fn survives_as(&self, decoded: &Self, has_guessed: bool) -> bool {
+        (!has_guessed || self.sum == decoded.sum)
             && self.nulls_in_some <= decoded.nulls_in_some
             && self.skipped_fields <= decoded.skipped_fields
     }

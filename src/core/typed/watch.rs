@@ -24,6 +24,8 @@ pub(super) struct Parsed<T> {
     pub(super) value: T,
     /// Whether the type has copied a part of its input, so that it may have skipped fields unseen.
     pub(super) is_buffered: bool,
+    /// Whether the type has `flatten`, `tag` or `untagged`, within which serde guesses what the input is.
+    pub(super) has_guessed: bool,
 }
 
 /// Deserializes a `T` under watch. If `IS_STRICT` is set, an unknown field is an error.
@@ -37,7 +39,7 @@ impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for Watch
         if seen.has_unknown_field.get() {
             return Err(D::Error::custom(UNKNOWN_FIELD));
         }
-        Ok(Self(Parsed { value, is_buffered: seen.is_buffered.get() }))
+        Ok(Self(Parsed { value, is_buffered: seen.is_buffered.get(), has_guessed: seen.has_guessed.get() }))
     }
 }
 
@@ -56,6 +58,7 @@ impl<'de, T: Deserialize<'de>, const IS_STRICT: bool> Deserialize<'de> for Failu
 struct Seen {
     is_strict: bool,
     is_buffered: Cell<bool>,
+    has_guessed: Cell<bool>,
     has_unknown_field: Cell<bool>,
     /// The name of the struct whose first field is being read.
     entered: Cell<Option<Name>>,
@@ -64,6 +67,15 @@ struct Seen {
 }
 
 impl Seen {
+    /// Notes a guess if the name of the visitor `V` contains `part`. Only that name tells serde's buffer from a type
+    /// such as `serde_json::Value`, and a flattened struct from a map.
+    #[inline]
+    fn note_visitor<V>(&self, part: &str) {
+        if !self.has_guessed.get() && core::any::type_name::<V>().contains(part) {
+            self.has_guessed.set(true);
+        }
+    }
+
     /// Passes on the `result` of a field or an element.
     #[inline]
     fn leave<T, E>(&self, result: Result<T, E>) -> Result<T, E> {
@@ -105,7 +117,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
     }
 
     deserialize_containers! {
-        deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(len: usize)
+        deserialize_option() deserialize_seq() deserialize_tuple(len: usize)
         deserialize_unit_struct(name: Name) deserialize_newtype_struct(name: Name)
         deserialize_tuple_struct(name: Name, len: usize) deserialize_enum(name: Name, variants: &'static [Name])
     }
@@ -121,7 +133,13 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watch<'_, D> {
         self.0.deserialize_struct(name, fields, Watch(visitor, self.1))
     }
 
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.1.note_visitor::<V>("__Visitor");
+        self.0.deserialize_map(Watch(visitor, self.1))
+    }
+
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.1.note_visitor::<V>("ContentVisitor");
         self.1.is_buffered.set(true);
         self.0.deserialize_any(Watch(visitor, self.1))
     }

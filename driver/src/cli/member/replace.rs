@@ -235,7 +235,8 @@ fn plan(id: &str, sight: &Sight) -> String {
         Step::Promote => {
             format!("node {id} is connected: it would stay, and be promoted unless it is a voter")
         }
-        Step::Add | Step::AwaitGreeting | Step::AwaitNewSettings => {
+        Step::AwaitNewSettings => has_founded(id, sight),
+        Step::Add | Step::AwaitGreeting => {
             format!("node {id} is no member: it would be added and promoted")
         }
         Step::Remove | Step::AwaitReturn | Step::AwaitStart => {

@@ -95,11 +95,13 @@ fn unknown_field_is_noticed_beside_a_known_field_of_the_same_name() {
     let found = [
         read::<Vec<Op>>(&json!([{"op": "Defaulted"}, lost])),
         read::<Vec<Op>>(&json!([{"op": "Renamed", "name": 1}, lost])),
+        read::<Vec<Op>>(&json!([{"op": "Defaulted"}, {"op": "Bare", "name": null}])),
         read::<Op>(&json!({"op": "Nested", "old": {"most": 1, "least": 0}})),
     ];
     assert_eq!(
         found,
-        ["[1].name", "[1].name", "old.least"].map(|path| Err(format!("unknown field, at `{path}`")))
+        ["[1].name", "[1].name", "[1].name", "old.least"]
+            .map(|path| Err(format!("unknown field, at `{path}`")))
     );
 }
 
@@ -126,8 +128,23 @@ fn value_that_its_own_type_tidies_up_is_accepted() {
     fn empty_as_none<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
         Ok(Option::<String>::deserialize(from)?.filter(|it| !it.is_empty()))
     }
-    let written = encode_checked(&Form { note: Some(String::new()) }).unwrap();
-    assert_eq!(decode_checked::<Form>(&written).map(|it| it.note), Ok(None));
+    let written = encode_checked(&(Form { note: Some(String::new()) }, json!({"a": 1}))).unwrap();
+    assert_eq!(decode_checked::<(Form, Value)>(&written).map(|it| it.0.note), Ok(None));
+}
+
+#[test]
+fn flattened_none_that_would_come_back_as_an_empty_struct_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    struct Page {
+        limit: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Search {
+        #[serde(flatten)]
+        page: Option<Page>,
+    }
+    assert!(encode_checked(&Search { page: Some(Page { limit: None }) }).is_ok());
+    assert!(encode_checked(&Search { page: None }).is_err_and(|it| it.to_string().contains("`flatten`")));
 }
 
 #[test]
