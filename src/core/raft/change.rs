@@ -198,8 +198,8 @@ pub enum ChangeRefused {
         /// The log index of the change that is in progress.
         index: LogIndex,
     },
-    /// No entry of this leader's own term is committed yet (erratum to dissertation §4.1). Try
-    /// again immediately.
+    /// No entry of this leader's own term is committed yet (erratum to dissertation §4.1), or this leader has
+    /// just ended its [sleep](super::Raft::sleep_after). Try again once it has heard from its peers.
     TooEarly,
     /// The change has no effect.
     NoChange,

@@ -331,6 +331,7 @@ impl Raft {
     #[cold]
     fn find_leader(&mut self, from: NodeId, out: &mut Actions) {
         let is_new = self.leader != Some(from);
+        self.sleep.iter_mut().for_each(|it| it.is_removed = false);
         self.become_follower(self.hard.term, Some(from), out);
         if is_new {
             // Draw a new timeout for each new leader, not only for each campaign. Otherwise a node that once

@@ -33,6 +33,9 @@ pub enum Event {
     ///
     /// The change takes effect as soon as it is appended. It is complete once its entry is committed and, if
     /// several voters change, the joint configuration has ended.
+    ///
+    /// A leader that has [slept](super::Raft::sleep_after) must first find out which peers still answer. Until then
+    /// it refuses the change as [`TooEarly`](super::ChangeRefused::TooEarly). A `Replica` waits for that by itself.
     Reconfigure {
         /// An id chosen by the embedder. The core only echoes it in the answer.
         proposal: ProposalId,
@@ -50,7 +53,8 @@ pub enum Event {
     },
     /// Transfer leadership to another node (dissertation §3.10). Answered by exactly one `TransferEnded`,
     /// within one election timeout plus one heartbeat interval. During the transfer, proposals are refused but
-    /// reads are still served.
+    /// reads are still served. A leader that has [slept](super::Raft::sleep_after) may wait for another election
+    /// timeout, to find out which peers still answer.
     Transfer {
         /// An id chosen by the embedder. The core only echoes it in `TransferEnded`.
         transfer: TransferId,

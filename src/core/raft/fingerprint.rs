@@ -118,10 +118,22 @@ impl Raft {
         if let Some(Incoming { meta, received, written, installing }) = incoming {
             (position(meta), received, written, installing, incoming_term).hash(hasher);
         }
-        if let Some(Sleep { idle, busy_at, is_asleep, missing, order, calls }) = sleep.as_deref() {
+        if let Some(Sleep {
+            idle,
+            busy_at,
+            is_asleep,
+            missing,
+            order,
+            calls,
+            unsure_until,
+            transfers,
+            is_removed,
+        }) = sleep.as_deref()
+        {
             let named = |ids: &BTreeSet<NodeId>| ids.iter().copied().map(names).collect::<BTreeSet<_>>();
             let order = order.as_ref().map(|(round, obeyed)| (round, named(obeyed)));
             (self.age(*busy_at, *idle), is_asleep, named(missing), order, calls).hash(hasher);
+            (now.mono < *unsure_until, transfers.len(), is_removed).hash(hasher);
         }
         self.fingerprint_state(state, names, hasher);
     }

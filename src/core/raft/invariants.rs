@@ -22,7 +22,9 @@ impl Raft {
             (self.membership.latest_index() <= last.index, "the configuration is past the log"),
             (self.membership.at(base.index).is_some(), "no configuration is known at the log's base"),
             (
-                !self.is_asleep() || (self.leader.is_some() && self.applied == last.index),
+                !self.is_asleep()
+                    || self.is_told_of_removal()
+                    || (self.leader.is_some() && self.applied == last.index),
                 "this node sleeps without a leader, or on entries that are not applied",
             ),
             (
@@ -62,6 +64,9 @@ impl Raft {
         }
         if lead.widen_at.is_some() && lead.reads.len() == 0 && !self.is_halted() {
             return Some("a leader would ask everybody for the sake of no read");
+        }
+        if lead.tell_at.is_some_and(|at| at < self.now.mono) && !self.is_halted() {
+            return Some("a leader would wake again at once, to tell a commit index that it cannot tell");
         }
         for (_, peer) in lead.peers.iter() {
             if peer.next <= peer.matched {

@@ -446,24 +446,29 @@ impl Raft {
         }
     }
 
+    /// Returns the offset from log time to Unix time that the median wall clock calls for, if that differs from the
+    /// present offset by more than `TOLERANCE`.
+    pub(super) fn better_offset(&self) -> Option<i64> {
+        let (State::Leader(lead), time) = (&self.state, self.steady_time()?) else { return None };
+        let wall = lead.median(self.config.id, self.now, self.membership.latest())?;
+        let wanted = i64::try_from(i128::from(wall) - i128::from(time)).ok()?;
+        (wanted.abs_diff(self.offsets.latest()) > TOLERANCE).then_some(wanted)
+    }
+
     /// Appends a `Clock` entry if the cluster's Unix time has differed from the median wall clock by more than
     /// `TOLERANCE` for the duration `HESITATES`. Called on every heartbeat tick.
     pub(super) fn correct_clock(&mut self, out: &mut Actions) {
-        let Some(time) = self.steady_time() else { return };
         let State::Leader(lead) = &mut self.state else { return };
-        if self.now.mono < lead.clocks_at || lead.reserved.is_some() {
+        if !lead.clock.is_steady() || self.now.mono < lead.clocks_at || lead.reserved.is_some() {
             return;
         }
         lead.clocks_at = self.now.mono.saturating_add(LOOKS);
-        let (me, now, offset) = (self.config.id, self.now, self.offsets.latest());
+        let (now, offset, wanted) = (self.now, self.offsets.latest(), self.better_offset());
         let State::Leader(lead) = &mut self.state else { return };
-        let wall = lead.median(me, now, self.membership.latest());
-        let wanted = wall.map(|wall| i128::from(wall) - i128::from(time));
-        let wanted = wanted.and_then(|wanted| i64::try_from(wanted).ok()).unwrap_or(offset);
-        if wanted.abs_diff(offset) <= TOLERANCE {
+        let Some(wanted) = wanted else {
             lead.wrong_since = None;
             return;
-        }
+        };
         let since = *lead.wrong_since.get_or_insert(now.mono);
         // Allow only one uncommitted correction at a time. Without a majority, or with a full disk, corrections
         // would only pile up.

@@ -92,6 +92,9 @@ pub enum Message {
         matched: LogIndex,
     },
     /// Rejects an append, because the follower's log does not contain the append's `previous` entry.
+    ///
+    /// In a group that [sleeps](super::Raft::sleep_after), the term 0 gives this message another meaning: the
+    /// receiver is no member at the committed position `hint`. Builds that do not know this meaning ignore it.
     AppendRejected {
         /// The follower's term.
         term: Term,

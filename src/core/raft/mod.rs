@@ -104,7 +104,7 @@
 //! | `lease.rs` | read leases |
 //! | `log_time.rs` | keeps log time running across elections, and gives reads a timestamp |
 //! | `slow_link.rs` | avoids elections while a large message is in transit |
-//! | `sleep.rs` | lets an idle group stop its heartbeats and timers |
+//! | `sleep/` | lets an idle group stop its heartbeats and timers |
 //! | `thrift.rs` | sends sequential writes to the fastest majority first |
 //!
 //! | checks | contents |

@@ -90,10 +90,14 @@ impl Raft {
         let current = self.membership.latest();
         self.check_alone(change.steps.is_empty() && !current.auto_leave)?;
         let next = change.apply(current)?;
-        if !change.force {
+        let check_peers = || {
             change.promoted().try_for_each(|id| self.check_caught_up(id))?;
             self.check_reachable(&next.voters)?;
-            self.check_reachable(&next.outgoing)?;
+            self.check_reachable(&next.outgoing)
+        };
+        if !change.force {
+            check_peers()
+                .map_err(|why| if self.is_unsure_of_peers() { ChangeRefused::TooEarly } else { why })?;
         }
         Ok(next)
     }
@@ -261,10 +265,14 @@ impl Raft {
     /// Finding the removal in the log is not enough. A node that was removed and added again with the same disk
     /// reads the removal first, and its leader may fail before the later entries arrive. The last message from
     /// a leader must therefore also have been the final append that a removed node gets.
+    ///
+    /// In a group that [sleeps](Self::sleep_after), a node that has missed its removal is told of it by the members.
     pub fn is_removed(&self) -> bool {
         let mut is_dismissed = self.is_dismissed;
         planted!("silence-is-dismissal" => is_dismissed = true);
-        self.was_member && self.leader.is_none() && is_dismissed && self.is_outside()
+        self.was_member
+            && self.leader.is_none()
+            && ((is_dismissed && self.is_outside()) || self.is_told_of_removal())
     }
 
     /// Returns whether this node was a member, but is in no current configuration according to its own log.

@@ -100,7 +100,7 @@ impl Raft {
             if self.stored.is_some() {
                 self.end_catch_ups();
             }
-            if self.snapshot.is_some() {
+            if self.snapshot.is_some() || self.offered.is_some() {
                 self.retry_snapshots(out);
                 self.let_go_of_the_log(out);
             }
@@ -381,10 +381,12 @@ impl Source<'_> {
     }
 
     /// Returns whether `peer` lacks the current commit index and needs a separate message for it. While appends
-    /// are in flight, the next append or heartbeat delivers the index soon enough.
+    /// are in flight, or the peer waits for entries that have left memory, the next append or heartbeat delivers
+    /// the index soon enough.
     fn may_tell(&self, peer: &Progress) -> bool {
         matches!(&peer.sending, Sending::Replicate(window) if window.is_empty())
             && peer.told < self.commit.min(peer.matched)
+            && peer.next > self.log.base().index
     }
 
     fn feed_snapshot(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) {

@@ -33,6 +33,7 @@ impl Raft {
     #[inline(never)]
     pub(super) fn settle_unless_halted(&mut self, out: &mut Actions) {
         if !self.is_halted() {
+            self.resume_transfers(out);
             self.settle(out);
             self.send_call(out);
         }
@@ -46,7 +47,7 @@ impl Raft {
             refuse_halted(event, out);
             return false;
         }
-        self.stir(event)
+        self.dismiss_outsider(event, out) && self.stir(event)
     }
 
     pub(super) fn is_halted(&self) -> bool {
@@ -129,6 +130,9 @@ impl Raft {
             if let Some(transfer) = lead.handover.take().and_then(|handover| handover.transfer) {
                 out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
             }
+        }
+        for (transfer, _) in self.sleep.iter_mut().flat_map(|it| it.transfers.drain(..)) {
+            out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
         }
         self.abort_queries(Refusal::Halted, out);
         self.mode = Mode::Halted;

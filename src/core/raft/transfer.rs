@@ -86,6 +86,9 @@ impl Raft {
     /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`. Emits `TransferEnded`
     /// with an error if the transfer cannot start.
     pub(super) fn on_transfer(&mut self, transfer: TransferId, to: Option<NodeId>, out: &mut Actions) {
+        if self.postpone_transfer(transfer, to) {
+            return;
+        }
         match self.successor(to) {
             Ok(to) => self.begin_handover(to, Some(transfer)),
             Err(reason) => out.push(Action::TransferEnded { transfer, outcome: Err(reason) }),
@@ -95,6 +98,10 @@ impl Raft {
     /// Starts a transfer to `from`, which has asked for it. Does nothing if the transfer cannot start.
     #[cold]
     pub(super) fn on_takeover(&mut self, from: NodeId) {
+        // After a sleep, the request itself is the only recent sign of life.
+        if self.is_unsure_of_peers() {
+            self.on_sign_of_life(from);
+        }
         if let Ok(to) = self.successor(Some(from)) {
             self.begin_handover(to, None);
         }

@@ -275,6 +275,8 @@ pub struct Replica<S: StateMachine> {
     phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
+    /// The membership changes that wait until a woken leader has heard from its peers.
+    postponed_changes: Vec<(pending::Waiter, raft::Change)>,
     /// Whether the driver has opted in to streamed replies ([`Action::LongReply`]).
     replies_in_chunks: bool,
     tick: Tick,
@@ -432,6 +434,7 @@ impl<S: StateMachine> Replica<S> {
             phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
+            postponed_changes: Vec::new(),
             replies_in_chunks: false,
             tick: Tick::default(),
             wall: now.wall,

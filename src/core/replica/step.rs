@@ -70,6 +70,9 @@ impl<S: StateMachine> Replica<S> {
             // overtake them.
             self.answer_reads(out);
         }
+        if !self.postponed_changes.is_empty() {
+            self.resume_changes(out);
+        }
         let mut woken = false;
         for event in events {
             woken |= matches!(event, Event::Wake);
@@ -108,6 +111,7 @@ impl<S: StateMachine> Replica<S> {
         if self.phase != Phase::Running {
             self.refuse_queued(Refused::Stopping, |_| true);
             self.pending.stop(&mut self.ended);
+            self.resume_changes(out);
         }
         if self.blocked.is_in_use() {
             self.tend_blocked(out);
@@ -240,6 +244,14 @@ impl<S: StateMachine> Replica<S> {
             Request::Reconfigure(change) => {
                 self.check_admission(deadline)?;
                 self.check_room()?;
+                self.raft.call_the_roll(self.mono);
+                if self.raft.is_unsure_of_peers() && !change.force {
+                    if self.postponed_changes.len() >= self.config.max_pending {
+                        return Err(Refused::Busy);
+                    }
+                    self.postponed_changes.push((waiter, change));
+                    return Ok(());
+                }
                 let proposal = self.pending.propose(waiter);
                 self.inbox.push(raft::Event::Reconfigure { proposal, change });
                 Ok(())
@@ -266,6 +278,16 @@ impl<S: StateMachine> Replica<S> {
                 Ok(())
             }
             request => self.propose(waiter, request),
+        }
+    }
+
+    /// Admits the postponed membership changes again, which may refuse them or postpone them further.
+    #[cold]
+    fn resume_changes(&mut self, out: &mut Actions<S>) {
+        for (waiter, change) in mem::take(&mut self.postponed_changes) {
+            if let Err(refused) = self.admit(waiter, Request::Reconfigure(change), out) {
+                self.replies.ended(waiter.tag, Outcome::Refused(refused));
+            }
         }
     }
 
@@ -487,7 +509,8 @@ impl<S: StateMachine> Replica<S> {
         let times = [
             self.core_wake,
             self.pending.wake_at(),
-            left.then_some(self.mono),
+            (left || (!self.postponed_changes.is_empty() && !self.raft.is_unsure_of_peers()))
+                .then_some(self.mono),
             self.wake_for_tick(now),
             self.wake_for_scripts(),
             self.wake_for_blocked(),

@@ -8,25 +8,33 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::raft::{
-    Action, Actions, Change, Config, Configuration, DiskId, Entries, Entry, EntryKind, Event, Fault, LogId,
-    LogIndex, Member, MemberChange, Message, NodeId, PersistId, ProposalId, QueryId, Raft, ReadId, Recovered,
-    SnapshotId, SnapshotMeta, SnapshotProgress, Stamp, Status, Term, TransferId,
+    Action, Actions, CLUSTER_VERSION, Change, Config, Configuration, DiskId, Entries, Entry, EntryKind,
+    Event, Fault, LogId, LogIndex, Member, MemberChange, Message, NodeId, PersistId, ProposalId, QueryId,
+    Raft, ReadId, Recovered, SnapshotId, SnapshotMeta, SnapshotPoint, SnapshotProgress, Stamp, Status, Term,
+    TransferId, Version,
 };
 use crate::time::Now;
 
 /// The id of the node under test.
 const SELF: NodeId = NodeId(1);
 
-/// Runs one node of a three-node cluster on events that are decoded from `data`.
+/// Runs one node of a three-node cluster on events that are decoded from `data`. The node gets every kind of event
+/// and of message. The first byte chooses its options, such as sleep, leases and a log that is read from disk.
 ///
 /// # Panics
 /// Panics if the node panics, violates an invariant, reports a peer's error as its own or the embedder's, acts
-/// after it has halted, skips or repeats an entry, or does not answer each request exactly once.
+/// after it has halted, asks for a wake-up without end, skips or repeats an entry, or does not answer each request exactly once.
 pub fn fuzz_messages(data: &[u8]) {
-    let mut bench = Bench::new();
+    run(data, |_| {});
+}
+
+/// Runs the input `data`, and shows each event to `observe`.
+pub(in crate::raft) fn run(data: &[u8], mut observe: impl FnMut(&Event)) {
     let mut source = Source(data);
+    let mut bench = Bench::new(source.byte().unwrap_or(0));
     while !bench.halted {
         let Some(event) = bench.event(&mut source) else { return };
+        observe(&event);
         bench.step(event);
     }
 }
@@ -40,16 +48,23 @@ struct Bench {
     unpersisted: VecDeque<PersistId>,
     unwritten: VecDeque<(SnapshotId, u64)>,
     installing: VecDeque<SnapshotMeta>,
+    /// The reads of old entries that are still to be answered, each with its follower and its first index.
+    unread: VecDeque<(NodeId, LogIndex)>,
+    /// All applied entries, which stand for the log on disk.
+    stored: Vec<Entry>,
     last_persist: PersistId,
     applied: LogIndex,
     last_request: u64,
     reads: BTreeSet<ReadId>,
     transfers: BTreeSet<TransferId>,
+    /// The number of wake-ups in a row that have asked for another at once.
+    spins: u8,
     halted: bool,
 }
 
 impl Bench {
-    fn new() -> Self {
+    fn new(options: u8) -> Self {
+        let has = |bit: u8| options >> bit & 1 == 1;
         let members = super::configuration(&[1, 2, 3], &[]);
         let recovered = Recovered::formed(DiskId(1), &members);
         // Use tiny limits, so that a few events are enough to reach them.
@@ -62,12 +77,17 @@ impl Bench {
             max_pending_reads: 3,
             snapshot_chunk_bytes: 16,
             trailing_bytes: 64,
+            lease: has(0).then_some(100_000),
             ..Config::new(SELF, 1)
         };
         let configuration = recovered.entries.first().map(|entry| entry.data.clone()).unwrap_or_default();
         let now = Now::new(0, 1_700_000_000_000);
         let mut raft = Raft::new(config, recovered, now).expect("the settings are valid");
-        raft.set_thrifty(true);
+        raft.set_thrifty(has(1));
+        raft.sleep_after(has(2).then_some(if has(3) { 0 } else { 200_000 }));
+        if has(4) {
+            raft.set_stored_log(1, 1);
+        }
         Self {
             raft,
             now,
@@ -76,18 +96,24 @@ impl Bench {
             unpersisted: VecDeque::new(),
             unwritten: VecDeque::new(),
             installing: VecDeque::new(),
+            unread: VecDeque::new(),
+            stored: Vec::new(),
             last_persist: 0,
             applied: 0,
             last_request: 0,
             reads: BTreeSet::new(),
             transfers: BTreeSet::new(),
+            spins: 0,
             halted: false,
         }
     }
 
     fn event(&mut self, source: &mut Source<'_>) -> Option<Event> {
+        if self.spins > 0 {
+            return Some(Event::Wake);
+        }
         let status = self.raft.status();
-        Some(match source.byte()? % 18 {
+        Some(match source.byte()? % 24 {
             0..7 => {
                 let from = NodeId(u64::from(source.byte()? % 5));
                 Event::Receive { from, message: self.message(source, &status)? }
@@ -114,6 +140,11 @@ impl Bench {
             13 => match (self.installing.pop_front(), source.byte()? % 4) {
                 (Some(snapshot), 0) => Event::SnapshotFailed { snapshot: snapshot.id },
                 (Some(snapshot), _) => Event::SnapshotInstalled { snapshot: snapshot.id },
+                (None, 0) => {
+                    let snapshot =
+                        self.unwritten.back().map_or(self.snapshot(source, &status)?.id, |it| it.0);
+                    Event::SnapshotFailed { snapshot }
+                }
                 (None, peer) => Event::Unreachable { peer: NodeId(peer.into()) },
             },
             16 => {
@@ -126,6 +157,38 @@ impl Bench {
                 let to = Some(NodeId(u64::from(source.byte()? % 6))).filter(|id| id.0 < 5);
                 Event::Transfer { transfer: self.last_request, to }
             }
+            18 => {
+                let snapshot = self.own_snapshot(source, &status)?;
+                let SnapshotMeta { id, stamp, configuration, .. } = snapshot.clone();
+                if source.byte()? % 2 == 0 {
+                    self.raft.offer_snapshot(Some(snapshot));
+                }
+                Event::Checkpointed { point: Box::new(SnapshotPoint { last: id.last, stamp, configuration }) }
+            }
+            19 => {
+                let (to, from) = self.unread.pop_front().unwrap_or((NodeId(2), 1));
+                let read =
+                    self.stored.iter().filter(|it| it.id.index >= from).take((source.byte()? % 4).into());
+                Event::EntriesRead { to, from, entries: read.cloned().collect() }
+            }
+            20 => {
+                self.last_request += 1;
+                let version = Version::new(1 + u16::from(source.byte()?) % CLUSTER_VERSION, 0);
+                Event::Raise { proposal: self.last_request, version }
+            }
+            21 => match (source.byte()? % 5, source.byte()?) {
+                (0, _) => Event::Campaign,
+                (1, room) => Event::DiskRoom(room % 4 > 0),
+                (2, peer) => Event::Restarted { peer: NodeId((peer % 5).into()) },
+                (3, _) => {
+                    let snapshot =
+                        self.unwritten.back().map_or(self.snapshot(source, &status)?.id, |it| it.0);
+                    Event::SnapshotLost { snapshot }
+                }
+                _ => Event::SnapshotUnreadable {
+                    snapshot: status.snapshot.unwrap_or(self.snapshot(source, &status)?.id),
+                },
+            },
             _ => {
                 self.now.mono += u64::from(source.byte()?) * 5_000;
                 self.now.wall += u64::from(source.byte()?);
@@ -135,7 +198,7 @@ impl Bench {
     }
 
     fn message(&self, source: &mut Source<'_>, status: &Status) -> Option<Message> {
-        let kind = source.byte()? % 19;
+        let kind = source.byte()? % 22;
         let term = source.near(status.term)?;
         Some(match kind {
             0 => Message::PreVote { term, last: source.position(status.last.term, status.last.index)? },
@@ -188,6 +251,12 @@ impl Bench {
                 let (query, index) = (self.query(source)?, source.near(status.last.index)?);
                 Message::TimedReadIndexReply { term, query, index, time: source.near(self.now.wall)? }
             }
+            18 => {
+                let (round, last) = (source.near(2)?, source.position(status.last.term, status.last.index)?);
+                Message::Sleep { term, round, last, time: source.near(self.now.wall)? }
+            }
+            19 => Message::Asleep { term, round: source.near(2)?, wall: source.near(self.now.wall)? },
+            20 => Message::Takeover { term },
             _ => {
                 let snapshot = self.snapshot(source, status)?.id;
                 let progress = match source.byte()? % 3 {
@@ -273,10 +342,16 @@ impl Bench {
 
     fn step(&mut self, event: Event) {
         let proposal = match &event {
-            Event::Propose { proposal, .. } | Event::Reconfigure { proposal, .. } => Some(*proposal),
+            Event::Propose { proposal, .. }
+            | Event::Reconfigure { proposal, .. }
+            | Event::Raise { proposal, .. } => Some(*proposal),
             _ => None,
         };
+        let is_wake = matches!(event, Event::Wake);
         let actions = self.raft.step(self.now, event);
+        let is_due = |action: &Action| matches!(action, Action::WakeAt(at) if *at <= self.now.mono);
+        self.spins = if is_wake && actions.iter().any(is_due) { self.spins + 1 } else { 0 };
+        assert!(self.spins < 3, "a wake-up handles all timers that are due");
         let answers = actions.iter().filter(|action| is_answer(action, proposal)).count();
         assert_eq!(answers, usize::from(proposal.is_some()), "a proposal is answered once, in its step");
         self.perform(actions);
@@ -301,6 +376,7 @@ impl Bench {
                     for entry in entries.iter() {
                         assert_eq!(entry.id.index, self.applied + 1, "no gap and no repetition");
                         self.applied = entry.id.index;
+                        self.stored.push(entry.clone());
                     }
                 }
                 Action::ReadReady { read, .. } | Action::ReadAborted { read, .. } => {
@@ -319,7 +395,7 @@ impl Bench {
                     self.installing.retain(|meta| meta.id != snapshot);
                 }
                 Action::Discard(_) | Action::CheckSnapshot { .. } => {}
-                Action::ReadEntries { .. } => unreachable!("no stored log was offered"),
+                Action::ReadEntries { to, from, .. } => self.unread.push_back((to, from)),
                 Action::Halt(fault) => {
                     assert!(!matches!(fault, Fault::Contract(_) | Fault::Invariant(_)), "{fault}");
                     self.halted = true;

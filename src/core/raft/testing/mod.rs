@@ -16,7 +16,7 @@
 
 pub(super) mod cluster;
 mod disk;
-mod fuzz;
+pub(super) mod fuzz;
 mod one;
 
 pub use cluster::{Cluster, Flight};

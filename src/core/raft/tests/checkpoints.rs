@@ -51,6 +51,39 @@ fn leader_sends_an_offered_snapshot_until_the_offer_is_withdrawn() {
 }
 
 #[test]
+fn lost_chunk_of_an_offered_snapshot_is_sent_again_before_the_first_checkpoint() {
+    let mut recovered = Recovered::formed(DiskId(1), &configuration(&[1, 2, 3], &[]));
+    recovered.entries = recovered.entries.iter().chain(entries(2, &[1]).iter()).cloned().collect();
+    recovered.vote.term = 1;
+    let raft = Raft::resume(Config::new(NodeId(1), 1), recovered, at(1, 2), Now::default());
+    let mut leader = One { raft: raft.expect("the log has that entry"), now: 0, out: Vec::new() };
+    leader.lead();
+    leader.raft.offer_snapshot(Some(meta(at(1, 2), &[1, 2, 3])));
+    assert!(sends_a_snapshot(
+        &leader.receive(3, Message::AppendRejected { term: 2, probed: 2, hint: at(0, 1) })
+    ));
+    assert!((0..20).any(|_| {
+        leader.receive(3, Message::HeartbeatReply { term: 2, round: 0, wall: 0 });
+        sends_a_snapshot(&leader.pass(ET / 3))
+    }));
+}
+
+#[test]
+fn leader_does_not_spin_while_a_follower_waits_for_entries_that_have_left_memory() {
+    let config = Config { trailing_bytes: 0, max_inflight_appends: 1, ..Config::new(NodeId(1), 1) };
+    let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
+    leader.lead();
+    leader.receive(3, Message::AppendAccepted { term: 1, matched: 2 });
+    (1..=2).for_each(|proposal| _ = leader.step(Event::Propose { proposal, data: "x".into() }));
+    leader.sync();
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 4 });
+    leader.step(Event::Checkpointed { point: leader.raft.snapshot_point(4).expect("applied").into() });
+    leader.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
+    let out = leader.pass(ET / 12);
+    assert!(out.iter().all(|it| !matches!(it, Action::WakeAt(at) if *at <= leader.now)), "{out:?}");
+}
+
+#[test]
 fn checkpoint_beyond_the_applied_index_halts_the_core() {
     let (mut leader, _) = checkpointed_leader();
     let point =

@@ -12,6 +12,7 @@
 //! | `checkpoints` | log compaction and restarts for a state on disk |
 //! | `conduct` | elections, replication, limits and invalid input |
 //! | `disk_health` | leadership transfer when the leader's disk stalls or is full |
+//! | `fuzz` | checks that the fuzz harness sends every kind of event and message |
 //! | `golden` | scripted scenarios with their expected traces |
 //! | `guards` | checks that the tests fail when a bug is planted |
 //! | `leases` | read leases |
@@ -29,6 +30,7 @@ mod checkpoints;
 pub(crate) mod cluster;
 mod conduct;
 mod disk_health;
+mod fuzz;
 mod golden;
 mod guards;
 mod leases;

@@ -254,6 +254,88 @@ fn sleeping_member_does_not_campaign_within_a_lease() {
     assert_campaigns_after_the_lease(one, Event::Unreachable { peer: N2 });
 }
 
+/// Asks node 1 to remove `id`, again and again while that is too early.
+fn remove(cluster: &mut Cluster, id: NodeId) {
+    for _ in 0..20 {
+        let change = cluster.reconfigure(Change::one(MemberChange::Remove(id)));
+        cluster.step(N1, [change].into());
+        cluster.run_for(ET / 10);
+    }
+}
+
+#[test]
+fn woken_leader_changes_the_membership_only_if_enough_members_answer() {
+    for (halted, members) in [(None, 2), (Some(N2), 2), (Some(N3), 3)] {
+        let mut cluster = trio();
+        halted.into_iter().for_each(|id| cluster.crash(id, 0));
+        remove(&mut cluster, N2);
+        cluster.run_for(10 * ET);
+        assert_eq!((cluster.leader(), cluster.raft(N1).configuration().members.len()), (Some(N1), members));
+    }
+}
+
+#[test]
+fn woken_leader_hands_over_to_a_member_that_answers() {
+    let mut cluster = trio();
+    cluster.crash(N2, 0);
+    let transfer = cluster.transfer(None);
+    cluster.step(N1, [transfer].into());
+    cluster.run_for(2 * ET);
+    assert_eq!(cluster.leader(), Some(N3));
+}
+
+#[test]
+fn late_order_of_a_lost_leader_does_not_prevent_the_election() {
+    let mut cluster = trio();
+    await_order(&mut cluster);
+    cluster.crash(N1, 0);
+    report(&mut cluster, &Event::Unreachable { peer: N1 });
+    cluster.run_for(10 * ET);
+    assert!(cluster.leader().is_some());
+}
+
+#[test]
+fn late_reply_of_a_lost_follower_does_not_keep_the_group_awake() {
+    let mut cluster = trio();
+    cluster.crash(N3, 0);
+    report(&mut cluster, &Event::Unreachable { peer: N3 });
+    let message = Message::HeartbeatReply { term: 1, round: 1, wall: cluster.clock().wall };
+    cluster.step(N1, [Event::Receive { from: N3, message }].into());
+    cluster.run_for(10 * ET);
+    assert_asleep(&cluster);
+}
+
+#[test]
+fn member_that_was_removed_while_away_is_told_so_and_sleeps() {
+    for id in [N3, NodeId(4)] {
+        let mut cluster = asleep(&[1, 2, 3], &[4]);
+        cluster.crash(id, 0);
+        remove(&mut cluster, id);
+        cluster.start(id);
+        cluster.run_for(20 * ET);
+        assert!(cluster.raft(id).is_removed() && cluster.members.values().all(|it| it.wake.is_none()));
+    }
+}
+
+#[test]
+fn member_with_a_longer_log_ignores_the_news_of_a_removal() {
+    for (committed, is_removed) in [(at(1, 2), false), (at(1, 3), true)] {
+        let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
+        one.raft.sleep_after(Some(IDLE));
+        one.receive(2, Message::AppendRejected { term: 0, probed: 0, hint: committed });
+        assert_eq!(one.raft.is_removed(), is_removed);
+        one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
+        assert!(!one.raft.is_removed() && !one.raft.is_asleep());
+    }
+}
+
+#[test]
+fn return_of_a_host_without_a_member_wakes_nobody() {
+    let mut cluster = trio();
+    report(&mut cluster, &Event::Restarted { peer: NodeId(9) });
+    assert_asleep(&cluster);
+}
+
 #[test]
 fn member_without_the_setting_keeps_its_leader_awake() {
     let mut cluster = trio();

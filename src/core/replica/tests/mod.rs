@@ -6,6 +6,7 @@
 //! | `one.rs` | a single node: batching, sessions, snapshots, and every way in which a request can end |
 //! | `three.rs` | three nodes: leader changes, retries, and catching up from a snapshot |
 //! | `seams.rs` | the interface to the Raft core, driven by handcrafted actions |
+//! | `sleep.rs` | membership changes and Unix time in a group that sleeps |
 //! | `work.rs` | the work budgets of a step |
 //! | `ahead.rs` | prefetching |
 //! | `lag.rs` | the timestamps of writes that wait behind slow entries |
@@ -18,6 +19,7 @@ mod cluster;
 mod lag;
 mod one;
 mod seams;
+mod sleep;
 mod three;
 mod ticks;
 mod time;

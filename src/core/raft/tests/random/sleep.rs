@@ -45,14 +45,12 @@ impl Run {
         for id in self.ids.clone() {
             self.cluster.step(id, self.ids.iter().map(|&peer| Event::Restarted { peer }).collect());
         }
-        self.cluster.run_for(30 * ET);
-        // A removed node may never learn of its removal. Its host deletes it, or it would keep waking the group.
-        let (members, _) = self.members();
-        self.ids.iter().filter(|id| !members.contains(id)).for_each(|id| self.cluster.crash(*id, 0));
-        self.cluster.run_for(30 * ET);
-        for id in members {
+        // Removed nodes go on running, and must not keep the group awake.
+        self.cluster.run_for(60 * ET);
+        for id in self.members().0 {
             let (raft, wake) = (self.cluster.raft(id), self.cluster.members[&id].wake);
             assert!(raft.is_asleep() && wake.is_none(), "{id:?} is awake\n{}", self.show());
+            assert!(!raft.is_removed(), "{id:?} believes that it is removed\n{}", self.show());
             assert_eq!(
                 raft.status().applied,
                 self.cluster.history.len() as LogIndex,
@@ -62,8 +60,8 @@ impl Run {
         }
     }
 
-    /// Takes a member away from the sleeping group, and tells any part of the others. Then a client sends a write
-    /// to a random member of the rest, and follows its redirections.
+    /// Takes a member away from the sleeping group, and tells any part of the others. An operator may then try to
+    /// remove a member. Then a client sends a write to a random member of the rest, and follows its redirections.
     fn strike(&mut self) {
         let (mut members, configuration) = self.members();
         let leader = self.cluster.leader().filter(|_| self.rng.chance(1, 2));
@@ -80,6 +78,16 @@ impl Run {
             self.cluster.step(id, [Event::Unreachable { peer: victim }].into());
         }
         self.cluster.run_for(self.rng.below(20 * ET));
+        if let Some(leader) = self.cluster.leader().filter(|it| *it != victim && self.rng.chance(1, 3)) {
+            self.cluster.run_for(2 * ET);
+            let removal = Change::one(MemberChange::Remove(self.any()));
+            for _ in 0..10 {
+                let change = self.cluster.reconfigure(removal.clone());
+                self.cluster.step(leader, [change].into());
+                self.cluster.run_for(ET / 4);
+            }
+        }
+        let (_, configuration) = self.members();
         // Only a voter can start an election, so the client must know one.
         members.retain(|id| configuration.is_voter(*id));
         let (first, data) =

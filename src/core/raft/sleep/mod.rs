@@ -10,18 +10,24 @@
 //! 3. The leader stops its own timer when every peer has replied `Asleep`. It does not wait for the peers that the
 //!    embedder has reported as unreachable, as long as the others form a majority.
 //!
-//! A request or a message wakes a member, and its timers start again as if it had just heard from the others. A
-//! follower that wakes *calls* its leader with an empty heartbeat reply. A live leader then wakes and sends
+//! A request or a message wakes a member, and its timers start again. A follower that wakes *calls* its leader with an empty heartbeat reply. A live leader then wakes and sends
 //! heartbeats. Otherwise the follower times out, and its pre-vote wakes the rest.
 //!
 //! Sleep only postpones timers, and Raft is safe however late its timers fire. So no guarantee depends on the
 //! embedder's reports. A missing report only delays an election until the next request.
+//!
+//! Without heartbeats, members also miss news about each other. `roll_call.rs` finds out which peers of a woken leader
+//! still answer, and `outsiders.rs` tells a member that it has been removed.
+
+mod outsiders;
+mod roll_call;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use super::role::State;
-use super::{Action, Actions, Event, LogId, Message, Mode, NodeId, Raft, Round, quorum};
+use super::{Action, Actions, Event, LogId, Message, Mode, NodeId, Raft, Round, TransferId, quorum};
 use crate::time::{Micros, Millis};
 
 /// The state of a member that may sleep.
@@ -32,13 +38,21 @@ pub(super) struct Sleep {
     /// The time of the last request.
     pub(super) busy_at: Micros,
     pub(super) is_asleep: bool,
-    /// The peers that the embedder has reported as unreachable, and that have not been heard from since.
+    /// The peers that the embedder has reported as unreachable. Only `Restarted` ends such a report, because a
+    /// message may have been sent before it.
     pub(super) missing: BTreeSet<NodeId>,
     /// The first round of `Sleep` since the leader was last disturbed, and the peers that have obeyed since. An
     /// `Asleep` of an earlier round proves nothing, because its sender may have woken again.
     pub(super) order: Option<(Round, BTreeSet<NodeId>)>,
-    /// Whether this member calls its leader at the end of the step, or all voters if it knows no leader.
+    /// Whether this member calls its leader at the end of the step, or all voters if it knows no leader. A leader
+    /// calls its peers with heartbeats.
     pub(super) calls: bool,
+    /// The time until which a woken leader waits for the replies of its peers.
+    pub(super) unsure_until: Micros,
+    /// The transfers that wait for those replies, each with its target.
+    pub(super) transfers: Vec<(TransferId, Option<NodeId>)>,
+    /// Whether a member has said that this node is removed, and no leader has been heard from since.
+    pub(super) is_removed: bool,
 }
 
 impl Raft {
@@ -51,7 +65,8 @@ impl Raft {
     /// * [`Event::Unreachable`] when a host falls silent. The followers of that host then elect a new leader, and
     ///   the other groups can sleep without it. If this event is missing, the election waits for the next request.
     /// * [`Event::Restarted`] when a host that was unreachable is connected again, even if its process has not
-    ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request.
+    ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request, and a
+    ///   group that this host leads stays awake.
     ///
     /// Builds without this method cannot decode the messages of sleep. Turn it on only after all hosts have it.
     pub fn sleep_after(&mut self, idle: Option<Micros>) {
@@ -60,7 +75,10 @@ impl Raft {
         }
         // After a restart, no heartbeat comes unless the sleeping leader is called.
         let (busy_at, calls) = (self.now.mono, !planted!("restarted-member-stays-silent"));
-        self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, ..Sleep::default() }));
+        let transfers = self.sleep.take().map(|it| it.transfers).unwrap_or_default();
+        // Waiting transfers must still be answered, so they keep the state, with a time that never passes.
+        let idle = idle.or((!transfers.is_empty()).then_some(Micros::MAX));
+        self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, transfers, ..Sleep::default() }));
         if !self.is_halted() {
             self.mode = if idle.is_some() { Mode::MaySleep } else { Mode::Ordinary };
         }
@@ -76,7 +94,10 @@ impl Raft {
     pub(super) fn stir(&mut self, event: &Event) -> bool {
         let is_leader = matches!(self.state, State::Leader(_));
         let has_timed_out = matches!(event, Event::Wake) && self.now.mono >= self.election_at;
-        let is_lost_learner = has_timed_out && self.is_learner();
+        let is_lost_learner = has_timed_out && !self.is_outside() && !self.may_campaign();
+        if let Event::Reconfigure { .. } | Event::Transfer { .. } = event {
+            self.call_the_roll(self.now.mono);
+        }
         let Some(sleep) = &mut self.sleep else { return true };
         let mut calls = !is_leader;
         let disturbs = match event {
@@ -89,8 +110,7 @@ impl Raft {
                 sleep.busy_at = self.now.mono;
                 is_leader || !planted!("request-leaves-a-follower-asleep")
             }
-            Event::Receive { from, message } => {
-                sleep.missing.remove(from);
+            Event::Receive { message, .. } => {
                 if let Message::ReadIndex { .. } = message {
                     sleep.busy_at = self.now.mono;
                 }
@@ -104,7 +124,12 @@ impl Raft {
             }
             Event::Restarted { peer } => {
                 sleep.missing.remove(peer);
-                let is_concerned = is_leader || self.leader == Some(*peer);
+                let is_concerned = match &self.state {
+                    State::Leader(lead) => lead.peers.contains(*peer),
+                    State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
+                        self.leader == Some(*peer)
+                    }
+                };
                 is_concerned && !planted!("returning-host-wakes-nobody")
             }
             Event::Contact { .. } | Event::DiskRoom(_) => true,
@@ -138,11 +163,6 @@ impl Raft {
         true
     }
 
-    fn is_learner(&self) -> bool {
-        let latest = self.membership.latest();
-        latest.names(self.config.id, self.disk) && !latest.is_voter(self.config.id)
-    }
-
     /// Handles the report that `peer` is unreachable. A leader sleeps on while the other members are a majority.
     fn miss(&mut self, peer: NodeId) {
         let Some(sleep) = self.sleep.as_mut().filter(|_| peer != self.config.id) else { return };
@@ -162,7 +182,7 @@ impl Raft {
         }
     }
 
-    /// Ends the sleep, and starts the timers as if the other members had just been heard from.
+    /// Ends the sleep, and starts the timers again. The silence of the sleep counts against nobody.
     fn wake_up(&mut self) {
         let Some(sleep) = &mut self.sleep else { return };
         (sleep.is_asleep, sleep.order) = (false, None);
@@ -173,8 +193,9 @@ impl Raft {
                 // The reports of the peers' clocks are too old to justify a correction.
                 lead.wrong_since = None;
                 planted!("woken-leader-misses-its-peers" => return);
+                sleep.unsure_until = now.saturating_add(self.config.election_timeout);
                 for (_, peer) in lead.peers.iter_mut().filter(|(id, _)| !sleep.missing.contains(id)) {
-                    (peer.contact, peer.asked, peer.timed) = (now, now, None);
+                    (peer.asked, peer.timed) = (peer.contact, None);
                 }
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
@@ -194,9 +215,11 @@ impl Raft {
         };
         self.now.mono.saturating_sub(sleep.busy_at) >= sleep.idle
             && (self.commit == last && self.writes.persisted() == last && !self.is_full)
-            && (lead.reads.len() == 0 && lead.handover.is_none())
+            && (lead.reads.len() == 0 && lead.handover.is_none() && sleep.transfers.is_empty())
             && lead.peers.iter().all(has_everything)
             && self.superiors().all(|id| sleep.missing.contains(&id))
+            // A correction of the clock needs a second of heartbeats.
+            && self.better_offset().is_none()
     }
 
     /// Sends a round of `Sleep` if the group is idle, and returns whether it has. Called at each heartbeat.
@@ -247,7 +270,7 @@ impl Raft {
         // A read must keep the heartbeats coming, because they make this member repeat a lost request.
         let is_waiting = !self.queries.waiting.is_empty() && !planted!("follower-sleeps-on-a-read");
         match &mut self.sleep {
-            Some(sleep) if has_the_log && is_written && !is_waiting => {
+            Some(sleep) if has_the_log && is_written && !is_waiting && !sleep.missing.contains(&from) => {
                 (sleep.is_asleep, sleep.calls) = (true, false);
                 self.send(from, Message::Asleep { term: self.hard.term, round, wall: self.now.wall }, out);
             }
@@ -300,7 +323,7 @@ impl Raft {
         if core::mem::take(&mut sleep.calls) && self.hard.term > 0 {
             let call = Message::HeartbeatReply { term: self.hard.term, round: 0, wall: self.now.wall };
             match self.leader {
-                Some(leader) if leader == self.config.id => {}
+                Some(leader) if leader == self.config.id => self.send_round(out),
                 Some(leader) => self.send(leader, call, out),
                 None => self.send_to_voters(call, out),
             }

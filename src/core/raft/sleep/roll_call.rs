@@ -1,0 +1,44 @@
+//! Finds out which peers of a woken leader still answer.
+//!
+//! A member can halt while its group sleeps and its host lives, so that nobody reports it. A membership change that
+//! counted on such a member could never commit, and the group would have no leader. So only a reply after the sleep
+//! counts, and changes and transfers wait for those replies, for at most an election timeout.
+
+use core::mem;
+
+use crate::raft::role::State;
+use crate::raft::{Actions, NodeId, Raft, TransferId};
+use crate::time::Micros;
+
+impl Raft {
+    /// Wakes this node at the time `now` if it is a sleeping leader. It sends heartbeats at the end of the step.
+    pub(crate) fn call_the_roll(&mut self, now: Micros) {
+        let (Some(sleep), State::Leader(_)) = (&mut self.sleep, &self.state) else { return };
+        self.now.mono = self.now.mono.max(now);
+        sleep.busy_at = self.now.mono;
+        if sleep.is_asleep {
+            sleep.calls = true;
+            self.wake_up();
+        }
+    }
+
+    /// Returns whether this leader has woken a moment ago, and still waits for the reply of a peer.
+    pub(crate) fn is_unsure_of_peers(&self) -> bool {
+        let (Some(sleep), State::Leader(lead)) = (&self.sleep, &self.state) else { return false };
+        self.now.mono < sleep.unsure_until
+            && lead.peers.iter().any(|(id, _)| !self.is_in_contact(id) && !sleep.missing.contains(&id))
+    }
+
+    /// Keeps a transfer for later if this leader is unsure of its peers. Returns whether it has.
+    pub(in crate::raft) fn postpone_transfer(&mut self, transfer: TransferId, to: Option<NodeId>) -> bool {
+        let is_unsure = self.is_unsure_of_peers();
+        self.sleep.as_mut().filter(|_| is_unsure).map(|it| it.transfers.push((transfer, to))).is_some()
+    }
+
+    /// Starts or refuses the transfers that need not wait any more. Runs at the end of each step.
+    pub(in crate::raft) fn resume_transfers(&mut self, out: &mut Actions) {
+        for (transfer, to) in self.sleep.as_mut().map(|it| mem::take(&mut it.transfers)).unwrap_or_default() {
+            self.on_transfer(transfer, to, out);
+        }
+    }
+}
