@@ -35,14 +35,6 @@ use crate::peer::{PeerLimits, Peers};
 use crate::timed::Timed;
 use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
 
-/// The fixed cost of replaying one log entry at a restart, about a microsecond, expressed as the number of
-/// bytes of short entries that take equally long to replay.
-const ENTRY_COST: u64 = 128;
-
-/// The maximum time that new writes are held back for batching while the log is being fsynced, in microseconds.
-/// A slower local disk must not delay writes, because the followers' disks may be faster.
-const GATHERING: u64 = 1_000;
-
 /// The function that creates the node: `Node::new`, or `Node::open` with a state on disk.
 pub(crate) type CreateNode<S> =
     Box<dyn FnOnce(node::Config, Now, &mut Actions<Timed<S>>) -> Result<Node<Timed<S>>, ConfigError> + Send>;
@@ -138,22 +130,16 @@ where
         let scripts = Scripts::new(&setup.node, &setup.gateway, &settings.options);
         let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
         let mut node = create(setup.node, now, &mut actions).map_err(StartError::Config)?;
-        node.reply_in_pieces();
-        node.gather_writes(GATHERING);
-        node.defer_heavy_work(heavy);
-        if !settings.may_found {
-            node.never_found();
-        }
-        if settings.self_repair {
-            node.repair_itself();
-        }
-        if let Some(runner) = scripts.runner() {
-            node.run_scripts(runner);
-        }
+        let options = quorate::node::Options::server()
+            .heavy_work(Some(heavy))
+            .may_found(settings.may_found)
+            .self_repair(settings.self_repair);
         // With the default `snapshot_log_bytes`, measure the log by how long a restart would take to replay it.
         // A value that the operator has set is taken literally, as bytes.
-        if log_bytes == crate::Settings::default().snapshot_log_bytes {
-            node.measure_log_by_restart(ENTRY_COST);
+        let is_default = log_bytes == crate::Settings::default().snapshot_log_bytes;
+        node.set_options(if is_default { options } else { options.entry_cost(None) });
+        if let Some(runner) = scripts.runner() {
+            node.run_scripts(runner);
         }
         let waker = std::task::Waker::from(Arc::clone(&wakeup));
         let log = LogLane::start_with(setup.disk.clone(), waker.clone(), settings.direct_io)?;

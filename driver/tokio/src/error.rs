@@ -43,7 +43,7 @@ pub enum Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Halted(fault) => write!(f, "the node has halted: {}", Translated(&fault.to_string())),
+            Self::Halted(fault) => write!(f, "the node has halted: {fault}"),
             Self::Panicked(message) => write!(f, "the node has panicked: {message}"),
             Self::Cancelled => f.write_str("the node's runtime was shut down"),
         }
@@ -51,29 +51,3 @@ impl fmt::Display for Failure {
 }
 
 impl std::error::Error for Failure {}
-
-/// Displays a message from `quorate-core`. Where its advice mentions a command or flag of the server, the
-/// equivalent API of this crate is appended.
-pub(crate) struct Translated<'a>(pub(crate) &'a str);
-
-impl fmt::Display for Translated<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const COUNTERPARTS: [(&str, &str); 9] = [
-            (
-                "quorate recover",
-                "restore with a backup, which Handle::backup_local makes on a node that still starts",
-            ),
-            ("member replace", "Handle::remove, and then add_learner and promote with an empty directory"),
-            ("member add", "Handle::add_learner"),
-            ("member remove", "Handle::remove"),
-            ("--cluster", "the founders of Config::new"),
-            ("--join", "a Config::new whose founders are the other members"),
-            ("--may-found", "Config::may_found"),
-            ("--id", "the id of Config::new"),
-            ("--data-dir", "the path of Files::open"),
-        ];
-        f.write_str(self.0)?;
-        let mut named = COUNTERPARTS.iter().filter(|(theirs, _)| self.0.contains(theirs));
-        named.try_for_each(|(theirs, ours)| write!(f, " [in quorate-tokio, '{theirs}' is {ours}]"))
-    }
-}

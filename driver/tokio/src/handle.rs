@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::Failure;
-use crate::error::Translated;
 use crate::random::random;
 use crate::request::{Look, TaskRequest};
 
@@ -289,7 +288,7 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// The node has stopped.
     pub async fn warnings(&self) -> Result<Vec<String>, CallError> {
-        self.look(|node| node.warnings().iter().map(|text| Translated(text).to_string()).collect()).await
+        self.look(|node| node.warnings()).await
     }
 
     /// Waits until the node has stopped. A server should await this alongside its listener, and exit when it

@@ -32,7 +32,6 @@ use tokio::time::{Sleep, sleep_until};
 use tracing::Instrument;
 
 use crate::clock::Clock;
-use crate::error::Translated;
 use crate::handle::{Handle, Shared};
 use crate::links::Links;
 use crate::random::random;
@@ -47,10 +46,6 @@ const MAX_REQUESTS: usize = 4096;
 /// The maximum time for which the task sleeps, in microseconds. Connection timeouts and a full disk have no
 /// timer of their own, so the task must wake up regularly to notice them.
 const MAX_SLEEP: Micros = 500_000;
-
-/// The maximum time, in microseconds, for which a leader holds back new writes to batch them while its disk
-/// fsyncs earlier writes.
-const GATHERING: Micros = 1_000;
 
 /// Starts a node as a task on the current tokio runtime, and returns a handle to it.
 ///
@@ -128,12 +123,9 @@ fn start<S: StateMachine>(
     let (now, links) = (clock.now(), Links::new(transport, settings.max_frame_bytes()));
     let mut node =
         create(settings, now, &mut actions).map_err(|error| StartError::Config(error.to_string()))?;
-    if !may_found {
-        node.never_found();
-    }
-    node.gather_writes(GATHERING);
-    node.close_silent_links();
-    node.scrub_every(scrub_interval.map(micros));
+    node.set_options(
+        node::Options::embedded().may_found(may_found).scrub_interval(scrub_interval.map(micros)),
+    );
     let waker = Arc::default();
     let disk = Disk::start(storage, &waker).map_err(StartError::System)?;
 
@@ -381,8 +373,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
                     cx.waker().wake_by_ref();
                 }
                 Action::CloseLink { link } => self.links.close(link, self.now.mono),
-                Action::Note(note) => tracing::info!("{}", Translated(&note.0)),
-                Action::Warn(note) => tracing::warn!("{}", Translated(&note.0)),
+                Action::Note(note) => tracing::info!("{}", note.0),
+                Action::Warn(note) => tracing::warn!("{}", note.0),
                 Action::Stopped => self.outcome = Some(Ok(())),
                 Action::Halt(fault) => self.outcome = Some(Err(Failure::Halted(fault))),
                 other => unreachable!("this driver has not asked for {:?}", mem::discriminant(&other)),

@@ -37,7 +37,7 @@ impl<S: StateMachine> Node<S> {
         match self.replica() {
             Some(replica) => self.founding.is_joining() && replica.applied().index == 0,
             // An empty founder that repairs itself may turn out to be an old member, and then keeps running.
-            None => self.founding.is_joining() || self.rejoining.is_enabled,
+            None => self.founding.is_joining() || self.options.repairs_itself,
         }
     }
 

@@ -13,7 +13,7 @@ use alloc::string::String;
 use super::database::Copies;
 use super::job::Work;
 use super::stored_log::needed_index;
-use super::{Action, Actions, Config, Fault, Job, Member, Node};
+use super::{Action, Actions, Config, Fault, Job, Member, Node, Options};
 use crate::raft::{LogId, LogIndex, Persist, PersistId};
 use crate::replica::{self, ReplicaView, StateMachine};
 use crate::storage::{BatchId, Damage, DiskBatch, DiskError, FileName, LogWriter, SaveSnapshot};
@@ -39,9 +39,6 @@ pub(super) struct DiskWork {
     /// Whether the last upkeep job failed or found the disk full. Used to log a full disk once, and not at
     /// every retry.
     has_failed: bool,
-    keeps_segments: bool,
-    /// Whether a test has called [`Node::prefer_snapshots`].
-    pub(super) prefers_snapshots: bool,
     /// The free space on the disk in bytes, if the driver has reported it.
     pub(super) free_bytes: Option<u64>,
     /// Why the last snapshot could not be saved, or `None` if it was saved.
@@ -74,12 +71,7 @@ impl DiskWork {
     /// written.
     pub(super) fn remains(&mut self) -> Self {
         let in_flight = core::mem::take(&mut self.in_flight);
-        Self {
-            in_flight,
-            keeps_segments: self.keeps_segments,
-            free_bytes: self.free_bytes,
-            ..Self::default()
-        }
+        Self { in_flight, free_bytes: self.free_bytes, ..Self::default() }
     }
 
     #[inline]
@@ -112,6 +104,7 @@ impl DiskWork {
         &mut self,
         member: &mut Member<S>,
         config: &Config,
+        options: &Options,
         out: &mut Actions<S>,
     ) {
         let Member { replica, log } = member;
@@ -125,22 +118,17 @@ impl DiskWork {
             let free_bytes = if is_full { 0 } else { self.free_bytes.unwrap_or(u64::MAX) };
             needed_index(log, replica.raft(), config, free_bytes, self.copies.as_deref())
         };
-        let Some(upkeep) = may_begin.then(|| log.next_upkeep(!self.keeps_segments, needed)).flatten() else {
+        let Some(upkeep) = may_begin.then(|| log.next_upkeep(!options.keeps_segments, needed)).flatten()
+        else {
             return;
         };
         (self.upkeep, self.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
-        self.offer_stored_log(member, config);
+        self.offer_stored_log(member, config, options);
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Sets whether old log segments are always unlinked instead of being recycled. Their contents are then
-    /// never overwritten, so a driver can archive them as hard links.
-    pub fn keep_segments(&mut self, keeps: bool) {
-        self.disk.keeps_segments = keeps;
-    }
-
     /// Encodes a `Persist` request of the Raft core as a log batch, and hands the batch to the driver.
     pub(super) fn persist(&mut self, persist: &Persist, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
@@ -150,7 +138,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.log_bytes += packed.len() as u64;
         let batch = member.log.persist_chunks(persist, packed);
         if persist.snapshot.is_some() {
-            self.disk.offer_stored_log(member, &self.config);
+            self.disk.offer_stored_log(member, &self.config, &self.options);
         }
         self.disk.submit(batch, Some(persist.id), out);
     }

@@ -22,6 +22,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use super::options::Advice;
 use crate::codec::peer::{Facts, Severity};
 use crate::raft::{DiskId, LogIndex, NodeId};
 use crate::storage::ClusterId;
@@ -29,6 +30,8 @@ use crate::storage::ClusterId;
 /// The local knowledge against which a peer's handshake is checked.
 #[derive(Debug)]
 pub(super) struct Known {
+    /// The means that the reader of a rejection has. All nodes of a cluster run the same program.
+    pub(super) advice: Advice,
     /// The id of this node.
     pub(super) own: NodeId,
     /// The id of this node's cluster, or `None` if its directory belongs to no cluster yet.
@@ -63,9 +66,12 @@ pub(super) struct Rejection {
 pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejection> {
     let reject = |severity, text| Err(Rejection { text, severity });
     let of_members = |severity| if known.is_authoritative { severity } else { Severity::Retry };
-    let id = facts.node;
+    let (id, advice) = (facts.node, known.advice);
     if id == known.own {
-        return reject(Severity::Retry, format!("node id {id} is used twice: give each node its own --id"));
+        return reject(
+            Severity::Retry,
+            format!("node id {id} is used twice: give each node its own {}", advice.id()),
+        );
     }
     if let Some(text) = foreign_cluster(known.own, known.cluster, facts) {
         return reject(Severity::Identity, text);
@@ -89,9 +95,9 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
         return reject(
             of_members(Severity::Stranger(known.commit)),
             format!(
-                "node {id} is not a member of this cluster as node {} knows it; to add it: quorate member add \
-                 {id}=PEER/CLIENT",
-                known.own
+                "node {id} is not a member of this cluster as node {} knows it; to add it: {}",
+                known.own,
+                advice.adding(id)
             ),
         );
     };
@@ -106,16 +112,17 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
             if known.commit > 0 { of_members(Severity::Replaced(known.commit)) } else { Severity::Identity },
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
-                 restore its directory, or remove node {id} and add it again with its new disk: run 'quorate member \
-                 replace {id}=PEER/CLIENT', and start it with --join when that command asks for it",
-                facts.disk
+                 restore its directory, or remove node {id} and add it again with its new disk: {}",
+                facts.disk,
+                advice.replace_and_start(id)
             ),
         );
     }
     if applies && known.cluster.is_none() && !known.is_joining && facts.cluster.is_none() {
         let text = format!(
             "node {id} has lost its data and waits for its old cluster, so no new cluster is founded; if that \
-             cluster has no majority left, stop all nodes and run 'quorate recover'"
+             cluster has no majority left, stop all nodes and {}",
+            advice.recover("run 'quorate recover'")
         );
         return reject(Severity::Retry, text);
     }
@@ -125,10 +132,12 @@ pub(super) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<
         let text = match facts.founders == !known.founders {
             true => format!(
                 "node {id} and node {own} do not found a cluster, because one of them waits to be added: it has \
-                 --may-found no, or an existing cluster has called it; see its log"
+                 {}, or an existing cluster has called it; see its log",
+                advice.may_found(false)
             ),
             false => format!(
-                "node {id} and node {own} were started with different lists in --cluster; use the same list for both"
+                "node {id} and node {own} were started with different lists in {}; use the same list for both",
+                advice.founders()
             ),
         };
         return reject(Severity::Retry, text);
@@ -169,9 +178,28 @@ mod tests {
         }
     }
 
+    #[test]
+    fn embedded_node_advises_methods_and_no_command_or_flag() {
+        let known = || Known { advice: Advice::Methods, ..known() };
+        let unformed = || Known { cluster: None, member: Some(None), ..known() };
+        let founder = |founders| Facts { cluster: None, founders, ..facts() };
+        for (known, facts, applies) in [
+            (Known { own: NodeId(3), ..known() }, facts(), false),
+            (Known { member: None, ..known() }, facts(), false),
+            (known(), Facts { disk: DiskId(34), ..facts() }, false),
+            (unformed(), founder(1), true),
+            (unformed(), founder(2), false),
+            (unformed(), founder(!1), false),
+        ] {
+            let text = check_peer(&known, &facts, applies).expect_err("it is rejected").text;
+            assert!(text.contains("::") && !text.contains("quorate") && !text.contains("--"), "{text}");
+        }
+    }
+
     fn known() -> Known {
         let member = Some(Some(DiskId(33)));
         Known {
+            advice: Advice::Commands,
             own: NodeId(1),
             cluster: Some(7),
             is_joining: false,

@@ -63,7 +63,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `event.rs`, `action.rs` | the input and the output of a step |
-//! | `config.rs` | the settings |
+//! | `config.rs`, `options/` | the settings, and the options with their presets |
 //! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
@@ -114,6 +114,7 @@ mod handshake;
 mod job;
 mod links;
 mod notices;
+mod options;
 mod packing;
 mod peers;
 mod promises;
@@ -149,6 +150,7 @@ pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use job::{Job, Pace};
+pub use options::Options;
 pub use status::{Counters, Phase, Roster, Status};
 pub use tracking::Tracked;
 pub use vitals::Reports;
@@ -218,6 +220,7 @@ use transfers::Transfers;
 /// ```
 pub struct Node<S: StateMachine> {
     config: Config,
+    options: Options,
     now: Now,
     phase: Phase,
     /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
@@ -247,9 +250,7 @@ pub struct Node<S: StateMachine> {
 
     // State about peers and the connections to them.
     links: Links,
-    /// The detector for dead connections. `None` unless the driver has called
-    /// [`close_silent_links`](Self::close_silent_links).
-    silence: Option<silence::Silence>,
+    silence: silence::Silence,
     roster: Arc<Roster>,
     rejections: PeerRejections,
     duplicates: Duplicates,
@@ -262,8 +263,6 @@ pub struct Node<S: StateMachine> {
     subscriptions: Subscriptions,
     /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
     tracking: Option<Box<tracking::Tracking>>,
-    max_tracked_keys: usize,
-    gathering: crate::time::Micros,
     memory_budget: crate::budget::MemoryBudget,
     watch: vitals::Watch,
     /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
@@ -327,6 +326,7 @@ impl<S: StateMachine> Node<S> {
         let founding = Founding::new(own, &config.founders);
         Self {
             config,
+            options: Options::default(),
             now,
             phase: Phase::Recovering,
             fault: None,
@@ -344,7 +344,7 @@ impl<S: StateMachine> Node<S> {
             draining: None,
             stopping: None,
             links: Links::new(own, configured, rng),
-            silence: None,
+            silence: Default::default(),
             roster: Arc::default(),
             rejections: PeerRejections::default(),
             duplicates: Duplicates::default(),
@@ -354,8 +354,6 @@ impl<S: StateMachine> Node<S> {
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
             tracking: None,
-            max_tracked_keys: usize::MAX,
-            gathering: 0,
             memory_budget: Default::default(),
             watch: vitals::Watch::default(),
             awaited_amendment: None,
@@ -374,14 +372,6 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Allows the log on disk to grow beyond [`Config::snapshot_log_bytes`], as long as replaying it at a
-    /// restart takes no longer. See [`Replica::measure_log_by_restart`] for the meaning of `entry_cost`.
-    ///
-    /// Call this before the first step.
-    pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
-        self.startup.entry_cost = Some(entry_cost);
-    }
-
     /// Scales the node's memory limits (queues, log in memory, caches) to the memory that the process may use.
     /// Call this whenever `memory_budget` changes.
     pub fn set_allowance(&mut self, memory_budget: crate::budget::MemoryBudget) {
@@ -391,53 +381,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Enables or disables thrifty replication, in which the leader sends sequential writes to a majority at
-    /// once and to the other peers in batches. See [`Replica::set_thrifty`].
-    pub fn set_thrifty(&mut self, is_thrifty: bool) {
-        self.startup.is_thrifty = is_thrifty;
-        if let Some(member) = &mut self.member {
-            member.replica.set_thrifty(is_thrifty);
-        }
-    }
-
     /// Sets the `runner` that executes scripts. See [`Replica::run_scripts`].
     ///
     /// Call this before the first step.
     pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
         self.startup.runner = Some(runner);
-    }
-
-    /// Moves commands whose estimated work reaches `threshold` off the event loop, as [`Action::RunTask`]. Also
-    /// allows commands that are larger than a log entry, which are replicated in fragments. See
-    /// [`Replica::defer_heavy_work`].
-    ///
-    /// Call this before the first step, on all members. Later calls change the threshold.
-    pub fn defer_heavy_work(&mut self, threshold: u64) {
-        if self.has_database() {
-            return;
-        }
-        self.startup.heavy_work = Some(threshold);
-        if let Some(member) = &mut self.member {
-            member.replica.defer_heavy_work(threshold);
-        }
-    }
-
-    /// Returns whether the driver has called `defer_heavy_work`.
-    #[doc(hidden)]
-    pub const fn defers_heavy_work(&self) -> bool {
-        self.startup.heavy_work.is_some()
-    }
-
-    /// Allows a read to return its reply in chunks ([`Outcome::Piece`](replica::Outcome::Piece)), so that even
-    /// a very large reply does not stall a step. See [`StateMachine::query_in_pieces`].
-    ///
-    /// Call this before the first step, either on all members or on none.
-    ///
-    /// The gateway's `Connection` requests the remaining chunks automatically. The node keeps a frozen view of
-    /// the data until the last chunk is read or [`Event::ConnectionClosed`] arrives. If a chunk arrives for a
-    /// connection that is already closed, step that event again so that the view is freed.
-    pub fn reply_in_pieces(&mut self) {
-        self.startup.replies_in_chunks = true;
     }
 
     /// Handles a single event and returns the resulting actions. Prefer [`step_into`](Self::step_into) for

@@ -229,8 +229,17 @@ impl<S: StateMachine> Node<S> {
         let is_authoritative = self.member.is_none() || (self.is_member_at(commit) && !may_be_rolled_back);
         let is_joining = self.founding.is_joining() && self.member.is_none();
         let (own, has_leader) = (self.config.raft.id, self.leader.is_some());
-        let known =
-            Known { own, cluster, is_joining, founders, commit, has_leader, is_authoritative, member };
+        let known = Known {
+            advice: self.options.advice,
+            own,
+            cluster,
+            is_joining,
+            founders,
+            commit,
+            has_leader,
+            is_authoritative,
+            member,
+        };
         // Anything can connect to us, for example a leftover machine of an earlier cluster at these addresses.
         // A peer of another cluster is therefore evidence against this node only if we dialled the member's
         // known address ourselves, and our settings name no other address for it.

@@ -391,7 +391,8 @@ impl<S: StateMachine> Node<S> {
         }
         Fault::Fenced(format!(
             "{finding}; remove node {own} and add it again with an empty directory; to restore \
-             a whole cluster: quorate recover on the newest directory"
+             a whole cluster: {}",
+            self.options.advice.recover("quorate recover on the newest directory")
         ))
     }
 

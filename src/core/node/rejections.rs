@@ -88,12 +88,12 @@ impl<S: StateMachine> Node<S> {
             // that it is logged only once.
             Severity::Stranger(_) if self.member.is_none() && self.founding.is_joining() => {
                 format!(
-                    "this node is not a member yet; to add it: quorate member add {}=PEER/CLIENT",
-                    self.config.raft.id
+                    "this node is not a member yet; to add it: {}",
+                    self.options.advice.adding(self.config.raft.id)
                 )
             }
             // The peer's text advises a restore or a replacement by hand, which would only disturb the repair.
-            Severity::Replaced(_) if self.member.is_none() && self.repairs_itself() => {
+            Severity::Replaced(_) if self.member.is_none() && self.options.repairs_itself => {
                 format!(
                     "node {peer} knows this node with another disk; self-repair needs no command for that"
                 )
@@ -193,9 +193,10 @@ impl<S: StateMachine> Node<S> {
     /// Builds the fault with which a removed node halts. Its message explains how to add the node again.
     fn removal_fault(&self) -> Fault {
         Fault::Fenced(format!(
-            "node {} was removed from the cluster; to bring it back, start it with an empty directory and --join, then add \
+            "node {} was removed from the cluster; to bring it back, start it with an empty directory and {}, then add \
              it again",
-            self.config.raft.id
+            self.config.raft.id,
+            self.options.advice.joining()
         ))
     }
 }

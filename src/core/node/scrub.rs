@@ -39,8 +39,6 @@ const MAX_REST: Micros = 250_000;
 /// The schedule and the progress of this node's scrubs, and the damage that they have found.
 #[derive(Default)]
 pub(super) struct Scrubs {
-    /// The value given to [`Node::scrub_every`].
-    pub(super) interval: Option<Micros>,
     /// The time at which the next regular scrub begins. `None` until it has been drawn.
     due_at: Option<Micros>,
     /// The time at which all files were last read, by a scrub or by recovery.
@@ -64,18 +62,14 @@ enum Progress {
     Resting(Box<Scrub>),
 }
 
-impl<S: StateMachine> Node<S> {
-    /// Makes the node read its files once within each `interval`, in microseconds, and replace any damaged file
-    /// from its memory. `None`, the default, turns regular scrubs off. The interval may be changed at any time.
-    ///
-    /// A scrub runs as a series of jobs, for which the driver should [bypass the page
-    /// cache](Job::reads_past_cache).
-    pub fn scrub_every(&mut self, interval: Option<Micros>) {
-        if mem::replace(&mut self.scrubs.interval, interval) != interval {
-            self.scrubs.due_at = None;
-        }
+impl Scrubs {
+    /// Forgets when the next scrub is due, because the interval has changed.
+    pub(super) fn reschedule(&mut self) {
+        self.due_at = None;
     }
+}
 
+impl<S: StateMachine> Node<S> {
     /// Asks for a scrub that begins now, or after the scrub that is in progress. Returns the value that
     /// [`Vitals::scrubs`] reaches when that scrub has ended, or `None` if this node is not running.
     pub fn start_scrub(&mut self) -> Option<u64> {
@@ -102,7 +96,8 @@ impl<S: StateMachine> Node<S> {
                 self.note_replaced(file, out);
             }
         }
-        let Some(interval) = self.scrubs.interval.filter(|_| !planted!("files-are-never-scrubbed")) else {
+        let Some(interval) = self.options.scrub_interval.filter(|_| !planted!("files-are-never-scrubbed"))
+        else {
             return;
         };
         // Draw the time, so that nodes which started together do not read together.

@@ -40,8 +40,6 @@ const SENDS_CLAIMS: u16 = 5;
 /// What protects this node from founding a second cluster.
 #[derive(Debug, Default)]
 pub(super) struct Caution {
-    /// Whether the driver has called [`Node::never_found`].
-    pub(super) never_founds: bool,
     /// The time before which this founder does not found.
     pub(super) listens_until: Option<Micros>,
     probation_until: Micros,
@@ -51,26 +49,19 @@ pub(super) struct Caution {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Makes this node wait to be added or repaired if its directory is empty, even if it is one of
-    /// [the founders](super::Config::founders). Call this before the first step, at every start after the first.
-    ///
-    /// A founder that has lost its directory otherwise founds a second cluster, if it reaches the other founders
-    /// with empty directories, or is the only founder, and no old member reaches it in time.
-    pub fn never_found(&mut self) {
-        self.caution.never_founds = true;
-    }
-
     /// Decides whether and when this node may found, after it has found its directory empty.
     pub(super) fn restrain_founding(&mut self, out: &mut Actions<S>) {
         if self.founding.is_joining() {
             return;
         }
-        if self.caution.never_founds {
+        if !self.options.may_found {
             self.founding.wait_to_be_added();
-            let text = "the directory is empty, so this node waits until a cluster adds or replaces it; only for the \
-                        first start of a new cluster, use --may-found yes";
-            out.warn(text.into());
-        } else if self.repairs_itself() && !planted!("repairing-founder-does-not-listen") {
+            out.warn(format!(
+                "the directory is empty, so this node waits until a cluster adds or replaces it; only for the first \
+                 start of a new cluster, use {}",
+                self.options.advice.may_found(true)
+            ));
+        } else if self.options.repairs_itself && !planted!("repairing-founder-does-not-listen") {
             self.caution.listens_until = Some(self.now.mono.saturating_add(LISTENING));
         }
     }
@@ -143,12 +134,12 @@ impl<S: StateMachine> Node<S> {
         let (founders, members) = (&self.config.founders, &self.roster.configuration.members);
         let others: Vec<_> =
             members.keys().filter(|id| !founders.contains_key(id)).map(NodeId::to_string).collect();
-        let may_found = !self.caution.never_founds && founders.contains_key(&self.config.raft.id);
+        let may_found = self.options.may_found && founders.contains_key(&self.config.raft.id);
         (may_found && !others.is_empty()).then(|| {
             format!(
-                "could found a second cluster without node {} if it loses its directory; restart it with \
-                 --may-found no",
-                others.join(", ")
+                "could found a second cluster without node {} if it loses its directory; restart it with {}",
+                others.join(", "),
+                self.options.advice.may_found(false)
             )
         })
     }

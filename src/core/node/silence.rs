@@ -33,24 +33,20 @@ const MIN_SILENT_TIMEOUTS: u64 = 10;
 pub(super) struct Silence(BTreeMap<LinkId, u64>);
 
 impl<S: StateMachine> Node<S> {
-    /// Enables keep-alives: the node pings its peers once a second, and closes a connection on which nothing
-    /// has arrived for 5 s or ten election timeouts, whichever is longer. Call this if the transport may not
-    /// notice a dead connection.
-    pub fn close_silent_links(&mut self) {
-        self.silence.get_or_insert_default();
-    }
-
     #[inline]
     pub(super) fn heard(&mut self, link: LinkId) {
-        if let Some(silence) = &mut self.silence {
-            silence.0.remove(&link);
+        if self.options.closes_silent_links {
+            self.silence.0.remove(&link);
         }
     }
 
     /// Runs once a second. Closes the connections that have been silent for too long, and pings the others.
     /// Peers whose build does not understand pings are exempt.
     pub(super) fn housekeep_silence(&mut self, out: &mut Actions<S>) {
-        let Some(Silence(rounds)) = &mut self.silence else { return };
+        if !self.options.closes_silent_links {
+            return;
+        }
+        let rounds = &mut self.silence.0;
         let links: Vec<_> = self.links.open_at(1).collect();
         *rounds = links.iter().map(|(_, link)| (*link, rounds.get(link).map_or(0, |it| it + 1))).collect();
         let patience = MIN_SILENT_SECONDS

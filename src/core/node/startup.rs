@@ -58,14 +58,6 @@ pub(super) struct Startup<S: StateMachine> {
     forming: Option<Recovered>,
     /// The state on disk that was given to [`Node::open`], once its records have been read.
     pub(super) database: Option<Box<Handed<S>>>,
-    /// The value given to [`Node::measure_log_by_restart`], which is passed to the replica when it starts.
-    pub(super) entry_cost: Option<u64>,
-    /// The value given to [`Node::set_thrifty`], which is passed to the replica when it starts.
-    pub(super) is_thrifty: bool,
-    /// Whether the driver has called [`Node::reply_in_pieces`].
-    pub(super) replies_in_chunks: bool,
-    /// The threshold given to [`Node::defer_heavy_work`], which is passed to the replica when it starts.
-    pub(super) heavy_work: Option<u64>,
     /// The script runner given to [`Node::run_scripts`], which is moved into the replica when it starts.
     pub(super) runner: Option<Box<dyn Runner<S>>>,
     /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
@@ -87,27 +79,10 @@ impl<S: StateMachine> Startup<S> {
             repairing: None,
             forming: None,
             database: None,
-            entry_cost: None,
-            is_thrifty: false,
-            replies_in_chunks: false,
-            heavy_work: None,
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
             has_founded: false,
-        }
-    }
-
-    /// Returns the state for another startup with the same settings.
-    pub(super) fn settings(&mut self) -> Self {
-        let Self { entry_cost, is_thrifty, replies_in_chunks, heavy_work, .. } = *self;
-        Self {
-            entry_cost,
-            is_thrifty,
-            replies_in_chunks,
-            heavy_work,
-            runner: self.runner.take(),
-            ..Self::new()
         }
     }
 
@@ -116,23 +91,6 @@ impl<S: StateMachine> Startup<S> {
     fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
         self.repairing = Some((recovered, state));
         out.push(Action::Job(Job::new(Work::Mend(mend))));
-    }
-
-    /// Applies the settings that the driver made before the replica existed.
-    fn configure(&mut self, replica: &mut Replica<S>) {
-        replica.set_thrifty(self.is_thrifty);
-        if self.replies_in_chunks {
-            replica.reply_in_pieces();
-        }
-        if let Some(runner) = self.runner.take() {
-            replica.run_scripts(runner);
-        }
-        if let Some(threshold) = self.heavy_work {
-            replica.defer_heavy_work(threshold);
-        }
-        if let Some(cost) = self.entry_cost {
-            replica.measure_log_by_restart(cost);
-        }
     }
 }
 
@@ -158,7 +116,7 @@ impl<S: StateMachine> Node<S> {
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
             Err(error) if error.is_loss() => {
-                self.lose_disk(error.finding(), Fault::Directory(error.to_string()))
+                self.lose_disk(error.finding(), Fault::Directory(self.options.advice.explain(&error)))
             }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
             Ok(Opened::Unformed(identity)) => {
@@ -169,7 +127,7 @@ impl<S: StateMachine> Node<S> {
                 self.founding.learn(identity.node, identity.disk, None);
                 self.enter(Phase::Forming);
                 self.restrain_founding(out);
-                if !self.explain_wait(out) && !self.caution.never_founds {
+                if !self.explain_wait(out) && self.options.may_found {
                     self.notices.log_missing_founders(&self.founding, out);
                 }
                 self.update_peers(out);
@@ -467,12 +425,15 @@ impl<S: StateMachine> Node<S> {
             self.startup.applied_at_start = replica.applied().index;
             self.remove_spare_snapshot(out);
         }
-        self.startup.configure(&mut replica);
+        self.options.configure(&mut replica);
+        if let Some(runner) = self.startup.runner.take() {
+            replica.run_scripts(runner);
+        }
         replica.set_allowance(self.memory_budget);
         replica.choose_reply_hashing(replica.digest());
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
-        self.disk.offer_stored_log(self.member.insert(Member { replica, log }), &self.config);
+        self.disk.offer_stored_log(self.member.insert(Member { replica, log }), &self.config, &self.options);
         self.scrubs.read_at = self.now.mono;
         self.process_number = self.name_process();
         self.check_reach();
@@ -500,8 +461,10 @@ impl<S: StateMachine> Node<S> {
             if (peer, client) != (&flag.peer, &flag.client) {
                 let text = format!(
                     "the cluster knows node {id} as {peer}/{client}, and that counts; the settings here say {}/{}; if it has \
-                     moved there: quorate member move {id}={}/{}",
-                    flag.peer, flag.client, flag.peer, flag.client
+                     moved there: {}",
+                    flag.peer,
+                    flag.client,
+                    self.options.advice.moving(*id, flag)
                 );
                 out.warn(text);
             }

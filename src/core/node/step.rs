@@ -140,7 +140,7 @@ impl<S: StateMachine> Node<S> {
             self.tend_database(out);
         }
         match &mut self.member {
-            Some(member) => self.disk.start_upkeep(member, &self.config, out),
+            Some(member) => self.disk.start_upkeep(member, &self.config, &self.options, out),
             None => self.move_files_when_quiet(out),
         }
         self.finish_stop(out);
@@ -272,7 +272,9 @@ impl<S: StateMachine> Node<S> {
             }
             replica::Action::DropSnapshot { snapshot } => self.drop_incoming(snapshot, out),
             replica::Action::ClockCorrected(correction) => {
-                if let Some(trouble) = correction.trouble() {
+                if let Some(trouble) =
+                    correction.describe(self.options.advice == super::options::Advice::Commands)
+                {
                     out.warn(trouble);
                 }
             }

@@ -62,14 +62,19 @@ impl DiskWork {
     /// Tells the replica which entries can be read from the disk. Called whenever segments are given up, or
     /// the log switches to another snapshot.
     #[cold]
-    pub(super) fn offer_stored_log<S: StateMachine>(&mut self, member: &mut Member<S>, config: &Config) {
+    pub(super) fn offer_stored_log<S: StateMachine>(
+        &mut self,
+        member: &mut Member<S>,
+        config: &Config,
+        options: &super::Options,
+    ) {
         let Member { replica, log } = member;
         let mut snapshot_len = log.snapshot_len();
         if let Some(copies) = &mut self.copies {
             (_, copies.kept_from) = log.stored(config.snapshot_log_bytes.unwrap_or(0));
             snapshot_len = u64::MAX;
         }
-        let (first, shorter_from) = log.stored(if self.prefers_snapshots { 0 } else { snapshot_len });
+        let (first, shorter_from) = log.stored(if options.prefers_snapshots { 0 } else { snapshot_len });
         if !planted!("log-on-disk-is-not-sent") {
             replica.set_stored_log(first, shorter_from);
         }
@@ -77,13 +82,6 @@ impl DiskWork {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Makes this node send its snapshot even if the entries that the snapshot covers are shorter. For tests,
-    /// whose tiny logs would otherwise leave the installation of snapshots untested.
-    #[doc(hidden)]
-    pub fn prefer_snapshots(&mut self) {
-        self.disk.prefers_snapshots = true;
-    }
-
     /// Starts a job that reads about `max_bytes` of the entries `from..=last` for the follower `to`.
     #[cold]
     pub(super) fn read_entries(
@@ -108,7 +106,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.entries_read += entries.len() as u64;
         self.inbox.push(replica::Event::EntriesRead { to, from, entries });
         if unreadable.is_some_and(|segment| member.log.stop_reading(segment)) {
-            self.disk.offer_stored_log(member, &self.config);
+            self.disk.offer_stored_log(member, &self.config, &self.options);
             self.start_scrub();
         }
     }

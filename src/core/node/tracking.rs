@@ -169,12 +169,6 @@ pub struct Tracked {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Sets the maximum number of distinct keys that this node tracks for its clients' caches. Beyond the
-    /// limit, keys are invalidated even though they have not changed.
-    pub fn limit_tracked_keys(&mut self, most: usize) {
-        self.max_tracked_keys = most;
-    }
-
     #[doc(hidden)]
     pub fn tracked(&self) -> Tracked {
         self.tracking.as_ref().map_or(Tracked::default(), |it| Tracked {
@@ -208,7 +202,7 @@ impl<S: StateMachine> Node<S> {
             (Interest::Read(keys), Some(it)) => {
                 for entry in keys.into_iter().map(|key| (key, connection)) {
                     it.register(&entry);
-                    it.shrink(&entry, (self.max_tracked_keys, self.memory_budget), 2, out);
+                    it.shrink(&entry, (self.options.max_tracked_keys, self.memory_budget), 2, out);
                 }
             }
             (Interest::Unread(keys), Some(it)) => {
@@ -271,7 +265,7 @@ impl<S: StateMachine> Node<S> {
         if now - it.fresh_at >= bound {
             it.invalidate_all(now, out);
         }
-        it.shrink(&Default::default(), (self.max_tracked_keys, self.memory_budget), 4096, out);
+        it.shrink(&Default::default(), (self.options.max_tracked_keys, self.memory_budget), 4096, out);
         let (tag, deadline) = (self.requests.tag(), now.saturating_add(bound));
         it.probes.truncate(PROBES as usize);
         it.probes.push_front((tag, now));

@@ -123,17 +123,25 @@ impl ClockCorrection {
     /// Returns a warning for the operator if the correction suggests that clocks were set or are drifting too
     /// fast. Returns `None` for the normal drift between healthy clocks.
     pub fn trouble(&self) -> Option<String> {
+        self.describe(true)
+    }
+
+    /// Like `trouble`, but speaks of keys and TTLs only if the state `has_keys`.
+    pub(crate) fn describe(&self, has_keys: bool) -> Option<String> {
         let Self { by_ms, after } = *self;
+        let (effect, counted) = match has_keys {
+            true => ("; keys with a date follow it, and TTLs stay as they are", "TTLs are"),
+            false => ("", "the time of the state is"),
+        };
         if by_ms.unsigned_abs() >= SET {
             return Some(format!(
-                "Unix time was corrected by {by_ms} ms, as the clocks of a majority show it; keys with a \
-                 date follow it, and TTLs stay as they are"
+                "Unix time was corrected by {by_ms} ms, as the clocks of a majority show it{effect}"
             ));
         }
         let parted = after.filter(|after| by_ms.unsigned_abs().saturating_mul(1_000_000) > *after)?;
         Some(format!(
             "the wall clocks and the elapsed time of this machine have parted by {} ms in {} s: check its \
-             clock, because TTLs are counted by it",
+             clock, because {counted} counted by it",
             by_ms.abs(),
             parted / 1_000_000
         ))

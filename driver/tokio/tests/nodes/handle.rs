@@ -141,7 +141,10 @@ async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
     nodes[2].shutdown().await.unwrap();
     site.disks[2] = memory::Disk::default();
     let advice = site.start::<0>(3).ended().await.unwrap_err().to_string();
-    assert!(advice.contains("is Handle::remove, and then add_learner"), "{advice}");
+    assert!(
+        advice.contains("Handle::remove(3), and then add_learner") && !advice.contains("quorate "),
+        "{advice}"
+    );
 
     let leader = &nodes[leader(&nodes[..2]).await];
     leader.remove(3).await.unwrap();

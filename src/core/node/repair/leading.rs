@@ -244,7 +244,10 @@ impl<S: StateMachine> Node<S> {
             _ if self.links.link_of(*node).is_none()
                 && self.links.applicants().iter().all(|it| it.1 != *node) =>
             {
-                "it does not answer; start it, or end the repair with 'quorate member remove'".into()
+                format!(
+                    "it does not answer; start it, or end the repair with {}",
+                    self.options.advice.removing()
+                )
             }
             Some(member) if member.disk != record.lost.disk => match raft.snapshot_percent(*node) {
                 Some(percent) => format!("it receives the data ({percent} %)"),

@@ -21,8 +21,6 @@ use crate::time::Micros;
 /// The state of a node's own repair.
 #[derive(Debug, Default)]
 pub(in crate::node) struct Rejoining {
-    /// Whether the driver has called [`Node::repair_itself`].
-    pub(in crate::node) is_enabled: bool,
     /// The proof that the disk has lost data, from its discovery until the node gives up the directory.
     loss: Option<String>,
     stage: Stage,
@@ -43,20 +41,6 @@ enum Stage {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Makes this node ask to be replaced, instead of halting, if its data directory is damaged, rolled back or
-    /// empty. Call this before the first step.
-    ///
-    /// The node moves its files into a [folder](FileName::Damaged), and starts again with a new disk id. The
-    /// leader then removes the member, adds it again, and promotes it if it was a voter. The node deletes the
-    /// folder once its addition is committed. This needs cluster version 8, and a majority without the node.
-    ///
-    /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
-    /// The ids of log batches start at 1 again after a repair. A node whose state is [on disk](Self::open) ignores
-    /// this call, because it cannot set its database aside.
-    pub fn repair_itself(&mut self) {
-        self.rejoining.is_enabled = !self.has_database();
-    }
-
     /// Halts the node with `fault`, because its disk has lost data as `finding` describes. A node that repairs
     /// itself gives up its directory instead.
     pub(in crate::node) fn lose_disk(&mut self, finding: String, fault: Fault) {
@@ -66,7 +50,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Records that the fault with which this node is about to halt proves a loss of data.
     pub(in crate::node) fn note_loss(&mut self, finding: String) {
-        self.rejoining.loss = Some(finding).filter(|_| self.rejoining.is_enabled);
+        self.rejoining.loss = Some(finding).filter(|_| self.options.repairs_itself);
     }
 
     /// Returns whether this node asks the leader to replace it. It does so until it knows that its addition is
@@ -77,18 +61,13 @@ impl<S: StateMachine> Node<S> {
             Some(replica) => !self.is_member_at(replica.raft().status().commit),
             None => self.founding.is_joining(),
         };
-        is_outside && (self.rejoining.is_enabled || !self.rejoining.folders.is_empty())
-    }
-
-    /// Returns whether self-repair is on.
-    pub(in crate::node) fn repairs_itself(&self) -> bool {
-        self.rejoining.is_enabled
+        is_outside && (self.options.repairs_itself || !self.rejoining.folders.is_empty())
     }
 
     /// Handles a member's statement that it knows this empty node's id with another disk. Returns `false` if
     /// this node does not repair itself.
     pub(in crate::node) fn apply_as_empty(&mut self, out: &mut Actions<S>) -> bool {
-        if !self.rejoining.is_enabled {
+        if !self.options.repairs_itself {
             return false;
         }
         if self.rejoining.since.is_none() {
@@ -121,8 +100,10 @@ impl<S: StateMachine> Node<S> {
         let Some(folder) = self.rejoining.folders.last() else { return false };
         out.warn(format!(
             "this node waits for a leader to replace it, and keeps its old files in {folder}; if the other \
-             nodes have lost their data too, stop all nodes and run 'quorate recover' on their directories; a \
-             node that was removed from the cluster must be added with 'quorate member add'"
+             nodes have lost their data too, stop all nodes and {}; a node that was removed from the cluster must be \
+             added again: {}",
+            self.options.advice.recover("run 'quorate recover' on their directories"),
+            self.options.advice.adding(self.config.raft.id)
         ));
         true
     }
@@ -137,7 +118,7 @@ impl<S: StateMachine> Node<S> {
             self.member.is_some() || self.config.founders.keys().any(|id| *id != self.config.raft.id);
         let finding = match self.rejoining.loss.take().filter(|_| is_loss && has_peers) {
             Some(finding) if self.stopping.is_none() && self.draining.is_none() => finding,
-            None if self.rejoining.is_enabled && planted!("every-fault-starts-a-repair") => String::new(),
+            None if self.options.repairs_itself && planted!("every-fault-starts-a-repair") => String::new(),
             _ => return false,
         };
         out.warn(format!("this disk lost synced data: {finding}; this node asks to be replaced"));
@@ -145,7 +126,10 @@ impl<S: StateMachine> Node<S> {
         self.dismiss_tracking(out);
         self.links.all().for_each(|link| out.push(Action::CloseLink { link }));
         let mut old = mem::replace(self, Self::blank(self.config.clone(), self.now));
-        self.inherit_settings(&mut old);
+        // The node keeps what its driver has set, and knows of the work that is still running.
+        (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
+        (self.options, self.memory_budget) = (old.options, old.memory_budget);
+        (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         if let Some(Member { mut replica, .. }) = old.member.take() {
             self.startup.runner = replica.take_runner();
             out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
@@ -155,19 +139,8 @@ impl<S: StateMachine> Node<S> {
         let markers = [Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure];
         markers.into_iter().for_each(|pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
         let (stage, since) = (Stage::Waiting(markers.len()), Some(self.now.mono));
-        self.rejoining = Rejoining { is_enabled: true, stage, since, ..Rejoining::default() };
+        self.rejoining = Rejoining { stage, since, ..Rejoining::default() };
         true
-    }
-
-    /// Takes over from `old`, the earlier state of this node, what the driver has set and what is still running.
-    fn inherit_settings(&mut self, old: &mut Self) {
-        self.startup = old.startup.settings();
-        self.disk = old.disk.remains();
-        self.silence = old.silence.take();
-        self.caution.never_founds = old.caution.never_founds;
-        (self.max_tracked_keys, self.gathering) = (old.max_tracked_keys, old.gathering);
-        (self.memory_budget, self.scrubs.interval) = (old.memory_budget, old.scrubs.interval);
-        (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
     }
 
     /// Handles a finished job while the node gives up its directory. Returns the job if the node is not doing so.
@@ -231,9 +204,11 @@ impl<S: StateMachine> Node<S> {
             out.push(Action::Job(Job::new(Work::Remove { file, remove: RemoveFile::new(file) })));
         }
         for folder in foreign {
+            let has_command = self.options.advice == crate::node::options::Advice::Commands;
+            let look = if has_command { "'quorate recover --dry-run' shows them; " } else { "" };
             out.warn(format!(
                 "{folder} is kept, because it is not from this cluster and may hold writes that this cluster \
-                 lacks; 'quorate recover --dry-run' shows them; delete the folder if you do not need them"
+                 lacks; {look}delete the folder if you do not need them"
             ));
         }
     }

@@ -278,7 +278,7 @@ impl<S: StateMachine> Node<S> {
             self.requests.reads.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.asked.id);
         let long = &mut self.requests.long;
         match (&outcome, waiting) {
-            (Outcome::Piece(_), Some(id)) if self.startup.replies_in_chunks => {
+            (Outcome::Piece(_), Some(id)) if self.options.replies_in_chunks => {
                 _ = long.at_peers.insert(id, (link, theirs))
             }
             (Outcome::Piece(_), _) => {

@@ -221,20 +221,11 @@ impl Writes {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Lets a leader hold back new writes for up to `time` microseconds while its disk is still fsyncing
-    /// earlier uncommitted writes. The default of 0 disables this.
-    ///
-    /// The disk could not take the new writes any sooner, and as a batch they share their messages to the
-    /// followers.
-    pub fn gather_writes(&mut self, time: crate::time::Micros) {
-        self.gathering = time;
-    }
-
     /// Returns whether new writes should wait so that they can be batched. The wait needs no timer, because
     /// both the end of the fsync and the commit step the node again.
     fn is_gathering(&self) -> bool {
         let writes = &self.requests.writes;
-        writes.queue.front().is_some_and(|it| self.now.mono.saturating_sub(it.since) < self.gathering)
+        writes.queue.front().is_some_and(|it| self.now.mono.saturating_sub(it.since) < self.options.gathering)
             && writes.running() > 0
             && self.replica().is_some_and(|it| it.raft().unwritten_bytes() > 0)
     }

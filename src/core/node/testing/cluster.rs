@@ -16,7 +16,7 @@ use super::calls::Callers;
 use super::history::History;
 use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
-use crate::node::{Actions, Addresses, Config, Event, Fault, Job, Node, RequestId};
+use crate::node::{Actions, Addresses, Config, Event, Fault, Job, Node, Options, RequestId};
 use crate::raft::{ConfigError, DiskId, LogIndex, Member, NodeId, Version};
 use crate::replica::{Durable, Outcome, StateMachine};
 use crate::rng::Rng;
@@ -86,6 +86,7 @@ pub struct Cluster<S: StateMachine> {
     /// The number of bytes that trial snapshots may still take, which keeps them cheap for a large state. `None`
     /// until the test makes a typed call.
     pub(super) trial_bytes: Option<i64>,
+    options: Options,
     start: Start<Recorded<S>>,
 }
 
@@ -128,7 +129,14 @@ impl<S: StateMachine> Cluster<S> {
     /// The settings are the defaults, except for small files. A snapshot is taken after 64 KiB of log, so a
     /// longer test also covers the snapshots of its state machine.
     pub fn with(size: u64, configure: impl FnMut(&mut Config)) -> Self {
-        Self::started_by(Box::new(Node::new), size, configure)
+        Self::with_options(size, Options::default().keep_alive(true), configure)
+    }
+
+    /// Like [`with`](Self::with), but the nodes have the given `options`. With [`Options::embedded`], they behave as
+    /// under `quorate-tokio`. The cluster neither runs tasks nor asks for chunks, so it turns those two options off.
+    pub fn with_options(size: u64, options: Options, configure: impl FnMut(&mut Config)) -> Self {
+        let options = options.heavy_work(None).chunked_replies(false);
+        Self::started_by(Box::new(Node::new), size, options, configure)
     }
 
     /// Like [`with`](Self::with), but for a state [on disk](Durable). `open` is called at each start of a node. It
@@ -149,10 +157,15 @@ impl<S: StateMachine> Cluster<S> {
             let state = Recorded::new(open(config.raft.id));
             Node::open(config, state, now, out)
         };
-        Self::started_by(Box::new(start), size, configure)
+        Self::started_by(Box::new(start), size, Options::default().keep_alive(true), configure)
     }
 
-    fn started_by(start: Start<Recorded<S>>, size: u64, mut configure: impl FnMut(&mut Config)) -> Self {
+    fn started_by(
+        start: Start<Recorded<S>>,
+        size: u64,
+        options: Options,
+        mut configure: impl FnMut(&mut Config),
+    ) -> Self {
         assert!(size > 0, "a cluster needs a node");
         let founders: BTreeMap<_, _> = (1..=size).map(NodeId).map(|id| (id, addresses(id))).collect();
         let mut cluster = Self {
@@ -163,6 +176,7 @@ impl<S: StateMachine> Cluster<S> {
             callers: Callers::default(),
             history: History::default(),
             trial_bytes: None,
+            options,
             start,
         };
         for &id in founders.keys() {
@@ -347,10 +361,10 @@ impl<S: StateMachine> Cluster<S> {
             return;
         }
         let config = self.machine(id).config.clone();
-        let (node, machine) = ((self.start)(config, now, &mut actions), self.machine_mut(id));
+        let node = (self.start)(config, now, &mut actions);
         let mut node = node.unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
-        node.close_silent_links();
-        node.prefer_snapshots();
+        node.set_options(self.options.clone().prefer_snapshots(true));
+        let machine = self.machine_mut(id);
         machine.process =
             Some(Process { node, batches: Vec::new(), jobs: Vec::new(), wake_at: None, applied: 0 });
         machine.fault = None;

@@ -187,12 +187,9 @@ impl World {
         assert!(machine.node.is_none(), "it runs already");
         let mut out = Actions::new();
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
-        // Enable thrifty replication, as the real server does.
-        node.set_thrifty(true);
-        node.prefer_snapshots();
-        if machine.takes_chunks {
-            node.reply_in_pieces();
-        }
+        // These tests count snapshots by bytes of log, and turn tasks and chunks on where they handle them.
+        let options = crate::node::Options::server().entry_cost(None).heavy_work(None);
+        node.set_options(options.chunked_replies(machine.takes_chunks).prefer_snapshots(true));
         machine.node = Some(node);
         self.perform(id, out);
     }

@@ -1,0 +1,109 @@
+//! Words the steps that a node's messages advise. The operator of a server runs commands, and the author of a program
+//! calls methods.
+//!
+//! Each function returns a phrase that begins with a verb, unless it says otherwise.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+
+use crate::node::Addresses;
+use crate::raft::NodeId;
+use crate::storage::OpenError;
+
+const RESTORE: &str =
+    "call restore with a backup, which Handle::backup_local makes on a node that still starts";
+
+/// The means that the reader of a message has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Advice {
+    /// The commands and flags of `quorate`.
+    Commands,
+    /// The `Handle` and the `Config` of a ready driver.
+    Methods,
+}
+
+impl Advice {
+    fn choose<T>(self, command: T, method: T) -> T {
+        match self {
+            Self::Commands => command,
+            Self::Methods => method,
+        }
+    }
+
+    /// Names the command or the method that adds node `id`.
+    pub(in crate::node) fn adding(self, id: NodeId) -> String {
+        self.choose(
+            format!("quorate member add {id}=PEER/CLIENT"),
+            format!("Handle::add_learner({id}, ADDRESS)"),
+        )
+    }
+
+    /// Names the command or the method that removes a member.
+    pub(in crate::node) fn removing(self) -> &'static str {
+        self.choose("'quorate member remove'", "Handle::remove")
+    }
+
+    /// Names the command or the method that gives member `id` new addresses.
+    pub(in crate::node) fn moving(self, id: NodeId, Addresses { peer, client }: &Addresses) -> String {
+        self.choose(
+            format!("quorate member move {id}={peer}/{client}"),
+            "Handle::change_members with MemberChange::Readdress".into(),
+        )
+    }
+
+    pub(in crate::node) fn replace(self, id: NodeId) -> String {
+        self.choose(
+            format!("run 'quorate member replace {id}=PEER/CLIENT'"),
+            format!("call Handle::remove({id}), and then add_learner and promote,"),
+        )
+    }
+
+    /// Like `replace`, but also says how and when to start the node.
+    pub(in crate::node) fn replace_and_start(self, id: NodeId) -> String {
+        let (replace, joining) = (self.replace(id), self.joining());
+        self.choose(
+            format!("{replace}, and start it with {joining} when that command asks for it"),
+            format!("{replace} and start it with {joining} once it is removed"),
+        )
+    }
+
+    /// Names the setting with which a node waits to be added.
+    pub(in crate::node) fn joining(self) -> &'static str {
+        self.choose("--join", "the other members as the founders of Config::new")
+    }
+
+    /// Names the setting that allows or forbids founding.
+    pub(in crate::node) fn may_found(self, may_found: bool) -> &'static str {
+        match may_found {
+            true => self.choose("--may-found yes", "Config::may_found = true"),
+            false => self.choose("--may-found no", "Config::may_found = false"),
+        }
+    }
+
+    /// Names the setting with a node's id.
+    pub(in crate::node) fn id(self) -> &'static str {
+        self.choose("--id", "id in Config::new")
+    }
+
+    /// Names the setting with the founders.
+    pub(in crate::node) fn founders(self) -> &'static str {
+        self.choose("--cluster", "Config::new")
+    }
+
+    /// Says how to get a cluster that has lost its majority back. `command` words that for an operator.
+    pub(in crate::node) fn recover(self, command: &'static str) -> &'static str {
+        self.choose(command, RESTORE)
+    }
+
+    /// Describes `error` with its remedy.
+    pub(in crate::node) fn explain(self, error: &OpenError) -> String {
+        match self {
+            Self::Methods if error.is_loss() => format!(
+                "{}; this disk lost synced data: call Handle::remove for this node, and add it again with an empty \
+                 directory; if no majority is left, keep the directory, and {RESTORE}",
+                error.finding()
+            ),
+            Self::Methods | Self::Commands => error.to_string(),
+        }
+    }
+}

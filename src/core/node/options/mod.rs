@@ -1,0 +1,167 @@
+//! The options of a node, and the presets from which its drivers and tests start.
+//!
+//! [`Config`](super::Config) is built with struct literals, so it cannot get new fields. Options can.
+//! `setters.rs` changes single options of an existing node, and `advice.rs` words the advice in its messages.
+
+mod advice;
+mod setters;
+
+pub(super) use advice::Advice;
+
+#[cfg(doc)]
+use super::Node;
+use crate::time::Micros;
+
+const DAY: Micros = 24 * 3_600_000_000;
+
+/// The time for which a leader gathers writes. A slow local disk must not delay writes for longer, because the
+/// followers' disks may be faster.
+const GATHERING: Micros = 1_000;
+
+/// The time that a restart takes for each entry, about a microsecond, as the number of bytes of short entries that take
+/// equally long.
+const ENTRY_COST: u64 = 128;
+
+/// The estimated work from which a server runs a command on another thread, in nanoseconds: that of three steps.
+const HEAVY_WORK: u64 = 6_000_000;
+
+/// The optional behaviour of a [`Node`]. Start from a preset, and pass the result to [`Node::set_options`].
+///
+/// | option | [`default`](Self::default) | [`embedded`](Self::embedded) | [`server`](Self::server) |
+/// | --- | --- | --- | --- |
+/// | [`gathering`](Self::gathering) | off | 1 ms | 1 ms |
+/// | [`scrub_interval`](Self::scrub_interval) | off | a day | a day |
+/// | [`keep_alive`](Self::keep_alive) | off | on | off |
+/// | [`chunked_replies`](Self::chunked_replies) | off | off | on |
+/// | [`heavy_work`](Self::heavy_work) | off | off | 6 ms |
+/// | [`entry_cost`](Self::entry_cost) | off | off | 128 bytes |
+/// | [`max_tracked_keys`](Self::max_tracked_keys) | no limit | no limit | a million |
+/// | advice in messages names | commands | methods of `Handle` | commands |
+///
+/// In all three, a node [may found](Self::may_found) a cluster, and the other options are off.
+///
+/// ```
+/// use quorate_core::node::Options;
+///
+/// let options = Options::embedded().may_found(false).scrub_interval(None);
+/// assert_ne!(options, Options::embedded());
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub struct Options {
+    pub(super) is_thrifty: bool,
+    pub(super) gathering: Micros,
+    pub(super) replies_in_chunks: bool,
+    pub(super) heavy_work: Option<u64>,
+    pub(super) entry_cost: Option<u64>,
+    pub(super) closes_silent_links: bool,
+    pub(super) scrub_interval: Option<Micros>,
+    pub(super) repairs_itself: bool,
+    pub(super) may_found: bool,
+    pub(super) keeps_segments: bool,
+    pub(super) max_tracked_keys: usize,
+    pub(super) prefers_snapshots: bool,
+    pub(super) advice: Advice,
+}
+
+/// The options of a new node. They ask nothing of a driver beyond the I/O contract.
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            is_thrifty: false,
+            gathering: 0,
+            replies_in_chunks: false,
+            heavy_work: None,
+            entry_cost: None,
+            closes_silent_links: false,
+            scrub_interval: None,
+            repairs_itself: false,
+            may_found: true,
+            keeps_segments: false,
+            max_tracked_keys: usize::MAX,
+            prefers_snapshots: false,
+            advice: Advice::Commands,
+        }
+    }
+}
+
+impl Options {
+    /// Returns the options of a node within a program, as `quorate-tokio` runs it.
+    pub fn embedded() -> Self {
+        let options = Self { advice: Advice::Methods, ..Self::default() };
+        options.gathering(GATHERING).scrub_interval(Some(DAY)).keep_alive(true)
+    }
+
+    /// Returns the options of a node of `quorate serve`. Its driver must run tasks, and ask for the chunks of replies.
+    pub fn server() -> Self {
+        Self::default()
+            .gathering(GATHERING)
+            .scrub_interval(Some(DAY))
+            .chunked_replies(true)
+            .heavy_work(Some(HEAVY_WORK))
+            .entry_cost(Some(ENTRY_COST))
+            .max_tracked_keys(1_000_000)
+    }
+
+    /// Sets whether a leader sends sequential writes only to a majority at once. See [`Node::set_thrifty`].
+    pub const fn thrifty(self, is_thrifty: bool) -> Self {
+        Self { is_thrifty, ..self }
+    }
+
+    /// Sets the time in microseconds for which a leader may hold back writes. See [`Node::gather_writes`].
+    pub const fn gathering(self, gathering: Micros) -> Self {
+        Self { gathering, ..self }
+    }
+
+    /// Sets whether long replies come in chunks. See [`Node::reply_in_pieces`].
+    pub const fn chunked_replies(self, replies_in_chunks: bool) -> Self {
+        Self { replies_in_chunks, ..self }
+    }
+
+    /// Sets the estimated work in nanoseconds from which a command runs as a task. See [`Node::defer_heavy_work`].
+    pub const fn heavy_work(self, heavy_work: Option<u64>) -> Self {
+        Self { heavy_work, ..self }
+    }
+
+    /// Sets the cost of replaying an entry, in bytes, by which the log is measured. See
+    /// [`Node::measure_log_by_restart`].
+    pub const fn entry_cost(self, entry_cost: Option<u64>) -> Self {
+        Self { entry_cost, ..self }
+    }
+
+    /// Sets whether the node pings its peers, and closes silent connections. See [`Node::close_silent_links`].
+    pub const fn keep_alive(self, closes_silent_links: bool) -> Self {
+        Self { closes_silent_links, ..self }
+    }
+
+    /// Sets the time in microseconds within which the node reads all its files once. See [`Node::scrub_every`].
+    pub const fn scrub_interval(self, scrub_interval: Option<Micros>) -> Self {
+        Self { scrub_interval, ..self }
+    }
+
+    /// Sets whether a node that has lost data asks to be replaced. See [`Node::repair_itself`].
+    pub const fn self_repair(self, repairs_itself: bool) -> Self {
+        Self { repairs_itself, ..self }
+    }
+
+    /// Sets whether a founder with an empty directory founds a cluster. See [`Node::never_found`].
+    pub const fn may_found(self, may_found: bool) -> Self {
+        Self { may_found, ..self }
+    }
+
+    /// Sets whether old log segments are deleted instead of being reused. See [`Node::keep_segments`].
+    pub const fn keep_segments(self, keeps_segments: bool) -> Self {
+        Self { keeps_segments, ..self }
+    }
+
+    /// Sets the number of keys that the node tracks for the caches of Redis clients. See [`Node::limit_tracked_keys`].
+    pub const fn max_tracked_keys(self, max_tracked_keys: usize) -> Self {
+        Self { max_tracked_keys, ..self }
+    }
+
+    /// Makes the node send snapshots even in place of a shorter log, so that small tests install some.
+    #[doc(hidden)]
+    pub const fn prefer_snapshots(self, prefers_snapshots: bool) -> Self {
+        Self { prefers_snapshots, ..self }
+    }
+}
