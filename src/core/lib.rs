@@ -35,18 +35,10 @@
 //! | `budget` | memory limits, and the accounting of CPU work per step |
 //! | `time`, `rng` | the clock readings that a step receives, and seeded random numbers |
 //! | `checksum`, `cow_map` | internal: XXH3 checksums, and a map that is cheap to clone |
+//! | `redis` | what only Redis clients need; other modules keep such code in a folder of the same name |
+//! | `input` | internal: the read buffer of a connection |
 //! | `defrag` | internal: decides when to move a state's allocations out of sparse pages |
 //! | `planted` | internal: known bugs that tests switch on, to prove that the tests catch them |
-//!
-//! **The remaining modules serve only Redis clients. Skip them if you only want Raft** or your own replicated
-//! state machine:
-//!
-//! | module | purpose |
-//! | --- | --- |
-//! | `codec::resp` | RESP, the protocol of Redis clients |
-//! | `client` | a retrying, exactly-once client that speaks RESP |
-//! | `pubsub` | the types for `PUBLISH`, `SUBSCRIBE` and `CLIENT TRACKING` |
-//! | `glob` | internal: Redis glob patterns |
 //!
 //! # The bare core in twenty lines
 //!
@@ -108,22 +100,24 @@ pub mod budget;
 #[doc(hidden)]
 pub mod checksum;
 pub mod clerk;
-pub mod client;
 pub mod codec;
 #[doc(hidden)]
 pub mod cow_map;
 #[doc(hidden)]
 pub mod defrag;
 #[doc(hidden)]
-pub mod glob;
+pub mod input;
 pub mod node;
-pub mod pubsub;
 pub mod raft;
+pub mod redis;
 pub mod replica;
 pub mod rng;
 pub mod storage;
 pub mod time;
 pub mod typed;
 
+// The paths under which these modules were released.
+#[doc(hidden)]
+pub use redis::{client, glob, pubsub};
 pub use replica::Context;
 pub use typed::{Model, Typed};

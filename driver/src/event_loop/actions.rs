@@ -7,8 +7,9 @@ use quorate::gateway::{self, Context, Push};
 use quorate::node::{Action, Fault, Garbage, Job};
 use quorate::replica::StateMachine;
 
-use super::mailbox::Message;
-use super::{EventLoop, tasks};
+use super::EventLoop;
+use super::threads::mailbox::Message;
+use super::threads::tasks;
 use crate::disk::log_lane::written_bytes;
 use crate::handle::Calls;
 use crate::timed::Timed;

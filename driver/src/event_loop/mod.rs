@@ -65,31 +65,18 @@
 //! | --- | --- |
 //! | `start`, `stop` | builds the loop; performs a graceful shutdown |
 //! | `actions` | performs the node's actions |
-//! | `alarm` | decides in which turn the node's timer fires |
-//! | `sleep_timer`, `busy_poll` | sleeps in the poll; decides when to busy-poll instead |
-//! | `mailbox` | carries messages from helper threads to the loop |
+//! | `sleep/` | decides how long the loop sleeps |
+//! | `threads/` | heavy commands, long scripts, backups and gossip, on their own threads |
 //! | `orders` | performs driver requests such as `CONFIG SET`, and handles the mailbox's messages |
-//! | `tasks`, `scripts` | run heavy commands and long scripts on their own threads |
-//! | `backups` | streams a backup or an RDB file to a client |
-//! | `gossip` | sends gossip and migrating keys to the other groups of a sharded cluster |
-//! | `pulse` | produces the health report once a second |
-//! | `disk_health`, `memory` | monitor the disk and the memory usage; `memory` also defragments the state |
+//! | `health/` | watches the disk and the memory, and reports on them |
 
 mod actions;
-mod alarm;
-pub(crate) mod backups;
-mod busy_poll;
-mod disk_health;
-mod gossip;
-pub(crate) mod mailbox;
-mod memory;
+mod health;
 mod orders;
-mod pulse;
-mod scripts;
-mod sleep_timer;
+mod sleep;
 mod start;
 mod stop;
-mod tasks;
+pub(crate) mod threads;
 
 pub(crate) use start::CreateNode;
 pub use start::{End, Setup, StartError};
@@ -108,12 +95,12 @@ use quorate::replica::StateMachine;
 use quorate::storage::DiskBatch;
 use quorate::time::{Micros, Millis, Now};
 
-use self::alarm::Alarm;
-use self::backups::Backups;
-use self::busy_poll::{Awaited, Polling};
-use self::mailbox::{Mailbox, Message};
-use self::scripts::Scripts;
-use self::sleep_timer::SleepTimer;
+use self::sleep::alarm::Alarm;
+use self::sleep::busy_poll::{Awaited, Polling};
+use self::sleep::sleep_timer::SleepTimer;
+use self::threads::backups::Backups;
+use self::threads::mailbox::{Mailbox, Message};
+use self::threads::scripts::Scripts;
 use crate::acl_file::AclReloader;
 use crate::clients::Clients;
 use crate::disk::job_lane::JobLanes;
@@ -190,7 +177,7 @@ pub struct EventLoop<S: StateMachine> {
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
     scripts: Scripts,
-    post: Option<gossip::Post>,
+    post: Option<threads::gossip::Post>,
     peers: Peers,
     clients: Clients,
     /// Reloads the TLS settings and certificates.
@@ -214,8 +201,8 @@ pub struct EventLoop<S: StateMachine> {
 
     // Logging and monitoring.
     stderr: Stderr,
-    pulse: pulse::Pulse,
-    memory: memory::Memory,
+    pulse: health::pulse::Pulse,
+    memory: health::memory::Memory,
     /// The process statistics and state that client connections can read, for example for `INFO`.
     process: Process,
     /// The time at which the process's memory usage and CPU time were last measured.

@@ -13,7 +13,7 @@ use quorate::node::{Event, RequestId};
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
-use super::mailbox::{Answer, Message};
+use super::threads::mailbox::{Answer, Message};
 use crate::acl_file::AclFile;
 use crate::flags::Usage;
 use crate::os::process;
@@ -93,7 +93,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 return Ok(None);
             }
             Order::Encode(encoding) => {
-                super::tasks::start("encode", &self.mailbox, move || {
+                super::threads::tasks::start("encode", &self.mailbox, move || {
                     Message::Encoded(request, encoding.run())
                 });
                 return Ok(None);

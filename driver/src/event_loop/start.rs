@@ -12,11 +12,11 @@ use quorate::raft::ConfigError;
 use quorate::replica::StateMachine;
 use quorate::time::Now;
 
-use super::alarm::Alarm;
-use super::backups::Backups;
-use super::mailbox::{Mailbox, Message};
-use super::scripts::Scripts;
-use super::sleep_timer::SleepTimer;
+use super::sleep::alarm::Alarm;
+use super::sleep::sleep_timer::SleepTimer;
+use super::threads::backups::Backups;
+use super::threads::mailbox::{Mailbox, Message};
+use super::threads::scripts::Scripts;
 use super::{CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER, WAKEUP};
 use crate::acl_file::{AclFile, AclReloader};
 use crate::clients::Clients;
@@ -128,7 +128,7 @@ where
         let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
         let scripts = Scripts::new(&setup.node, &setup.gateway, &settings.options);
-        let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
+        let heavy = setup.node.step_work.saturating_mul(super::threads::tasks::HEAVY_STEPS);
         let mut node = create(setup.node, now, &mut actions).map_err(StartError::Config)?;
         let options = quorate::node::Options::server()
             .heavy_work(Some(heavy))
@@ -211,7 +211,7 @@ where
             backups: Backups::default(),
             post: None,
             pulse: Default::default(),
-            memory: super::memory::Memory::new(),
+            memory: super::health::memory::Memory::new(),
             history: setup.disk.history(),
             http: None,
             notifier: Notifier::default(),

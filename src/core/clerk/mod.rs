@@ -19,7 +19,7 @@
 //! asked for, and each transmission of a call to a node is an *attempt*. The driver (the code that does the
 //! I/O) delivers attempts to nodes and reports their outcomes. It may use any transport that delivers each
 //! attempt at most once. `quorate-tokio` and the [test cluster](crate::node::testing::Cluster) have clerks
-//! built in. [`client::Clerk`](crate::client::Clerk) is the equivalent for the Redis protocol.
+//! built in. [`client::Clerk`](crate::redis::client::Clerk) is the equivalent for the Redis protocol.
 //!
 //! ```
 //! use quorate_core::clerk::{Action, Call, Clerk, Config, Event};

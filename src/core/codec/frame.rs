@@ -16,8 +16,8 @@ use core::fmt;
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::input::Input;
 use crate::checksum;
+use crate::input::Input;
 use crate::raft::Packed;
 
 /// Size of the header before the payload, in bytes.

@@ -182,7 +182,7 @@ pub enum PeerMessage {
     },
     /// The number of pub/sub subscribers that each of these topics has at the sender. The counts are valid only
     /// while this connection stays open.
-    Subscribers(Vec<(crate::pubsub::Topic, u32)>),
+    Subscribers(Vec<(crate::redis::pubsub::Topic, u32)>),
     /// Hashes of the keys that the sender's clients [have read](crate::replica::Evictor::take_reads), which
     /// eviction takes into account. Encoded as little-endian integers.
     Reads(Vec<u32>),
@@ -282,7 +282,7 @@ impl PeerMessage {
                 with_packed(kind::READS, &(packed.len(),), packed)
             }
             Self::Subscribers(counts) => {
-                let packed = super::subscribers::pack(counts);
+                let packed = crate::redis::subscribers::pack(counts);
                 with_packed(kind::SUBSCRIBERS, &(packed.len(),), packed)
             }
             Self::ForwardReply(answers) => {
@@ -568,7 +568,9 @@ mod tests {
                 crate::codec::vitals::Vitals { lags: [(NodeId(2), 7)].into(), ..Default::default() }.into(),
             ),
             PeerMessage::Subscribers(
-                crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into(),
+                crate::redis::pubsub::Scope::ALL
+                    .map(|it| (crate::redis::pubsub::Topic::new(it, b"news"), 7))
+                    .into(),
             ),
             PeerMessage::Stamped { at: last, stamp: Stamp { unix_ms: 1 << 40, cluster_ms: 5 } },
         ];

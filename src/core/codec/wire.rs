@@ -259,7 +259,7 @@ impl Wire {
                 return Ok(PeerMessage::Reads(hashes.iter().copied().map(u32::from_le_bytes).collect()));
             }
             Self::Subscribers(_) => {
-                let counts = super::subscribers::unpack(packed)
+                let counts = crate::redis::subscribers::unpack(packed)
                     .ok_or(FrameError::Malformed("a list of subscribers"))?;
                 return Ok(PeerMessage::Subscribers(counts));
             }

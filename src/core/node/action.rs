@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::Garbage;
 use super::event::{LinkId, RequestId};
 use super::fault::Fault;
-use super::job::Job;
+use super::files::job::Job;
 use crate::codec::frame::Frame;
 use crate::raft::NodeId;
 use crate::replica::{LongScript, Outcome, StateMachine};
@@ -77,7 +77,7 @@ pub enum Action<S: StateMachine> {
         /// The ids of the subscribers' connections.
         to: alloc::sync::Arc<alloc::collections::BTreeSet<u64>>,
         /// The message, with the topic that matched it.
-        delivery: alloc::boxed::Box<crate::pubsub::Delivery>,
+        delivery: alloc::boxed::Box<crate::redis::pubsub::Delivery>,
     },
     /// Close a subscriber's connection, because the subscriber may otherwise miss messages without noticing.
     Dismiss {

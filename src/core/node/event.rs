@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::job::Job;
+use super::files::job::Job;
 use crate::codec::frame::FrameError;
 use crate::raft::NodeId;
 use crate::replica::{Request, ScriptDone, StateMachine, TaskDone};
@@ -108,7 +108,7 @@ pub enum Event<S: StateMachine> {
         /// The id of the client's connection.
         connection: u64,
         /// The channel or pattern.
-        topic: crate::pubsub::Topic,
+        topic: crate::redis::pubsub::Topic,
         /// `true` to subscribe, `false` to unsubscribe.
         listens: bool,
     },
@@ -118,10 +118,10 @@ pub enum Event<S: StateMachine> {
         /// The id of the connection that emitted the action.
         connection: u64,
         /// The change in what the connection wants to be notified of.
-        interest: crate::pubsub::Interest,
+        interest: crate::redis::pubsub::Interest,
     },
     /// Publishes a message to this node's own subscribers only, without going through the log.
-    Announce(alloc::boxed::Box<crate::pubsub::Message>),
+    Announce(alloc::boxed::Box<crate::redis::pubsub::Message>),
     /// The driver's measurements for this node's health report, which appears in the
     /// [reports](super::Node::reports) of all nodes. Send this event either once a second or never.
     Vitals(alloc::boxed::Box<super::Vitals>),

@@ -67,80 +67,37 @@
 //! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
-//! | `startup.rs` | recovery, formation and the start of the replica |
-//! | `formation.rs` | what is known about the founders; derives the cluster id |
-//! | `second_cluster.rs` | keeps a member that has lost its directory from founding again |
-//! | `stop.rs` | draining and graceful shutdown |
-//! | `upgrade.rs` | upgrades of the cluster version |
-//! | `links.rs` | the table of connections, and when to dial |
-//! | `peers.rs` | runs the handshake, and dispatches the messages of peers |
-//! | `handshake.rs` | decides whether to accept a peer |
-//! | `rejections.rs` | decides whether rejections by peers halt this node |
-//! | `roster.rs` | keeps the table of peers in line with the membership |
-//! | `silence.rs` | closes dead connections |
-//! | `reach.rs` | finds out whether a node without a leader can expect to get a leader |
-//! | `duplicates.rs` | detects two processes that run on copies of one directory |
-//! | `promises.rs` | detects a directory that was rolled back |
-//! | `divergence/` | detects nodes whose states differ |
-//! | `verdict.rs` | halts a node so that a restart does not undo it |
-//! | `catalog.rs` | refuses requests while the list of users may be outdated |
-//! | `packing.rs` | caches encoded entries for the disk and for peers |
-//! | `disk.rs`, `job.rs` | log writes, and all other disk work |
-//! | `space.rs` | backpressure when the log has no free space |
-//! | `transfers.rs` | sends and receives snapshots |
-//! | `database.rs` | runs the jobs of a state that is on disk |
-//! | `stored_log.rs` | reads and keeps old entries for lagging followers |
-//! | `scrub.rs` | finds damaged files, and replaces them from memory |
+//! | `lifecycle/` | the start, the founding, upgrades and the shutdown |
+//! | `network/` | connections to peers, handshakes and the table of members |
+//! | `guards/` | detects copied, rolled-back and diverged nodes, and second clusters |
+//! | `files/` | log writes, snapshots and all other disk work |
 //! | `repair/` | replaces a member whose disk has lost data |
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
-//! | `subscriptions.rs`, `subscriptions/` | pub/sub subscribers, and the delivery of messages |
-//! | `tracking.rs` | invalidations for `CLIENT TRACKING` |
+//! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | `vitals.rs` | health reports between nodes |
 //! | `notices.rs` | throttled log lines |
 //! | [`testing`] | runs a cluster of nodes in memory |
 //! | `tests/` | the tests of whole nodes |
 
 mod action;
-mod catalog;
 mod config;
-mod database;
-mod disk;
-mod divergence;
-mod duplicates;
 mod event;
 mod fault;
-mod formation;
-mod handshake;
-mod job;
-mod links;
+mod files;
+mod guards;
+mod lifecycle;
+mod network;
 mod notices;
 mod options;
-mod packing;
-mod peers;
-mod promises;
-mod reach;
-mod rejections;
+mod redis;
 mod repair;
 mod requests;
-mod roster;
-mod scrub;
-mod second_cluster;
-mod silence;
-mod space;
-mod startup;
 mod status;
 mod step;
-mod stop;
-mod stored_log;
-mod subscriptions;
 pub mod testing;
 #[cfg(test)]
 mod tests;
 mod timers;
-mod tracking;
-mod transfers;
-mod upgrade;
-mod verdict;
 mod vitals;
 
 pub use crate::codec::vitals::{RepairReport, Vitals};
@@ -149,10 +106,10 @@ pub use action::{Action, Actions, Note};
 pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
-pub use job::{Job, Pace};
+pub use files::job::{Job, Pace};
 pub use options::Options;
+pub use redis::tracking::Tracked;
 pub use status::{Counters, Phase, Roster, Status};
-pub use tracking::Tracked;
 pub use vitals::Reports;
 
 use alloc::boxed::Box;
@@ -165,22 +122,22 @@ use crate::replica::{self, Replica, StateMachine};
 use crate::rng::Rng;
 use crate::storage::{Backup, FileName, Identity, LogWriter};
 use crate::time::Now;
-use disk::DiskWork;
-use duplicates::Duplicates;
-use formation::Founding;
-use links::Links;
+use files::disk::DiskWork;
+use files::space::Space;
+use files::transfers::Transfers;
+use guards::duplicates::Duplicates;
+use guards::promises::Promises;
+use lifecycle::formation::Founding;
+use lifecycle::startup::Startup;
+use lifecycle::stop::Stopping;
+use network::links::Links;
+use network::packing::Packing;
+use network::reach::Search;
+use network::rejections::PeerRejections;
 use notices::Notices;
-use packing::Packing;
-use promises::Promises;
-use reach::Search;
-use rejections::PeerRejections;
+use redis::subscriptions::Subscriptions;
 use requests::Requests;
-use space::Space;
-use startup::Startup;
-use stop::Stopping;
-use subscriptions::Subscriptions;
 use timers::Timers;
-use transfers::Transfers;
 
 /// A member of the cluster, as a state machine without I/O. A node can start from an empty data directory or
 /// from an existing directory.
@@ -244,25 +201,25 @@ pub struct Node<S: StateMachine> {
     // State for startup and shutdown.
     startup: Startup<S>,
     founding: Founding,
-    caution: second_cluster::Caution,
-    draining: Option<stop::Draining>,
+    caution: guards::second_cluster::Caution,
+    draining: Option<lifecycle::stop::Draining>,
     stopping: Option<Stopping>,
 
     // State about peers and the connections to them.
     links: Links,
-    silence: silence::Silence,
+    silence: network::silence::Silence,
     roster: Arc<Roster>,
     rejections: PeerRejections,
     duplicates: Duplicates,
     promises: Promises,
-    divergence: divergence::Divergence,
+    divergence: guards::divergence::Divergence,
     packing: Packing,
 
     // State about this node's clients.
     requests: Requests,
     subscriptions: Subscriptions,
     /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
-    tracking: Option<Box<tracking::Tracking>>,
+    tracking: Option<Box<redis::tracking::Tracking>>,
     memory_budget: crate::budget::MemoryBudget,
     watch: vitals::Watch,
     /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
@@ -273,7 +230,7 @@ pub struct Node<S: StateMachine> {
     disk: DiskWork,
     space: Space<S>,
     transfers: Transfers<S>,
-    scrubs: scrub::Scrubs,
+    scrubs: files::scrub::Scrubs,
     repairs: repair::Repairs,
     rejoining: repair::Rejoining,
     /// The number of scripts and tasks that the driver is running on other threads.
@@ -360,7 +317,7 @@ impl<S: StateMachine> Node<S> {
             disk: DiskWork::default(),
             space: Space::new(),
             transfers: Transfers::new(),
-            scrubs: scrub::Scrubs::default(),
+            scrubs: files::scrub::Scrubs::default(),
             repairs: repair::Repairs::default(),
             rejoining: repair::Rejoining::default(),
             background_tasks: 0,
@@ -441,7 +398,7 @@ impl<S: StateMachine> Node<S> {
     pub fn work(&self) -> [(&'static str, crate::budget::Work, u64); 3] {
         let ([applying, reading], most) =
             (self.replica().map(Replica::work).unwrap_or_default(), self.config.step_work);
-        let of_messages = most.saturating_mul(subscriptions::delivery::SHARE);
+        let of_messages = most.saturating_mul(redis::subscriptions::delivery::SHARE);
         [
             ("commands", applying, most),
             ("queries", reading, most),
@@ -454,7 +411,8 @@ impl<S: StateMachine> Node<S> {
     #[cfg(feature = "sim")]
     #[doc(hidden)]
     pub fn budgets(&self) -> [(&'static str, usize, usize); 6] {
-        use crate::{budget, pubsub};
+        use crate::budget;
+        use crate::redis::pubsub;
         let sessions =
             self.replica().filter(|it| it.version().has_session_budget()).map_or(0, Replica::session_bytes);
         [

@@ -6,8 +6,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::formation::Founding;
-use super::links::Links;
+use super::lifecycle::formation::Founding;
+use super::network::links::Links;
 use super::{Action, Actions, Note};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;

@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | `requests.rs` | admits requests, and routes the replica's outcomes to their owners |
 //! | `writes.rs`, `writes/` | sends and retries the writes of this node's clients, so that none runs twice |
-//! | `blocked.rs` | blocking commands, which wait at the leader until they are ready or cancelled |
+//! | `redis/blocked.rs` | blocking commands, which wait at the leader until they are ready or cancelled |
 //! | `reads.rs` | sends reads and admin requests, and retries reads after a failover |
 //! | `queue.rs` | the queues in which reads and writes wait to be sent |
 //! | `forward.rs` | the frames that carry requests to the leader and replies back |
@@ -21,7 +21,6 @@
 //! | `chunks.rs` | streams replies that are too large for one step |
 //! | `tags.rs` | a fast map from tags to requests |
 
-mod blocked;
 mod chunks;
 mod delegated;
 mod forward;
@@ -29,6 +28,7 @@ mod pauses;
 mod queue;
 mod reads;
 mod receipts;
+mod redis;
 mod refusals;
 mod tags;
 mod uploads;
@@ -39,12 +39,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use self::blocked::Blocked;
 use self::chunks::LongReplies;
 use self::delegated::{Delegated, Senders};
 pub(super) use self::forward::{BATCH_BYTES, batches};
 use self::queue::Asked;
 use self::reads::Reads;
+use self::redis::blocked::Blocked;
 use self::refusals::Refusals;
 use self::tags::Tagged;
 use self::writes::Writes;

@@ -11,7 +11,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::job::Work;
+use super::files::job::Work;
 use super::{Action, Actions, Event, Fault, Job, Member, Node, Note, Phase, RequestId};
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Message, NodeId, Role, RoleChange, Version};
@@ -59,7 +59,7 @@ impl<S: StateMachine> Node<S> {
                 self.drop_chunks(id(0)..=id(u64::MAX), out);
                 self.withdraw(id(0)..=id(u64::MAX), out);
                 self.subscriptions.forget(connection);
-                self.observe(connection, crate::pubsub::Interest::Untrack, out);
+                self.observe(connection, crate::redis::pubsub::Interest::Untrack, out);
             }
             Event::Observe { connection, interest } => self.observe(connection, interest, out),
             Event::Announce(message) => self.announce_message(*message, out),

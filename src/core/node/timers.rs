@@ -3,8 +3,8 @@
 
 use alloc::format;
 
-use super::reach::Search;
-use super::stop::Stopping;
+use super::lifecycle::stop::Stopping;
+use super::network::reach::Search;
 use super::{Action, Actions, Node, Phase};
 use crate::raft::NodeId;
 use crate::replica::{Replica, StateMachine};

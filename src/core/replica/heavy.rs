@@ -213,7 +213,7 @@ impl<S: StateMachine> Replica<S> {
     #[cold]
     pub(super) fn task_done(&mut self, mut done: Box<TaskDone<S>>, out: &mut Actions<S>) {
         if let (Input::Query { .. }, Ok(effect)) = (&done.task.input, &mut done.effect) {
-            self.scripts.long_reads.take_answer(done.task.number, effect);
+            self.queue.long_reads.take_answer(done.task.number, effect);
         }
         match self.heavy.loan.as_mut().filter(|loan| loan.task == done.task.number) {
             Some(loan) => loan.done = Some(done),
@@ -290,7 +290,7 @@ impl<S: StateMachine> Replica<S> {
     #[cold]
     fn postpone_deadlines(&mut self) -> Micros {
         let time = mem::take(&mut self.heavy.owed);
-        let waiters = self.pending.waiters().chain(self.scripts.waiters());
+        let waiters = self.pending.waiters().chain(self.queue.waiters());
         waiters.for_each(|waiter| waiter.deadline = waiter.deadline.saturating_add(time));
         time
     }

@@ -5,7 +5,7 @@
 //! `SET lock NX PX 1000` 2 s apart would then all get `OK` when that entry finishes, each for a lock that has
 //! already expired.
 //!
-//! To prevent this, a leader keeps writes in its [write queue](super::scripts), where they have no timestamp
+//! To prevent this, a leader keeps writes in its [write queue](super::queue), where they have no timestamp
 //! yet, in these cases:
 //!
 //! 1. A background [task](super::heavy) holds the state.

@@ -57,13 +57,10 @@
 //! | `session.rs`, `session/` | exactly-once sessions |
 //! | `owner.rs` | binds a session to a user |
 //! | `catalog.rs` | replicated cluster metadata, such as users and `maxmemory` |
-//! | `memory_limit.rs`, `eviction.rs` | `maxmemory`, and how the leader chooses keys to evict |
-//! | `notifications.rs` | the Pub/Sub messages and cache invalidations of applied entries |
 //! | `tick.rs` | entries that only advance time, so that keys expire |
 //! | `unix_time.rs` | converts log time to Unix time |
-//! | `scripts.rs`, `scripts/` | scripts, and the leader's queue of writes that cannot be proposed yet |
-//! | `fork.rs` | the leader's copy of the state that also reflects uncommitted entries |
-//! | `blocked.rs`, `blocked/` | blocked commands |
+//! | `queue.rs`, `queue/` | the leader's queue of writes that cannot be proposed yet |
+//! | `redis/` | scripts, blocked commands, eviction and Pub/Sub, which only Redis clients use |
 //! | `heavy.rs`, `heavy/` | commands and queries that run on another thread |
 //! | `lag.rs` | holds writes back behind slow entries, so that their TTLs start on time |
 //! | `snapshot.rs` | the snapshot format |
@@ -77,28 +74,24 @@
 mod action;
 mod apply;
 mod backlog;
-mod blocked;
 mod catalog;
 mod compaction;
 mod config;
 mod durable;
 mod envelope;
 mod event;
-mod eviction;
-mod fork;
 mod heavy;
 mod lag;
-mod memory_limit;
-mod notifications;
 mod owner;
 pub(crate) mod parts;
 mod pending;
 mod policy;
+mod queue;
+mod redis;
 mod replay;
 mod reply;
 mod reply_hashes;
 mod request;
-mod scripts;
 mod session;
 mod snapshot;
 mod state_machine;
@@ -129,22 +122,23 @@ pub(crate) use envelope::ENTRY_OVERHEAD;
 pub use envelope::ENVELOPE_ROOM;
 pub(crate) use envelope::{last_amendment, share};
 pub use event::{Event, Tag};
-pub use eviction::{Demand, Evictor};
 pub use heavy::{Task, TaskDone};
-pub use memory_limit::MemoryLimit;
-#[doc(hidden)]
-pub use memory_limit::{Choice, Rank};
 pub use parts::MAX_REQUEST;
+pub use redis::eviction::{Demand, Evictor};
+pub use redis::memory_limit::MemoryLimit;
+#[doc(hidden)]
+pub use redis::memory_limit::{Choice, Rank};
 
 #[doc(hidden)]
 pub use owner::Owner;
 pub use policy::Saves;
+pub(crate) use queue::LogSpace;
+pub use redis::job::{Kill, LongScript, ScriptDone, StopFlag};
+pub use redis::scripts::{Ran, Runner};
 pub use replay::Replay;
 pub(crate) use replay::Replayed;
 pub(crate) use request::Origin;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
-pub(crate) use scripts::LogSpace;
-pub use scripts::{Kill, LongScript, Ran, Runner, ScriptDone, StopFlag};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{Answer, Context, StateMachine, StateSize, Usage};
 #[cfg(feature = "sim")]
@@ -249,11 +243,12 @@ pub struct Replica<S: StateMachine> {
     /// The last time at which local work delayed reads, or `Micros::MAX` if that work lasts until the next
     /// step. See [`busy_reading_until`](Self::busy_reading_until).
     read_until: Micros,
-    scripts: scripts::Scripts<S>,
-    notifications: notifications::Notifications,
+    queue: queue::Queue,
+    scripts: redis::scripts::Scripts<S>,
+    notifications: redis::notifications::Notifications,
     heavy: heavy::Heavy<S>,
-    blocked: blocked::Blocked,
-    evictions: eviction::Evictions,
+    blocked: redis::blocked::Blocked,
+    evictions: redis::eviction::Evictions,
     /// The number of times that a leader's snapshot has replaced the state.
     switches: u64,
     /// The hashes of recent replies, if the node compares them with those of its peers.
@@ -419,11 +414,12 @@ impl<S: StateMachine> Replica<S> {
             pending: Pending::default(),
             awaited: None,
             read_until: 0,
-            scripts: scripts::Scripts::default(),
-            notifications: notifications::Notifications::default(),
+            queue: queue::Queue::default(),
+            scripts: redis::scripts::Scripts::default(),
+            notifications: redis::notifications::Notifications::default(),
             heavy: heavy::Heavy::default(),
-            blocked: blocked::Blocked::default(),
-            evictions: eviction::Evictions::default(),
+            blocked: redis::blocked::Blocked::default(),
+            evictions: redis::eviction::Evictions::default(),
             switches: 0,
             reply_hashes: None,
             aside: BTreeMap::new(),

@@ -436,7 +436,7 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Takes the Pub/Sub messages that the last applied entry has published. Called after each entry while this
     /// node has subscribers.
-    fn take_published(&mut self) -> Vec<crate::pubsub::Message> {
+    fn take_published(&mut self) -> Vec<crate::redis::pubsub::Message> {
         Vec::new()
     }
 

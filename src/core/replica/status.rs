@@ -87,6 +87,6 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the number of open sessions and the number of requests in progress, in that order.
     pub fn load(&self) -> (usize, usize) {
-        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())
+        (self.machine.sessions.len(), self.pending.len() + self.queue.requests.len() + self.held_reads())
     }
 }

@@ -374,7 +374,7 @@ impl<S: StateMachine> Replica<S> {
     /// that clients learn that their requests had no effect.
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
-        if !self.scripts.queue.is_empty() {
+        if !self.queue.requests.is_empty() {
             if self.blocked.is_in_use() {
                 self.blocked.hold_writes();
                 self.serve_blocked(now, &mut outbox, out);

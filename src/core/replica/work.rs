@@ -310,7 +310,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let work = self.machine.state.work(query);
         if self.is_heavy(work) && !S::is_script(query) {
-            return self.scripts.long_reads.push(waiter, query.clone(), false, self.mono);
+            return self.queue.long_reads.push(waiter, query.clone(), false, self.mono);
         }
         self.done.reading.begin_task();
         self.done.reading.add(work);

@@ -12,14 +12,16 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::collections::Score;
+use super::batches::{pipeline, transaction};
+use super::commands::collections::Score;
+use super::commands::{lists, streams};
+use super::encoding::prefix::Prefix;
 use super::encoding::*;
-use super::prefix::Prefix;
+use super::scripts::effects;
 use super::store::{Db, Kind, KvStore, Value};
-use super::{effects, lists, pipeline, reply, streams, table, transaction};
+use super::{reply, table};
 use crate::codec::resp;
-use crate::command::Call;
-use crate::command::{CommandError, CommandInfo, KeyAccess, KeyPositions, Pack, TimeoutAt, command};
+use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, Pack, TimeoutAt, command};
 use crate::time::Micros;
 
 /// The opcode of a probe: a query that wraps a blocking command, and asks whether that command is ready to run.

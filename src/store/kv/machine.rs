@@ -12,14 +12,16 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::batches::pipeline::Asker;
+use super::batches::{pipeline, transaction};
+use super::commands::keys::expiry::Expire;
+use super::commands::strings::get::{Get, GetEx};
+use super::encoding::prefix::Prefix;
 use super::encoding::{Argv, Operation, READ_BIT, Refused, Unpacker, fields, whole};
-use super::keys::expiry::Expire;
 use super::limits::MAX_VALUE;
-use super::pipeline::Asker;
-use super::prefix::Prefix;
+use super::scripts::{effects, scripted};
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
-use super::strings::get::{Get, GetEx};
-use super::{blocking, effects, level, pipeline, scripted, shard, table, transaction};
+use super::{blocking, level, shard, table};
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::defrag::{Pass, Walk};

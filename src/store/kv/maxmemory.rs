@@ -3,8 +3,9 @@
 
 use alloc::vec::Vec;
 
+use super::batches::transaction;
 use super::store::KvStore;
-use super::{reply, table, transaction};
+use super::{reply, table};
 
 impl KvStore {
     /// Returns whether `command` may run: its keys must be [served](Self::serves) by this group, and

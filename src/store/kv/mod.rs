@@ -19,24 +19,13 @@
 //! machine         the implementation of the StateMachine trait
 //! blocking        which keys a blocking command waits for, and whether it is ready
 //! shard/          the shard table, the SHARD commands, and redirects for keys of other groups
-//! pipeline        short commands joined into one entry; pipeline/reads has the reads among writes
+//! batches/        pipelines and transactions: several commands in one entry
 //! maxmemory       the refusal of writes while the data exceeds the limit
-//! returns         how much stored data the reply to a write can contain
-//! selection       encoding for a given database, for programs without a gateway
-//! transaction     MULTI, EXEC and WATCH: commands that run as one entry
-//! effects         the writes and the reply of a script, as a log entry
-//! scripted        the encoding of commands for the script runner
-//! script_flags    the flags in the first line of a script
+//! scripts/        the commands and the effects of scripts
 //! table           the lookup of all commands by name, and of all operations by opcode
-//! prefix          the database and the RESP version of an encoded command
-//! keys/           commands for keys of any type, with one file for each family of commands
-//! generic/        commands that look into values of several types, such as SORT and OBJECT
-//! hyperloglog/    HyperLogLogs, which are stored as strings
-//! geo/            geo points, which are stored in sorted sets
-//! strings/, hashes/, lists/, sets/, sorted_sets/, streams/     the commands of each type
-//! collections/    what the five collection types share: listings, scans, scores, random sampling
+//! commands/       the commands, with a folder for each type of value
 //! dump/           keys outside a store, and Redis's format for them
-//! encoding/       opcodes, arguments and cost estimates
+//! encoding/       opcodes, arguments and cost estimates; the database and the RESP version of a command
 //! store/          the data: databases, values, expiry, eviction, events, the digest and snapshots
 //! reply, number   the writing of RESP replies; the parsing and formatting of numbers
 //! limits, level   the limits of one command; the feature level that each feature needs
@@ -46,7 +35,7 @@
 //!
 //! # Adding a command
 //!
-//! A command is defined in the file of its family. `strings/counters.rs` is a short example.
+//! A command is defined in the file of its family. `commands/strings/counters.rs` is a short example.
 //!
 //! 1. Write an `Operation` with an unused opcode, the store's current feature level, a cost, and a tuple of
 //!    `Arguments`. The tuple encodes and decodes itself, and provides the arguments that the slow log shows.
@@ -65,41 +54,24 @@
 //! A type with many elements is a `Kind` of collection: see `store/collection/mod.rs`. That module provides the
 //! tree, the digest, snapshots, copying and dropping, so the type only adds a file with its own reads and
 //! writes. Any other type is a variant of `Value` in `store/value.rs`. The commands of a new type get a folder
-//! beside `strings/`, and one line in `table.rs`. The commands in `keys/` need no change.
+//! in `commands/`, and one line in `table.rs`. The commands in `commands/keys/` need no change.
 
+mod batches;
 mod blocking;
-mod collections;
+mod commands;
 #[doc(hidden)]
 pub mod dump;
-mod effects;
 mod encoding;
-mod generic;
-mod geo;
-mod hashes;
-mod hyperloglog;
-mod keys;
 pub(crate) mod level;
 mod limits;
-mod lists;
 mod machine;
 mod maxmemory;
 mod number;
-mod pipeline;
-mod prefix;
 mod reply;
-mod returns;
-pub(crate) mod script_flags;
-#[doc(hidden)]
-pub mod scripted;
-mod selection;
-mod sets;
+mod scripts;
 mod shard;
-mod sorted_sets;
 mod store;
-mod streams;
-mod strings;
 mod table;
-mod transaction;
 
 #[cfg(any(test, feature = "test-client"))]
 #[doc(hidden)]
@@ -109,22 +81,31 @@ mod tests;
 
 pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use blocking::{anchor, anchored, probe, timeout};
-pub(crate) use effects::{Draft, Effects};
-pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
+pub(crate) use commands::keys::keyspace::TOO_MANY_TO_LIST;
+pub(crate) use commands::streams::claim_ms;
 pub use limits::{
     CommandLimits, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
     MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
-pub(crate) use streams::claim_ms;
+pub(crate) use scripts::effects::{Draft, Effects};
+pub(crate) use scripts::script_flags;
+#[doc(hidden)]
+pub use scripts::scripted;
 
 #[doc(hidden)]
-pub use pipeline::pipelined;
-pub(crate) use pipeline::{hides_entries, is_pop, join, may_join_at, removes_items};
-pub use pipeline::{may_join, pipeline, unanswered};
-pub(crate) use prefix::Prefix;
-pub(crate) use returns::{Returns, returns};
-pub use selection::parse_in;
+pub use batches::pipeline::pipelined;
+pub(crate) use batches::pipeline::{hides_entries, is_pop, join, may_join_at, removes_items};
+pub use batches::pipeline::{may_join, pipeline, unanswered};
+pub(crate) use batches::returns::{Returns, returns};
+pub(crate) use batches::transaction::discarded;
+pub use batches::transaction::unwatched;
+pub use batches::transaction::{transaction, versions, watch};
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use commands::keys::presence::Versions;
+pub(crate) use encoding::prefix::Prefix;
+pub use encoding::selection::parse_in;
 pub(crate) use shard::serving::{ONE_DATABASE, awaited_move};
 pub(crate) use store::KeyBatch;
 pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
@@ -134,10 +115,5 @@ pub use store::{
 };
 pub(crate) use table::for_old_cluster;
 pub use table::{COMMANDS, parse};
-pub(crate) use transaction::discarded;
-pub use transaction::{transaction, versions, watch};
 #[doc(hidden)]
 pub use {crate::slot::of_key as slot_of, number::write_double, reply::OOM};
-#[cfg(feature = "sim")]
-#[doc(hidden)]
-pub use {keys::presence::Versions, transaction::unwatched};

@@ -8,12 +8,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::encoding::{CHEAP, Done, Family, Meter, OperationSpec, Refused, Run, Unpacker};
-use super::prefix::Prefix;
-use super::store::{DbIndex, KvStore};
-use super::{
+use super::commands::{
     collections, generic, geo, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings,
 };
+use super::encoding::prefix::Prefix;
+use super::encoding::{CHEAP, Done, Family, Meter, OperationSpec, Refused, Run, Unpacker};
+use super::store::{DbIndex, KvStore};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 use crate::time::Millis;

@@ -6,7 +6,7 @@ use std::sync::Weak;
 use quorate::gateway::Commands;
 
 use crate::acl_file::{AclFile, AclReloader};
-use crate::event_loop::mailbox::{Mailbox, Message};
+use crate::event_loop::threads::mailbox::{Mailbox, Message};
 use crate::flags::Usage;
 use crate::monitor::Notifier;
 use crate::os::stderr::Stderr;

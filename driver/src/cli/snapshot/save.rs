@@ -8,7 +8,7 @@ use quorate::codec::resp::Value;
 use super::{Contents, Inspect, Output};
 use crate::cli::Failure;
 use crate::cli::nodes::{Nodes, accepted};
-use crate::event_loop::backups::CHUNK;
+use crate::event_loop::threads::backups::CHUNK;
 use crate::tools::backup_file;
 use crate::tools::blocking_client::BlockingConnection;
 

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::plan::{RECORD, Record, Step, next_step};
 use crate::codec::peer::{Facts, Severity};
 use crate::codec::vitals::RepairReport;
-use crate::node::handshake::Rejection;
+use crate::node::network::handshake::Rejection;
 use crate::node::{Action, Actions, LinkId, Node, Note};
 use crate::raft::{Change, LogIndex, MemberChange, NodeId};
 use crate::replica::{self, Amendment, Outcome, Request, StateMachine, Tag, last_amendment};

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::codec::vitals::RepairReport;
-use crate::node::job::Work;
+use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Garbage, Job, Member, Node, Note, Pace};
 use crate::replica::StateMachine;
 use crate::storage::{FileName, RemoveFile, SetAside};

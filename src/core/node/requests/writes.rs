@@ -12,7 +12,7 @@
 //!
 //! 1. A leader refuses a write that was sent for another term (`delegated.rs`).
 //! 2. A write that is held back at a leader is refused when the leader's term ends (`space.rs`,
-//!    `replica/scripts.rs`).
+//!    `replica/queue.rs`).
 //! 3. By rules 1 and 2, a write can only enter the log in the term for which it was sent. Once this node has
 //!    applied an entry of a later term, a write that is still open will never run.
 //! 4. If the link breaks but the term stays the same, this node sends a *marker*, a write without effect, on

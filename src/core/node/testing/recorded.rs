@@ -11,8 +11,8 @@ use core::ops::Deref;
 
 use bytes::Bytes;
 
-use crate::pubsub;
 use crate::raft::{LogIndex, Version};
+use crate::redis::pubsub;
 use crate::replica::{
     Answer, Context, Durable, Evictor, Export, Import, MemoryLimit, RestoreError, Restorer, StateError,
     StateMachine, StateSize, Usage,

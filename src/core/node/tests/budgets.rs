@@ -2,7 +2,7 @@
 //! cannot keep up with them.
 
 use super::*;
-use crate::pubsub::{Scope, Topic};
+use crate::redis::pubsub::{Scope, Topic};
 
 /// Runs until `node` knows exactly `wanted` pub/sub channels. Returns the largest change of that number in a
 /// single step.

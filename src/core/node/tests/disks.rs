@@ -234,7 +234,7 @@ fn pipelined_write_is_refused_after_an_earlier_write_times_out() {
 fn follower_with_a_full_disk_disconnects_its_pubsub_subscribers() {
     let mut world = World::running(3);
     let follower = world.follower();
-    let topic = crate::pubsub::Topic::new(crate::pubsub::Scope::Channel, b"news");
+    let topic = crate::redis::pubsub::Topic::new(crate::redis::pubsub::Scope::Channel, b"news");
     world.tell(follower, Event::Listen { connection: 7, topic, listens: true });
     world.run_for(5_000_000);
     assert!(world.machines[&follower].dismissed.is_empty());

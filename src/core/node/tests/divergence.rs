@@ -3,7 +3,7 @@
 use super::world::World;
 use super::*;
 use crate::codec::announcement::Announcement;
-use crate::node::links::Incarnation;
+use crate::node::network::links::Incarnation;
 use crate::replica::testing::Tape;
 use crate::storage::FileName;
 

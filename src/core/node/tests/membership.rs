@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use super::world::{World, addresses, config};
 use super::*;
 use crate::codec::peer::Severity;
-use crate::node::links::Incarnation;
+use crate::node::network::links::Incarnation;
 use crate::raft::{Change, ChangeRefused, DiskId, Member, MemberChange, Role};
 
 fn change(world: &mut World, steps: Vec<MemberChange>) -> Outcome {

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::node::RequestId;
-use crate::pubsub::Audience;
 use crate::raft::{Change, MemberChange};
+use crate::redis::pubsub::Audience;
 use crate::replica::testing::Tape;
 use crate::replica::{Context, Kill, LongScript, Ran, Runner, StateMachine};
 

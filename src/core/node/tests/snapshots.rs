@@ -217,7 +217,7 @@ fn tests_detect_planted_bugs_in_rewriting_lost_snapshot_chunks() {
 fn installing_a_snapshot_invalidates_all_client_side_caches() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
-    let interest = crate::pubsub::Interest::Track { prefixes: Vec::new(), skips_own: false };
+    let interest = crate::redis::pubsub::Interest::Track { prefixes: Vec::new(), skips_own: false };
     world.tell(away, Event::Observe { connection: 7, interest });
     // Allow only one election timeout. A node that lags for longer invalidates all caches anyway, which would
     // hide a bug.

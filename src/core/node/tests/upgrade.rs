@@ -5,7 +5,7 @@ use super::world::World;
 use super::*;
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::node::links::Incarnation;
+use crate::node::network::links::Incarnation;
 use crate::node::{Event, Fault};
 use crate::raft::{CLUSTER_VERSION, Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp, Version};
 use crate::replica::RaiseRefused;

@@ -12,8 +12,7 @@ use crate::command::{
 };
 use crate::gateway::connection::Step;
 use crate::gateway::reply::Reply;
-use crate::kv::Libraries;
-use crate::kv::scripted;
+use crate::kv::{Libraries, scripted};
 
 const COUNTED: KeyPositions = KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL };
 const BY_TEXT: &str = "script numkeys:int [key...] [arg...]";

@@ -25,7 +25,9 @@ pub(super) mod meter;
 mod operation;
 mod packing;
 mod parser;
+pub(super) mod prefix;
 pub(super) mod rest;
+pub(super) mod selection;
 mod ttl_change;
 
 pub(super) use argument::{Argument, Blob, Byte, Key};

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::codec::resp::{Downgrade, is_whole_reply};
-use crate::kv::prefix::Prefix;
+use crate::kv::encoding::prefix::Prefix;
 use crate::kv::{MAX_REPLY, pipeline, transaction, unanswered};
 use crate::replica::Answer;
 

@@ -4,9 +4,10 @@
 use bytes::{Bytes, BytesMut};
 
 use super::super::encoding::Packer;
-use super::super::pipeline::{READS, WRITES};
-use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, pipeline, transaction, unanswered};
+use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, unanswered};
 use super::{Client, SEED, words};
+use crate::kv::batches::pipeline::{READS, WRITES};
+use crate::kv::{pipeline, transaction};
 use crate::replica::{Answer, Context, StateMachine};
 use crate::rng::Rng;
 

@@ -3,8 +3,8 @@
 
 use super::*;
 use crate::codec::resp::reply_length;
+use crate::kv::batches::pipeline;
 use crate::kv::encoding::Packer;
-use crate::kv::pipeline;
 use crate::kv::{MAX_KEY, MAX_VALUE};
 use crate::rng::Rng;
 use alloc::collections::BTreeMap;

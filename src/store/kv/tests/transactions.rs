@@ -2,9 +2,9 @@
 //! the watched keys still have the versions that WATCH saw.
 
 use super::*;
+use crate::kv::batches::transaction::{READS, WRITES};
 use crate::kv::encoding::Packer;
 use crate::kv::test_client::{exec, watch};
-use crate::kv::transaction::{READS, WRITES};
 use crate::kv::{MAX_VALUE, transaction};
 
 #[test]

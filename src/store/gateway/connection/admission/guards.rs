@@ -8,8 +8,7 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use crate::command::{Flag, Group, Pause};
-use crate::command::{NO_MEMORY, NO_REPLICAS};
+use crate::command::{Flag, Group, NO_MEMORY, NO_REPLICAS, Pause};
 use crate::gateway::connection::{Connection, Step};
 use crate::gateway::process::{Options, OutputLimit};
 use crate::gateway::table::CommandSpec;

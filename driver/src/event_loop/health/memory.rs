@@ -1,0 +1,172 @@
+//! Keeps the process within its memory limit: measures the memory usage, and passes the limits that
+//! [`MemoryBudget`] derives from it to the node and the clients. Also defragments the state in the background.
+
+use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
+use quorate::replica::StateMachine;
+use quorate::replica::defrag::{Defragmenter, LoadMeter};
+use quorate::time::Micros;
+
+use crate::event_loop::EventLoop;
+use crate::os::memory::{self, CgroupLimit, Gauge};
+use crate::timed::Timed;
+
+/// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
+/// in this time.
+const PERIOD: Micros = 5_000;
+
+#[derive(Debug)]
+pub(in crate::event_loop) struct Memory {
+    pub(in crate::event_loop) memory_budget: MemoryBudget,
+    pub(in crate::event_loop) due: Micros,
+    gauge: Option<Gauge>,
+    /// The limit of the cgroup. `None` while the setting `memory-limit` overrides it.
+    cgroup: Option<CgroupLimit>,
+    /// The values of `maxmemory` and of the process's memory limit that were last logged.
+    logged: Option<(u64, Option<u64>)>,
+    pub(in crate::event_loop) defragmenter: Defragmenter,
+    load_meter: LoadMeter,
+}
+
+impl Memory {
+    pub(in crate::event_loop) fn new() -> Self {
+        Self {
+            memory_budget: MemoryBudget::default(),
+            due: 0,
+            gauge: Gauge::open(),
+            cgroup: None,
+            logged: None,
+            defragmenter: Defragmenter::default(),
+            load_meter: LoadMeter::default(),
+        }
+    }
+}
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    /// Determines the process's memory limit, from the settings or else from the cgroup, and applies the
+    /// settings that depend on it.
+    pub(in crate::event_loop) fn configure_memory(&mut self) {
+        let limit = match self.settings.memory_limit {
+            Some(bytes) => {
+                self.memory.cgroup = None;
+                Some(bytes).filter(|it| *it > 0)
+            }
+            None => self.memory.cgroup.get_or_insert_with(CgroupLimit::follow).bytes(),
+        };
+        self.set_memory_limit(limit);
+        self.measure_memory();
+    }
+
+    /// Sets the limit, and the largest request that follows from it. [`measure_memory`](Self::measure_memory)
+    /// derives all other budgets again each time.
+    fn set_memory_limit(&mut self, limit: Option<u64>) {
+        self.memory.memory_budget.limit = limit;
+        self.process.set_options(self.settings.options.clone().within(self.memory.memory_budget.request()));
+    }
+
+    /// Logs and applies a change of the cgroup's limit, such as the resize of a container.
+    fn follow_cgroup(&mut self) {
+        let old = self.memory.memory_budget.limit;
+        let Some(new) = self.memory.cgroup.as_ref().map(CgroupLimit::bytes).filter(|new| *new != old) else {
+            return;
+        };
+        let [from, to] =
+            [old, new].map(|it| it.map_or("none".into(), |bytes| format!("{} MiB", bytes >> 20)));
+        self.stderr.note(format_args!("memory: the limit of the cgroup has changed from {from} to {to}"));
+        self.set_memory_limit(new);
+    }
+
+    #[inline(never)]
+    pub(in crate::event_loop) fn measure_memory(&mut self) {
+        self.follow_cgroup();
+        let Memory { memory_budget, due, gauge, .. } = &mut self.memory;
+        *due = self.now.mono + PERIOD;
+        memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
+        let used = gauge
+            .as_ref()
+            .filter(|_| memory_budget.limit.is_some() || memory_budget.maxmemory > 0)
+            .and_then(Gauge::bytes);
+        // The pressure follows the process's real memory, and not the counted size of the data. That size
+        // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
+        memory_budget.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
+        if memory_budget.pressure > Pressure::Low {
+            memory::release_freed();
+        }
+        self.node.set_allowance(*memory_budget);
+        self.process.set_allowance(self.id, *memory_budget);
+        self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
+    }
+
+    /// Runs a slice of defragmentation. Called at the end of a turn, when the replies have been sent.
+    #[inline(never)]
+    pub(in crate::event_loop) fn defragment(&mut self) {
+        let now = self.clock.mono();
+        let busy = self.process.busy_us + now.saturating_sub(self.busy_since);
+        let load = self.memory.load_meter.load(now, busy, self.memory.memory_budget.pressure > Pressure::Low);
+        let applied = self.node.replica().map_or(0, |replica| replica.applied().index);
+        if self.memory.defragmenter.work(now, applied, load, |pass| self.node.defragment(pass)) {
+            memory::release_freed();
+        }
+        self.memory.load_meter.discount(self.clock.mono().saturating_sub(now));
+    }
+
+    /// Returns the hard limit in bytes for unread replies to writes, which keeps the process from being killed
+    /// for lack of memory. Returns 0 (unlimited) if the process has a memory limit and is not critically close
+    /// to it.
+    fn most_unread_replies(&self) -> u64 {
+        match self.memory.memory_budget {
+            MemoryBudget { limit: Some(limit), pressure: Pressure::Critical, .. } => limit / 4,
+            MemoryBudget { limit: Some(_), .. } => 0,
+            MemoryBudget { limit: None, .. } => self.process.system_memory / 2,
+        }
+    }
+
+    fn memory_of_clients(&self) -> u64 {
+        match (self.settings.maxmemory_clients, &self.memory.memory_budget) {
+            (set, _) if self.settings.is_maxmemory_clients_set || set != CLIENTS as u64 => set,
+            (_, it) if it.pressure == Pressure::Critical => it.clients() / 4,
+            (_, it) => it.clients(),
+        }
+    }
+
+    /// Logs the derived memory limits, and warns if `maxmemory` does not fit. Logs once when the cluster's
+    /// settings are known, and again after each change.
+    pub(in crate::event_loop) fn log_memory(&mut self) {
+        let it = self.memory.memory_budget;
+        let (inputs, is_first) = (Some((it.maxmemory, it.limit)), self.memory.logged.is_none());
+        if self.memory.logged == inputs || self.process.loading || self.node.leader().is_none() {
+            return;
+        }
+        self.memory.logged = inputs;
+        if is_first && it.maxmemory == 0 && self.process.usage.bytes.is_some() {
+            self.stderr.warn(crate::settings::NO_MAXMEMORY);
+        }
+        let (needed, clients) = (it.needed() >> 20, self.memory_of_clients() >> 20);
+        let Some((limit, fitting)) = it.limit.zip(it.fitting_maxmemory()) else {
+            if it.maxmemory > 0 {
+                self.stderr.note(format_args!(
+                    "memory: maxmemory needs {needed} MiB, and clients may hold {clients} MiB more"
+                ));
+            }
+            let machine = self.process.system_memory >> 20;
+            if it.maxmemory > 0 && (1..needed).contains(&machine) {
+                self.stderr.warn(format_args!(
+                    "this node may need {needed} MiB and its machine has {machine}, so it may be killed: lower \
+                     maxmemory, or add memory"
+                ));
+            }
+            return;
+        };
+        let [limit, most, request] = [limit, fitting, it.request() as u64].map(|bytes| bytes >> 20);
+        self.stderr.note(format_args!(
+            "memory: the limit of {limit} MiB fits a maxmemory of {most} MiB; clients may hold {clients} MiB, and a \
+             request {request} MiB"
+        ));
+        if needed + clients > limit {
+            self.stderr.warn(format_args!(
+                "this node may need {} MiB and has {limit}, so writes may get OOM: give it more, or lower maxmemory \
+                 or maxmemory-clients",
+                needed + clients
+            ));
+        }
+    }
+}

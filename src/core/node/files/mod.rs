@@ -1,0 +1,18 @@
+//! The work on a node's data directory: log writes, snapshots, and the reading of old files.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `disk.rs`, `job.rs` | log writes, and all other disk work |
+//! | `space.rs` | backpressure when the log has no free space |
+//! | `transfers.rs` | sends and receives snapshots |
+//! | `database.rs` | runs the jobs of a state that is on disk |
+//! | `stored_log.rs` | reads and keeps old entries for lagging followers |
+//! | `scrub.rs` | finds damaged files, and replaces them from memory |
+
+pub(super) mod database;
+pub(super) mod disk;
+pub(super) mod job;
+pub(super) mod scrub;
+pub(super) mod space;
+pub(super) mod stored_log;
+pub(super) mod transfers;

@@ -1,0 +1,174 @@
+//! Notices nodes whose states differ (disk fault test `storage_rows` 21). Nodes that have applied the same entries
+//! must have the same state, but a state machine that is not deterministic breaks that rule.
+//!
+//! Nodes compare two kinds of hashes. The leader announces a hash from time to time, and each node that can
+//! compute the same hash answers with its own, to all its peers. An announced hash is called a *claim*.
+//!
+//! | hash | if it differs from a peer's | if it differs from that of a majority |
+//! | --- | --- | --- |
+//! | the digest of the whole state (`digests.rs`) | a warning | the node halts for good (`verdict.rs`) |
+//! | the replies to a range of entries (`replies.rs`) | a warning | a warning, because a new build may reword a reply |
+
+mod digests;
+mod replies;
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::node::{Actions, Node};
+use crate::raft::{LogIndex, NodeId, Role};
+use crate::replica::StateMachine;
+
+/// The number of positions in the log for which claims are kept.
+const POSITIONS: usize = 8;
+
+/// The hashes that nodes have announced, for the newest positions of type `P`.
+#[derive(Debug, Default)]
+struct Claims<P>(BTreeMap<P, BTreeMap<NodeId, u128>>);
+
+impl<P: Ord + Copy> Claims<P> {
+    /// Records that `node`, which may be this node, has announced `hash` for `position`. If the table is full, the
+    /// oldest position is forgotten, which may be this one.
+    fn record(&mut self, position: P, node: NodeId, hash: u128) {
+        self.0.entry(position).or_default().insert(node, hash);
+        if self.0.len() > POSITIONS {
+            self.0.pop_first();
+        }
+    }
+
+    fn of(&self, position: P, node: NodeId) -> Option<u128> {
+        self.0.get(&position)?.get(&node).copied()
+    }
+
+    /// Returns whether another node has made a claim for `position`, and node `own` has not answered it yet. A
+    /// forgotten position needs no answer, or the nodes would answer each other endlessly.
+    fn awaits(&self, position: P, own: NodeId) -> bool {
+        self.0.get(&position).is_some_and(|claims| !claims.contains_key(&own))
+    }
+
+    /// Returns each other node that has made a claim for `position`, and whether it agrees with node `own`.
+    fn compare(&self, position: P, own: NodeId) -> Vec<(NodeId, bool)> {
+        let Some((ours, claims)) = self.of(position, own).zip(self.0.get(&position)) else {
+            return Vec::new();
+        };
+        claims.iter().filter(|(id, _)| **id != own).map(|(id, hash)| (*id, *hash == ours)).collect()
+    }
+}
+
+/// The kind of hash in which two nodes differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Digest,
+    Replies,
+}
+
+/// What a node knows of its own hashes and those of its peers.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Divergence {
+    digests: digests::Digests,
+    replies: replies::Ranges,
+    /// The peers from which this node differs, each with the newest index at which that was seen.
+    differences: BTreeMap<(Kind, NodeId), LogIndex>,
+}
+
+impl Divergence {
+    /// Starts to compare all recent replies again, because `peer` has connected and may have replayed its log.
+    ///
+    /// If the peer `is_new_process`, it may run another build, so an earlier difference in its replies is forgotten
+    /// until it shows again. Replies that agree later prove nothing, so no other event ends that warning.
+    pub(in crate::node) fn peer_connected(&mut self, peer: NodeId, is_new_process: bool) {
+        self.replies = replies::Ranges::default();
+        if is_new_process {
+            self.differences.remove(&(Kind::Replies, peer));
+        }
+    }
+
+    /// Forgets the digests of `peer`, which has disconnected. A node that has halted must not help to halt another.
+    pub(in crate::node) fn peer_lost(&mut self, peer: NodeId) {
+        self.digests.forget(peer);
+    }
+}
+
+/// Describes a difference from `peer`, as the rest of a sentence that begins with a node.
+fn describe(kind: Kind, peer: NodeId, index: LogIndex) -> String {
+    match kind {
+        Kind::Digest => format!(
+            "differs from node {peer} in the digest of its state at index {index}: unless an upgrade is adding the \
+             digest, the state machine is not deterministic; fix it, and replace the nodes whose data is wrong"
+        ),
+        Kind::Replies => format!(
+            "differs from node {peer} in its replies up to index {index}: unless a new build has reworded a reply, \
+             the state machine is not deterministic; fix it, and replace the nodes whose data is wrong"
+        ),
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Samples and announces the hashes that are due, if this step has applied entries.
+    #[inline]
+    pub(in crate::node) fn compare_after_step(&mut self, out: &mut Actions<S>) {
+        let Some(member) = &mut self.member else { return };
+        let index = member.replica.context().index;
+        if index == self.divergence.digests.last_index() {
+            return;
+        }
+        let (digest, blank) = (member.replica.digest(), member.replica.blank_digest());
+        member.replica.choose_reply_hashing(digest);
+        // The replies go first, because a verdict on a digest can depend on them.
+        if member.replica.reply_hashes().is_some() {
+            self.announce_replies(None, out);
+        }
+        self.sample_digest(digests::Sample { index, digest, blank }, out);
+    }
+
+    /// Runs once a second, so that states are also compared in a cluster with few writes.
+    pub(in crate::node) fn housekeep_comparisons(&mut self, out: &mut Actions<S>) {
+        let members = &self.roster.configuration.members;
+        self.divergence.differences.retain(|(_, peer), _| members.contains_key(peer));
+        self.housekeep_replies(out);
+        if self.role == Role::Leader {
+            self.announce_newest_digest(out);
+        }
+    }
+
+    /// Counts that this node differs from the member `peer` at `index`, and logs that unless it is known already.
+    #[cold]
+    fn note_difference(&mut self, kind: Kind, peer: NodeId, index: LogIndex, out: &mut Actions<S>) {
+        let known = self.divergence.differences.get(&(kind, peer)).copied();
+        if known >= Some(index) || !self.is_known_member(peer) {
+            return;
+        }
+        self.divergence.differences.insert((kind, peer), index);
+        self.counters.disagreements += 1;
+        if known.is_none() {
+            out.warn(format!("this node {}", describe(kind, peer, index)));
+        }
+    }
+
+    /// Describes each difference from a peer, as the rest of a sentence that begins with this node.
+    pub(in crate::node) fn differences(&self) -> impl Iterator<Item = String> + '_ {
+        self.divergence.differences.iter().map(|(&(kind, peer), &index)| describe(kind, peer, index))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test. A claim for a position older than all kept positions was evicted as soon as it was
+    /// recorded. Every such claim then looked like the first for its position and triggered a broadcast, which
+    /// the peers answered in turn. Three restarted nodes sent nothing but digests.
+    #[test]
+    fn outdated_state_hash_from_a_peer_triggers_no_broadcast() {
+        let (mut claims, own, peer) = (Claims::default(), NodeId(1), NodeId(2));
+        let mut is_answered = |position: usize| {
+            claims.record(position, peer, 7);
+            claims.awaits(position, own).then(|| claims.record(position, own, 7)).is_some()
+        };
+        assert!((2..=1 + POSITIONS).all(&mut is_answered));
+        assert_eq!([1, 2, 99, 2].map(is_answered), [false, false, true, false]);
+        assert_eq!(claims.0.len(), POSITIONS);
+    }
+}

@@ -1,0 +1,460 @@
+//! Detects a data directory that was rolled back to an earlier state, for example by restoring it from a
+//! backup.
+//!
+//! Raft is only safe if a disk never forgets its *acknowledged state*: its term, its vote and the committed
+//! entries that it holds ([`Promise`]). Nodes therefore remember the acknowledged state of each other's disks,
+//! and store it in a file. On each new connection, a node first tells the peer what the peer's disk has
+//! acknowledged. A node whose disk holds less than that halts. Frames on a connection keep their order, so the
+//! node gets this record before any request whose vote or acknowledgement could count.
+//!
+//! Each node checks only its own disk, by comparing a record with its current data. Acknowledged state only
+//! grows and a record never expires, so the check is correct however late the message arrives.
+//!
+//! A node that is the only voter needs extra care:
+//!
+//! * It commits by itself, so after a rollback its log can grow past the acknowledged index and hide the loss.
+//!   A record from before this process started is therefore compared with the disk as this process found it at
+//!   startup.
+//! * It may have forgotten that other members were added, and reject them. A rejected member (the *witness*)
+//!   replies to the rejection with its record.
+//!
+//! Release 0.1.0 neither sends nor understands these records. For such a peer, the other node checks the log
+//! length in the handshake instead ([`Node::legacy_rollback`]).
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+
+use crate::codec::peer::{Facts, PeerMessage};
+use crate::node::files::job::Work;
+use crate::node::network::links::Incarnation;
+use crate::node::{Action, Actions, Fault, Job, LinkId, Node};
+use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Role, Stamp, Term};
+use crate::replica::StateMachine;
+use crate::storage::{DiskError, FoundPromises, WritePromises};
+
+/// The acknowledged state (term, vote and committed entries) that this node knows of each member's disk, and
+/// the state of the file that stores it.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Promises {
+    known: BTreeMap<DiskId, Promise>,
+    /// The acknowledged state of this node's own disk, as it was last sent to the peers.
+    announced: Promise,
+    /// The raw contents of the file. They are held here until recovery has read the directory's identity, which
+    /// is needed to verify them.
+    found: Option<FoundPromises>,
+    /// Whether the file has been read and merged into `known`.
+    is_open: bool,
+    /// Whether `known` has changed since the last write of the file began.
+    is_dirty: bool,
+    /// Whether the file exists at its full length, so that the next write can overwrite it in place.
+    in_place: bool,
+    /// The number of writes of the file that this process has started.
+    writes: u64,
+    file: FileState,
+    /// The term, the vote and the last log index that the disk held when this process started.
+    at_start: (HardState, LogIndex),
+    /// Whether this node was the only voter when this process started, so that it could commit entries without
+    /// any peer.
+    pub(in crate::node) began_alone: bool,
+    /// The first connection that this process had to each peer, by the peer's disk id. Holds at most
+    /// [`MAX_FIRST_LINKS`] entries.
+    first_links: BTreeMap<DiskId, LinkId>,
+    /// The disk ids of the peers that were known members when this process accepted their handshake. Only
+    /// filled if this node started as the only voter.
+    met_as_members: BTreeSet<DiskId>,
+    /// The fault for a detected rollback. The node halts with it as soon as the evidence is stored on disk.
+    pending_fault: Option<Fault>,
+}
+
+/// The maximum number of peer disks whose first connection is remembered. Any further disk is treated as if it
+/// had been connected before.
+const MAX_FIRST_LINKS: usize = 1024;
+
+/// A log index that no log can reach. After detecting a rollback, a node can store it as the acknowledged index
+/// of its own disk, so that every later start fails the check too.
+const NEVER_KEPT: LogIndex = LogIndex::MAX;
+
+/// The progress of writing the file that stores the disks' acknowledged state.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum FileState {
+    #[default]
+    Idle,
+    InProgress,
+    /// The last write of the file failed. It is retried at the next once-a-second housekeeping.
+    Failed,
+}
+
+impl Promises {
+    /// Merges `promise` into the known acknowledged state of `disk`, and marks the file as dirty if that adds
+    /// anything.
+    fn learn(&mut self, disk: DiskId, promise: &Promise) {
+        self.is_dirty |= self.known.entry(disk).or_default().learn(promise);
+    }
+
+    /// Records the term, the vote and the last log index with which this process starts, and whether this node
+    /// is the only voter.
+    pub(in crate::node) fn begin(&mut self, raft: &Raft, own: NodeId, vote: HardState) {
+        self.at_start = (vote, raft.status().last.index);
+        self.began_alone = raft.configuration().voters == [own];
+    }
+
+    /// Returns whether this process has had no connection to the disk `witness` other than `link`. If so, the
+    /// record that the peer sends at the start of `link` dates from before this process started.
+    fn is_first(&self, witness: DiskId, link: Option<LinkId>) -> bool {
+        self.first_links
+            .get(&witness)
+            .map_or(self.first_links.len() < MAX_FIRST_LINKS, |first| Some(*first) == link)
+    }
+
+    fn of(&self, disk: DiskId) -> Option<&Promise> {
+        self.known.get(&disk)
+    }
+
+    /// Returns whether the file of acknowledged state has been read and merged.
+    pub(in crate::node) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Returns whether a write of the file of acknowledged state is in progress.
+    pub(in crate::node) fn is_writing(&self) -> bool {
+        self.file == FileState::InProgress
+    }
+
+    /// Returns whether the disk `witness` may belong to a member that this node has forgotten through a
+    /// rollback. This node's rejection must then not halt that peer.
+    ///
+    /// A node that was rolled back to a time when it was the only voter looks healthy to itself. It cannot tell
+    /// a forgotten member from a node that was removed before this process started. It can only be sure about
+    /// peers that it has accepted as members since it started. Accepting a peer as a guest proves nothing: a
+    /// node accepts any peer whose log may be newer, and that is true of most peers while its commit index
+    /// catches up after a start.
+    pub(in crate::node) fn may_have_forgotten(&self, witness: DiskId) -> bool {
+        planted!("sole-voter-stops-its-witnesses" => return false);
+        self.began_alone && !self.met_as_members.contains(&witness)
+    }
+
+    /// Returns whether this node has detected that it was rolled back, and is only waiting for the evidence to
+    /// be stored before it halts.
+    #[inline]
+    pub(in crate::node) fn is_halting(&self) -> bool {
+        self.pending_fault.is_some()
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Handles the result of reading the file of acknowledged state. The read may finish before or after
+    /// recovery.
+    pub(in crate::node) fn promises_read(
+        &mut self,
+        found: Result<FoundPromises, DiskError>,
+        out: &mut Actions<S>,
+    ) {
+        // An unreadable file is not fatal. It is written again later, and the peers still report what this disk
+        // has acknowledged.
+        if let Err(error) = &found {
+            self.notices.warn_once(
+                format!("could not read the stored acknowledged state of the members' disks: {error}"),
+                out,
+            );
+        }
+        self.promises.found = Some(found.unwrap_or_default());
+        self.open_promises();
+    }
+
+    /// Merges the stored acknowledged state, and halts if this node's own disk holds less than the file records
+    /// for it.
+    ///
+    /// Does nothing until the file has been read and the replica exists. A member accepts no connection before
+    /// this check, so peers are redialled here.
+    pub(in crate::node) fn open_promises(&mut self) {
+        let (Some(identity), Some(_)) = (self.identity, &self.member) else { return };
+        let Some(found) = self.promises.found.take() else { return };
+        for (disk, promise) in found.open(&identity) {
+            self.promises.learn(disk, &promise);
+        }
+        self.promises.in_place = found.is_whole();
+        self.promises.is_dirty = false;
+        self.promises.is_open = true;
+        self.links.redial_now(self.now.mono);
+        if let Some(what) = self.promises.of(identity.disk).and_then(|promise| self.broken_promise(promise)) {
+            self.fault = Some(self.rollback_fault("this directory itself", what));
+        }
+    }
+
+    /// Sends the first messages on a new connection: what this node knows that the peer's disk has
+    /// acknowledged, and what this node's own disk has acknowledged. The first message lets the peer detect its
+    /// own rollback.
+    pub(in crate::node) fn exchange_promises(
+        &mut self,
+        peer: NodeId,
+        (disk, link): (DiskId, LinkId),
+        out: &mut Actions<S>,
+    ) {
+        if self.promises.is_first(disk, None) {
+            self.promises.first_links.insert(disk, link);
+        }
+        if self.promises.began_alone && self.is_known_member(peer) {
+            self.promises.met_as_members.insert(disk);
+        }
+        if let Some(&promise) = self.promises.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
+            self.send(peer, &PeerMessage::Promised { disk, promise }, out);
+        }
+        if let (Some(member), Some(identity)) = (&self.member, self.identity) {
+            let (disk, promise) = (identity.disk, member.replica.raft().promise());
+            self.send(peer, &PeerMessage::Promised { disk, promise }, out);
+        }
+    }
+
+    /// Replies to a member that has rejected this node with what that member's disk has acknowledged. The
+    /// member may have forgotten this node because it was rolled back, and this record lets it find that out.
+    pub(in crate::node) fn return_promise(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
+        let disk = self.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
+        if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
+            self.send_on(link, &PeerMessage::Promised { disk, promise }, out);
+        }
+    }
+
+    /// Handles a peer's report of what `disk` has acknowledged. If `disk` is this node's, checks it for a
+    /// rollback. If `disk` is the peer's own and the peer is a member, remembers the report.
+    #[cold]
+    pub(in crate::node) fn promise_received(
+        &mut self,
+        peer: NodeId,
+        link: LinkId,
+        disk: DiskId,
+        promise: Promise,
+        out: &mut Actions<S>,
+    ) {
+        let Some(incarnation) = self.links.incarnation(peer) else { return };
+        self.check_promise(peer, (incarnation.disk, link), disk, promise, out);
+        if incarnation.disk == disk && self.is_known_member(peer) {
+            self.promises.learn(disk, &promise);
+        }
+        // No term begins until all founders have stored the first configuration. A term above 0 therefore
+        // proves that the cluster was formed without our still empty disk.
+        if self.member.is_none() && promise.term > 0 {
+            self.give_up_founding(out);
+        }
+    }
+
+    /// Halts this node if `disk` is its own disk, and holds less than the peer says it has acknowledged.
+    /// `witness` is the peer's disk id.
+    ///
+    /// Normally `promise` is compared with the current term, vote and log. A node that started as the only
+    /// voter needs a second check. For example, it acknowledged index 100, was rolled back to index 80, and has
+    /// since committed up to 120 by itself: the current log hides the loss. So on the first connection to
+    /// `witness`, the record is also compared with the disk as it was at startup.
+    pub(in crate::node) fn check_promise(
+        &mut self,
+        peer: NodeId,
+        (witness, link): (DiskId, LinkId),
+        disk: DiskId,
+        promise: Promise,
+        out: &mut Actions<S>,
+    ) {
+        if self.identity.is_none_or(|identity| identity.disk != disk) {
+            return;
+        }
+        let (vote, last) = self.promises.at_start;
+        let is_older = self.promises.began_alone && self.promises.is_first(witness, Some(link));
+        let outgrown =
+            promise.forgotten(vote, last).filter(|_| is_older && !planted!("outgrown-promise-is-kept"));
+        if let Some(what) = outgrown.or_else(|| self.broken_promise(&promise)) {
+            // Store the evidence, so that the next start halts too, whichever peer connects first. If the log
+            // has grown past the acknowledged index, the peer's record would pass that check, so store an
+            // unreachable index instead.
+            let record = if outgrown.is_some() { Promise::of_log(NEVER_KEPT) } else { promise };
+            self.promises.learn(disk, &record);
+            let fault = self.rollback_fault(&format!("node {peer}"), what);
+            self.record_and_halt(fault, out);
+        }
+    }
+
+    /// Records, as acknowledged state of the peer's disk, that `peer` has voted for this node in `term`.
+    pub(in crate::node) fn record_vote(&mut self, peer: NodeId, term: Term) {
+        if let Some(incarnation) = self.links.incarnation(peer) {
+            let own = self.config.raft.id;
+            self.promises.learn(incarnation.disk, &Promise::of_vote(term, own));
+        }
+    }
+
+    /// On a leader, records up to which index `peer` has acknowledged the log. Only committed entries count,
+    /// because a later leader may legitimately truncate the rest from the follower's log.
+    pub(in crate::node) fn record_match(&mut self, peer: NodeId) {
+        if self.role != Role::Leader {
+            return;
+        }
+        let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
+        let (matched, commit) = (raft.matched().find(|(id, _)| *id == peer), raft.status().commit);
+        if let (Some((_, matched)), Some(incarnation)) = (matched, self.links.incarnation(peer)) {
+            let most = if planted!("uncommitted-ack-is-remembered") { matched } else { commit };
+            self.promises.learn(incarnation.disk, &Promise::of_log(matched.min(most)));
+        }
+    }
+
+    /// Broadcasts the acknowledged state of this node's disk if it has advanced, drops the records of former
+    /// members, and writes the file if it is dirty. Called once a second and at shutdown.
+    pub(in crate::node) fn publish_promises(&mut self, out: &mut Actions<S>) {
+        let (Some(member), Some(identity)) = (&self.member, self.identity) else { return };
+        let raft = member.replica.raft();
+        let own = raft.promise();
+        let members: alloc::vec::Vec<DiskId> =
+            raft.acquaintances().values().map(|member| member.disk).chain([identity.disk]).collect();
+        if self.promises.announced.learn(&own) {
+            let promise = self.promises.announced;
+            self.promises.learn(identity.disk, &promise);
+            self.broadcast(&PeerMessage::Promised { disk: identity.disk, promise }, out);
+        }
+        self.promises.known.retain(|disk, _| members.contains(disk));
+        if self.promises.file == FileState::Failed {
+            self.promises.file = FileState::Idle;
+        }
+        self.write_promises(out);
+    }
+
+    /// Starts a job that writes the known acknowledged state to the file, if that state has changed and the
+    /// file is ready for a write.
+    fn write_promises(&mut self, out: &mut Actions<S>) {
+        let Some(identity) = self.identity else { return };
+        let promises = &mut self.promises;
+        if promises.file != FileState::Idle
+            || !promises.is_dirty
+            || !promises.is_open
+            || planted!("promises-are-not-written")
+        {
+            return;
+        }
+        (promises.file, promises.is_dirty) = (FileState::InProgress, false);
+        promises.writes += 1;
+        let known = promises.known.iter().map(|(disk, promise)| (*disk, *promise));
+        let write = WritePromises::new(&identity, known, promises.writes, promises.in_place);
+        out.push(Action::Job(Job::new(Work::WritePromises(write))));
+    }
+
+    /// Handles the result of writing the file of acknowledged state. A failed write is logged and retried
+    /// later.
+    pub(in crate::node) fn promises_written(&mut self, written: Result<(), DiskError>, out: &mut Actions<S>) {
+        self.promises.in_place = written.is_ok();
+        self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
+        if let Err(error) = written {
+            self.promises.is_dirty = true;
+            self.notices.warn_once(
+                format!("could not store the acknowledged state of the members' disks: {error}"),
+                out,
+            );
+        }
+    }
+
+    /// Starts to store the evidence of a rollback, and halts with `fault` once it is stored. Until then the
+    /// node ignores all events except finished jobs, and refuses all requests.
+    fn record_and_halt(&mut self, fault: Fault, out: &mut Actions<S>) {
+        self.promises.pending_fault = Some(fault);
+        self.halt_once_recorded(out);
+    }
+
+    /// Completes a pending halt after a rollback, once the evidence has been written or the write has failed.
+    pub(in crate::node) fn halt_once_recorded(&mut self, out: &mut Actions<S>) {
+        self.write_promises(out);
+        if self.promises.file != FileState::InProgress {
+            self.fault = self.promises.pending_fault.take();
+        }
+    }
+
+    /// Returns which part of the acknowledged state `promise` this node has forgotten, or `None` if it still
+    /// has all of it.
+    fn broken_promise(&self, promise: &Promise) -> Option<Forgotten> {
+        let member = self.member.as_ref().filter(|_| !planted!("rolled-back-disk-is-welcome"))?;
+        member.replica.raft().forgets(promise)
+    }
+
+    /// Builds the fault for a rolled-back directory. Its message says what the disk has forgotten, which node
+    /// reports that, and what the operator should do (disk fault test `storage_rows` 19).
+    ///
+    /// A node that started as the only voter is not repaired. It may have acknowledged writes on its own since
+    /// the rollback, and only an operator can decide which history counts.
+    fn rollback_fault(&mut self, witness: &str, what: Forgotten) -> Fault {
+        let what = match what {
+            Forgotten::Entries { held: NEVER_KEPT, .. } => {
+                "has lost what it had acknowledged to another member".into()
+            }
+            Forgotten::Entries { held, last } => {
+                format!("had the log up to index {held}, which now ends at {last}")
+            }
+            Forgotten::Term { promised, now } => format!("had reached term {promised}, but is now at {now}"),
+            Forgotten::Vote { term } => {
+                format!("had voted in term {term}, but now has another vote or none")
+            }
+        };
+        let own = self.config.raft.id;
+        let finding = format!(
+            "{witness} has a record that this disk {what}: the directory was restored to an earlier state"
+        );
+        if !self.promises.began_alone {
+            self.note_loss(finding.clone());
+        }
+        Fault::Fenced(format!(
+            "{finding}; remove node {own} and add it again with an empty directory; to restore \
+             a whole cluster: {}",
+            self.options.advice.recover("quorate recover on the newest directory")
+        ))
+    }
+
+    /// Returns a rejection message if a peer of release 0.1.0 reports a shorter log in its handshake than it
+    /// has acknowledged. That release cannot detect its own rollback.
+    ///
+    /// The first such handshake is only a suspicion, because it may have been delayed. The caller treats it as
+    /// proof when it is repeated on a connection that this node dialled afterwards.
+    pub(in crate::node) fn legacy_rollback(
+        &self,
+        incarnation: &Incarnation,
+        facts: &Facts,
+    ) -> Option<String> {
+        let held = self.promises.of(incarnation.disk)?.held;
+        let is_legacy = incarnation.announcement.link_level == 0;
+        let is_shorter = is_legacy && facts.last < held;
+        is_shorter.then(|| {
+            format!(
+                "the directory of node {id} was restored to an earlier state: its last index is \
+                 {}, but node {} has a record of {held}; remove node {id} and add it again with an \
+                 empty directory",
+                facts.last,
+                self.config.raft.id,
+                id = facts.node,
+            )
+        })
+    }
+
+    /// Sends `peer` the timestamps of the entry at `previous`, which precedes the next append. This happens
+    /// once for each position at which the two logs are expected to match.
+    ///
+    /// The peer compares the timestamps with those of its own entry, to detect that a term has had two leaders.
+    #[cold]
+    pub(in crate::node) fn send_stamp(
+        &mut self,
+        peer: NodeId,
+        term: Term,
+        previous: LogId,
+        out: &mut Actions<S>,
+    ) {
+        self.links.set_stamped_term(peer, Some(term));
+        let raft = self.member.as_ref().map(|member| member.replica.raft());
+        if let Some(stamp) = raft.and_then(|raft| raft.stamp_of(previous)) {
+            self.send(peer, &PeerMessage::Stamped { at: previous, stamp }, out);
+        }
+    }
+
+    /// Compares the leader's timestamps for the entry at `at` with those of the local entry, and halts if they
+    /// differ.
+    ///
+    /// Two different entries with the same term and index mean that the term has had two leaders. That can only
+    /// happen if some disk has forgotten its vote.
+    #[cold]
+    pub(in crate::node) fn check_stamp(&mut self, peer: NodeId, at: LogId, stamp: Stamp) {
+        let Some(member) = self.member.as_ref().filter(|_| self.is_known_member(peer)) else { return };
+        let ours = member.replica.raft().stamp_of(at);
+        if ours.is_some_and(|ours| ours != stamp) && !planted!("stamps-are-not-compared") {
+            self.fault = Some(Fault::Raft(crate::raft::Fault::TermUsedTwice { leader: peer, at }));
+        }
+    }
+}

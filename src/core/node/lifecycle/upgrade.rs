@@ -1,0 +1,99 @@
+//! Upgrades of the cluster version, which determines what the log may contain.
+//!
+//! On an operator's command, the leader proposes the highest version that the builds of all members support. A
+//! newly founded cluster upgrades itself to the newest version at once. After an upgrade, peers with an older
+//! build are rejected in the handshake.
+
+use alloc::format;
+use alloc::string::String;
+
+use crate::codec::announcement::Announcement;
+use crate::codec::peer::Facts;
+use crate::node::Node;
+use crate::raft::{CLUSTER_VERSION, NodeId, Version};
+use crate::replica::{self, RaiseRefused, Request, StateMachine};
+
+impl<S: StateMachine> Node<S> {
+    /// Returns the cluster version according to the entries that this node has applied.
+    pub fn version(&self) -> Version {
+        self.member.as_ref().map_or(Version::FIRST, |member| member.replica.version())
+    }
+
+    /// Returns the newest cluster version that this build supports, including the feature level of its state
+    /// machine.
+    pub const fn can_do(&self) -> Version {
+        Version::new(CLUSTER_VERSION, S::LEVEL)
+    }
+
+    /// Returns the version to which this leader may upgrade the cluster: the highest version up to `wanted`
+    /// that all members support, including learners.
+    ///
+    /// Every member must be connected, with the disk id that the configuration lists. A handshake from an
+    /// earlier connection does not count, because the member may have been restarted with an older build since.
+    pub(in crate::node) fn next_version(&self, wanted: Version) -> Result<Version, RaiseRefused> {
+        let current = self.version();
+        let mut next = self.can_do().common(wanted);
+        let mut least: Option<(NodeId, Version)> = None;
+        let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
+        for (&id, member) in members.into_iter().flatten().filter(|(id, _)| **id != self.config.raft.id) {
+            let incarnation = self.links.link_of(id).and_then(|_| self.links.incarnation(id));
+            let incarnation = incarnation
+                .filter(|incarnation| incarnation.disk == member.disk)
+                .ok_or(RaiseRefused::Absent(id))?;
+            let common = next.common(incarnation.announcement.can_do);
+            if common != next {
+                least = Some((id, incarnation.announcement.can_do));
+            }
+            next = common;
+        }
+        match least {
+            _ if next != current && next.covers(&current) => Ok(next),
+            Some((id, version)) => Err(RaiseRefused::Outdated(id, version)),
+            None => Err(RaiseRefused::Newest(current)),
+        }
+    }
+
+    /// Upgrades a cluster that this process has founded to the newest version, because a new cluster has no
+    /// older build to downgrade to.
+    ///
+    /// The upgrade is proposed right after the leader's first commit, since the first commands often create
+    /// users and set limits, which need a newer version.
+    pub(in crate::node) fn raise_new_cluster(&mut self) {
+        let Some(asked) = self.startup.raised_in_term else { return };
+        if self.version() != Version::FIRST {
+            self.startup.raised_in_term = None;
+            return;
+        }
+        // Propose the upgrade once in each term, because the entry from an earlier term may have been
+        // truncated.
+        let raft = self.member.as_ref().map(|member| member.replica.raft());
+        if !self.leads() || asked == self.term || raft.is_none_or(|raft| raft.status().commit <= 1) {
+            return;
+        }
+        match self.next_version(self.can_do()) {
+            Ok(version) => {
+                self.startup.raised_in_term = Some(self.term);
+                let (tag, request) = (self.requests.tag(), Request::Raise(version));
+                let deadline = self.now.mono.saturating_add(self.config.request_timeout);
+                self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
+            }
+            Err(RaiseRefused::Absent(_)) => {}
+            Err(_) => self.startup.raised_in_term = None,
+        }
+    }
+
+    /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`
+    /// if it does, or if the peer belongs to another cluster.
+    pub(in crate::node) fn is_too_old(&self, facts: &Facts, announcement: &Announcement) -> Option<String> {
+        let version = self.version();
+        let is_ours =
+            facts.cluster.is_none() || facts.cluster == self.identity.and_then(|identity| identity.cluster);
+        (is_ours && !announcement.can_do.covers(&version)).then(|| {
+            format!(
+                "this cluster is at version {version}, but node {} supports only {}; start it with \
+                 a newer build",
+                facts.node, announcement.can_do
+            )
+        })
+    }
+}

@@ -1,0 +1,508 @@
+//! The table of connections (*links*) to other nodes: when to dial, and which connection belongs to which node.
+//! This is a pure data structure; `peers.rs` performs the side effects.
+//!
+//! Each pair of nodes needs one connection, and the node with the higher id dials it. The node with the lower
+//! id dials too, after a delay, because its peer may not know its address. A failed dial is retried with
+//! exponential backoff and jitter.
+//!
+//! A connection is assigned to a peer only after the handshake. If two connections to the same peer complete
+//! the handshake, the newer replaces the older.
+//!
+//! A *guest* is a connected node that is not in this node's configuration. Guests are tolerated because this
+//! node may be lagging, and may not have received the entry that added them.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::codec::announcement::{Announcement, LINK_LEVEL};
+use crate::codec::peer::Facts;
+use crate::node::LinkId;
+use crate::raft::{DiskId, NodeId, Term};
+use crate::rng::Rng;
+use crate::time::Micros;
+
+/// The initial backoff before a failed dial is retried.
+const BACKOFF_MIN: Micros = 50_000;
+
+/// The extra delay before a node dials a peer with a higher id. Normally that peer dials first.
+const LOWER_ID_DELAY: Micros = 1_000_000;
+
+/// The maximum number of guests: connected nodes that are not members as far as this node knows.
+const MAX_GUESTS: usize = 16;
+
+/// The maximum backoff before a failed dial is retried.
+const BACKOFF_MAX: Micros = 1_000_000;
+
+/// The longest time between a failed dial and the next.
+pub(in crate::node) const LONGEST_PAUSE: Micros = LOWER_ID_DELAY + BACKOFF_MAX;
+
+/// The time after which a connection that has not completed its handshake is closed.
+const HANDSHAKE_TIMEOUT: Micros = 3_000_000;
+
+/// The maximum number of inbound connections that have not completed the handshake.
+const MAX_UNIDENTIFIED: usize = 64;
+
+/// The table of all peer connections, and the dial state of every peer.
+#[derive(Debug)]
+pub(in crate::node) struct Links {
+    own: NodeId,
+    links: BTreeMap<LinkId, Stage>,
+    peers: BTreeMap<NodeId, Peer>,
+    /// The peer addresses from this node's settings. After each failure, dialling alternates between a peer's
+    /// address here and its address in the replicated membership.
+    configured: BTreeMap<NodeId, String>,
+    rng: Rng,
+}
+
+/// A single run of a peer's process, as described by its handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) struct Incarnation {
+    /// The id of the peer's disk.
+    pub(in crate::node) disk: DiskId,
+    /// The number of times that a process has started on the peer's disk.
+    pub(in crate::node) boots: u64,
+    /// The peer's process id and the protocol versions that its build supports.
+    pub(in crate::node) announcement: Announcement,
+}
+
+/// The open connection to a peer, with the details that are needed to send messages on it.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Route {
+    /// The id of the open connection.
+    pub(in crate::node) link: LinkId,
+    /// The link level (the feature level of the peer protocol) that both nodes support.
+    pub(in crate::node) level: u16,
+    /// The term in which the peer was last sent a `Stamped` message, which lets it compare the timestamps of
+    /// the entry before an append. `None` if the next append needs such a message.
+    pub(in crate::node) stamped_term: Option<Term>,
+}
+
+impl Incarnation {
+    pub(in crate::node) fn new(facts: &Facts, announcement: Announcement) -> Self {
+        Self { disk: facts.disk, boots: facts.boots, announcement }
+    }
+}
+
+/// The state of a connection's handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Stage {
+    /// This node has dialled `peer` and sent its `Hello`, and waits for the answer until `until`. `is_disputed`
+    /// is true if it dialled the peer's address from the membership although its own settings name a different
+    /// address. `is_listed` is true if it dialled the address from the membership at all.
+    Dialled { peer: NodeId, until: Micros, is_disputed: bool, is_listed: bool },
+    /// This leader has dialled the member `peer`, and a node with the new disk `disk` has answered that it asks
+    /// to be replaced. The request holds while the connection is open, at most until `until`.
+    Applicant { peer: NodeId, disk: DiskId, until: Micros },
+    /// Another node has connected, and must send its `Hello` before `until`.
+    Incoming { until: Micros },
+    /// This node has rejected `peer`, whose disk id is `witness`. The connection stays open until `until`,
+    /// because the peer may reply with what this node's disk once acknowledged to it. That reply can reveal
+    /// that this node was rolled back.
+    Rejected { peer: NodeId, witness: DiskId, until: Micros },
+    /// The handshake is complete, and the connection belongs to the given peer.
+    Open(NodeId),
+}
+
+impl Stage {
+    /// Returns the time at which the connection is closed, or `None` if its handshake is complete.
+    #[inline]
+    fn deadline(&self) -> Option<Micros> {
+        match *self {
+            Self::Dialled { until, .. }
+            | Self::Applicant { until, .. }
+            | Self::Incoming { until }
+            | Self::Rejected { until, .. } => Some(until),
+            Self::Open(_) => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Peer {
+    address: String,
+    /// Whether the next dial uses the address from the settings instead of the address from the membership.
+    /// Toggles after each failure.
+    uses_configured_address: bool,
+    /// Whether the last dial went to an address that differs from the peer's address in this node's settings.
+    is_dial_disputed: bool,
+    /// Whether the last dial went to the peer's address in the membership.
+    is_dial_listed: bool,
+    link: Option<LinkId>,
+    /// The peer's process, as described by its latest handshake.
+    incarnation: Option<Incarnation>,
+    /// The term in which the peer was last sent a `Stamped` message. See [`Route::stamped_term`].
+    stamped_term: Option<Term>,
+    /// The time at which the peer's handshake first reported a shorter log than the peer had acknowledged
+    /// earlier, which suggests a rollback. A successful handshake clears the suspicion.
+    suspected: Option<Micros>,
+    dial: Dial,
+    backoff: Micros,
+    /// Whether the peer is a guest: connected, but not in this node's configuration, which may be outdated.
+    is_guest: bool,
+    /// Whether the peer was already connected as a non-member at the previous once-a-second housekeeping.
+    is_lingering: bool,
+}
+
+impl Peer {
+    fn new(address: String, dial: Dial, is_guest: bool) -> Self {
+        Self {
+            address,
+            uses_configured_address: false,
+            is_dial_disputed: false,
+            is_dial_listed: false,
+            link: None,
+            incarnation: None,
+            stamped_term: None,
+            suspected: None,
+            dial,
+            backoff: BACKOFF_MIN,
+            is_guest,
+            is_lingering: false,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Dial {
+    /// No dial is scheduled, because the peer is connected, or is a non-member that has to dial this node
+    /// itself.
+    Idle,
+    At(Micros),
+    InProgress,
+}
+
+impl Links {
+    pub(in crate::node) fn new(own: NodeId, configured: BTreeMap<NodeId, String>, rng: Rng) -> Self {
+        Self { own, links: BTreeMap::new(), peers: BTreeMap::new(), configured, rng }
+    }
+
+    /// Replaces the set of peers and their addresses, and schedules a dial to each new peer. Returns the
+    /// connections of removed peers, which the caller must close.
+    ///
+    /// Connected guests are kept. The connection of `leader` is kept too, because a leader that was just
+    /// removed may still use it to transfer its leadership.
+    pub(in crate::node) fn set_peers<'a>(
+        &mut self,
+        peers: impl Iterator<Item = (NodeId, &'a str)>,
+        leader: Option<NodeId>,
+        now: Micros,
+    ) -> Vec<LinkId> {
+        let own = self.own;
+        let mut old = core::mem::take(&mut self.peers);
+        for (id, address) in peers.filter(|(id, _)| *id != own) {
+            let dial = Dial::At(if own > id { now } else { now.saturating_add(LOWER_ID_DELAY) });
+            let mut peer = old.remove(&id).unwrap_or_else(|| Peer::new(String::new(), dial, false));
+            peer.is_guest = false;
+            if peer.address != address {
+                peer.address = address.into();
+            }
+            self.peers.insert(id, peer);
+        }
+        let mut gone = Vec::new();
+        for (id, peer) in old {
+            match peer.link {
+                Some(_) if peer.is_guest => drop(self.peers.insert(id, peer)),
+                Some(_) if leader == Some(id) => {
+                    self.peers.insert(id, peer);
+                }
+                Some(link) => gone.push(link),
+                None => {}
+            }
+        }
+        for link in &gone {
+            self.links.remove(link);
+        }
+        gone
+    }
+
+    /// Returns the peers whose dial time has come, each with the address to dial, and marks their dials as in
+    /// progress.
+    pub(in crate::node) fn due(&mut self, now: Micros) -> Vec<(NodeId, String)> {
+        let mut due = Vec::new();
+        for (id, peer) in &mut self.peers {
+            if matches!(peer.dial, Dial::At(at) if at <= now) {
+                peer.dial = Dial::InProgress;
+                let configured = self.configured.get(id);
+                let address = configured.filter(|_| peer.uses_configured_address).unwrap_or(&peer.address);
+                peer.is_dial_disputed = configured.is_some_and(|it| it != address);
+                peer.is_dial_listed = *address == peer.address;
+                due.push((*id, address.clone()));
+            }
+        }
+        due
+    }
+
+    /// Registers a new connection and starts its handshake timeout. Returns `false` if the caller must close
+    /// the connection: no dial to that peer was in progress, or too many inbound handshakes are pending.
+    pub(in crate::node) fn opened(&mut self, link: LinkId, dialled: Option<NodeId>, now: Micros) -> bool {
+        let until = now.saturating_add(HANDSHAKE_TIMEOUT);
+        let is_unidentified =
+            |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Rejected { .. });
+        let stage = match dialled {
+            Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) => {
+                let is_disputed = self.peers.get(&peer).is_some_and(|it| it.is_dial_disputed);
+                let is_listed = self.peers.get(&peer).is_some_and(|it| it.is_dial_listed);
+                Stage::Dialled { peer, until, is_disputed, is_listed }
+            }
+            Some(_) => return false,
+            None if self.links.values().filter(is_unidentified).count() < MAX_UNIDENTIFIED => {
+                Stage::Incoming { until }
+            }
+            None => return false,
+        };
+        self.links.insert(link, stage);
+        true
+    }
+
+    /// Adds `peer` as a guest (a connected non-member), unless it is already in the table. Returns `false` if
+    /// the limit of guests is reached.
+    pub(in crate::node) fn admit_guest(&mut self, peer: NodeId) -> bool {
+        if self.peers.contains_key(&peer) {
+            return true;
+        }
+        let guests = self.peers.values().filter(|peer| peer.is_guest).count();
+        if guests < MAX_GUESTS {
+            self.peers.insert(peer, Peer::new(String::new(), Dial::Idle, true));
+        }
+        guests < MAX_GUESTS
+    }
+
+    /// Keeps an inbound connection open after its handshake was rejected, so that the peer can still reply to
+    /// the rejection. Returns `false`, and changes nothing, if `link` is not an inbound connection in its
+    /// handshake.
+    pub(in crate::node) fn await_witness(&mut self, link: LinkId, facts: &Facts) -> bool {
+        let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
+        self.links.insert(link, Stage::Rejected { peer: facts.node, witness: facts.disk, until });
+        true
+    }
+
+    /// Keeps `link` open as proof that the sender of `facts` asks to be replaced. Returns `false`, and changes
+    /// nothing, unless this node has dialled the member's listed address.
+    pub(in crate::node) fn hold_applicant(&mut self, link: LinkId, facts: &Facts) -> bool {
+        let until = match self.links.get(&link) {
+            Some(&Stage::Dialled { until, is_listed: true, .. }) => until,
+            Some(&Stage::Incoming { until }) if planted!("any-applicant-is-believed") => until,
+            _ => return false,
+        };
+        self.links.insert(link, Stage::Applicant { peer: facts.node, disk: facts.disk, until });
+        true
+    }
+
+    /// Returns the connection, the node id and the disk id of each node that asks to be replaced.
+    pub(in crate::node) fn applicants(&self) -> Vec<(LinkId, NodeId, DiskId)> {
+        let applicant = |(link, stage): (&LinkId, &Stage)| match *stage {
+            Stage::Applicant { peer, disk, .. } => Some((*link, peer, disk)),
+            _ => None,
+        };
+        self.links.iter().filter_map(applicant).collect()
+    }
+
+    /// Returns all connections, whether or not their handshake is complete.
+    pub(in crate::node) fn all(&self) -> impl Iterator<Item = LinkId> + '_ {
+        self.links.keys().copied()
+    }
+
+    /// Returns the connections of the guests (connected non-members) that were already guests at the previous
+    /// call.
+    pub(in crate::node) fn lingering_guests(&mut self) -> Vec<(NodeId, LinkId)> {
+        let guests = self.peers.iter_mut().filter(|(_, peer)| peer.is_guest);
+        let lasting = guests.filter_map(|(&id, peer)| {
+            let is_lingering = core::mem::replace(&mut peer.is_lingering, true);
+            is_lingering.then_some((id, peer.link?))
+        });
+        lasting.collect()
+    }
+
+    /// Returns the peers that are members as far as this node knows, which excludes guests.
+    pub(in crate::node) fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.peers.iter().filter(|(_, peer)| !peer.is_guest).map(|(&id, _)| id)
+    }
+
+    /// Assigns `link` to `peer` after a successful handshake, and resets the peer's backoff. Returns the peer's
+    /// previous connection, if any, which the caller must close.
+    pub(in crate::node) fn establish(&mut self, link: LinkId, peer: NodeId) -> Option<LinkId> {
+        let entry = self.peers.get_mut(&peer)?;
+        self.links.insert(link, Stage::Open(peer));
+        entry.backoff = BACKOFF_MIN;
+        entry.dial = Dial::Idle;
+        (entry.stamped_term, entry.suspected) = (None, None);
+        let older = entry.link.replace(link)?;
+        self.links.remove(&older);
+        Some(older)
+    }
+
+    /// Removes a closed connection, and schedules the next dial if the peer must be reconnected. Returns the
+    /// peer's id if the connection had completed its handshake.
+    pub(in crate::node) fn closed(&mut self, link: LinkId, now: Micros) -> Option<NodeId> {
+        match self.links.remove(&link)? {
+            Stage::Incoming { .. } | Stage::Rejected { .. } => None,
+            Stage::Dialled { peer, .. } | Stage::Applicant { peer, .. } => {
+                if !planted!("failed-handshake-is-not-redialled") {
+                    self.retry(peer, now);
+                }
+                None
+            }
+            Stage::Open(peer) => {
+                if let Some(entry) = self.peers.get_mut(&peer) {
+                    entry.link = None;
+                }
+                if self.peers.get(&peer).is_some_and(|entry| entry.is_guest) {
+                    self.peers.remove(&peer);
+                }
+                self.retry(peer, now);
+                Some(peer)
+            }
+        }
+    }
+
+    /// Records that the dial to `peer` has failed, and schedules a retry.
+    pub(in crate::node) fn dial_failed(&mut self, peer: NodeId, now: Micros) {
+        if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) {
+            self.retry(peer, now);
+        }
+    }
+
+    /// Schedules the next dial to `peer` after a random 50 to 100 % of its backoff, and doubles the backoff.
+    /// The next dial uses the peer's other address, if the settings and the membership differ.
+    fn retry(&mut self, peer: NodeId, now: Micros) {
+        let late = if self.own > peer { 0 } else { LOWER_ID_DELAY };
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        entry.uses_configured_address = !entry.uses_configured_address;
+        let wait = late + entry.backoff / 2 + self.rng.below(entry.backoff / 2 + 1);
+        entry.dial = Dial::At(now.saturating_add(wait));
+        entry.backoff = (entry.backoff * 2).min(BACKOFF_MAX);
+    }
+
+    /// Resets all backoffs and makes every scheduled dial due at once. Called when peers that have rejected
+    /// this node, or were unreachable, may accept it now.
+    pub(in crate::node) fn redial_now(&mut self, now: Micros) {
+        for peer in self.peers.values_mut() {
+            peer.backoff = BACKOFF_MIN;
+            if let Dial::At(at) = &mut peer.dial {
+                *at = now;
+            }
+        }
+    }
+
+    /// Makes the scheduled dial to `peer` due at once, and directs it to the address in the membership.
+    pub(in crate::node) fn dial_now(&mut self, peer: NodeId, now: Micros) {
+        if let Some(Peer { dial: Dial::At(at), uses_configured_address, .. }) = self.peers.get_mut(&peer) {
+            (*at, *uses_configured_address) = (now, false);
+        }
+    }
+
+    /// Returns the connections whose handshake has timed out. The caller must close them.
+    pub(in crate::node) fn overdue(&self, now: Micros) -> Vec<LinkId> {
+        let late = |stage: &Stage| stage.deadline().is_some_and(|until| until <= now);
+        self.links.iter().filter(|(_, stage)| late(stage)).map(|(link, _)| *link).collect()
+    }
+
+    /// Returns the earliest time at which a dial is [`due`](Self::due) or a handshake is
+    /// [`overdue`](Self::overdue).
+    pub(in crate::node) fn wake_at(&self) -> Option<Micros> {
+        let dials = self.peers.values().filter_map(|peer| match peer.dial {
+            Dial::At(at) => Some(at),
+            Dial::Idle | Dial::InProgress => None,
+        });
+        let handshakes = self.links.values().filter_map(Stage::deadline);
+        dials.chain(handshakes).min()
+    }
+
+    pub(in crate::node) fn stage(&self, link: LinkId) -> Option<Stage> {
+        self.links.get(&link).copied()
+    }
+
+    /// Returns the established connection to `peer`, if there is any.
+    pub(in crate::node) fn link_of(&self, peer: NodeId) -> Option<LinkId> {
+        self.peers.get(&peer)?.link
+    }
+
+    /// Returns the peer that `link` belongs to, or `None` if its handshake is not complete.
+    pub(in crate::node) fn peer_of(&self, link: LinkId) -> Option<NodeId> {
+        match self.links.get(&link)? {
+            Stage::Open(peer) => Some(*peer),
+            Stage::Dialled { .. }
+            | Stage::Applicant { .. }
+            | Stage::Incoming { .. }
+            | Stage::Rejected { .. } => None,
+        }
+    }
+
+    /// Returns each connected peer with its established connection.
+    pub(in crate::node) fn open(&self) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link?)))
+    }
+
+    /// Returns the established connections on which both nodes support at least the protocol feature level
+    /// `level`.
+    pub(in crate::node) fn open_at(&self, level: u16) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
+        let speaks = move |id: &NodeId| self.route_to(*id).is_some_and(|route| route.level >= level);
+        self.open().filter(move |(id, _)| speaks(id))
+    }
+
+    /// Returns the ids of all peers, connected or not, including guests.
+    pub(in crate::node) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.peers.keys().copied()
+    }
+
+    /// Returns the address that the membership lists for `peer`.
+    pub(in crate::node) fn address_of(&self, peer: NodeId) -> Option<&str> {
+        self.peers.get(&peer).map(|peer| peer.address.as_str())
+    }
+
+    /// Returns the process that `peer` described in its latest handshake, even if that connection has since
+    /// closed.
+    pub(in crate::node) fn incarnation(&self, peer: NodeId) -> Option<Incarnation> {
+        self.peers.get(&peer)?.incarnation
+    }
+
+    /// Records the process that `peer` has described in its handshake. Returns `true` if it differs from the
+    /// previously recorded process, which means that the peer has restarted.
+    pub(in crate::node) fn set_incarnation(&mut self, peer: NodeId, incarnation: Incarnation) -> bool {
+        let Some(peer) = self.peers.get_mut(&peer) else { return false };
+        let before = peer.incarnation.replace(incarnation);
+        let identity = |incarnation: Incarnation| {
+            (incarnation.disk, incarnation.boots, incarnation.announcement.process)
+        };
+        before.is_some_and(|before| identity(before) != identity(incarnation))
+    }
+
+    /// Returns the connection to `peer` with its negotiated feature level, or `None` if the peer is not
+    /// connected.
+    #[inline]
+    pub(in crate::node) fn route_to(&self, peer: NodeId) -> Option<Route> {
+        let peer = self.peers.get(&peer)?;
+        let level =
+            peer.incarnation.map_or(0, |incarnation| incarnation.announcement.link_level.min(LINK_LEVEL));
+        Some(Route { link: peer.link?, level, stamped_term: peer.stamped_term })
+    }
+
+    /// Records that `peer` was sent a `Stamped` message in `term`. Pass `None` after the peer has rejected an
+    /// append: the logs will then be matched at another position, so the next append needs a new `Stamped`
+    /// message.
+    pub(in crate::node) fn set_stamped_term(&mut self, peer: NodeId, term: Option<Term>) {
+        if let Some(peer) = self.peers.get_mut(&peer) {
+            peer.stamped_term = term;
+        }
+    }
+
+    /// Records that the handshake of `peer` on `link` reports a shorter log than the peer has acknowledged.
+    /// Returns `true` if that proves a rollback.
+    ///
+    /// A single handshake proves nothing, because it may have been delayed and be older than the
+    /// acknowledgement. But if this node dialled `link` after it first suspected the peer, the handshake is
+    /// certainly newer than the acknowledgement.
+    pub(in crate::node) fn suspect(&mut self, peer: NodeId, link: LinkId, now: Micros) -> bool {
+        let dialled = match self.links.get(&link) {
+            Some(Stage::Dialled { until, .. }) => Some(until.saturating_sub(HANDSHAKE_TIMEOUT)),
+            _ => None,
+        };
+        let Some(peer) = self.peers.get_mut(&peer) else { return false };
+        let since = *peer.suspected.get_or_insert(now);
+        dialled.is_some_and(|dialled| dialled > since)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,3 @@
+//! The requests that only Redis clients send.
+
+pub(super) mod blocked;

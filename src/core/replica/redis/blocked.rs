@@ -1,0 +1,305 @@
+//! Blocking commands, such as `BLPOP`, which wait at the leader until they have something to do.
+//!
+//! Blocked commands exist only in the leader's memory. If they were part of the replicated state, they would
+//! cost log entries while nothing happens, and they would still be served after their client's node had died.
+//!
+//! The leader *tries* a blocked write by asking the state machine whether it is ready. It asks the
+//! [fork](super::fork), a copy of the state that has also applied the uncommitted entries. A write that is
+//! ready there is proposed as an ordinary write. For example, a waiting `BLPOP` is appended right after the
+//! `LPUSH` that satisfies it, and both commit together. Blocked queries work differently: see [`readers`].
+//!
+//! A command waits for *topics*, which in the key-value store are its keys. It is tried at three moments:
+//!
+//! 1. When it arrives.
+//! 2. When the leader proposes an entry that probably [feeds](StateMachine::feeds) one of its topics. This is
+//!    only an optimization, and may miss some changes.
+//! 3. When the leader applies an entry that has [changed](StateMachine::take_changes) one of its topics. This
+//!    catches every change.
+//!
+//! While tries are due, other writes wait in the leader's write queue (`scripts.rs`). Otherwise, under load,
+//! the fork might never catch up with the end of the log. Those writes wait for at most as many tries as there
+//! are blocked writes, so neither side starves.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `blocked/lines.rs` | the wait queues of each topic, and which command to try next |
+//! | `blocked/readers.rs` | blocked queries, such as `XREAD` |
+
+mod lines;
+mod readers;
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use self::lines::{Lines, Turn};
+use self::readers::Readers;
+use crate::budget;
+use crate::raft::{self, LogId, Refusal, Term};
+use crate::replica::envelope::Envelope;
+use crate::replica::pending::Waiter;
+use crate::replica::{Actions, Context, Outcome, Phase, Refused, Replica, Request, StateMachine, Tag};
+use crate::time::{Micros, Now};
+
+/// Estimates the nanoseconds that it takes to check whether the blocked `command` is ready.
+fn work_of_try(command: &[u8]) -> u64 {
+    1_000 + 20 * command.len() as u64
+}
+
+/// A blocked write that has not been proposed yet.
+#[derive(Debug)]
+struct Command {
+    client: u64,
+    /// The time that the write may take to commit. The timeout starts only when the command becomes ready.
+    timeout: Micros,
+    /// The write to propose once the command is ready, including its sender if the request named one.
+    request: Request,
+}
+
+/// All commands that are blocked at this leader.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Blocked {
+    writes: Lines<Command>,
+    readers: Readers,
+    /// The term in which the currently blocked commands arrived. They all end when this node stops leading in
+    /// that term.
+    term: Term,
+    /// The catalog version (the entry that last changed it) when the blocked commands arrived. They all end
+    /// when the catalog changes.
+    catalog: LogId,
+    /// The number of readiness checks on blocked writes that must still be made before queued writes may
+    /// continue.
+    tries_owed: usize,
+    /// Whether the state machine has been asked to record which keys change.
+    is_watching: bool,
+}
+
+impl Blocked {
+    #[inline]
+    pub(in crate::replica) fn is_in_use(&self) -> bool {
+        self.is_watching
+    }
+
+    fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.readers.lines.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        self.writes.bytes + self.readers.lines.bytes
+    }
+
+    /// Returns whether some blocked write may need a readiness check.
+    #[inline]
+    pub(in crate::replica) fn has_turns(&self) -> bool {
+        self.is_watching && self.writes.has_turns()
+    }
+
+    /// Makes the queued writes wait until the blocked writes have been checked for readiness. They wait for at
+    /// most one check per blocked write, so they cannot starve.
+    pub(in crate::replica) fn hold_writes(&mut self) {
+        if self.tries_owed == 0 && self.has_turns() && !planted!("writers-overtake-a-waiter") {
+            self.tries_owed = self.writes.len();
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    #[cfg(feature = "sim")]
+    pub(crate) fn blocked_bytes(&self) -> usize {
+        self.blocked.bytes()
+    }
+
+    pub(crate) fn awaited_topics(&self) -> usize {
+        self.blocked.writes.topics()
+    }
+
+    /// Registers a [`Request::Block`] in the wait queues of its topics. The first readiness check happens later
+    /// in the step.
+    ///
+    /// Refuses the request if this node is not the leader, or if the memory budget for blocked commands is used
+    /// up.
+    #[inline(never)]
+    pub(in crate::replica) fn block(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
+        self.end_blocked_with_term();
+        let (next, _) =
+            self.raft.next_entry().ok_or_else(|| self.refused(Refusal::NotLeader(self.leader)))?;
+        let Request::Block { command, is_query, waited } = request.bare() else { return Err(Refused::Busy) };
+        // Backdate the arrival by the time that the client has already waited, so that a command that is sent
+        // again after a failover keeps its position in the wait queue.
+        let since = self.mono.cast_signed().saturating_sub_unsigned(*waited);
+        // Copy the command. It may wait for a long time, and a slice would keep its whole network frame in
+        // memory.
+        let (command, mut topics) = (Bytes::copy_from_slice(command), Vec::new());
+        S::awaits(&command, &mut |topic, line| topics.push((Bytes::copy_from_slice(topic), line)));
+        if self.blocked.is_empty() {
+            (self.blocked.term, self.blocked.catalog) = (next.term, self.machine.catalog.changed());
+        }
+        self.machine.state.keep_changes(true);
+        self.blocked.is_watching = true;
+        let (rank, len, room) = (
+            (since, waiter.tag),
+            command.len(),
+            self.policy.memory_budget.hard(budget::BLOCKED).saturating_sub(self.blocked.bytes()),
+        );
+        let is_added = if *is_query {
+            let reader = self.reader(command);
+            self.blocked.readers.lines.add(rank, reader, len, topics, room)
+        } else {
+            *request.bare_mut() = Request::Write(command);
+            let timeout = waiter.deadline.saturating_sub(self.mono);
+            self.blocked.writes.add(
+                rank,
+                Command { client: waiter.client, timeout, request },
+                len,
+                topics,
+                room,
+            )
+        };
+        is_added.then_some(()).ok_or(Refused::TooManyBlocked)
+    }
+
+    /// Ends the blocked command `tag` with an empty reply. Does nothing if the command has already been
+    /// proposed, because it then gets its real reply.
+    #[inline(never)]
+    pub(in crate::replica) fn unblock(&mut self, tag: Tag) {
+        if self.blocked.writes.remove(tag).is_some() || self.blocked.readers.lines.remove(tag).is_some() {
+            self.replies.ended(tag, Outcome::Reply(Bytes::new()));
+        }
+    }
+
+    /// Refuses all blocked commands if this node has stopped leading in the term in which they arrived, or is
+    /// shutting down.
+    ///
+    /// The client's node sends a blocked command again in each new term. If the old copy stayed, the command
+    /// could run twice.
+    fn end_blocked_with_term(&mut self) {
+        let mut leads = self.raft.next_entry().is_some_and(|(next, _)| next.term == self.blocked.term);
+        planted!("blocked-command-outlives-its-term" => leads = true);
+        let refused = match self.phase {
+            Phase::Running if leads => return,
+            Phase::Running => self.refused(Refusal::NotLeader(self.leader)),
+            Phase::Stopping | Phase::Halted => Refused::Stopping,
+        };
+        self.end_blocked(&Outcome::Refused(refused));
+    }
+
+    fn end_blocked(&mut self, outcome: &Outcome) {
+        let all = self.blocked.writes.take_all().chain(self.blocked.readers.lines.take_all());
+        all.for_each(|tag| self.replies.ended(tag, outcome.clone()));
+    }
+
+    /// Returns whether no blocked write may be proposed at the moment: the write queue is on hold, leadership
+    /// is being transferred, or too many requests are in progress.
+    fn are_blocked_held(&self) -> bool {
+        self.is_queue_held()
+            || self.raft.transferring().is_some()
+            || self.check_admission(Micros::MAX).is_err()
+    }
+
+    fn may_try_blocked(&self) -> bool {
+        self.blocked.has_turns() && !self.are_blocked_held()
+    }
+
+    /// Returns whether queued writes must wait because blocked writes are to be checked for readiness first.
+    pub(in crate::replica) fn awaits_tries(&self) -> bool {
+        self.blocked.tries_owed > 0 && self.may_try_blocked()
+    }
+
+    /// Returns the current time if a blocked command can be checked for readiness, so that the next step
+    /// follows at once. Otherwise returns `None`.
+    #[inline]
+    pub(in crate::replica) fn wake_for_blocked(&self) -> Option<Micros> {
+        let is_due =
+            || self.may_try_blocked() || (self.blocked.readers.lines.has_turns() && !self.is_state_lent());
+        (self.blocked.is_watching && is_due()).then_some(self.mono)
+    }
+
+    /// Schedules a readiness check for the blocked writes that the proposed entry `data` is likely to satisfy,
+    /// such as a `BLPOP` on the key of an `LPUSH`.
+    #[inline(never)]
+    pub(in crate::replica) fn feed_blocked(&mut self, data: &[u8]) {
+        if let Some(Envelope::Write(command) | Envelope::Once { command, .. }) = Envelope::decode(data) {
+            S::feeds(command, &mut |topic| self.blocked.writes.change(Some(topic)));
+        }
+    }
+
+    /// Checks the blocked writes that are due, and proposes those that are ready. Stops early if this step
+    /// cannot make the next check.
+    ///
+    /// Each proposal is passed to the core at once, so that the next check sees its effect. For example, if two
+    /// `BLPOP`s wait and one element arrives, the second check finds the list empty again.
+    #[inline(never)]
+    pub(in crate::replica) fn serve_blocked(
+        &mut self,
+        now: Now,
+        core: &mut raft::Actions,
+        out: &mut Actions<S>,
+    ) {
+        self.feed_core(now, core);
+        self.end_blocked_with_term();
+        while let Some(turn) = self.blocked.writes.turn() {
+            let Some(is_ready) = self.try_blocked(&turn, out) else { return };
+            self.blocked.tries_owed = self.blocked.tries_owed.saturating_sub(1);
+            if !is_ready {
+                self.blocked.writes.pass(&turn);
+            } else if let Some(Command { client, timeout, request }) = self.blocked.writes.remove(turn.tag) {
+                let waiter = Waiter { tag: turn.tag, client, deadline: self.mono.saturating_add(timeout) };
+                if let Err(refused) = self.check_space(&request).and_then(|()| self.propose(waiter, request))
+                {
+                    self.replies.ended(turn.tag, Outcome::Refused(refused));
+                }
+                self.feed_core(now, core);
+            }
+        }
+        self.blocked.tries_owed = 0;
+    }
+
+    /// Returns whether the blocked write of `turn` would be ready if it were the next entry of the log.
+    ///
+    /// Returns `None` if the check has to wait for a later step, for example because the work budget is used up
+    /// or the fork has not caught up with the log.
+    fn try_blocked(&mut self, turn: &Turn, out: &mut Actions<S>) -> Option<bool> {
+        let has_time = !self.are_blocked_held() && self.done.scripting < self.config.step_work;
+        let (next, stamp) = self.raft.next_entry().filter(|_| has_time)?;
+        if self.follow_log(next, out) == Ok(false) {
+            return None;
+        }
+        let command = self.blocked.writes.get(turn.tag)?.request.payload();
+        self.done.scripting = self.done.scripting.saturating_add(work_of_try(command));
+        planted!("blocked-command-overlooks-the-log" => return Some(self.machine.state.is_ready(command, turn.line.is_none())));
+        // Without a fork there is no way to check against the uncommitted entries, so let the command run.
+        let Some(ahead) = &mut self.scripts.ahead else { return Some(true) };
+        // Advance the fork to the time of the new entry, so that a key that will have expired by then does not
+        // make the command ready.
+        let at = Context::at(next.index - 1, ahead.machine.machine_time(stamp.unix_ms));
+        ahead.machine.state.expire(at, 0);
+        Some(ahead.machine.state.is_ready(command, turn.line.is_none()))
+    }
+
+    /// Schedules a readiness check for the blocked commands whose topics have changed since the last call. Ends
+    /// all blocked commands if the catalog has changed.
+    fn take_changes(&mut self) {
+        let Blocked { writes, readers, .. } = &mut self.blocked;
+        self.machine.state.take_changes(&mut |topic| {
+            planted!("change-wakes-nobody" => return);
+            writes.change(topic);
+            readers.lines.change(topic);
+        });
+        // After a catalog change, a user may have lost a permission. Only the client's own node can check that,
+        // so return every blocked command to its node with an empty reply.
+        if self.blocked.catalog != self.machine.catalog.changed() && !planted!("waiter-keeps-its-rights") {
+            self.end_blocked(&Outcome::Reply(Bytes::new()));
+        }
+    }
+
+    /// Updates the blocked commands after a step has applied entries: ends those of a past term, collects the
+    /// changed topics, and serves the blocked queries. Turns change tracking off when no command is left.
+    #[inline(never)]
+    pub(in crate::replica) fn tend_blocked(&mut self, out: &mut Actions<S>) {
+        self.end_blocked_with_term();
+        self.take_changes();
+        self.serve_readers(out);
+        self.blocked.is_watching = !self.blocked.is_empty();
+        self.machine.state.keep_changes(self.blocked.is_watching);
+    }
+}

@@ -1,0 +1,20 @@
+//! The parts of a replica that serve only Redis clients.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `blocked.rs`, `blocked/` | blocked commands |
+//! | `memory_limit.rs`, `eviction.rs` | `maxmemory`, and how the leader chooses keys to evict |
+//! | `notifications.rs` | the Pub/Sub messages and cache invalidations of applied entries |
+//! | `fork.rs` | the leader's copy of the state that also reflects uncommitted entries |
+//! | `scripts.rs` | runs a script on the fork, so that only its effects enter the log |
+//! | `job.rs` | the input and the result of a script that runs on another thread |
+//! | `queries.rs` | read-only scripts, and queries that kill a long script |
+
+pub(super) mod blocked;
+pub(super) mod eviction;
+pub(super) mod fork;
+pub(super) mod job;
+pub(super) mod memory_limit;
+pub(super) mod notifications;
+pub(super) mod queries;
+pub(super) mod scripts;
