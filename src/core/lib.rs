@@ -9,7 +9,13 @@
 //! | your own log store, with sessions and snapshots | [`replica::Replica`] | [`replica::Replica::step`] |
 //! | consensus, and nothing else | [`raft::Raft`] | [`raft::testing`] |
 //!
-//! Most programs begin with the example in [`typed`].
+//! There are three kinds of state. Most programs begin with the example in [`typed`].
+//!
+//! | your state | implement | the trait beneath it, with commands as bytes |
+//! | --- | --- | --- |
+//! | a Rust value in memory | [`Model`] | [`StateMachine`](replica::StateMachine) |
+//! | a database that keeps itself on disk | [`Database`](typed::Database) | [`Durable`](replica::Durable) |
+//! | a service for Redis clients | `App`, in the crate `quorate` | `Service` |
 //!
 //! The crate `quorate` re-exports these modules under the same names, and adds a store for Redis clients, a
 //! simulator and the manual.

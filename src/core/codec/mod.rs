@@ -9,10 +9,13 @@
 //! * `forward.rs` encodes client requests that are forwarded to the leader, and their outcomes.
 //! * `vitals.rs` encodes the health reports of nodes.
 
+#[doc(hidden)]
 pub mod announcement;
+#[doc(hidden)]
 pub mod forward;
 pub mod frame;
 mod numbers;
+#[doc(hidden)]
 pub mod peer;
 pub(crate) mod vitals;
 mod wire;

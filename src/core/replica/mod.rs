@@ -87,7 +87,7 @@ pub(crate) mod parts;
 mod pending;
 mod policy;
 mod queue;
-mod redis;
+pub mod redis;
 mod replay;
 mod reply;
 mod reply_hashes;
@@ -124,8 +124,6 @@ pub(crate) use envelope::{last_amendment, share};
 pub use event::{Event, Tag};
 pub use heavy::{Task, TaskDone};
 pub use parts::MAX_REQUEST;
-pub use redis::eviction::{Demand, Evictor};
-pub use redis::memory_limit::MemoryLimit;
 #[doc(hidden)]
 pub use redis::memory_limit::{Choice, Rank};
 
@@ -133,14 +131,18 @@ pub use redis::memory_limit::{Choice, Rank};
 pub use owner::Owner;
 pub use policy::Saves;
 pub(crate) use queue::LogSpace;
-pub use redis::job::{Kill, LongScript, ScriptDone, StopFlag};
-pub use redis::scripts::{Ran, Runner};
+// The paths under which these types were released.
+#[doc(hidden)]
+pub use redis::{
+    Answer, Demand, Evictor, Kill, LongScript, MemoryLimit, Ran, Runner, ScriptDone, StateSize, StopFlag,
+    Usage,
+};
 pub use replay::Replay;
 pub(crate) use replay::Replayed;
 pub(crate) use request::Origin;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
-pub use state_machine::{Answer, Context, StateMachine, StateSize, Usage};
+pub use state_machine::{Context, StateMachine};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use unix_time::UnixTime;

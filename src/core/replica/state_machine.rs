@@ -108,14 +108,11 @@ impl Usage {
 /// | purpose | items |
 /// | --- | --- |
 /// | detecting nodes whose states differ | `digest` |
-/// | rolling upgrades | `LEVEL`, `raised`, `understands`, `cluster_raised` |
+/// | rolling upgrades | `LEVEL`, `raised`, `understands` |
 /// | TTLs and timers | `next_deadline`, `expire`, `LOG_TIME`, `correct_unix_time`, `prolongs` |
 /// | keeping steps short with a large state | `work`, `prefetch`, `take_garbage` |
-/// | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
-/// | statistics and `maxmemory` | `size`, `usage`, `words`, `limit_memory`, `evictor` |
-/// | scripts | `is_script`, `fork_state` |
-/// | Pub/Sub and client-side caching | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
-/// | blocking commands | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
+///
+/// A state that serves Redis clients has [more methods](super::redis), which this page does not list.
 ///
 /// For a small state, implementing [`Model`](crate::Model) takes less code. A state that lives in a database
 /// also implements [`Durable`](super::Durable). The [test cluster](crate::node::testing) and
@@ -244,6 +241,7 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Returns the name and arguments of an encoded command or query, as a client would send them. Used only
     /// for display, for example in the gateway's slow log.
+    #[doc(hidden)]
     fn words(command: &[u8]) -> Vec<Bytes> {
         let _ = command;
         Vec::new()
@@ -270,6 +268,7 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// Session commands always go directly to `apply`, which may refuse those whose replies are too long to
     /// store.
+    #[doc(hidden)]
     fn apply_in_pieces(
         &mut self,
         context: Context,
@@ -307,6 +306,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Answers a query like [`query`](Self::query), but may return the whole reply instead of appending it to
     /// `out`. Override this if the state stores long replies in their wire format: they then reach the socket
     /// without a copy.
+    #[doc(hidden)]
     fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
         self.query(context, query, out);
         None
@@ -318,6 +318,7 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// Members forward the chunks of a reply to each other. Return views only from a [feature
     /// level](Self::LEVEL) at which every build can handle them.
+    #[doc(hidden)]
     fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
         self.query_or_share(context, query, out).into()
     }
@@ -379,12 +380,14 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 
     /// Returns the number of keys, for status reports. A state machine that has no notion of keys returns zero.
+    #[doc(hidden)]
     fn size(&self) -> StateSize {
         StateSize::default()
     }
 
     /// Returns the size of the data and the usage counters. This method must be cheap. Operators can set
     /// `maxmemory` only if it reports [`Usage::bytes`].
+    #[doc(hidden)]
     fn usage(&self) -> Usage {
         Usage::default()
     }
@@ -392,12 +395,14 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Sets the memory limit. From the next command on, the state machine should refuse commands that add data
     /// while [`Usage::bytes`] exceeds `limit`. Called on every node at the same entry, and after a restore from
     /// a snapshot.
+    #[doc(hidden)]
     fn limit_memory(&mut self, limit: MemoryLimit) {
         let _ = limit;
     }
 
     /// Returns the object with which the leader chooses keys to evict, if the state machine supports eviction.
     /// Used while the memory limit has an eviction policy.
+    #[doc(hidden)]
     fn evictor(&mut self) -> Option<&mut dyn Evictor> {
         None
     }
@@ -407,12 +412,14 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// Like [`raised`](Self::raised), this is called on every node at the same entry, and not after a restore
     /// from a snapshot.
+    #[doc(hidden)]
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
         let _ = (cluster, secret);
     }
 
     /// Returns whether a command or query is a script, which the [`Runner`](super::Runner) executes. A state
     /// machine with scripts must also implement [`fork_state`](Self::fork_state).
+    #[doc(hidden)]
     fn is_script(command: &[u8]) -> bool {
         let _ = command;
         false
@@ -421,6 +428,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Returns an independent copy that behaves exactly like this state, except that it publishes no Pub/Sub
     /// messages. The cost must not grow with the size of the state, so use copy-on-write. The default `None`
     /// means that forks are not supported.
+    #[doc(hidden)]
     fn fork_state(&self) -> Option<Self> {
         None
     }
@@ -430,12 +438,14 @@ pub trait StateMachine: Sized + Send + 'static {
     /// `notify-keyspace-events` flags.
     ///
     /// Nodes get this call at different times, so it must affect neither the replicated state nor any reply.
+    #[doc(hidden)]
     fn keep_published(&mut self, events: Option<&[u8]>) {
         let _ = events;
     }
 
     /// Takes the Pub/Sub messages that the last applied entry has published. Called after each entry while this
     /// node has subscribers.
+    #[doc(hidden)]
     fn take_published(&mut self) -> Vec<crate::redis::pubsub::Message> {
         Vec::new()
     }
@@ -459,6 +469,7 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Switches the recording of changed keys on or off. `keeps` is `true` while clients of this node use
     /// client-side caching. The setting must affect neither the replicated state nor any reply.
+    #[doc(hidden)]
     fn keep_invalidated(&mut self, keeps: bool) {
         let _ = keeps;
     }
@@ -466,6 +477,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Calls `visit` for each key that the last entry has changed, so that client caches can be invalidated. A
     /// key of `None` means all keys. The flag is `true` if the entry's command wrote the key, and `false` if
     /// the key expired or was evicted.
+    #[doc(hidden)]
     fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
         let _ = visit;
     }
@@ -476,6 +488,7 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// A state machine with blocking commands must also implement [`fork_state`](Self::fork_state), `awaits`,
     /// `keep_changes` and `take_changes`.
+    #[doc(hidden)]
     fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
         let _ = (command, is_new);
         true
@@ -487,6 +500,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Each topic comes with a queue id. If the first command of a queue is not ready, the leader skips the
     /// rest of that queue. So share an id only among commands that need the same thing, such as all pops that
     /// wait for a list.
+    #[doc(hidden)]
     fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
         let _ = (command, visit);
     }
@@ -494,12 +508,14 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Switches the recording of changed topics (keys) for `take_changes` on or off. `keeps` is `true` while
     /// any command is blocked. Only a leader gets this call, so it must affect neither the replicated state nor
     /// any reply.
+    #[doc(hidden)]
     fn keep_changes(&mut self, keeps: bool) {
         let _ = keeps;
     }
 
     /// Calls `visit` for each topic (key) that has changed since the last call, so that the commands blocked on
     /// it are checked again. `None` means all topics.
+    #[doc(hidden)]
     fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
         let _ = visit;
     }
@@ -509,6 +525,7 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// This is an optional optimization. Commands that wait for these topics are committed together with
     /// `command`. Without the hint they are woken only after it has been applied, and need a second commit.
+    #[doc(hidden)]
     fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
         let _ = (command, visit);
     }

@@ -150,24 +150,35 @@ mod vote;
 mod writer;
 
 pub use backup::{Backup, BackupError, BackupMeta, BackupReader};
+#[doc(hidden)]
 pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
+#[doc(hidden)]
 pub use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
+#[doc(hidden)]
 pub use formation::Formation;
 pub use history::HistoryReader;
 pub use identity::{ClusterId, Identity, Settings};
 pub use op::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
+#[doc(hidden)]
 pub use promises::{FoundPromises, ReadPromises, WritePromises};
+#[doc(hidden)]
 pub use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
+#[doc(hidden)]
 pub use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
 pub(crate) use set_aside::SetAside;
+#[doc(hidden)]
 pub use snapshot_check::CheckSnapshot;
+#[doc(hidden)]
 pub use snapshot_load::LoadSnapshot;
+#[doc(hidden)]
 pub use snapshot_save::SaveSnapshot;
 pub(crate) use spans::ReadEntries;
+#[doc(hidden)]
 pub use upkeep::Upkeep;
 pub(crate) use verdict::StoreVerdict;
+#[doc(hidden)]
 pub use writer::LogWriter;

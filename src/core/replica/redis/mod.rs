@@ -1,5 +1,21 @@
 //! The parts of a replica that serve only Redis clients.
 //!
+//! # Further methods of a state machine
+//!
+//! [`StateMachine`](super::StateMachine) has these methods too. Each has a default, and its description is in
+//! `replica/state_machine.rs`. They are part of the stable interface, although the trait's page does not list them.
+//!
+//! | purpose | methods |
+//! | --- | --- |
+//! | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
+//! | statistics and `maxmemory` | `size`, `usage`, `words`, `limit_memory`, `evictor` |
+//! | the cluster version | `cluster_raised` |
+//! | scripts | `is_script`, `fork_state` |
+//! | Pub/Sub and client-side caching | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
+//! | blocking commands | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
+//!
+//! # Files
+//!
 //! | file | purpose |
 //! | --- | --- |
 //! | `blocked.rs`, `blocked/` | blocked commands |
@@ -18,3 +34,9 @@ pub(super) mod memory_limit;
 pub(super) mod notifications;
 pub(super) mod queries;
 pub(super) mod scripts;
+
+pub use super::state_machine::{Answer, StateSize, Usage};
+pub use eviction::{Demand, Evictor};
+pub use job::{Kill, LongScript, ScriptDone, StopFlag};
+pub use memory_limit::MemoryLimit;
+pub use scripts::{Ran, Runner};
