@@ -75,11 +75,15 @@
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | `vitals.rs` | health reports between nodes |
+//! | `census.rs` | lists the events, actions and options for the simulator |
 //! | `notices.rs` | throttled log lines |
 //! | [`testing`] | runs a cluster of nodes in memory |
 //! | `tests/` | the tests of whole nodes |
 
 mod action;
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub mod census;
 mod config;
 mod event;
 mod fault;

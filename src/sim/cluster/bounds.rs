@@ -14,19 +14,6 @@ impl<S: StateMachine> Cluster<S> {
         self.entry_cost = Some(entry_cost);
     }
 
-    /// Applies to a new node the options that a real server sets through methods rather than through the node's
-    /// configuration.
-    pub(super) fn set_up(&self, node: &mut crate::node::Node<S>) {
-        node.set_thrifty(true);
-        self.options.iter().for_each(|option| option(node));
-        if let Some(equip) = self.equip {
-            equip(node);
-        }
-        if let Some(cost) = self.entry_cost {
-            node.measure_log_by_restart(cost);
-        }
-    }
-
     /// Checks after a step that the node's work in that step, and all its accounted memory, are within their
     /// budgets.
     fn check_budgets(&self, node: NodeId) -> Result<(), String> {

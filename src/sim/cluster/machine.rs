@@ -117,6 +117,10 @@ pub(super) struct Process<S: StateMachine> {
     /// The simulated time of the earliest scheduled event that checks whether `wake` is due.
     pub(super) wake_planned: Option<Micros>,
     pub(super) turn_planned: bool,
+    /// The simulated time of a server's next health report.
+    pub(super) pulse_at: Micros,
+    /// The last leader that the node has known.
+    pub(super) leader_seen: Option<crate::raft::NodeId>,
     /// The node's role, commit index and snapshot after its last step, for counting events.
     pub(super) shown: Option<Shown>,
     /// The cached status of the node. Each step clears it, and the next connection that needs it fills it
@@ -141,6 +145,8 @@ impl<S: StateMachine> Process<S> {
             wake: None,
             wake_planned: None,
             turn_planned: false,
+            pulse_at: 0,
+            leader_seen: None,
             shown: None,
             status: None,
         }
@@ -148,6 +154,7 @@ impl<S: StateMachine> Process<S> {
 
     /// Steps the node once with all of `events`.
     pub(super) fn step(&mut self, now: Now, events: Vec<Event<S>>, actions: &mut Actions<S>) {
+        events.iter().for_each(crate::sim::census::node::note_event);
         self.status = None;
         self.work_before = self.node.work().map(|(_, work, _)| work);
         self.node.step_into(now, events, actions);

@@ -15,6 +15,7 @@
 //! | `machine.rs` | one host, with its disk, clocks and process |
 //! | `processes.rs` | starts and crashes processes, and replaces disks |
 //! | `perform.rs` | steps nodes and performs their actions |
+//! | `driver.rs` | the options of the nodes, and a driver's work beyond the basic contract |
 //! | `lanes.rs` | the two queues of a node's disk operations |
 //! | `tasks.rs` | background tasks for heavy commands |
 //! | `state_jobs.rs` | the jobs of a state on disk |
@@ -39,6 +40,7 @@ mod clients;
 mod connections;
 mod copies;
 mod counting;
+mod driver;
 mod gateways;
 mod lanes;
 mod ledger;
@@ -112,6 +114,8 @@ enum Happening<S: StateMachine> {
     Opened { link: LinkId, dialled: Option<NodeId> },
     /// The payload of a frame arrives at the connection end `link`.
     Frame { link: LinkId, payload: Bytes, message: MessageId },
+    /// The first bytes of a long frame arrive at the connection end `link`.
+    Progress { link: LinkId },
     /// The connection end `link` learns that its connection is closed.
     Closed { link: LinkId },
     /// A process crashes in the middle of its current disk operation.
@@ -183,6 +187,13 @@ pub struct Cluster<S: StateMachine> {
     pub(super) tasks: Option<Tasks>,
     /// The setup function that turns each new node into a [complete server](Self::serve_all), if any.
     equip: Option<fn(&mut Node<S>)>,
+    /// The options with which each node starts.
+    pub(super) preset: crate::node::Options,
+    pub(super) long_scripts: Option<driver::RunScript<S>>,
+    /// The time until which a write of the log may find its disk full.
+    pub(super) log_fills_until: Micros,
+    /// The chunks that have arrived of the replies to requests without a connection.
+    chunks: BTreeMap<RequestId, Vec<u8>>,
     /// The functions that are called on each new node before its first step, for example to turn on scrubs.
     pub(super) options: Vec<fn(&mut Node<S>)>,
     /// The data that has arrived at [raw client sockets](Self::open_socket) and has not been read yet. `None`
@@ -232,6 +243,10 @@ impl<S: StateMachine> Cluster<S> {
             times: Times::default(),
             entry_cost: None,
             equip: None,
+            preset: driver::server(),
+            long_scripts: None,
+            log_fills_until: 0,
+            chunks: BTreeMap::new(),
             options: Vec::new(),
             tasks: None,
             received: Vec::new(),

@@ -12,6 +12,9 @@ use crate::sim::trace::What;
 use crate::storage::{DiskOp, DiskReply};
 use crate::time::Micros;
 
+/// The length in bytes above which a frame arrives in more than one packet.
+const LONG_FRAME: usize = 1400;
+
 impl<S: StateMachine> Cluster<S> {
     pub(super) fn happen(&mut self, happening: Happening<S>) -> Checked<()> {
         let Some(happening) = self.unless_stopped(happening) else { return Ok(()) };
@@ -38,6 +41,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.observe_arrival(link, message, &payload);
                 self.deliver_on(link, Event::LinkFrame { link, frame: payload });
             }
+            Happening::Progress { link } => self.deliver_on(link, Event::LinkProgress { link }),
             Happening::Closed { link } => {
                 self.deliver_on(link, Event::LinkClosed { link, error: None });
                 self.network.forget(link);
@@ -97,11 +101,14 @@ impl<S: StateMachine> Cluster<S> {
             process.wake = None;
             events.push(Event::Wake);
         }
-        let mut actions = Actions::new();
+        let mut actions = Actions::with_warnings();
         process.step(local, events, &mut actions);
         self.observe_step(node);
         self.watch_step(node)?;
         self.follow_node(node);
+        if self.equip.is_some() {
+            self.take_pulse(node);
+        }
         self.perform(node, &mut actions)
     }
 
@@ -115,6 +122,7 @@ impl<S: StateMachine> Cluster<S> {
 
     #[deny(clippy::wildcard_enum_match_arm)]
     fn perform_one(&mut self, node: NodeId, action: Action<S>) -> Checked<()> {
+        crate::sim::census::node::note_action(&action);
         if let Action::Log(batch) = &action {
             self.observe_batch(node, batch);
             self.watch_batch(node, batch)?;
@@ -146,6 +154,7 @@ impl<S: StateMachine> Cluster<S> {
                     Ok(false) => {}
                     Err(what) => return Err(self.violation(node, what)),
                 }
+                let Some(outcome) = self.join_chunks(node, request, outcome) else { return Ok(()) };
                 if self.pending.remove(&request).is_none() {
                     return Err(self.violation(node, format!("{request:?} is answered twice")));
                 }
@@ -160,8 +169,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.machine(node).note(note.0);
             }
             Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),
-            // The simulator's script runners never ask for more time, so this action does not occur.
-            Action::RunScript(_) => {}
+            Action::RunScript(script) => self.run_script(node, *script),
             Action::RunTask(task) => self.run_task(node, *task),
             Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
             Action::Invalidate { connection, keys } => {
@@ -215,6 +223,9 @@ impl<S: StateMachine> Cluster<S> {
         match delivery {
             Delivery::Arrives { to, at } => {
                 for at in at {
+                    if payload.len() > LONG_FRAME {
+                        self.queue.push((at - 1).max(self.now), Happening::Progress { link: to });
+                    }
                     self.queue.push(at, Happening::Frame { link: to, payload: payload.clone(), message });
                 }
             }
@@ -299,6 +310,9 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     fn log_op(&mut self, node: NodeId, life: u64) {
+        if self.waits_for_room(node, life) {
+            return;
+        }
         let now = self.now;
         let machine = self.machines.get_mut(&node);
         let Some(machine) = machine.filter(|machine| machine.lives == life) else { return };
@@ -349,6 +363,7 @@ impl<S: StateMachine> Cluster<S> {
         for job in done {
             self.trace.record(self.now, node, "job", &[], String::new);
             self.deliver(node, life, Event::JobDone(job));
+            self.report_free_space(node, life);
         }
     }
 

@@ -24,13 +24,13 @@ pub(in crate::sim) struct Tasks {
 
 impl<S: StateMachine> Cluster<S> {
     /// Returns a random heavy-work threshold for a node's next step: either 0, which makes every command heavy,
-    /// or `HEAVY`. Returns `None` if background tasks are disabled.
+    /// or `HEAVY`. Returns `None` if the node keeps the threshold of its options.
     pub(super) fn draw_threshold(&mut self) -> Option<u64> {
         Some(if self.rng.chance(self.tasks?.per_mille, 1000) { 0 } else { HEAVY })
     }
 
     pub(super) fn run_task(&mut self, node: NodeId, task: Task<S>) {
-        let Some(Tasks { longest, slow, .. }) = self.tasks else { return };
+        let (longest, slow) = self.tasks.map_or((HEAVY / 1_000, None), |it| (it.longest, it.slow));
         let usual = self.rng.below(longest) >> self.rng.below(16);
         let (time, life) =
             (slow.filter(|(it, _)| *it == node).map_or(usual, |(_, time)| time), self.life(node));

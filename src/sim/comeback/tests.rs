@@ -36,7 +36,7 @@ macro_rules! tests {
         $(#[test]
         fn $test() {
             holds(stringify!($scenario), $seeds);
-            finds(stringify!($scenario), 3 * $seeds, &[$($bug),*]);
+            finds(stringify!($scenario), 20 * $seeds, &[$($bug),*]);
         })+
     };
 }

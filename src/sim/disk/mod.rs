@@ -149,6 +149,11 @@ impl Disk {
         self.capacity.is_some()
     }
 
+    /// Returns the number of free bytes, or `None` if the capacity is not limited.
+    pub(crate) fn free(&self) -> Option<u64> {
+        self.capacity.map(|it| it.saturating_sub(self.used()))
+    }
+
     /// Limits the capacity so that exactly `free` bytes remain free.
     pub fn fill_up(&mut self, free: u64) {
         self.capacity = Some(self.used().saturating_add(free));

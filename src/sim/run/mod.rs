@@ -115,6 +115,8 @@ impl<'a, W: Workload> Run<'a, W> {
     fn new(plan: &'a Plan, settings: super::Settings, workload: W, is_recorded: bool) -> Self {
         let mut rng = Rng::stream(plan.seed, 303);
         let mut cluster = Cluster::new(settings);
+        cluster.draw_options();
+        cluster.log_fills_until = if plan.faults.is_empty() { 0 } else { plan.faults_end };
         if is_recorded {
             cluster.trace.keep_events(EVENTS);
         }

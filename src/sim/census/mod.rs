@@ -4,6 +4,10 @@
 //!
 //! A single run may miss any of these events. A thousand runs of ten minutes encounter each event at least
 //! [`ENOUGH`] times.
+//!
+//! `node.rs` checks that the simulations together meet every event, action and option of a node.
+
+pub(super) mod node;
 
 use std::collections::BTreeSet;
 
@@ -90,6 +94,7 @@ pub mod met {
         HANDED_OVER = "leadership: handed over",
         NOT_HANDED_OVER = "leadership: transfer aborted",
         NO_HANDOVER = "leadership: transfer refused",
+        LOG_FULL = "row 7: log write waited for room",
         STOPPED = "process stopped in good order",
         UNDETERMINED = "answer: not known whether it was done",
         BUSY = "answer: refused, too much waits",
