@@ -99,11 +99,7 @@ pub(crate) use batches::pipeline::{hides_entries, is_pop, join, may_join_at, rem
 pub use batches::pipeline::{may_join, pipeline, unanswered};
 pub(crate) use batches::returns::{Returns, returns};
 pub(crate) use batches::transaction::discarded;
-pub use batches::transaction::unwatched;
 pub use batches::transaction::{transaction, versions, watch};
-#[cfg(feature = "sim")]
-#[doc(hidden)]
-pub use commands::keys::presence::Versions;
 pub(crate) use encoding::prefix::Prefix;
 pub use encoding::selection::parse_in;
 pub(crate) use shard::serving::{ONE_DATABASE, awaited_move};
@@ -117,3 +113,6 @@ pub(crate) use table::for_old_cluster;
 pub use table::{COMMANDS, parse};
 #[doc(hidden)]
 pub use {crate::slot::of_key as slot_of, number::write_double, reply::OOM};
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use {batches::transaction::unwatched, commands::keys::presence::Versions};
