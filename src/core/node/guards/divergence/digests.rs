@@ -186,8 +186,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns whether the blank claims of a majority are real digests that happen to be 0, as for an empty state.
-    /// That is so if this process has founded the cluster, so that no upgrade has added its digest, and its
-    /// replies differ from the majority's too.
+    ///
+    /// Two conditions must hold. This process has founded the cluster, so no upgrade can have added its digest. And
+    /// the replies of this node differ from those of the majority too.
     fn is_zero_a_digest(&self) -> bool {
         let voters = &self.roster.configuration.voters;
         let differs = |id: &&NodeId| self.divergence.differences.contains_key(&(Kind::Replies, **id));
