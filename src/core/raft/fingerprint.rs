@@ -126,14 +126,14 @@ impl Raft {
             order,
             calls,
             unsure_until,
-            transfers,
+            transfer,
             is_removed,
         }) = sleep.as_deref()
         {
             let named = |ids: &BTreeSet<NodeId>| ids.iter().copied().map(names).collect::<BTreeSet<_>>();
             let order = order.as_ref().map(|(round, obeyed)| (round, named(obeyed)));
             (self.age(*busy_at, *idle), is_asleep, named(missing), order, calls).hash(hasher);
-            (now.mono < *unsure_until, transfers.len(), is_removed).hash(hasher);
+            (now.mono < *unsure_until, transfer.map(|(_, to)| to), is_removed).hash(hasher);
         }
         self.fingerprint_state(state, names, hasher);
     }

@@ -33,7 +33,7 @@ impl Raft {
     #[inline(never)]
     pub(super) fn settle_unless_halted(&mut self, out: &mut Actions) {
         if !self.is_halted() {
-            self.resume_transfers(out);
+            self.resume_transfer(out);
             self.settle(out);
             self.send_call(out);
         }
@@ -131,7 +131,7 @@ impl Raft {
                 out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
             }
         }
-        for (transfer, _) in self.sleep.iter_mut().flat_map(|it| it.transfers.drain(..)) {
+        if let Some((transfer, _)) = self.sleep.as_mut().and_then(|it| it.transfer.take()) {
             out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::Halted) });
         }
         self.abort_queries(Refusal::Halted, out);

@@ -33,6 +33,8 @@ pub enum TransferFailed {
     TimedOut(NodeId),
     /// The node has halted after a fatal error.
     Halted,
+    /// The leader has just [woken](Raft::sleep_after), and another transfer already waits for the replies of its peers.
+    AnotherWaits,
 }
 
 impl core::fmt::Display for TransferFailed {
@@ -47,6 +49,7 @@ impl core::fmt::Display for TransferFailed {
             Self::NoSuccessor => f.write_str("no other voter can be reached"),
             Self::TimedOut(to) => write!(f, "node {to} did not take over in time; try again"),
             Self::Halted => f.write_str("the node has halted"),
+            Self::AnotherWaits => f.write_str("another transfer is about to start; wait for its outcome"),
         }
     }
 }
@@ -86,8 +89,8 @@ impl Raft {
     /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`. Emits `TransferEnded`
     /// with an error if the transfer cannot start.
     pub(super) fn on_transfer(&mut self, transfer: TransferId, to: Option<NodeId>, out: &mut Actions) {
-        if self.postpone_transfer(transfer, to) {
-            return;
+        if self.is_unsure_of_peers() {
+            return self.postpone_transfer(transfer, to, out);
         }
         match self.successor(to) {
             Ok(to) => self.begin_handover(to, Some(transfer)),

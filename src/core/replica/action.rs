@@ -41,7 +41,7 @@ pub enum Action<S: StateMachine> {
     ///
     /// A read ends this way only if the driver has called
     /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces). A write ends this way if it [contains
-    /// reads with long replies](StateMachine::apply_in_pieces), and only client connections send such writes.
+    /// reads with long replies](super::redis), and only client connections send such writes.
     LongReply {
         /// The tag that the driver gave the request.
         tag: Tag,

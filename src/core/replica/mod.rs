@@ -524,7 +524,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Enables streamed replies: a read with a long reply may then end with [`Action::LongReply`]. See
-    /// [`StateMachine::query_in_pieces`].
+    /// `StateMachine::query_in_pieces`.
     ///
     /// Replies that are not streamed then count against the step's [work budget](Config::step_work), in
     /// proportion to their length.

@@ -78,7 +78,7 @@ pub enum Request {
     /// empty.
     DropPieces,
     /// A blocking command, such as `BLPOP`. It waits at the leader until it [is
-    /// ready](super::StateMachine::is_ready), and then runs as a write. The request's timeout starts only at
+    /// ready](super::redis), and then runs as a write. The request's timeout starts only at
     /// that point. Requires cluster version 6.
     ///
     /// An empty reply means that the command stopped waiting without running. That happens if it was unblocked,

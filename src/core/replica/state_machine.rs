@@ -62,7 +62,7 @@ pub struct Usage {
     /// The number of keys that were evicted to free memory.
     pub evicted: u64,
     /// The key counts of the store's databases 1 to 15. Database 0 holds the remaining keys of
-    /// [`StateMachine::size`].
+    /// `StateMachine::size`.
     #[doc(hidden)]
     pub other_databases: [StateSize; 15],
     /// The number of scripts in the store's script cache.

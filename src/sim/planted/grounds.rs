@@ -32,7 +32,8 @@ pub(super) const RARE: &[(&str, &str)] = &[
     ("uncommitted-ack-is-remembered", "drops"),
     ("failed-handshake-is-not-redialled", "members"),
     ("refusal-never-ends", "disks"),
-    ("expired-write-runs-again", "any"),
+    ("expired-write-runs-again", "doubts"),
+    ("refusal-clears-earlier-doubt", "doubts"),
 ];
 
 /// Returns the scenarios to run when searching for `bug`.
@@ -64,6 +65,7 @@ pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
         Profile { name: "returns", run: &|seed| outcome(&returns(seed)) },
         Profile { name: "members", run: &|seed| outcome(&members(seed)) },
         Profile { name: "set-backs", run: &|seed| outcome(&set_backs(seed)) },
+        Profile { name: "doubts", run: &|seed| outcome(&doubts(seed)) },
         Profile { name: "exhaustive", run: &exhaustive },
     ];
     let home = bug.and_then(|bug| RARE.iter().find(|(name, _)| *name == bug.name));
@@ -453,6 +455,23 @@ fn set_backs(seed: u64) -> Plan {
     let mut plan = plan(seed, &mut rng, &quirks, faults);
     plan.clients.truncate(3);
     Plan { faults_end: 44 * SECOND, end: 45 * SECOND, ..plan }
+}
+
+/// Returns a plan in which leaders die with writes in flight, and the other nodes refuse the retries. The clients give
+/// up before the next leader commits those writes, or return after their sessions have expired.
+fn doubts(seed: u64) -> Plan {
+    let mut rng = Rng::stream(seed, 414);
+    let kill = |second| {
+        (second * SECOND, Fault::Kill { who: Who::Leader, crash: Crash::Process, down: soon(&mut rng) })
+    };
+    let faults = (2..9).map(kill).collect();
+    let mut plan = plan(seed, &mut rng, &[Quirk::ShortSessions], faults);
+    plan.quirks.push(Quirk::NoForwarding);
+    for client in &mut plan.clients {
+        let patience = if client.number % 2 == 0 { 200 * MS } else { Population::PATIENCE };
+        *client = Population { thinks: 5 * MS, manner: Manner::Session, patience, ..*client };
+    }
+    plan
 }
 
 /// Returns a ten-second plan with `faults`, three to five nodes and six clients. Each of `quirks` is enabled

@@ -220,11 +220,15 @@ impl Run {
         // Operators can turn thrifty replication on.
         cluster.preset = cluster.preset.clone().thrifty(seed % 7 == 6);
         cluster.serve_all(|node| {
-            node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default()).deferring()))
+            node.run_scripts(Box::new(Engine::new(ops::Toy::InStep, Default::default()).deferring()))
         });
         cluster.long_scripts = Some(|script| {
             let stop = script.stop_flag();
-            script.run(&mut Engine::new(ops::Toy, Default::default()).for_long_script(stop, u64::MAX, || 0))
+            script.run(&mut Engine::new(ops::Toy::Patient, Default::default()).for_long_script(
+                stop,
+                u64::MAX,
+                || 0,
+            ))
         });
         cluster.start_all()?;
         // Only every fifth seed uses collections (hashes, lists, sets and sorted sets), because they slow a run

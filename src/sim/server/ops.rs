@@ -155,7 +155,12 @@ impl Part {
 /// A toy interpreter that runs a [`Part::Script`] by calling each of the script's arguments as a command. The
 /// simulator cannot use Lua, which lives in the driver crate.
 #[derive(Debug)]
-pub(super) struct Toy;
+pub(super) enum Toy {
+    /// Runs within a step. Every tenth operation runs out of time there, after all of its commands.
+    InStep,
+    /// Runs long scripts.
+    Patient,
+}
 
 impl Interpreter for Toy {
     fn begin(&mut self) {}
@@ -185,6 +190,7 @@ impl Interpreter for Toy {
                 line => host.call(&words(line), out)?,
             }
         }
-        Ok(())
+        let is_long = lines.first().and_then(|line| mark_in(line)).is_some_and(|number| number % 10 == 9);
+        if is_long && matches!(self, Self::InStep) { Err(Abort::Time) } else { Ok(()) }
     }
 }

@@ -451,7 +451,11 @@ impl<S: StateMachine> Node<S> {
                 self.transferred(peer, *snapshot);
             }
             Message::Vote { term, transfer: true, .. } => self.watch.handed_over_in = *term,
-            Message::TimeoutNow { term } => self.watch.handed_over_in = term.saturating_add(1),
+            Message::TimeoutNow { term } => {
+                self.watch.handed_over_in = term.saturating_add(1);
+                // The entries that have filled the leader's disk may just have filled this disk too.
+                self.refresh_space();
+            }
             Message::AppendRejected { .. } => self.links.set_stamped_term(peer, None),
             &(Message::VoteReply { term, granted: true, .. } | Message::VoteGranted { term, .. }) => {
                 self.record_vote(peer, term);

@@ -60,7 +60,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Allows a read to return its reply in chunks ([`Outcome::Piece`](crate::replica::Outcome::Piece)), so that even
-    /// a very large reply does not stall a step. See [`StateMachine::query_in_pieces`].
+    /// a very large reply does not stall a step. See `StateMachine::query_in_pieces`.
     ///
     /// Call this before the first step, either on all members or on none.
     ///

@@ -76,12 +76,9 @@ fn leader_with_a_full_disk_gives_up_leadership_until_it_has_space() {
     assert_eq!(transfer(&mut world), Outcome::Transferred);
 }
 
-/// This holds only with thrifty replication. Otherwise the leader hands over once, to a follower that has not yet
-/// noticed that its own disk is full.
 #[test]
 fn leader_keeps_the_leadership_when_all_disks_are_full() {
     let mut world = World::running(3);
-    (1..=3).for_each(|id| world.machine(id).node.as_mut().expect("it runs").set_thrifty(true));
     let leader = world.leader();
     (1..=3).for_each(|id| world.machine(id).disk.full = true);
     fill(&mut world, leader);

@@ -10,8 +10,9 @@
 //! 3. The leader stops its own timer when every peer has replied `Asleep`. It does not wait for the peers that the
 //!    embedder has reported as unreachable, as long as the others form a majority.
 //!
-//! A request or a message wakes a member, and its timers start again. A follower that wakes *calls* its leader with an empty heartbeat reply. A live leader then wakes and sends
-//! heartbeats. Otherwise the follower times out, and its pre-vote wakes the rest.
+//! A request or a message wakes a member, and its timers start again. A follower that wakes *calls* its leader
+//! with an empty heartbeat reply. A live leader then wakes and sends heartbeats. Otherwise the follower times out, and
+//! its pre-vote wakes the rest.
 //!
 //! Sleep only postpones timers, and Raft is safe however late its timers fire. So no guarantee depends on the
 //! embedder's reports. A missing report only delays an election until the next request.
@@ -24,7 +25,6 @@ mod roll_call;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
 
 use super::role::State;
 use super::{Action, Actions, Event, LogId, Message, Mode, NodeId, Raft, Round, TransferId, quorum};
@@ -49,8 +49,8 @@ pub(super) struct Sleep {
     pub(super) calls: bool,
     /// The time until which a woken leader waits for the replies of its peers.
     pub(super) unsure_until: Micros,
-    /// The transfers that wait for those replies, each with its target.
-    pub(super) transfers: Vec<(TransferId, Option<NodeId>)>,
+    /// The transfer that waits for those replies, with its target.
+    pub(super) transfer: Option<(TransferId, Option<NodeId>)>,
     /// Whether a member has said that this node is removed, and no leader has been heard from since.
     pub(super) is_removed: bool,
 }
@@ -75,10 +75,10 @@ impl Raft {
         }
         // After a restart, no heartbeat comes unless the sleeping leader is called.
         let (busy_at, calls) = (self.now.mono, !planted!("restarted-member-stays-silent"));
-        let transfers = self.sleep.take().map(|it| it.transfers).unwrap_or_default();
-        // Waiting transfers must still be answered, so they keep the state, with a time that never passes.
-        let idle = idle.or((!transfers.is_empty()).then_some(Micros::MAX));
-        self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, transfers, ..Sleep::default() }));
+        let transfer = self.sleep.take().and_then(|it| it.transfer);
+        // A waiting transfer must still be answered, so it keeps the state, with a time that never passes.
+        let idle = idle.or(transfer.map(|_| Micros::MAX));
+        self.sleep = idle.map(|idle| Box::new(Sleep { idle, busy_at, calls, transfer, ..Sleep::default() }));
         if !self.is_halted() {
             self.mode = if idle.is_some() { Mode::MaySleep } else { Mode::Ordinary };
         }
@@ -215,7 +215,7 @@ impl Raft {
         };
         self.now.mono.saturating_sub(sleep.busy_at) >= sleep.idle
             && (self.commit == last && self.writes.persisted() == last && !self.is_full)
-            && (lead.reads.len() == 0 && lead.handover.is_none() && sleep.transfers.is_empty())
+            && (lead.reads.len() == 0 && lead.handover.is_none() && sleep.transfer.is_none())
             && lead.peers.iter().all(has_everything)
             && self.superiors().all(|id| sleep.missing.contains(&id))
             // A correction of the clock needs a second of heartbeats.

@@ -4,10 +4,8 @@
 //! counted on such a member could never commit, and the group would have no leader. So only a reply after the sleep
 //! counts, and changes and transfers wait for those replies, for at most an election timeout.
 
-use core::mem;
-
 use crate::raft::role::State;
-use crate::raft::{Actions, NodeId, Raft, TransferId};
+use crate::raft::{Action, Actions, NodeId, Raft, TransferFailed, TransferId};
 use crate::time::Micros;
 
 impl Raft {
@@ -29,15 +27,22 @@ impl Raft {
             && lead.peers.iter().any(|(id, _)| !self.is_in_contact(id) && !sleep.missing.contains(&id))
     }
 
-    /// Keeps a transfer for later if this leader is unsure of its peers. Returns whether it has.
-    pub(in crate::raft) fn postpone_transfer(&mut self, transfer: TransferId, to: Option<NodeId>) -> bool {
-        let is_unsure = self.is_unsure_of_peers();
-        self.sleep.as_mut().filter(|_| is_unsure).map(|it| it.transfers.push((transfer, to))).is_some()
+    /// Keeps a transfer until this leader is sure of its peers, or refuses it if another transfer already waits.
+    pub(in crate::raft) fn postpone_transfer(
+        &mut self,
+        transfer: TransferId,
+        to: Option<NodeId>,
+        out: &mut Actions,
+    ) {
+        match self.sleep.as_mut().filter(|it| it.transfer.is_none()) {
+            Some(sleep) => sleep.transfer = Some((transfer, to)),
+            None => out.push(Action::TransferEnded { transfer, outcome: Err(TransferFailed::AnotherWaits) }),
+        }
     }
 
-    /// Starts or refuses the transfers that need not wait any more. Runs at the end of each step.
-    pub(in crate::raft) fn resume_transfers(&mut self, out: &mut Actions) {
-        for (transfer, to) in self.sleep.as_mut().map(|it| mem::take(&mut it.transfers)).unwrap_or_default() {
+    /// Starts or refuses the waiting transfer if it need not wait any more. Runs at the end of each step.
+    pub(in crate::raft) fn resume_transfer(&mut self, out: &mut Actions) {
+        if let Some((transfer, to)) = self.sleep.as_mut().and_then(|it| it.transfer.take()) {
             self.on_transfer(transfer, to, out);
         }
     }

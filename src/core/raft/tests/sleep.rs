@@ -285,6 +285,16 @@ fn woken_leader_hands_over_to_a_member_that_answers() {
 }
 
 #[test]
+fn woken_leader_keeps_one_transfer_and_refuses_the_others() {
+    let cluster = trio();
+    let mut leader = One { raft: cluster.raft(N1).clone(), now: cluster.now, out: Vec::new() };
+    for transfer in 1..=3 {
+        let refusal = Action::TransferEnded { transfer, outcome: Err(TransferFailed::AnotherWaits) };
+        assert_eq!(leader.step(Event::Transfer { transfer, to: None }).contains(&refusal), transfer > 1);
+    }
+}
+
+#[test]
 fn late_order_of_a_lost_leader_does_not_prevent_the_election() {
     let mut cluster = trio();
     await_order(&mut cluster);

@@ -34,7 +34,7 @@ use crate::replica::pending::Waiter;
 use crate::replica::queue::long_write::Stage;
 use crate::replica::{Actions, Context, Replica, StateMachine};
 
-/// An interpreter for the [scripts](StateMachine::is_script) of a state machine. A runner need not be
+/// An interpreter for the [scripts](super) of a state machine. A runner need not be
 /// deterministic, because only a script's effects are replicated.
 pub trait Runner<S>: Send {
     /// Runs `script` on `fork`, a copy of the state, and appends the script's reply to `out`. A script that was

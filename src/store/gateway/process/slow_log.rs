@@ -119,7 +119,7 @@ impl SlowLog {
     }
 
     /// Makes connections log each command whose client has waited at least `threshold` microseconds. By default
-    /// they log nothing. `decode` is the [state machine's function](crate::replica::StateMachine::words) for
+    /// they log nothing. `decode` is `StateMachine::words`, the function for
     /// turning an encoded command back into arguments.
     pub fn time_clients(&mut self, threshold: Option<Micros>, decode: fn(&[u8]) -> Vec<Bytes>) {
         (self.threshold, self.decode) = (threshold, Some(decode));

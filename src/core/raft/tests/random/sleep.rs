@@ -60,6 +60,37 @@ impl Run {
         }
     }
 
+    /// Reports the loss and the return of a host that has no member, which must wake nobody.
+    fn report_a_stranger(&mut self) {
+        let peer = NodeId(99);
+        for id in self.members().0 {
+            self.cluster.step(id, [Event::Unreachable { peer }, Event::Restarted { peer }].into());
+            assert!(self.cluster.raft(id).is_asleep(), "a stranger wakes {id:?}\n{}", self.show());
+        }
+    }
+
+    /// Crashes a member while the group is falling asleep, and reports that to all others before the member's last
+    /// messages arrive. Without any request, the others must then have a leader and fall asleep.
+    fn report_before_late_messages(&mut self) {
+        let (mut members, configuration) = self.members();
+        let victim = members.swap_remove(self.rng.below(members.len() as u64) as usize);
+        let has_majority = quorum::agreed(&configuration, |id| (id != victim).into()) > 0;
+        let Some(leader) = self.cluster.leader().filter(|_| has_majority) else { return };
+        self.cluster.propose(leader, "before the report");
+        self.cluster.run_for(self.rng.below(2 * ET) >> self.rng.below(6));
+        if self.cluster.members[&leader].wake.is_some() {
+            self.cluster.wake(leader);
+        }
+        for _ in 0..self.rng.below(self.cluster.flights.len() as u64 + 1) {
+            self.cluster.deliver(0);
+        }
+        self.cluster.crash(victim, 0);
+        members.iter().for_each(|&id| self.cluster.step(id, [Event::Unreachable { peer: victim }].into()));
+        self.cluster.run_for(60 * ET);
+        let is_asleep = members.iter().all(|&id| self.cluster.raft(id).is_asleep());
+        assert!(is_asleep && self.cluster.leader().is_some(), "no rest without {victim:?}\n{}", self.show());
+    }
+
     /// Takes a member away from the sleeping group, and tells any part of the others. An operator may then try to
     /// remove a member. Then a client sends a write to a random member of the rest, and follows its redirections.
     fn strike(&mut self) {
@@ -109,6 +140,11 @@ fn run(seed: u64) {
     for _ in 0..4 {
         run.storm();
         run.calm();
+        run.report_a_stranger();
+        if run.rng.chance(1, 2) {
+            run.report_before_late_messages();
+            run.calm();
+        }
         run.strike();
         if run.rng.chance(1, 2) {
             run.calm();
