@@ -245,7 +245,7 @@ impl fmt::Display for ChangeRefused {
             Self::UnderWay { index } => {
                 write!(f, "the change at index {index} is not done yet; wait for it, then try again")
             }
-            Self::TooEarly => f.write_str("the leader was elected just now; try again"),
+            Self::TooEarly => f.write_str("the leader was elected just now, or has just woken; try again"),
             Self::NoChange => f.write_str("this changes nothing"),
             Self::NotMember(id) => write!(f, "node {id} is not a member"),
             Self::AlreadyMember(id) => {

@@ -127,6 +127,8 @@ impl Raft {
             calls,
             unsure_until,
             transfer,
+            ordered_since,
+            awake_until,
             is_removed,
         }) = sleep.as_deref()
         {
@@ -134,6 +136,7 @@ impl Raft {
             let order = order.as_ref().map(|(round, obeyed)| (round, named(obeyed)));
             (self.age(*busy_at, *idle), is_asleep, named(missing), order, calls).hash(hasher);
             (now.mono < *unsure_until, transfer.map(|(_, to)| to), is_removed).hash(hasher);
+            (ordered_since.is_some(), now.mono < *awake_until).hash(hasher);
         }
         self.fingerprint_state(state, names, hasher);
     }

@@ -89,7 +89,7 @@ impl Raft {
     /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`. Emits `TransferEnded`
     /// with an error if the transfer cannot start.
     pub(super) fn on_transfer(&mut self, transfer: TransferId, to: Option<NodeId>, out: &mut Actions) {
-        if self.is_unsure_of_peers() {
+        if self.lacks_reply_of(to) {
             return self.postpone_transfer(transfer, to, out);
         }
         match self.successor(to) {

@@ -273,7 +273,7 @@ pub struct Replica<S: StateMachine> {
     disk_room: bool,
     snapshot_asked: bool,
     /// The membership changes that wait until a woken leader has heard from its peers.
-    postponed_changes: Vec<(pending::Waiter, raft::Change)>,
+    postponed_changes: Vec<(pending::Waiter, Request)>,
     /// Whether the driver has opted in to streamed replies ([`Action::LongReply`]).
     replies_in_chunks: bool,
     tick: Tick,

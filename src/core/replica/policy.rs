@@ -142,7 +142,8 @@ impl SnapshotPolicy {
     /// Records that an entry with an encoded length of `bytes` has been applied.
     pub(super) fn applied(&mut self, bytes: usize) {
         let bytes = bytes as u64;
-        let cost = self.entry_cost.map_or(bytes, |cost| bytes.min(cost + bytes / LONG_ENTRY_SPEEDUP));
+        let cost =
+            self.entry_cost.map_or(bytes, |cost| bytes.min(cost.saturating_add(bytes / LONG_ENTRY_SPEEDUP)));
         self.grown.bytes = self.grown.bytes.saturating_add(bytes);
         self.grown.cost = self.grown.cost.saturating_add(cost);
     }

@@ -241,16 +241,16 @@ impl<S: StateMachine> Replica<S> {
             }
 
             Request::Amend(_) if !self.machine.has_catalog() => Err(Refused::NotRaised),
+            // Changes and transfers keep their order while a woken leader waits for its peers.
+            Request::Reconfigure(_) | Request::Transfer(_) if !self.postponed_changes.is_empty() => {
+                self.postpone_change(waiter, request)
+            }
             Request::Reconfigure(change) => {
                 self.check_admission(deadline)?;
                 self.check_room()?;
                 self.raft.call_the_roll(self.mono);
-                if self.raft.is_unsure_of_peers() && !change.force {
-                    if self.postponed_changes.len() >= self.config.max_pending {
-                        return Err(Refused::Busy);
-                    }
-                    self.postponed_changes.push((waiter, change));
-                    return Ok(());
+                if self.raft.lacks_replies_for(&change) {
+                    return self.postpone_change(waiter, Request::Reconfigure(change));
                 }
                 let proposal = self.pending.propose(waiter);
                 self.inbox.push(raft::Event::Reconfigure { proposal, change });
@@ -281,11 +281,26 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    #[cold]
+    fn postpone_change(&mut self, waiter: Waiter, request: Request) -> Result<(), Refused> {
+        self.check_admission(waiter.deadline)?;
+        if self.postponed_changes.len() >= self.config.max_pending {
+            return Err(Refused::Busy);
+        }
+        self.postponed_changes.push((waiter, request));
+        Ok(())
+    }
+
+    /// Returns whether the first postponed change has all the replies that it will get.
+    fn can_resume_changes(&self) -> bool {
+        matches!(self.postponed_changes.first(), Some((_, Request::Reconfigure(it))) if !self.raft.lacks_replies_for(it))
+    }
+
     /// Admits the postponed membership changes again, which may refuse them or postpone them further.
     #[cold]
     fn resume_changes(&mut self, out: &mut Actions<S>) {
-        for (waiter, change) in mem::take(&mut self.postponed_changes) {
-            if let Err(refused) = self.admit(waiter, Request::Reconfigure(change), out) {
+        for (waiter, request) in mem::take(&mut self.postponed_changes) {
+            if let Err(refused) = self.admit(waiter, request, out) {
                 self.replies.ended(waiter.tag, Outcome::Refused(refused));
             }
         }
@@ -509,8 +524,7 @@ impl<S: StateMachine> Replica<S> {
         let times = [
             self.core_wake,
             self.pending.wake_at(),
-            (left || (!self.postponed_changes.is_empty() && !self.raft.is_unsure_of_peers()))
-                .then_some(self.mono),
+            (left || self.can_resume_changes()).then_some(self.mono),
             self.wake_for_tick(now),
             self.wake_for_scripts(),
             self.wake_for_blocked(),

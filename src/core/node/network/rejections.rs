@@ -9,6 +9,7 @@ use alloc::format;
 use alloc::string::String;
 
 use crate::codec::peer::Severity;
+use crate::node::options::Advice;
 use crate::node::{Actions, Fault, Node, Phase};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
@@ -83,6 +84,14 @@ impl<S: StateMachine> Node<S> {
         is_legacy: bool,
         out: &mut Actions<S>,
     ) {
+        // An older build advises the server's commands, also to a node within a program.
+        let remedy = Advice::Methods.replace_and_start(self.config.raft.id);
+        let text = match (severity, self.options.advice) {
+            (Severity::Replaced(_), Advice::Methods) if !text.ends_with(&remedy) => {
+                format!("{text}; in a program, {remedy}")
+            }
+            _ => text,
+        };
         let warning = match severity {
             // Every member rejects a node that has not been added yet. Use the same text for all of them, so
             // that it is logged only once.

@@ -51,19 +51,12 @@ impl Advice {
         )
     }
 
-    pub(in crate::node) fn replace(self, id: NodeId) -> String {
-        self.choose(
-            format!("run 'quorate member replace {id}=PEER/CLIENT'"),
-            format!("call Handle::remove({id}), and then add_learner and promote,"),
-        )
-    }
-
-    /// Like `replace`, but also says how and when to start the node.
+    /// Says how to replace node `id`, and how and when to start it.
     pub(in crate::node) fn replace_and_start(self, id: NodeId) -> String {
-        let (replace, joining) = (self.replace(id), self.joining());
+        let joining = self.joining();
         self.choose(
-            format!("{replace}, and start it with {joining} when that command asks for it"),
-            format!("{replace} and start it with {joining} once it is removed"),
+            format!("run 'quorate member replace {id}=PEER/CLIENT', and start it with {joining} when that command asks for it"),
+            format!("call Handle::remove({id}), then start it with {joining}, and then call add_learner and promote"),
         )
     }
 

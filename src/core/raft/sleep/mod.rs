@@ -30,6 +30,9 @@ use super::role::State;
 use super::{Action, Actions, Event, LogId, Message, Mode, NodeId, Raft, Round, TransferId, quorum};
 use crate::time::{Micros, Millis};
 
+/// The number of election timeouts for which a leader must keep sending, to disprove a report that it is unreachable.
+const PROOF_OF_LIFE: u64 = 4;
+
 /// The state of a member that may sleep.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sleep {
@@ -38,9 +41,13 @@ pub(super) struct Sleep {
     /// The time of the last request.
     pub(super) busy_at: Micros,
     pub(super) is_asleep: bool,
-    /// The peers that the embedder has reported as unreachable. Only `Restarted` ends such a report, because a
-    /// message may have been sent before it.
+    /// The peers that the embedder has reported as unreachable. A single message does not end such a report,
+    /// because it may have been sent earlier.
     pub(super) missing: BTreeSet<NodeId>,
+    /// The time since which a leader that is reported as unreachable has kept sending its orders.
+    pub(super) ordered_since: Option<Micros>,
+    /// The time until which a leader stays awake for the retry of a membership change.
+    pub(super) awake_until: Micros,
     /// The first round of `Sleep` since the leader was last disturbed, and the peers that have obeyed since. An
     /// `Asleep` of an earlier round proves nothing, because its sender may have woken again.
     pub(super) order: Option<(Round, BTreeSet<NodeId>)>,
@@ -65,8 +72,7 @@ impl Raft {
     /// * [`Event::Unreachable`] when a host falls silent. The followers of that host then elect a new leader, and
     ///   the other groups can sleep without it. If this event is missing, the election waits for the next request.
     /// * [`Event::Restarted`] when a host that was unreachable is connected again, even if its process has not
-    ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request, and a
-    ///   group that this host leads stays awake.
+    ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request.
     ///
     /// Builds without this method cannot decode the messages of sleep. Turn it on only after all hosts have it.
     pub fn sleep_after(&mut self, idle: Option<Micros>) {
@@ -98,7 +104,11 @@ impl Raft {
         if let Event::Reconfigure { .. } | Event::Transfer { .. } = event {
             self.call_the_roll(self.now.mono);
         }
+        if let Event::Reconfigure { change, .. } = event {
+            self.await_retry(change);
+        }
         let Some(sleep) = &mut self.sleep else { return true };
+        sleep.ordered_since.take_if(|_| has_timed_out);
         let mut calls = !is_leader;
         let disturbs = match event {
             Event::Propose { .. }
@@ -167,6 +177,7 @@ impl Raft {
     fn miss(&mut self, peer: NodeId) {
         let Some(sleep) = self.sleep.as_mut().filter(|_| peer != self.config.id) else { return };
         sleep.missing.insert(peer);
+        sleep.ordered_since = None;
         if !sleep.is_asleep {
             return;
         }
@@ -213,7 +224,7 @@ impl Raft {
         let has_everything = |(id, peer): (NodeId, &super::progress::Progress)| {
             peer.matched == last || sleep.missing.contains(&id)
         };
-        self.now.mono.saturating_sub(sleep.busy_at) >= sleep.idle
+        self.now.mono.saturating_sub(sleep.busy_at) >= sleep.idle && self.now.mono >= sleep.awake_until
             && (self.commit == last && self.writes.persisted() == last && !self.is_full)
             && (lead.reads.len() == 0 && lead.handover.is_none() && sleep.transfer.is_none())
             && lead.peers.iter().all(has_everything)
@@ -269,6 +280,13 @@ impl Raft {
         let is_written = self.writes.persisted() == last.index && self.is_vote_durable();
         // A read must keep the heartbeats coming, because they make this member repeat a lost request.
         let is_waiting = !self.queries.waiting.is_empty() && !planted!("follower-sleeps-on-a-read");
+        if let Some(sleep) = self.sleep.as_mut().filter(|it| it.missing.contains(&from)) {
+            let since = *sleep.ordered_since.get_or_insert(self.now.mono);
+            if self.now.mono - since >= self.config.election_timeout.saturating_mul(PROOF_OF_LIFE) {
+                sleep.missing.remove(&from);
+                sleep.ordered_since = None;
+            }
+        }
         match &mut self.sleep {
             Some(sleep) if has_the_log && is_written && !is_waiting && !sleep.missing.contains(&from) => {
                 (sleep.is_asleep, sleep.calls) = (true, false);

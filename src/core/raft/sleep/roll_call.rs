@@ -2,11 +2,15 @@
 //!
 //! A member can halt while its group sleeps and its host lives, so that nobody reports it. A membership change that
 //! counted on such a member could never commit, and the group would have no leader. So only a reply after the sleep
-//! counts, and changes and transfers wait for those replies, for at most an election timeout.
+//! counts, and a change or a transfer waits for the replies that it needs, for at most an election timeout.
 
 use crate::raft::role::State;
-use crate::raft::{Action, Actions, NodeId, Raft, TransferFailed, TransferId};
+use crate::raft::{Action, Actions, Change, ChangeRefused, NodeId, Raft, TransferFailed, TransferId};
 use crate::time::Micros;
+
+/// The number of election timeouts for which a leader stays awake after it has refused a change for lack of replies.
+/// A retry would otherwise find the group asleep again, and be refused for the same reason.
+const AWAITS_RETRY: u64 = 200;
 
 impl Raft {
     /// Wakes this node at the time `now` if it is a sleeping leader. It sends heartbeats at the end of the step.
@@ -23,8 +27,27 @@ impl Raft {
     /// Returns whether this leader has woken a moment ago, and still waits for the reply of a peer.
     pub(crate) fn is_unsure_of_peers(&self) -> bool {
         let (Some(sleep), State::Leader(lead)) = (&self.sleep, &self.state) else { return false };
-        self.now.mono < sleep.unsure_until
-            && lead.peers.iter().any(|(id, _)| !self.is_in_contact(id) && !sleep.missing.contains(&id))
+        self.now.mono < sleep.unsure_until && lead.peers.iter().any(|(id, _)| !self.is_in_contact(id))
+    }
+
+    /// Returns whether this leader would refuse `change` now, but may accept it when more peers have replied.
+    pub(crate) fn lacks_replies_for(&self, change: &Change) -> bool {
+        self.is_unsure_of_peers() && matches!(self.check_change(change), Err(ChangeRefused::TooEarly))
+    }
+
+    /// Keeps this leader awake for the retry of `change`, if it is about to refuse that for lack of replies.
+    pub(super) fn await_retry(&mut self, change: &Change) {
+        let patience = self.config.election_timeout.saturating_mul(AWAITS_RETRY);
+        let until = if self.lacks_replies_for(change) { self.now.mono.saturating_add(patience) } else { 0 };
+        self.sleep.iter_mut().for_each(|it| it.awake_until = until);
+    }
+
+    /// Returns whether a transfer must wait for the reply of `to`. Without a target, it waits for all peers that are not
+    /// reported as unreachable, so that the best of them is chosen.
+    pub(in crate::raft) fn lacks_reply_of(&self, to: Option<NodeId>) -> bool {
+        let (Some(sleep), State::Leader(lead)) = (&self.sleep, &self.state) else { return false };
+        let is_wanted = |id| to.map_or(!sleep.missing.contains(&id), |to| to == id);
+        self.is_unsure_of_peers() && lead.peers.iter().any(|(id, _)| is_wanted(id) && !self.is_in_contact(id))
     }
 
     /// Keeps a transfer until this leader is sure of its peers, or refuses it if another transfer already waits.

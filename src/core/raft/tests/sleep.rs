@@ -295,6 +295,31 @@ fn woken_leader_keeps_one_transfer_and_refuses_the_others() {
 }
 
 #[test]
+fn woken_leader_stays_awake_for_the_retry_of_a_change() {
+    let mut cluster = trio();
+    for _ in 0..2 {
+        let change = cluster.reconfigure(Change::one(MemberChange::Demote(N2)));
+        cluster.step(N1, [change].into());
+        cluster.run_for(30 * ET);
+    }
+    assert_eq!(cluster.raft(N1).configuration().voters, [N1, N3]);
+    assert_asleep(&cluster);
+}
+
+#[test]
+fn wrong_report_prevents_neither_sleep_nor_a_transfer() {
+    let mut cluster = trio();
+    cluster.step(N2, [Event::Unreachable { peer: N1 }].into());
+    cluster.step(N1, [Event::Unreachable { peer: N3 }].into());
+    cluster.run_for(20 * ET);
+    assert_asleep(&cluster);
+    let transfer = cluster.transfer(Some(N3));
+    cluster.step(N1, [transfer].into());
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(N3));
+}
+
+#[test]
 fn late_order_of_a_lost_leader_does_not_prevent_the_election() {
     let mut cluster = trio();
     await_order(&mut cluster);
