@@ -28,3 +28,10 @@ impl Now {
         Self { mono, wall }
     }
 }
+
+/// Returns the earliest of `times`. Each step does this, and `flatten().min()` takes several times as long.
+#[inline(always)]
+pub(crate) fn earliest<const N: usize>(times: [Option<Micros>; N]) -> Option<Micros> {
+    let first = times.iter().fold(Micros::MAX, |first, at| first.min(at.unwrap_or(Micros::MAX)));
+    (first < Micros::MAX || times.iter().any(Option::is_some)).then_some(first)
+}

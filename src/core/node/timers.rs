@@ -142,7 +142,7 @@ impl<S: StateMachine> Node<S> {
             self.tracking.as_ref().map(|it| it.wake_at.max(self.now.mono)),
             self.search.as_ref().map(Search::wake_at),
         ];
-        let at = times.into_iter().flatten().min();
+        let at = crate::time::earliest(times);
         if let Some(at) = at.filter(|_| at != self.timers.asked) {
             self.timers.asked = Some(at);
             out.push(Action::WakeAt(at));

@@ -10,7 +10,7 @@ use crate::time::Micros;
 
 /// The number of election timeouts for which a leader stays awake after it has refused a change for lack of replies.
 /// A retry would otherwise find the group asleep again, and be refused for the same reason.
-const AWAITS_RETRY: u64 = 200;
+const AWAITS_RETRY: u64 = 50;
 
 impl Raft {
     /// Wakes this node at the time `now` if it is a sleeping leader. It sends heartbeats at the end of the step.
