@@ -49,6 +49,7 @@ step_limits() {
   for memory in 256 2048; do
     sync && benches/limits.py soak --seconds "$(amount 65 300)" --memory-mib "$memory" || failed=1
   done
+  benches/limits.py full --shapes "$(amount 100,ttl 16,100,1000,ttl,hash)" || failed=1
   return "$failed"
 }
 

@@ -5,6 +5,9 @@
            maxmemory that the manual's rule gives. A follower is killed once a minute, and all restart at the end. Fails
            if the kernel ends a node, an election is held, no snapshot is sent, no key is evicted, a directory
            exceeds its rule, or a client that behaves gets an error other than OOM.
+  full     Three nodes in cgroups, with default settings, are filled until they refuse writes. Clients go on writing
+           during a slow backup and snapshots. Then all nodes are killed and restarted, and half of the keys are
+           deleted. Shows the most memory in each stage, for each shape of data. Fails if the kernel ends a node.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
   freed    The most processor time that the event loop takes for one write, after FLUSHALL has freed 1,800,000 keys.
@@ -14,14 +17,16 @@
 
 import argparse
 import contextlib
+import functools
 import itertools
 import os
 import random
 import resource
+import subprocess
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -142,6 +147,107 @@ def soak(options: argparse.Namespace) -> Result:
     return table, figures
 
 
+# The inline command that writes the key with a given number.
+SHAPES = {
+    **{f"{size}": b"SET key:%012d " + b"v" * size for size in (16, 100, 1000)},
+    "ttl": b"SET key:%012d " + b"v" * 16 + b" EX 86400",
+    "hash": b"HSET key:%012d name somebody mail somebody@example.com visits 12",
+}
+
+
+def flood(port: int, command: bytes, numbers: Sequence[int]) -> tuple[int, set[str]]:
+    """Sends `command` for each number in four pipelines, up to a lasting error. Returns successes and errors."""
+
+    def send(lane: int) -> list[object]:
+        replies: list[object] = []
+        with Client(port) as client:
+            for first in range(lane * 500, len(numbers), 2000):
+                batch = numbers[first : first + 500]
+                client.socket.sendall(b"".join(command % n + b"\r\n" for n in batch))
+                replies += [client.read() for _ in batch]
+                if isinstance(replies[-1], greedy.Error):
+                    break
+        return replies
+
+    with ThreadPoolExecutor(4) as pool:
+        replies = list(itertools.chain(*pool.map(send, range(4))))
+    errors = [it for it in replies if isinstance(it, greedy.Error)]
+    return len(replies) - len(errors), {it.split()[0] for it in errors}
+
+
+def sample_memory(cluster: Confined, samples: list[int]) -> None:
+    """Keeps appending the anonymous memory of each node in MiB, until the cgroups are gone."""
+    with contextlib.suppress(OSError):
+        while True:
+            for group in cluster.groups.values():
+                stat = dict(line.split() for line in (group / "memory.stat").read_text().splitlines())
+                samples.append(int(stat.get("anon") or stat["rss"]) >> 20)
+            time.sleep(0.01)
+
+
+def fill_and_restart(cluster: Confined, binary: str, command: bytes) -> list[object]:
+    def peak() -> int:
+        time.sleep(0.1)
+        most = max(samples)
+        samples.clear()
+        return most
+
+    samples: list[int] = []
+    threading.Thread(target=sample_memory, args=(cluster, samples), daemon=True).start()
+    settle(cluster)
+    # A node that has refused writes frees what it can, and then takes more.
+    end = 0
+    while (filled := flood(port_of(cluster), command, range(end, 1 << 30)))[0] > end // 100 or filled[1] != {"OOM"}:
+        end += filled[0]
+        time.sleep(2)
+    row: list[object] = [peak()]
+    save = [binary, "snapshot", "save", "-", "--connect", f"127.0.0.1:{port_of(cluster)}"]
+    with subprocess.Popen(save, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
+        assert backup.stdout and backup.stdout.read(1)
+        for write in (command, b"EXPIRE key:%012d 86400") * 2:
+            flood(port_of(cluster), write, random.sample(range(end), end // 10))
+            backup.stdout.read(MIB)
+            for port in cluster.client.values():
+                with Client(port) as client:
+                    client("BGSAVE")
+        while backup.stdout.read(MIB):
+            pass
+    row += [peak(), "given up" if backup.returncode else "whole"]
+    with Client(port_of(cluster)) as client:
+        keys = client("DBSIZE")
+    for i in cluster.ids:
+        assert i in cluster.alive()
+        cluster.kill(i)
+    peak()
+    for i in cluster.ids:
+        cluster.start(i)
+    for port in cluster.client.values():
+        wait(120, "all keys", functools.partial(has_keys, port, keys))
+    row.append(peak())
+    _, errors = flood(port_of(cluster), b"UNLINK key:%012d", range(0, end, 2))
+    assert not errors and len(cluster.alive()) == 3, errors
+    return [keys, *row, peak()]
+
+
+def has_keys(port: int, keys: object) -> bool:
+    with contextlib.suppress(OSError), Client(port) as client:
+        return client("DBSIZE") == keys
+    return False
+
+
+def full(options: argparse.Namespace) -> Result:
+    rows = []
+    for shape in options.shapes.split(","):
+        with Confined(options.cgroup or own_cgroup(), options.memory_mib * MIB) as cluster:
+            try:
+                rows.append([shape, *fill_and_restart(cluster, options.quorate, SHAPES[shape])])
+            except BaseException:
+                print(*incidents(cluster), *rows, f"{shape}: the nodes {cluster.alive()} are alive", sep="\n")
+                raise
+    head = ["shape", "keys", "MiB when full", "with a backup", "the backup", "after a restart", "after deletions"]
+    return measure.table(head, rows), {str(row[0]): row[1:] for row in rows}
+
+
 def disk(_: argparse.Namespace) -> Result:
     sizes = {}
     for name, keys, requests, connections in (("one key", 1, 6000, 1), ("100 MiB", 1048, 40_000, 64)):
@@ -243,14 +349,15 @@ def cache(options: argparse.Namespace) -> Result:
     return measure.table(["", "hits, %", "keys", "Valkey: hits, %", "keys"], rows), figures
 
 
-PARTS = {"soak": soak, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
+PARTS = {"soak": soak, "full": full, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
 
 
 def main() -> None:
     parser = measure.arguments(__doc__, 1)
     parser.add_argument("--seconds", type=int, default=600, help="of the soak (600)")
-    parser.add_argument("--memory-mib", type=int, default=256, help="of each node in the soak (256)")
+    parser.add_argument("--memory-mib", type=int, default=256, help="of each node in a cgroup (256)")
     parser.add_argument("--cgroup", type=Path, help="one with the memory controller for its children (its own)")
+    parser.add_argument("--shapes", default=",".join(SHAPES), help="of the data in 'full' (%(default)s)")
     run_parts(parser, PARTS, with_valkey={"cache"})
 
 

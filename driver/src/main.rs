@@ -19,8 +19,8 @@ const KEEP_FREED: Duration = Duration::from_secs(10);
 ///
 /// mimalloc periodically walks all blocks that other threads have freed in a thread's pages. Without this
 /// limit, that walk stalls the event loop for longer than an election timeout after a `FLUSHALL` of 1,800,000
-/// keys.
-const MAX_RECLAIMED_PAGES: u8 = 128;
+/// keys. A thread that has loaded the state also keeps its pages while it sleeps, and no other thread can reuse them.
+const MAX_RECLAIMED_PAGES: u8 = 8;
 
 /// Re-enables transparent huge pages if the system is in `madvise` mode.
 ///

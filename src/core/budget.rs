@@ -18,8 +18,8 @@ pub use self::memory::{MemoryBudget, Pressure};
 /// state's size is larger, that amount is kept instead.
 pub(crate) const LOG: usize = 32 << 20;
 
-/// The bytes of committed entries that may wait to be applied at a follower with a memory limit or `maxmemory`.
-/// Beyond this the follower takes no entries, and the leader sends them again later.
+/// The bytes of committed entries that may wait to be applied at a follower. Beyond this the follower takes no
+/// entries, and the leader sends them again later.
 pub(crate) const UNAPPLIED: usize = 64 << 20;
 
 /// The default limit, in bytes, for the buffers of all client connections together. See `ClientMemory`.
@@ -64,8 +64,8 @@ pub(crate) const MESSAGES_BEHIND: usize = 4 << 20;
 /// entries that are already in the log produce more, the node disconnects its subscribers.
 pub(crate) const MESSAGES: usize = 64 << 20;
 
-/// The maximum number of pub/sub messages from a single entry. If an entry publishes more, the node disconnects
-/// its subscribers, so a state machine need not keep further messages.
+/// The maximum number of pub/sub messages from a single entry. A write that may publish more is refused. If one
+/// still does, the node disconnects its subscribers, so a state machine need not keep further messages.
 #[doc(hidden)]
 pub const MESSAGES_OF_ENTRY: usize = 2 << 20;
 

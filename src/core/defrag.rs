@@ -345,6 +345,12 @@ impl Defragmenter {
         false
     }
 
+    /// Runs passes without a pause until another would gain too little. This is for a state that serves no client yet.
+    pub fn finish(&mut self, mut walk: impl FnMut(&mut Pass) -> Walk) {
+        (self.counted_at, self.rests_until) = (None, 0);
+        while self.work(0, 0, Load::ShortOfMemory, &mut walk) || self.pass.is_some() {}
+    }
+
     fn rest(&mut self, now: Micros, pass: &Pass, factor: u64, is_busy: bool) {
         self.rests_until = now + factor * pass.visits * BLOCK_WORK / 1_000;
         self.was_busy = is_busy;

@@ -627,7 +627,8 @@ fn row_14_follower_rejects_a_corrupt_snapshot_and_the_leader_replaces_it() {
         assert_eq!((installed, sim.fault(late)), (1, None));
         let says = |sim: &mut Sim, node, text| sim.machine(node).notes.iter().any(|note| note.contains(text));
         assert!(
-            says(sim, late, "could not use a snapshot") && says(sim, leader, "a new snapshot replaces it")
+            says(sim, late, "could not use a snapshot")
+                && says(sim, leader, "a snapshot from memory replaces it")
         );
         check_end(sim, &mut clients)
     });

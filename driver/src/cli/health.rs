@@ -76,15 +76,16 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
 }
 
 /// Checks all nodes for problems that the small probe write cannot reveal: nodes of a second cluster (an
-/// error), and disks so full that only small writes fit (a warning).
+/// error), and a disk or the memory for replies so full that only small writes fit (a warning).
 fn survey(connector: &Connector, target: &ConnectFlags) -> Result<(), Failure> {
     let crawl = Crawl::new(connector, &target.connect, SURVEY.min(target.timeout)).with_other_clusters();
     let nodes: Vec<_> = crawl.filter_map(|it| Some((it.address, it.answer.ok()?.0))).collect();
     if let Some(text) = clusters::describe_split(nodes.iter().map(|(address, info)| (&**address, info))) {
         return Err(Failure::not_done(text));
     }
-    let lines = nodes.iter().filter(|(_, info)| info.leads()).flat_map(|(_, info)| info.iter());
-    for (_, text) in lines.filter(|(name, text)| name.starts_with("warning") && text.contains(" is full")) {
+    let lines = nodes.iter().flat_map(|(_, info)| info.iter());
+    let warnings = lines.filter(|(name, text)| name.starts_with("warning") && text.contains(" is full"));
+    for text in warnings.map(|(_, text)| text).collect::<std::collections::BTreeSet<_>>() {
         complain(printable(&format!("warning: {text}")));
     }
     Ok(())

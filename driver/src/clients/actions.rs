@@ -24,6 +24,7 @@ impl Clients {
         }
         client.connection.give_back(&mut self.spares, MAX_SPARES);
         self.memory.count(&mut client.connection);
+        self.runs.follow(&mut client.connection);
         client.queue(key, &mut self.ready, &mut self.dirty);
         client.arm(key, &mut self.timers);
     }

@@ -2,7 +2,6 @@
 //! unblocks existing connections when an operator asks for it.
 
 use std::io::{self, Write};
-use std::mem;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -90,9 +89,7 @@ impl Clients {
         for key in self.keys(|client| port.requires_tls && is_plain(client)) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.ended = true;
-            if !mem::replace(&mut client.in_touched, true) {
-                self.touched.push(key);
-            }
+            self.runs.push_input(&mut client.connection);
         }
         (self.handshakes.port, self.is_protected) = (port, is_protected);
     }
@@ -142,7 +139,6 @@ impl Clients {
             ready.push(key);
             // Step the connection even if the client sends nothing, because the first step starts the login
             // timeout.
-            self.touched.push(key);
             let shown = |address: std::net::SocketAddr| {
                 let path = self.listeners.iter().filter(|_| from == LOCAL).find_map(|it| it.unix_address());
                 path.unwrap_or_else(|| address.to_string())
@@ -151,6 +147,7 @@ impl Clients {
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
             self.memory.manage(&mut connection);
+            self.runs.manage(&mut connection);
             let local = stream.socket.local_addr().map_or(LOCAL, canonical);
             connection.set_local_address(&shown(local));
             if self.sentinel.is_some_and(|at| {
@@ -171,12 +168,11 @@ impl Clients {
                 read_size: ReadSize::default(),
                 ending: false,
                 ended: false,
-                fresh: true,
+                has_told_end: false,
+                fresh: false,
                 closing: false,
-                is_held: false,
                 awaits_turn: false,
                 in_ready: true,
-                in_touched: true,
                 in_answered: false,
                 in_dirty: false,
                 timer: None,
@@ -277,9 +273,7 @@ impl Clients {
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        self.keys(|client| !(client.in_touched && matches!(event(), Event::Wake)))
-            .into_iter()
-            .for_each(|key| self.notify(now, key, event(), context, events));
+        self.keys(|_| true).into_iter().for_each(|key| self.notify(now, key, event(), context, events));
     }
 
     pub(crate) fn notify<S: StateMachine>(

@@ -55,18 +55,16 @@ pub(super) struct Client {
     pub(super) ending: bool,
     /// Whether the input has ended, so that the socket is not read again.
     pub(super) ended: bool,
-    /// Whether the connection has received input that it has not parsed yet.
+    /// Whether the connection knows that the input has ended.
+    pub(super) has_told_end: bool,
+    /// Whether input has arrived of which the run queue does not know yet.
     pub(super) fresh: bool,
     /// Whether the connection closes as soon as its output is written.
     pub(super) closing: bool,
-    /// Whether the client is held back, because the node is congested or because a turn of the event loop had
-    /// no time left for its input. Its socket is not read until that input has been parsed.
-    pub(super) is_held: bool,
     /// Whether the client is waiting for permission to send a large command while memory is tight (see
     /// `memory.rs`). Its socket is not read meanwhile.
     pub(super) awaits_turn: bool,
     pub(super) in_ready: bool,
-    pub(super) in_touched: bool,
     pub(super) in_answered: bool,
     pub(super) in_dirty: bool,
     /// The time under which this connection is registered in `Clients::timers`, if any.
@@ -76,7 +74,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn wants_input(&self) -> bool {
-        !(self.ended || self.is_held || self.awaits_turn)
+        !(self.ended || self.awaits_turn)
             && (self.connection.wants_input() || (!self.writable && self.connection.may_read_ahead()))
     }
 
@@ -97,16 +95,6 @@ impl Client {
         let has_read = self.write(total).is_ok() && *total > before;
         self.connection.note_progress(now);
         has_read
-    }
-
-    /// Returns whether a recent read from this client returned more than a few short commands' worth of bytes.
-    pub(super) fn has_long_input(&self) -> bool {
-        self.read_size.get() >= READ_SPACE
-    }
-
-    /// Returns whether so much input is unparsed that the connection's next step may take noticeable time.
-    pub(super) fn has_much_to_parse(&self) -> bool {
-        self.connection.input_bytes() >= READ_SPACE
     }
 
     /// Adds the client to `ready` if it can read, and to `dirty` if it can write, unless it is already in that

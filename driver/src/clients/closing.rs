@@ -56,25 +56,31 @@ impl Clients {
     /// already closed its end.
     #[cold]
     pub(super) fn close<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
-        let Some(client) = self.remove(key, events) else { return };
+        let Some(client) = self.forget(key) else { return };
+        events.push(node::Event::ConnectionClosed { connection: key });
         let mut socket = client.stream.finish();
         if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
             let is_hopeless = client.connection.has_read_garbage();
             let time = if is_hopeless { lingering_close::SHORT } else { lingering_close::LONG };
             self.lingering.add(now, socket, time, client.connection.has_sent_writes());
         }
+        self.discard(client.connection);
     }
 
-    /// Removes a client and tells the node that the connection is closed. Dropping the returned client closes
-    /// its socket immediately, which is appropriate when the socket has failed or the client has stopped
-    /// reading.
+    /// Removes a client and tells the node that the connection is closed. The socket closes immediately, which is
+    /// appropriate when it has failed or the client has stopped reading.
     #[cold]
-    pub(super) fn remove<S: StateMachine>(
-        &mut self,
-        key: u64,
-        events: &mut Vec<node::Event<S>>,
-    ) -> Option<Client> {
-        self.forget(key).inspect(|_| events.push(node::Event::ConnectionClosed { connection: key }))
+    pub(super) fn remove<S: StateMachine>(&mut self, key: u64, events: &mut Vec<node::Event<S>>) {
+        let Some(client) = self.forget(key) else { return };
+        events.push(node::Event::ConnectionClosed { connection: key });
+        self.discard(client.connection);
+    }
+
+    /// Frees a closed connection, or leaves that to another thread if it holds as much as a few hundred subscriptions.
+    fn discard(&mut self, connection: gateway::Connection) {
+        if connection.memory() > 128 << 10 {
+            self.garbage.push(connection);
+        }
     }
 
     /// Removes a client without notifying the node.

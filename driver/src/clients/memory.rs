@@ -65,6 +65,12 @@ impl Clients {
         self.memory.set_hard_limit(bytes(hard_limit).max(bytes(budget)));
     }
 
+    /// See [`ClientMemory::set_free_memory`](quorate::gateway::ClientMemory::set_free_memory).
+    pub(crate) fn set_free_memory(&mut self, free: u64, most: u64) {
+        let [free, most] = [free, most].map(|bytes| bytes.try_into().unwrap_or(usize::MAX));
+        self.memory.set_free_memory(free, most);
+    }
+
     /// Enforces the memory budget at the end of an event loop turn: evicts clients if necessary, and lets
     /// waiting writes and uploads proceed if memory allows.
     pub(super) fn keep_budget<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
@@ -111,7 +117,7 @@ impl Clients {
         let weight = |client: Option<&Client>| {
             client.map_or(0, |it| it.connection.announced_bytes()).div_ceil(BYTES_PER_TURN / 2).max(1)
         };
-        while self.held.is_none()
+        while !self.runs.is_congested()
             && let Some(&key) = waiting.front()
         {
             let taken: usize = turns.iter().map(|turn| weight(self.clients.get(turn.key))).sum();

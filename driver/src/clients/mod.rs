@@ -1,8 +1,8 @@
 //! The I/O for client connections: moves bytes between sockets and [`gateway::Connection`]s, and moves requests
 //! and replies between the connections and the node.
 //!
-//! In each turn (iteration) of the event loop, `Clients` reads from the ready sockets, lets the connections
-//! parse their input, hands the node's replies to the connections, and flushes their output. Each phase has a
+//! In each turn (iteration) of the event loop, `Clients` reads from the ready sockets, lets the [`RunQueue`]
+//! start commands, hands the node's replies to the connections, and flushes their output. Each phase has a
 //! work list, so idle clients cost nothing. Each phase also limits its work per turn, so that clients cannot
 //! delay heartbeats.
 //!
@@ -37,9 +37,9 @@ use std::mem;
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
 use mio::{Registry, Token};
-use quorate::gateway::{self, ClientMemory, Commands, Connection, Context, DriverRequest, Process};
+use quorate::gateway::{self, ClientMemory, Commands, Connection, Context, DriverRequest, Process, RunQueue};
 use quorate::node;
-use quorate::replica::{Outcome, Request, StateMachine};
+use quorate::replica::{Outcome, StateMachine};
 use quorate::time::{Micros, Now};
 
 pub(crate) use self::admission::Refused;
@@ -53,15 +53,6 @@ use crate::net::listener::{Listener, Socket};
 use crate::net::slots::Slots;
 use crate::net::work_list::WorkList;
 use crate::tls::{self, Handshakes};
-
-/// The maximum bytes of commands, and of replies that do not involve the node, to process in one turn of the
-/// event loop. The remaining clients wait for the next turn, because copying and sending more would delay
-/// heartbeats.
-const COMMANDS_PER_TURN: usize = 4 << 20;
-
-/// The number of bytes that a subscribe or unsubscribe counts against `COMMANDS_PER_TURN`. Changing a
-/// subscription takes about as long as processing a command of this size.
-const LISTEN_BYTES: usize = 1 << 10;
 
 /// The maximum size of the pool of spare read buffers. A connection holds a buffer only while it has input. If
 /// one turn of the event loop reads from more clients than this, it must allocate buffers, which costs more
@@ -98,11 +89,10 @@ pub(crate) struct Clients {
     warned_full_at: Option<Micros>,
     /// Clients whose sockets may have input.
     ready: WorkList,
-    /// Clients with input that their connections have not parsed.
-    touched: WorkList,
-    /// The clients with large input whose parsing is postponed while the node is congested, in arrival order.
-    /// `None` while the node is not congested.
-    held: Option<Vec<u64>>,
+    /// Clients with commands to run.
+    runs: RunQueue,
+    /// Closed connections that take too long to free on the event loop.
+    pub(crate) garbage: Vec<Connection>,
     /// Clients that received replies from the node in this turn of the event loop.
     answered: WorkList,
     /// Clients with output to write.
@@ -163,8 +153,8 @@ impl Clients {
             listing: VecDeque::new(),
             warned_full_at: None,
             ready: WorkList::default(),
-            touched: WorkList::default(),
-            held: None,
+            runs: RunQueue::default(),
+            garbage: Vec::new(),
             answered: WorkList::default(),
             dirty: WorkList::default(),
             timers: Timers::default(),
@@ -244,13 +234,13 @@ impl Clients {
     /// Returns whether [`step`](Self::step) or [`wake`](Self::wake) has any work to do at `now`.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         let timer = self.timers.first().into_iter().chain(self.lingering.wake_at()).min();
-        !self.touched.is_empty() || !self.listing.is_empty() || timer.is_some_and(|at| at <= now.mono)
+        !self.runs.is_empty() || !self.listing.is_empty() || timer.is_some_and(|at| at <= now.mono)
     }
 
     /// Returns whether work is pending that the poll will not report, so the event loop must not sleep.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty()
-            || !self.touched.is_empty()
+            || !self.runs.is_empty()
             || !self.dirty.is_empty()
             || !self.listing.is_empty()
             || self.has_orders()
@@ -326,10 +316,8 @@ impl Clients {
     ) {
         let Some(client) = self.clients.get_mut(key) else { return };
         match read {
-            Ok(()) if client.fresh || client.ended => {
-                if !mem::replace(&mut client.in_touched, true) {
-                    self.touched.push(key);
-                }
+            Ok(()) if mem::take(&mut client.fresh) || client.ended => {
+                self.runs.push_input(&mut client.connection)
             }
             Ok(()) => client.connection.give_back(&mut self.spares, MAX_SPARES),
             Err(why) => {
@@ -345,58 +333,25 @@ impl Clients {
     /// that send large commands. When the congestion ends, those clients are served first.
     #[inline]
     pub(crate) fn hold_long_input(&mut self, is_congested: bool) {
-        if is_congested {
-            self.held.get_or_insert_default();
-        } else if let Some(held) = self.held.take() {
-            let later = self.touched.take();
-            held.into_iter().chain(later).for_each(|key| self.touched.push(key));
-        }
+        self.runs.set_congested(is_congested);
     }
 
-    /// Lets the connections parse their input, and hands their requests to the node. Once `is_late` reports
-    /// that the time for this is used up, the remaining clients with much input wait for the next turn.
+    /// Lets the runnable connections start commands for one turn, and hands their requests to the node.
     pub(crate) fn step<S: StateMachine>(
         &mut self,
         now: Now,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
-        is_late: impl Fn() -> bool,
     ) {
-        let mut touched = self.touched.take();
-        let mut begun = events.len();
-        let (mut bytes, before) = (0, self.memory.used());
-        let mut ends = false;
-        for key in touched.drain(..) {
-            bytes += events.get(begun..).unwrap_or_default().iter().map(command_len).sum::<usize>();
-            begun = events.len();
-            if bytes + self.memory.used().saturating_sub(before) > COMMANDS_PER_TURN {
-                self.touched.push(key);
-                continue;
-            }
+        self.runs.begin_turn();
+        while let Some(key) = self.runs.pop() {
             let Some(client) = self.clients.get_mut(key) else { continue };
-            if let Some(held) = self.held.as_mut().filter(|_| client.has_long_input()) {
-                client.is_held = true;
-                held.push(key);
-                continue;
-            }
-            let may_take_long = client.has_much_to_parse();
-            if ends && may_take_long {
-                // More input would only make the client's next step longer.
-                client.is_held = true;
-                self.touched.push(key);
-                continue;
-            }
-            (client.in_touched, client.is_held) = (false, false);
-            if mem::take(&mut client.fresh) {
-                client.connection.step(now, gateway::Event::Input, context, &mut self.actions);
-            }
-            if client.ended {
+            self.runs.run(&mut client.connection, now, context, &mut self.actions);
+            if client.ended && !mem::replace(&mut client.has_told_end, true) {
                 client.connection.step(now, gateway::Event::InputEnded, context, &mut self.actions);
             }
             self.after_step(now, key, events);
-            ends |= may_take_long && is_late();
         }
-        self.touched.give_back(touched);
         // Building a `CLIENT LIST` reply visits every client, so build at most one per turn of the event loop.
         if let Some(key) = self.listing.pop_front() {
             let mut lines = Vec::new();
@@ -495,21 +450,16 @@ impl Clients {
 
     /// Wakes the connections whose timers have expired, and drops closing connections whose clients have
     /// stopped reading.
-    ///
-    /// Each connection is woken at most once, and may then run a part of its backlog of commands. Once `is_late`
-    /// reports that the time for this is used up, the remaining connections wait for the next turn.
     pub(crate) fn wake<S: StateMachine>(
         &mut self,
         now: Now,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
-        is_late: impl Fn() -> bool,
     ) {
         self.lingering.turn(now.mono);
         while let Some(key) = self.timers.pop(now.mono) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.timer = None;
-            let may_take_long = client.has_much_to_parse();
             let is_overdue = client.close_by.is_some_and(|by| by <= now.mono);
             if is_overdue || !client.connection.is_reading(now, Connection::PATIENCE) {
                 match client.has_read_more(now, &mut self.bytes_out) {
@@ -525,9 +475,6 @@ impl Clients {
                 client.connection.step(now, gateway::Event::Wake, context, &mut self.actions);
             }
             self.after_step(now, key, events);
-            if may_take_long && is_late() {
-                break;
-            }
         }
     }
 
@@ -562,19 +509,5 @@ impl Clients {
         if let Some(line) = self.denials.summary(now.mono) {
             self.handshakes.stderr().audit(line);
         }
-    }
-}
-
-/// Returns the number of bytes that `event` counts against `COMMANDS_PER_TURN`. For a request, this is the
-/// length of its command.
-fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
-    match event {
-        node::Event::Request {
-            request:
-                request @ (Request::Read(_) | Request::Write(_) | Request::Once { .. } | Request::Signed(_)),
-            ..
-        } => quorate::codec::forward::payload(request).len(),
-        node::Event::Listen { .. } | node::Event::Observe { .. } => LISTEN_BYTES,
-        _ => 0,
     }
 }

@@ -1,8 +1,7 @@
 //! The order in which client connections are woken.
 //!
-//! A connection with a backlog of commands runs a part of them, and asks to be woken again at once. If its
-//! request counted as due at once, it would keep the event loop from sending heartbeats, and other connections
-//! from running. [`Timers`] therefore treats such a request as due just after the current turn of the loop.
+//! A connection that has been woken may ask to be woken again at once. [`Timers`] treats such a request as due just
+//! after the current turn of the loop, so that each connection is woken at most once in a turn.
 
 use std::collections::BTreeSet;
 

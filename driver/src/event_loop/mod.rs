@@ -142,10 +142,6 @@ const LOG_FIRST_BYTES: usize = 32 << 10;
 /// reading would delay heartbeats.
 const READ_TIME: Micros = 10_000;
 
-/// The time per turn of the loop after which the long pipelines of further clients wait for the next turn, in
-/// microseconds. A limit in bytes does not suffice: the commands that a `MULTI` queues send nothing to the node.
-const COMMAND_TIME: Micros = 10_000;
-
 /// How often the process's memory usage and CPU time are measured, in microseconds.
 const MEMORY_AGE: Micros = 1_000_000;
 
@@ -261,6 +257,9 @@ where
             self.peers.flush(&mut self.events);
             self.write_log();
             self.clients.flush(self.now, &mut self.events);
+            while let Some(connection) = self.clients.garbage.pop() {
+                self.jobs.discard(Garbage::Leftovers(Box::new(connection)));
+            }
             if self.memory.defragmenter.is_due(self.now.mono) {
                 self.defragment();
             }
@@ -318,6 +317,7 @@ where
             self.post.as_ref().and_then(|it| it.due),
             self.stop.map(|it| it.wake_at()),
             self.memory.defragmenter.wake_at(),
+            self.measure_at(),
         ];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
         until.min(MAX_SLEEP)
@@ -400,9 +400,8 @@ where
         if self.clients.is_due(now) {
             self.count();
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
-            let is_late = || self.clock.mono() >= now.mono.saturating_add(COMMAND_TIME);
-            self.clients.step(now, &context, &mut self.events, is_late);
-            self.clients.wake(now, &context, &mut self.events, is_late);
+            self.clients.wake(now, &context, &mut self.events);
+            self.clients.step(now, &context, &mut self.events);
         }
         self.peers.expire(now.mono, &mut self.events);
         self.calls.retry(now.mono, self.node.version().machine, &mut self.events);

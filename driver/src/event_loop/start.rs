@@ -134,10 +134,10 @@ where
             .heavy_work(Some(heavy))
             .may_found(settings.may_found)
             .self_repair(settings.self_repair);
-        // With the default `snapshot_log_bytes`, measure the log by how long a restart would take to replay it.
-        // A value that the operator has set is taken literally, as bytes.
-        let is_default = log_bytes == crate::Settings::default().snapshot_log_bytes;
-        node.set_options(if is_default { options } else { options.entry_cost(None) });
+        // Any size that the operator has set counts bytes. Without one, the log is measured by the time of a restart.
+        let is_set =
+            settings.is_snapshot_log_bytes_set || log_bytes != crate::Settings::default().snapshot_log_bytes;
+        node.set_options(if is_set { options.entry_cost(None) } else { options });
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }

@@ -12,8 +12,13 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How often the limit of the cgroup is read again.
-const PERIOD: Duration = Duration::from_secs(3);
+/// How often the kernel's charges to the cgroup are read, and after how many such readings its limit is read again.
+const PERIOD: Duration = Duration::from_millis(250);
+const READINGS_PER_LIMIT: u64 = 12;
+
+/// The lines of `memory.stat` that count against the limit, that the kernel cannot reclaim, and that are no part of the
+/// process's own memory. Cgroup v1 has only `shmem`, which includes files in a tmpfs.
+const CHARGES: [&str; 6] = ["sock", "kernel_stack", "pagetables", "percpu", "slab_unreclaimable", "shmem"];
 
 /// The number of consecutive readings in which a file must be missing before its limit counts as lifted. A file
 /// disappears for good if the memory controller is turned off, but only briefly while its cgroup is replaced.
@@ -46,8 +51,8 @@ pub(crate) fn release_freed() {
 /// ends when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct CgroupLimit {
-    /// The limit in bytes, or 0 for none.
-    bytes: Arc<AtomicU64>,
+    /// The limit in bytes, or 0 for none, and the sum of the [`CHARGES`].
+    bytes: Arc<[AtomicU64; 2]>,
     _stop: Sender<()>,
 }
 
@@ -55,21 +60,35 @@ impl CgroupLimit {
     /// Reads the limit once on the calling thread, and then follows it in the background. If no thread can be
     /// started, the first value stays.
     pub(crate) fn follow() -> Self {
-        let mut files = LimitFiles::default();
-        let mut read = move || files.read(|path| fs::read_to_string(path)).unwrap_or(0);
-        let (bytes, (stop, stopped)) = (Arc::new(AtomicU64::new(read())), mpsc::channel());
-        let shared = Arc::clone(&bytes);
-        _ = thread::Builder::new().name("cgroup".into()).spawn(move || {
-            while stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-                shared.store(read(), Ordering::Relaxed);
+        let (bytes, (stop, stopped)) = (Arc::<[AtomicU64; 2]>::default(), mpsc::channel());
+        let (shared, mut files, mut limit) = (Arc::clone(&bytes), LimitFiles::default(), None);
+        let mut update = move |reading: u64| {
+            let read = |path: &Path| fs::read_to_string(path);
+            if reading.is_multiple_of(READINGS_PER_LIMIT) {
+                limit = files.read(read);
+                shared[0].store(limit.unwrap_or(0), Ordering::Relaxed);
             }
+            if let Some(charged) = limit.map_or(Some(0), |_| files.charges(read)) {
+                shared[1].store(charged, Ordering::Relaxed);
+            }
+        };
+        update(0);
+        _ = thread::Builder::new().name("cgroup".into()).spawn(move || {
+            (1..)
+                .take_while(|_| stopped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout))
+                .for_each(update);
         });
         Self { bytes, _stop: stop }
     }
 
     /// Returns the limit in bytes that was last read, without a system call.
     pub(crate) fn bytes(&self) -> Option<u64> {
-        Some(self.bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+        Some(self.bytes[0].load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Returns the bytes that the kernel charges against the limit besides the process's own, such as socket buffers.
+    pub(crate) fn charged(&self) -> u64 {
+        self.bytes[1].load(Ordering::Relaxed)
     }
 }
 
@@ -90,6 +109,15 @@ struct Known {
 }
 
 impl LimitFiles {
+    /// Returns the sum of the [`CHARGES`] of the nearest cgroup in bytes, or `None` if they cannot be read.
+    fn charges(&self, read: impl Fn(&Path) -> io::Result<String>) -> Option<u64> {
+        let nearest = self.known.keys().max_by_key(|path| path.components().count())?;
+        let text = read(&nearest.with_file_name(STAT)).ok()?;
+        let lines =
+            text.lines().filter_map(|line| line.split_once(' ')).filter(|(name, _)| CHARGES.contains(name));
+        Some(lines.flat_map(|(_, bytes)| bytes.parse::<u64>()).sum())
+    }
+
     /// Reads the files through `read`, and returns the lowest limit among them in bytes.
     fn read(&mut self, read: impl Fn(&Path) -> io::Result<String>) -> Option<u64> {
         if let Some(text) = read(Path::new(CGROUPS)).ok().filter(|text| !text.is_empty()) {
@@ -217,6 +245,17 @@ mod tests {
         let stat = "rss 5\nhierarchical_memory_limit 800\nhierarchical_memsw_limit 7\n";
         let files = [("memory/memory.limit_in_bytes", UNLIMITED), ("memory/memory.stat", stat)];
         assert_eq!(read(&mut LimitFiles::default(), "4:memory:/ecs/task/container", &files), Some(800));
+    }
+
+    #[test]
+    fn socket_buffers_of_the_own_cgroup_count_but_its_caches_do_not() {
+        let mut state = LimitFiles::default();
+        read(&mut state, "0::/pod/node", &[("pod/memory.max", "700"), ("pod/node/memory.max", "max")]);
+        let charged = state.charges(|path| {
+            assert_eq!(path, Path::new(ROOT).join("pod/node/memory.stat"));
+            Ok("anon 300\nfile 200\npagetables 2\nsock 40\nslab_reclaimable 9\n".into())
+        });
+        assert_eq!(charged, Some(42));
     }
 
     #[test]

@@ -54,9 +54,10 @@ pub struct Settings {
     /// effect.
     pub request_timeout: Duration,
     /// The growth of the log, in bytes, after which a snapshot is saved. `None` disables automatic snapshots.
-    /// With the default value, large values count for less than their size, because a restart replays them
+    /// Unless this is set, large values count for less than their size, because a restart replays them
     /// faster. The log may then grow to 512 MiB if the disk has enough free space.
     pub snapshot_log_bytes: Option<u64>,
+    pub(crate) is_snapshot_log_bytes_set: bool,
     /// The minimum growth of the log before a snapshot is saved, as a percentage of the last snapshot's size.
     /// Applies in addition to `snapshot_log_bytes`.
     pub snapshot_growth_percent: u32,
@@ -165,6 +166,7 @@ impl Default for Settings {
             lease: None,
             request_timeout: Duration::from_millis(5_000),
             snapshot_log_bytes: Some(64 << 20),
+            is_snapshot_log_bytes_set: false,
             snapshot_growth_percent: 50,
             trailing_log_bytes: 4 << 20,
             segment_bytes: crate::disk::SEGMENT_BYTES,

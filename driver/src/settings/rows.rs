@@ -212,10 +212,11 @@ pub(crate) const ROWS: &[SettingSpec] = &[
             } else {
                 Some(flags::bytes(flag, &value, 512..=1 << 44)?)
             };
-            set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
+to.settings.is_snapshot_log_bytes_set = true;
+set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
         },
         |of| of.snapshot_log_bytes.map_or(Shown::Text("none"), Shown::Bytes),
-        "save a snapshot when the log has grown by this size; 'none' for never. With the default, long values count \
+        "save a snapshot when the log has grown by this size; 'none' for never. Unless it is set, long values count \
          less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk has space",
     ),
     setting(

@@ -86,11 +86,18 @@ fn damaged_wiped_and_rolled_back_nodes_become_voters_again_without_a_command() {
         cluster.wait_for(&format!("the repair of a {fault} node"), || {
             let info = cluster.info(node)?;
             let is_back = info.number("repairs") == Some(1) && info.text("membership") == Some("voter");
-            (is_back && info.text("repairing_node").is_none() && !data.join("damaged").exists()).then_some(())
+            let is_tidy = fault == "rolled back" || !data.join("damaged").exists();
+            (is_back && info.text("repairing_node").is_none() && is_tidy).then_some(())
         });
         cluster.client().write(&["SET", "last", fault]).unwrap();
         cluster.converged();
     }
+    cluster.wait_for("the warning", || {
+        cluster.log(node).contains("may have been restored from a copy").then_some(())
+    });
+    let kept =
+        fs::read_dir(data.join("damaged")).unwrap().next().expect("the restored files").unwrap().path();
+    assert!(kept.join("vote").exists());
     // The node has written its new log within the process that gave up the old log, under the same names.
     cluster.fleet.kill(node);
     cluster.restart(node);

@@ -27,7 +27,7 @@ def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscr
     with Nodes() as nodes:
         leader = nodes.leader()
         short = leader % 3 + 1
-        admin, keys = nodes.connect(leader), [f"k{n}" for n in range(50_000)]
+        admin, keys = nodes.connect(leader), [f"k{n}" for n in range(70_000)]
         assert admin("CONFIG SET notify-keyspace-events Kg") == "+OK"
         assert admin("MSET few 1", *(word for key in keys for word in (key, 1))) == "+OK"
         assert nodes.connect(short)("CONFIG SET memory-limit 1mb") == "+OK"
@@ -42,17 +42,18 @@ def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscr
         assert nodes.connect(short)("DBSIZE") == 0
 
 
-def test_a_subscriber_that_causes_too_many_events_itself_gets_its_reply_before_it_is_closed():
+def test_a_write_with_too_many_events_is_refused_and_its_subscribers_stay():
     with Nodes(1) as nodes:
         client, keys = nodes.connect(1), [f"k{n}" for n in range(50_000)]
         assert client("CONFIG SET notify-keyspace-events Kg") == "+OK"
         assert client("MSET", *(word for key in keys for word in (key, 1))) == "+OK"
         assert client("CONFIG SET memory-limit 1mb") == "+OK"
-        client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE news\r\n")
-        assert b"news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
+        client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE __keyspace@0__:news\r\n")
+        assert b"__keyspace@0__:news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
         script = "for n = 0, 49999 do redis.call('del', 'k' .. n) end return 7"
-        assert client("EVAL", script, 0) == 7 and client.is_closed()
-        until(lambda: "more messages than this node can hold" in nodes.whole_log(1))
+        for write in (("EVAL", script, 0), ("DEL", *keys)):
+            assert "would not fit into memory" in client(*write)
+        assert client("DBSIZE") == len(keys) and client("DEL", *keys[:10_000]) == 10_000
 
 
 def test_a_subscriber_outlives_the_leader_and_is_closed_without_a_majority():

@@ -229,6 +229,23 @@ def test_waiters_subscribers_and_sessions_follow_a_slot():
         assert "was removed" in target.run("shard", "add", at(source), code=2)
 
 
+def test_a_removal_that_evicts_keys_needs_consent():
+    with Nodes(1) as kept, Nodes(1) as removed:
+        quorate("shard", "create", at(removed), at(kept))
+        assert kept.connect()("CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru") == "+OK"
+        pipeline(removed.connect(), (f"SET {{b}}{n} {'x' * 1000}" for n in range(1500)))
+        pipeline(kept.connect(), (f"SET {{a}}{n} {'x' * 1000}" for n in range(1500)))
+        keyboard, terminal = os.openpty()
+        os.write(keyboard, b"no\n")
+        command = [BINARY, "shard", "remove", "0", "--connect", at(kept)]
+        asked = subprocess.run(command, stdin=terminal, capture_output=True, text=True, timeout=60)
+        os.close(keyboard)
+        os.close(terminal)
+        assert asked.returncode == 2 and "--yes; nothing was changed" in asked.stderr
+        assert kept.connect()("DBSIZE") == 1500
+        assert "removed group 0" in kept.run("shard", "remove", 0, "--yes")
+
+
 @pytest.mark.parametrize("lines", ["CLUSTER SLOTS", "MULTI; GET b; DISCARD"])
 def test_a_node_that_replays_its_log_sends_nobody_to_a_removed_group(lines):
     with Nodes(1) as kept, Nodes(1) as removed:

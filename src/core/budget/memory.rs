@@ -34,8 +34,8 @@ pub enum Pressure {
     Low,
     /// Memory is getting short. The node keeps less of the log in memory, and saves snapshots faster.
     High,
-    /// Memory is nearly exhausted. In addition to the measures for `High`, writes wait for a running snapshot
-    /// to finish, and the driver should refuse writes that add data.
+    /// Memory is nearly exhausted. In addition to the measures for `High`, the driver should refuse writes
+    /// that add data. Other writes wait for a snapshot that [has outgrown](MemoryBudget::has_outgrown) its memory.
     Critical,
 }
 
@@ -105,11 +105,52 @@ impl MemoryBudget {
         self.limit.is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - limit / 8)
     }
 
-    /// Returns the bytes that the pub/sub messages of one entry may take: half of the memory that is left before the
-    /// pressure becomes critical. The other half is for the data that the same entry writes.
-    pub(crate) fn room_for_messages(&self) -> usize {
-        let left = self.limit.map(|limit| (limit - margin(limit)).saturating_sub(self.used));
-        left.and_then(|left| (left / 2).max(LEAST_FOR_MESSAGES).try_into().ok()).unwrap_or(usize::MAX)
+    /// Returns the bytes by which the process may grow before the pressure is critical, or `None` without a limit.
+    pub fn free(&self) -> Option<u64> {
+        self.limit.map(|limit| (limit - margin(limit)).saturating_sub(self.used))
+    }
+
+    /// Returns the memory use at which half of the critical margin is gone too.
+    fn brink(&self) -> u64 {
+        self.limit.map_or(u64::MAX, |limit| limit - margin(limit) / 2)
+    }
+
+    /// Returns whether the process has grown far beyond critical pressure, so that nothing more may take memory.
+    #[inline]
+    pub fn is_exhausted(&self) -> bool {
+        self.pressure == Pressure::Critical && self.used > self.brink()
+    }
+
+    /// Returns whether `bytes` more would leave the process [exhausted](Self::is_exhausted).
+    pub(crate) fn is_exhausted_by(&self, bytes: u64) -> bool {
+        self.used.saturating_add(bytes) > self.brink()
+    }
+
+    /// Returns whether a view of the state has cost all the memory that it may. `opened` is the budget at the time when
+    /// the view was made.
+    ///
+    /// While a snapshot or a backup has a view, each write copies what it changes. The copies may take the memory up to
+    /// critical pressure, or half of the way to [exhaustion](Self::is_exhausted) if that is more. For example, a full
+    /// node that uses 226 of 256 MiB can still be backed up, until it has grown to 233 MiB.
+    #[inline]
+    pub fn has_outgrown(&self, opened: &Self) -> bool {
+        // A view needs some buffers of its own, even if nothing is written.
+        let least = || opened.used + self.limit.map_or(0, margin) / 16;
+        // A driver may set the pressure without measuring anything.
+        self.pressure == Pressure::Critical
+            && (self.used == 0 || self.used > opened.used.midpoint(self.brink()).max(least()))
+    }
+
+    /// Returns the bytes of pub/sub messages beyond which a write is refused: a third of the [free](Self::free) memory.
+    #[doc(hidden)]
+    pub fn room_for_messages(&self) -> usize {
+        self.free().and_then(|left| (left / 3).max(LEAST_FOR_MESSAGES).try_into().ok()).unwrap_or(usize::MAX)
+    }
+
+    /// Returns the bytes of one entry's messages that a node keeps. This exceeds what is admitted, because the write
+    /// itself has taken memory since.
+    pub(crate) fn most_for_messages(&self) -> usize {
+        self.room_for_messages().saturating_mul(2)
     }
 
     /// Scales the budget `full` by `maxmemory` and the process limit. Used for budgets that only cause delays
@@ -154,14 +195,26 @@ mod tests {
     }
 
     #[test]
-    fn messages_of_one_entry_get_half_of_the_memory_that_is_left() {
+    fn messages_of_one_entry_get_a_third_of_the_memory_that_is_left() {
         let mut it = of(0, Some(256));
         let rooms = [24, 200, 224, 300].map(|used| {
             it.measure(used << 20, 0);
             it.room_for_messages() >> 20
         });
-        assert_eq!(rooms, [100, 12, 4, 4]);
+        assert_eq!(rooms, [66, 8, 4, 4]);
         assert_eq!(of(64, None).room_for_messages(), usize::MAX);
+    }
+
+    #[test]
+    fn view_may_grow_up_to_critical_pressure_or_half_of_the_way_to_exhaustion() {
+        let at = |used: u64| {
+            let mut it = of(0, Some(256));
+            it.measure(used << 20, 0);
+            it
+        };
+        let most = |opened| (opened..256).take_while(|used| !at(*used).has_outgrown(&at(opened))).last();
+        assert_eq!([100, 226, 242].map(most), [Some(224), Some(233), Some(244)]);
+        assert_eq!([240, 241].map(|used| at(used).is_exhausted()), [false, true]);
     }
 
     #[test]

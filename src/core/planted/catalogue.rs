@@ -89,7 +89,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("segment-goes-one-entry-early", Storage, "a segment is removed that still has the first entry after the snapshot: the next start is refused", "refusal"),
     bug("record-vouches-for-itself", Storage, "a record of the log says of itself that it is synced: torn by a power cut it forbids the next start", "refusal"),
     bug("restart-applies-what-is-not-committed", Storage, "a restart applies the beginning of a long log beyond the commit index", "state machine safety"),
-    bug("recovery-keeps-the-suffix", Storage, "recovery keeps entries that a snapshot of another history replaced: the start is refused, or the log conflicts", "refusal"),
+    bug("recovery-keeps-the-suffix", Storage, "recovery keeps entries that a snapshot of another history replaced: the start is refused, or the log conflicts", "catch-up"),
     // Bugs in the protocol between nodes.
     bug("wiped-disk-is-welcome", Node, "another disk under a member's id is let in", "fencing"),
     bug("rolled-back-disk-is-welcome", Node, "a directory that was rolled back is let in", "rolled back"),

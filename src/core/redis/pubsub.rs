@@ -65,6 +65,15 @@ impl Topic {
     pub fn new(scope: Scope, name: &[u8]) -> Self {
         Self { scope, name: Bytes::copy_from_slice(name) }
     }
+
+    /// Returns whether this topic may match the channel of a keyspace event, judging by the start of its name.
+    fn is_of_keyspace(&self) -> bool {
+        const PREFIX: &[u8] = b"__key";
+        let same = self.name.iter().zip(PREFIX).take_while(|(one, other)| one == other).count();
+        let is_open =
+            self.scope == Scope::Pattern && matches!(self.name.get(same), Some(b'*' | b'?' | b'[' | b'\\'));
+        same == PREFIX.len() || is_open
+    }
 }
 
 /// A published message.
@@ -137,33 +146,52 @@ pub enum Interest {
 
 /// The number of subscribers of each topic. Cloning takes constant time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Audience([CowMap<Bytes, u64>; 3]);
+pub struct Audience {
+    counts: [CowMap<Bytes, u64>; 3],
+    /// The number of topics that may receive keyspace events.
+    of_keyspace: usize,
+    pub(crate) message_limit: Option<(Bytes, usize)>,
+}
 
 impl Audience {
+    /// Returns whether any subscriber may receive keyspace events. If not, a node need not create them.
+    #[doc(hidden)]
+    pub fn hears_keyspace(&self) -> bool {
+        self.of_keyspace > 0
+    }
+
+    /// Returns the value of `notify-keyspace-events`, and the bytes that the messages of one entry may take. Only the
+    /// audience that a script gets has these, and only while there are subscribers.
+    #[doc(hidden)]
+    pub fn message_limit(&self) -> Option<(&[u8], usize)> {
+        self.message_limit.as_ref().map(|(events, bytes)| (&events[..], *bytes))
+    }
+
     /// Returns whether no topic has any subscriber.
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(CowMap::is_empty)
+        self.counts.iter().all(CowMap::is_empty)
     }
 
     /// Returns the number of subscribers of exactly this topic, without matching any patterns.
     pub fn subscribers(&self, scope: Scope, name: &[u8]) -> u64 {
-        self.0[scope as usize].get(name).copied().unwrap_or(0)
+        self.counts[scope as usize].get(name).copied().unwrap_or(0)
     }
 
     /// Returns the number of topics in `scope` that have subscribers.
     pub fn topics(&self, scope: Scope) -> usize {
-        self.0[scope as usize].len()
+        self.counts[scope as usize].len()
     }
 
     /// Returns the names of the topics in `scope` that have subscribers, in sorted order.
     pub fn names(&self, scope: Scope) -> impl Iterator<Item = &Bytes> {
-        self.0[scope as usize].iter().map(|(name, _)| name)
+        self.counts[scope as usize].iter().map(|(name, _)| name)
     }
 
     /// Returns each topic that receives messages published on `channel`, with its subscriber count. These are
     /// the channel itself and all matching patterns.
     pub fn reached_by(&self, channel: &Topic) -> impl Iterator<Item = (Topic, u64)> {
-        let direct = self.0[channel.scope as usize].get(&channel.name).map(|count| (channel.clone(), *count));
+        let direct =
+            self.counts[channel.scope as usize].get(&channel.name).map(|count| (channel.clone(), *count));
         let next = move |after| self.next_pattern(channel, after, &mut 0);
         let patterns = core::iter::successors(next(None), move |&(last, _)| next(Some(last)));
         let patterns = patterns.filter(|(pattern, _)| matches(pattern, &channel.name, &mut 0));
@@ -187,15 +215,37 @@ impl Audience {
     }
 
     fn next_pattern(&self, channel: &Topic, after: Option<&Bytes>, work: &mut u64) -> Option<&(Bytes, u64)> {
-        let patterns = (channel.scope == Scope::Channel).then_some(&self.0[Scope::Pattern as usize])?;
+        let patterns = (channel.scope == Scope::Channel).then_some(&self.counts[Scope::Pattern as usize])?;
         next_candidate(patterns, &channel.name, after, work)
     }
 
     /// Updates the total for `topic` after one node's subscriber count has changed from `before` to `after`.
     pub(crate) fn recount(&mut self, topic: &Topic, before: u64, after: u64) {
+        let topics = self.topics(topic.scope);
         match self.subscribers(topic.scope, &topic.name).saturating_sub(before).saturating_add(after) {
-            0 => _ = self.0[topic.scope as usize].remove(&topic.name),
-            count => self.0[topic.scope as usize].insert(topic.name.clone(), count),
+            0 => _ = self.counts[topic.scope as usize].remove(&topic.name),
+            count => self.counts[topic.scope as usize].insert(topic.name.clone(), count),
+        }
+        if topic.is_of_keyspace() {
+            self.of_keyspace = self.of_keyspace + self.topics(topic.scope) - topics;
         }
     }
+}
+
+#[test]
+fn only_topics_that_may_match_a_keyspace_channel_ask_for_events() {
+    let hears = |scope, name: &str| {
+        let (mut audience, topic) = (Audience::default(), Topic::new(scope, name.as_bytes()));
+        let trace = [(0, 1), (1, 2), (2, 0)].map(|(before, after)| {
+            audience.recount(&topic, before, after);
+            audience.hears_keyspace()
+        });
+        assert_eq!(trace[1..], [trace[0], false]);
+        trace[0]
+    };
+    assert_eq!(["__keyevent@0__:del", "*", "chat"].map(|it| hears(Scope::Channel, it)), [true, false, false]);
+    assert_eq!(
+        ["__key*", "*:del", "_[_]k*", "chat*"].map(|it| hears(Scope::Pattern, it)),
+        [true, true, true, false]
+    );
 }

@@ -17,6 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::{Envelope, origin_of, owner_of};
 use super::parts::Parts;
+use super::redis::notifications::Listening;
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, Head, ReplicaView, Restored};
 use super::unix_time::UnixTime;
@@ -87,9 +88,8 @@ pub(super) struct Machine<S> {
     pub(super) read_time: Millis,
     /// The time that was last passed to the state machine's `expire`.
     state_time: Millis,
-    /// The memory, in bytes, that the Pub/Sub messages of one entry may take. `None` while this node has no
-    /// subscribers, in which case no messages are collected.
-    pub(super) room_for_messages: Option<usize>,
+    /// Which Pub/Sub messages are collected. `None` while this node has no subscribers.
+    pub(super) listening: Option<Listening>,
 }
 
 impl<S: StateMachine> Machine<S> {
@@ -107,7 +107,7 @@ impl<S: StateMachine> Machine<S> {
             unix: UnixTime::default(),
             read_time: 0,
             state_time: 0,
-            room_for_messages: None,
+            listening: None,
         }
     }
 
@@ -141,7 +141,7 @@ impl<S: StateMachine> Machine<S> {
             unix,
             read_time: 0,
             state_time: stamp.unix_ms,
-            room_for_messages: None,
+            listening: None,
         };
         machine.limit_sessions();
         machine.state.limit_memory(machine.catalog.memory_limit());
@@ -242,7 +242,7 @@ impl<S: StateMachine> Machine<S> {
                 // A state on disk, whose sessions are stored too, is the value that the user has opened.
                 if entry.id.index == FOUNDING_INDEX && !self.sessions.are_stored() {
                     self.state = S::empty(seed(&entry.data)?);
-                    self.listen(self.room_for_messages);
+                    self.listen(self.listening);
                 }
                 Ok(Effect::Outcome(Outcome::Reconfigured(entry.id.index)))
             }
@@ -326,7 +326,7 @@ impl<S: StateMachine> Machine<S> {
     /// Returns a cheap, independent copy of the machine that collects no Pub/Sub messages. Returns `None` if
     /// the state machine does not support forks.
     pub(super) fn fork(&self) -> Option<Self> {
-        Some(Self { room_for_messages: None, ..self.with_state(self.state.fork_state()?) })
+        Some(Self { listening: None, ..self.with_state(self.state.fork_state()?) })
     }
 
     /// Returns a copy of this machine in which `state` replaces the application's state.
@@ -386,10 +386,12 @@ impl<S: StateMachine> Machine<S> {
 
     /// Tells the state machine whether to collect Pub/Sub messages, which keyspace events are enabled, and how much
     /// memory the messages of one entry may take. Every state that replaces another must be told again.
-    pub(super) fn listen(&mut self, room_for_messages: Option<usize>) {
-        self.room_for_messages = room_for_messages;
-        self.state.keep_published(room_for_messages.map(|_| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
-        if let Some(bytes) = room_for_messages {
+    pub(super) fn listen(&mut self, listening: Option<Listening>) {
+        self.listening = listening;
+        let events =
+            |it: Listening| if it.wants_events { self.catalog.get(Catalog::KEYSPACE_EVENTS) } else { &[] };
+        self.state.keep_published(listening.map(events));
+        if let Some(Listening { bytes, .. }) = listening {
             self.state.limit_published(bytes);
         }
     }
@@ -426,7 +428,7 @@ impl<S: StateMachine> Machine<S> {
         }
         self.state.limit_memory(self.catalog.memory_limit());
         self.limit_sessions();
-        self.listen(self.room_for_messages);
+        self.listen(self.listening);
         Effect::Written
     }
 

@@ -186,7 +186,7 @@ impl<S: StateMachine> Replica<S> {
         self.retired = self.usage();
         self.write_off_loan(out);
         let old = mem::replace(&mut self.machine, Machine::restored(*restored));
-        self.machine.listen(old.room_for_messages);
+        self.machine.listen(old.listening);
         out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
         self.go_on_from_snapshot(snapshot, len, out);
         Ok(())

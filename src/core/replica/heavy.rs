@@ -196,7 +196,7 @@ impl<S: StateMachine> Replica<S> {
     /// Repeats on the real state the changes of node-local settings that reached only its `stand_in`.
     pub(super) fn repeat_settings(&mut self, stand_in: &Machine<S>) {
         self.machine.see_time(stand_in.read_time);
-        self.machine.listen(stand_in.room_for_messages);
+        self.machine.listen(stand_in.listening);
         self.machine.state.keep_invalidated(self.notifications.invalidated.is_some());
         self.machine.state.keep_changes(self.blocked.is_in_use());
     }
@@ -257,11 +257,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Returns whether requests are stalled by a background task, or by a long write that is still making
-    /// progress. Such time does not count toward their deadlines.
+    /// Returns whether requests are stalled by a background task, by a snapshot that lacks memory, or by a long write
+    /// that is still making progress. Such time does not count toward their deadlines.
     #[inline]
     fn is_paused(&self) -> bool {
-        self.is_state_stalled() || (self.has_long_write() && self.is_long_write_advancing())
+        self.is_state_stalled()
+            || self.policy.lacks_memory()
+            || (self.has_long_write() && self.is_long_write_advancing())
     }
 
     /// Records that requests were stalled for `time` by work outside this replica, such as a heavy entry at the

@@ -47,6 +47,7 @@
 //! | `status.rs` | what a replica reports about itself |
 //! | `step.rs` | one step: admits requests, steps the core, and handles the core's actions |
 //! | `work.rs` | applies entries and answers reads within the work budgets |
+//! | `changes.rs` | membership changes and transfers that wait for a woken leader |
 //! | `backlog.rs` | committed entries that wait to be applied |
 //! | `pending.rs` | requests in progress and their deadlines |
 //! | `reply.rs` | the buffer for the replies of a step |
@@ -75,6 +76,7 @@ mod action;
 mod apply;
 mod backlog;
 mod catalog;
+mod changes;
 mod compaction;
 mod config;
 mod durable;
@@ -273,7 +275,7 @@ pub struct Replica<S: StateMachine> {
     disk_room: bool,
     snapshot_asked: bool,
     /// The membership changes that wait until a woken leader has heard from its peers.
-    postponed_changes: Vec<(pending::Waiter, Request)>,
+    postponed_changes: Vec<(pending::Waiter, changes::Postponable)>,
     /// Whether the driver has opted in to streamed replies ([`Action::LongReply`]).
     replies_in_chunks: bool,
     tick: Tick,
@@ -457,8 +459,8 @@ impl<S: StateMachine> Replica<S> {
     /// snapshot becomes urgent, and how many Pub/Sub messages of one entry are kept.
     pub(crate) fn set_allowance(&mut self, memory_budget: MemoryBudget) {
         self.policy.memory_budget = memory_budget;
-        if self.machine.room_for_messages.is_some() {
-            self.keep_messages(true);
+        if !self.scripts.audience.is_empty() {
+            self.keep_messages(self.machine.listening.is_some());
         }
     }
 

@@ -30,6 +30,13 @@ const DISPROPORTION: u64 = 4;
 /// The number of times that the pause after a failed snapshot doubles. The longest pause is 256 election timeouts.
 const MAX_DOUBLINGS: u32 = 8;
 
+/// The most bytes that a write copies during a snapshot for each nanosecond of its estimated work. A key counts as
+/// about a microsecond, and its leaf has up to 4 KiB.
+const COPIED_PER_NANOSECOND: u64 = 4;
+
+/// The work in nanoseconds at which a state machine may stop estimating. Such a write may copy the whole state.
+const LONGEST_ESTIMATE: u64 = 50_000_000;
+
 /// Decides when a snapshot is due. Log sizes are the encoded bytes of applied entries.
 #[derive(Debug)]
 pub(super) struct SnapshotPolicy {
@@ -56,6 +63,10 @@ pub(super) struct SnapshotPolicy {
     failures: (u32, Micros),
     saving: Saving,
     pub(super) memory_budget: MemoryBudget,
+    /// The memory budget at the time when the last snapshot began.
+    budget_before: MemoryBudget,
+    /// Whether a heavy entry has had to wait for the last snapshot.
+    is_in_the_way: bool,
 }
 
 /// The size of a range of the log, both in bytes and as a restart cost.
@@ -101,6 +112,8 @@ impl SnapshotPolicy {
             retry_at: 0,
             failures: (0, 0),
             memory_budget: MemoryBudget::default(),
+            budget_before: MemoryBudget::default(),
+            is_in_the_way: false,
             saving,
         }
     }
@@ -168,7 +181,7 @@ impl SnapshotPolicy {
     /// compacted until the current snapshot ends. It is also the case if the snapshot keeps too much memory
     /// alive.
     pub(super) fn is_pressing(&self) -> bool {
-        self.excess().is_some() || self.keeps_much()
+        self.excess().is_some() || self.keeps_much() || self.lacks_memory()
     }
 
     /// Returns whether the running snapshot probably keeps too much memory alive. Its view retains the old
@@ -191,7 +204,29 @@ impl SnapshotPolicy {
     #[inline]
     pub(super) fn is_behind(&self, least: u64) -> bool {
         self.excess().is_some_and(|bytes| bytes >= self.peak.max(self.last_len).max(least))
-            || (self.memory_budget.pressure == Pressure::Critical && !self.is_free())
+            || self.lacks_memory()
+    }
+
+    /// Returns whether a snapshot is being saved whose view has cost all the memory that it may.
+    #[inline]
+    pub(super) fn lacks_memory(&self) -> bool {
+        !self.is_free() && (self.is_in_the_way || self.memory_budget.has_outgrown(&self.budget_before))
+    }
+
+    /// Returns whether even committed entries must wait for the snapshot. The writes that were accepted before memory ran
+    /// out can still cost much: each command of 50 bytes may copy a leaf of 4 KiB.
+    #[inline]
+    pub(super) fn stops_applying(&self) -> bool {
+        self.lacks_memory() && (self.is_in_the_way || self.memory_budget.is_exhausted())
+    }
+
+    /// Returns whether a heavy entry of `work` nanoseconds must wait for the snapshot, because its copies might not fit
+    /// into memory. Nothing can stop the entry once it runs.
+    pub(super) fn holds_back(&mut self, work: u64) -> bool {
+        let copies =
+            self.size().min(if work < LONGEST_ESTIMATE { work * COPIED_PER_NANOSECOND } else { u64::MAX });
+        self.is_in_the_way = !self.is_free() && self.memory_budget.is_exhausted_by(copies);
+        self.is_in_the_way
     }
 
     /// Returns the bytes by which the log has grown beyond the threshold for the next snapshot while the
@@ -216,6 +251,7 @@ impl SnapshotPolicy {
     /// Records that saving a snapshot of the current state has started.
     pub(super) fn taken(&mut self) {
         (self.saving, self.peak) = (Saving::Since(self.grown), self.size.unwrap_or(0));
+        (self.budget_before, self.is_in_the_way) = (self.memory_budget, false);
     }
 
     /// Records that the snapshot was saved in a file of `len` bytes. Entries that were applied during the save
@@ -289,22 +325,25 @@ impl SnapshotPolicy {
     }
 
     /// Returns how many bytes of the log to keep in memory for lagging followers. The amount shrinks under
-    /// memory pressure. Returns `None`, meaning no limit, unless the log may outgrow memory: because it is
-    /// measured by restart cost, or because snapshots fail and the log `is_readable` from the disk.
+    /// memory pressure. `is_readable` says whether they can be served from the disk instead. If not, the result is
+    /// `None` for no limit, unless the log is measured by its restart cost.
     ///
-    /// `is_awaited` says that a follower is waiting for a snapshot. More is kept in that case, because the
-    /// snapshot is useless to the follower without the entries that follow it.
+    /// `is_awaited` says that a follower is waiting for a snapshot, which is useless without the entries that follow it.
     #[inline]
     pub(super) fn held_bytes(&self, is_awaited: bool, is_readable: bool) -> Option<usize> {
-        let may_be_long = self.entry_cost.is_some() || (self.retry_at > 0 && is_readable);
-        let (most, least) =
-            (may_be_long.then(|| self.threshold())??, self.memory_budget.soft(budget::LOG) as u64);
+        if !is_readable && self.entry_cost.is_none() {
+            return None;
+        }
+        let least = self.memory_budget.soft(budget::LOG) as u64;
         let bytes = match self.memory_budget.pressure {
-            Pressure::Low | Pressure::High if is_awaited => most,
-            Pressure::Low => least.max(self.size() / 8),
+            Pressure::Low | Pressure::High if is_awaited && !is_readable => u64::MAX,
+            Pressure::Low => least.max(self.size.unwrap_or(self.last_len) / 8),
             Pressure::High | Pressure::Critical => least / 4,
         };
-        Some(usize::try_from(bytes.min(most)).unwrap_or(usize::MAX))
+        // A log that grows beyond its threshold does so only on disk.
+        let is_long = self.entry_cost.is_some() || self.retry_at > 0;
+        let most = is_long.then(|| self.threshold()).flatten().unwrap_or(u64::MAX);
+        usize::try_from(bytes.min(most)).ok().filter(|bytes| *bytes < usize::MAX)
     }
 
     /// Returns the minimum log growth in bytes between two automatic snapshots, or `None` if they are disabled.
@@ -502,6 +541,33 @@ mod tests {
         assert!(!policy.is_due());
         policy.applied(1);
         assert!(policy.is_due());
+    }
+
+    #[test]
+    fn log_in_memory_has_the_same_budget_whatever_its_size_on_disk() {
+        for log_bytes in [Some(64 << 20), Some(1 << 30), None] {
+            let mut policy = SnapshotPolicy::new(log_bytes, 50, 0);
+            policy.memory_budget.limit = Some(256 << 20);
+            assert_eq!(
+                [false, true].map(|is_awaited| policy.held_bytes(is_awaited, true)),
+                [Some(8 << 20); 2]
+            );
+        }
+    }
+
+    #[test]
+    fn full_node_takes_writes_during_a_snapshot_until_their_copies_cost_too_much() {
+        let mut policy = SnapshotPolicy::new(None, 50, 0);
+        policy.memory_budget.limit = Some(256 << 20);
+        policy.memory_budget.measure(226 << 20, 0);
+        policy.taken();
+        let states = [230, 235, 241].map(|used| {
+            policy.memory_budget.measure(used << 20, 0);
+            (policy.is_behind(0), policy.stops_applying())
+        });
+        assert_eq!(states, [(false, false), (true, false), (true, true)]);
+        policy.saved(1);
+        assert!(!policy.is_behind(0) && !policy.stops_applying());
     }
 
     #[test]

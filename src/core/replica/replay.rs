@@ -65,6 +65,10 @@ impl<S: StateMachine> Replay<S> {
         Ok(alloc::format!("{effect:?} {reply:?}"))
     }
 
+    pub(crate) fn defragment(&mut self, pass: &mut crate::defrag::Pass) -> crate::defrag::Walk {
+        self.machine.state.defragment(pass)
+    }
+
     /// Returns the term and index of the last applied entry.
     pub fn applied(&self) -> LogId {
         self.machine.applied

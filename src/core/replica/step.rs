@@ -16,6 +16,7 @@ use core::mem;
 
 use bytes::Bytes;
 
+use super::changes::Postponable;
 use super::envelope::{Envelope, sender_len, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
@@ -71,7 +72,7 @@ impl<S: StateMachine> Replica<S> {
             self.answer_reads(out);
         }
         if !self.postponed_changes.is_empty() {
-            self.resume_changes(out);
+            self.resume_changes();
         }
         let mut woken = false;
         for event in events {
@@ -111,7 +112,7 @@ impl<S: StateMachine> Replica<S> {
         if self.phase != Phase::Running {
             self.refuse_queued(Refused::Stopping, |_| true);
             self.pending.stop(&mut self.ended);
-            self.resume_changes(out);
+            self.resume_changes();
         }
         if self.blocked.is_in_use() {
             self.tend_blocked(out);
@@ -241,21 +242,7 @@ impl<S: StateMachine> Replica<S> {
             }
 
             Request::Amend(_) if !self.machine.has_catalog() => Err(Refused::NotRaised),
-            // Changes and transfers keep their order while a woken leader waits for its peers.
-            Request::Reconfigure(_) | Request::Transfer(_) if !self.postponed_changes.is_empty() => {
-                self.postpone_change(waiter, request)
-            }
-            Request::Reconfigure(change) => {
-                self.check_admission(deadline)?;
-                self.check_room()?;
-                self.raft.call_the_roll(self.mono);
-                if self.raft.lacks_replies_for(&change) {
-                    return self.postpone_change(waiter, Request::Reconfigure(change));
-                }
-                let proposal = self.pending.propose(waiter);
-                self.inbox.push(raft::Event::Reconfigure { proposal, change });
-                Ok(())
-            }
+            Request::Reconfigure(change) => self.admit_change(waiter, Postponable::Members(change)),
             Request::Raise(version) => {
                 self.check_admission(deadline)?;
                 self.check_room()?;
@@ -263,12 +250,7 @@ impl<S: StateMachine> Replica<S> {
                 self.inbox.push(raft::Event::Raise { proposal, version });
                 Ok(())
             }
-            Request::Transfer(to) => {
-                self.check_admission(deadline)?;
-                let transfer = self.pending.transfer(waiter);
-                self.inbox.push(raft::Event::Transfer { transfer, to });
-                Ok(())
-            }
+            Request::Transfer(to) => self.admit_change(waiter, Postponable::Leader(to)),
             // Blocked commands are tried on a fork, which a state on disk does not have.
             request if request.is_block() && self.on_disk.is_some() => Err(Refused::TooManyBlocked),
             request if request.is_block() => self.block(waiter, request),
@@ -278,31 +260,6 @@ impl<S: StateMachine> Replica<S> {
                 Ok(())
             }
             request => self.propose(waiter, request),
-        }
-    }
-
-    #[cold]
-    fn postpone_change(&mut self, waiter: Waiter, request: Request) -> Result<(), Refused> {
-        self.check_admission(waiter.deadline)?;
-        if self.postponed_changes.len() >= self.config.max_pending {
-            return Err(Refused::Busy);
-        }
-        self.postponed_changes.push((waiter, request));
-        Ok(())
-    }
-
-    /// Returns whether the first postponed change has all the replies that it will get.
-    fn can_resume_changes(&self) -> bool {
-        matches!(self.postponed_changes.first(), Some((_, Request::Reconfigure(it))) if !self.raft.lacks_replies_for(it))
-    }
-
-    /// Admits the postponed membership changes again, which may refuse them or postpone them further.
-    #[cold]
-    fn resume_changes(&mut self, out: &mut Actions<S>) {
-        for (waiter, request) in mem::take(&mut self.postponed_changes) {
-            if let Err(refused) = self.admit(waiter, request, out) {
-                self.replies.ended(waiter.tag, Outcome::Refused(refused));
-            }
         }
     }
 
@@ -339,7 +296,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Refuses a write while this node's disk is full. If another node is the leader, the client is redirected
     /// there instead, because the leader's disk may have space.
-    fn check_room(&self) -> Result<(), Refused> {
+    pub(super) fn check_room(&self) -> Result<(), Refused> {
         if self.disk_room {
             return Ok(());
         }
@@ -516,7 +473,7 @@ impl<S: StateMachine> Replica<S> {
             && match self.on_disk {
                 Some(_) => self.pauses_between_batches(),
                 None => {
-                    self.backlog.len() > 0
+                    (self.backlog.len() > 0 && !self.policy.stops_applying())
                         || self.wants_to_nominate()
                         || self.pending.has_answerable(self.machine.applied.index)
                 }
@@ -530,7 +487,7 @@ impl<S: StateMachine> Replica<S> {
             self.wake_for_blocked(),
             self.gathers_until(),
         ];
-        let at = times.into_iter().flatten().min();
+        let at = crate::time::earliest(times);
         if (woken || at != self.wake)
             && let Some(at) = at
         {

@@ -41,6 +41,7 @@ impl<S: StateMachine> Replica<S> {
         }
         'runs: while self.may_apply()
             && let Some((run, first)) = self.backlog.first_run()
+            && !self.policy.stops_applying()
         {
             for (at, entry) in run.iter().enumerate().skip(first) {
                 if !self.may_apply() || (self.blocked.is_in_use() && !self.leave_state(out)) {
@@ -53,7 +54,11 @@ impl<S: StateMachine> Replica<S> {
                 let is_heavy = self.heavy.defers(entry, work);
                 // Start no task while shutting down, or in the step in which the state was returned. The end of
                 // that step is the only chance to take a snapshot between two heavy entries.
-                if is_heavy && (self.done.has_regained_state || self.phase != Phase::Running) {
+                if is_heavy
+                    && (self.done.has_regained_state
+                        || self.phase != Phase::Running
+                        || self.policy.holds_back(work))
+                {
                     break 'runs;
                 }
                 self.backlog.take_one();
@@ -116,7 +121,7 @@ impl<S: StateMachine> Replica<S> {
         if self.is_cache() {
             self.done.applying.add(self.machine.state.evictor().map_or(0, |it| it.take_work()));
         }
-        if self.machine.room_for_messages.is_some() {
+        if self.machine.listening.is_some() {
             self.collect_messages(entry.id.index);
         }
         if self.reply_hashes.is_some() {

@@ -59,7 +59,7 @@ pub enum FileName {
     /// can ignore it. A driver lists each folder like an empty file. `Create` creates the folder unless it
     /// exists, `Sync` makes its list of files durable, and `Remove` deletes it with everything in it.
     Damaged {
-        /// The lower 64 bits of the id of the disk's cluster, or 0 if no file names the cluster.
+        /// The lower 64 bits of the id of the disk's cluster, or 0 if only an operator may delete the folder.
         cluster: u64,
         /// The lower 64 bits of the disk's id.
         disk: u64,

@@ -4,11 +4,15 @@
 //! Recovery only learns at the end of the log which snapshot the log continues from, so it cannot apply entries
 //! on its first pass. It verifies all entries and keeps only the newest in memory. The job in this module then
 //! reads the older entries a second time, and applies them.
+//!
+//! The node was defragmented while it first applied these entries, and may have fitted into its memory only thanks to
+//! that. So under a memory limit, the job defragments too.
 
 use alloc::boxed::Box;
 
 use super::log_reader::LogReader;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
+use crate::defrag::Defragmenter;
 use crate::raft::{Configuration, EntryKind, Fault, LogIndex};
 use crate::replica::{Replay, Replayed, StateMachine};
 
@@ -34,12 +38,23 @@ pub(crate) struct Reapply<S: StateMachine> {
     skipped: Skipped,
     replayed: Replayed<S>,
     error: Option<ReapplyError>,
+    /// The bytes of entries between two defragmentations.
+    interval: u64,
+    defragmenter: Defragmenter,
 }
 
 impl<S: StateMachine> Reapply<S> {
     /// Creates the job. `replay` and `configuration` are the state and the membership at the snapshot.
-    pub(crate) fn new(skipped: Skipped, replay: Replay<S>, configuration: Configuration) -> Self {
-        Self { skipped, replayed: Replayed { replay, configuration, bytes: 0 }, error: None }
+    /// `memory_limit` is that of the process, in bytes.
+    pub(crate) fn new(
+        skipped: Skipped,
+        replay: Replay<S>,
+        configuration: Configuration,
+        memory_limit: Option<u64>,
+    ) -> Self {
+        let (replayed, interval) =
+            (Replayed { replay, configuration, bytes: 0 }, memory_limit.map_or(u64::MAX, |it| 1 + it / 64));
+        Self { skipped, replayed, error: None, interval, defragmenter: Defragmenter::default() }
     }
 
     pub(crate) fn take(self) -> Result<Replayed<S>, ReapplyError> {
@@ -66,7 +81,11 @@ impl<S: StateMachine> Reapply<S> {
         let wanted = to.replay.applied().index + 1..=*last;
         let entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
         to.replay.apply(&entries).map_err(ReapplyError::Entry)?;
+        let intervals = to.bytes / self.interval;
         to.bytes += entries.packed_len() as u64;
+        if to.bytes / self.interval > intervals {
+            self.defragmenter.finish(|pass| to.replay.defragment(pass));
+        }
         if let Some(entry) = entries.iter().rfind(|it| it.kind == EntryKind::Configuration) {
             let fault = Fault::Invariant("the log holds a configuration that cannot be read");
             to.configuration = Configuration::from_cbor(&entry.data).or(Err(ReapplyError::Entry(fault)))?;

@@ -58,6 +58,13 @@ pub(crate) struct Damage {
     pub(crate) what: String,
 }
 
+impl Damage {
+    /// Describes a snapshot or a segment that the node could not read for a follower.
+    pub(crate) fn unreadable(file: FileName, why: impl core::fmt::Display) -> Self {
+        Self { file, is_missing: false, what: format!("is damaged ({why})") }
+    }
+}
+
 /// The check of one file.
 enum Check {
     Spare(Spare),

@@ -302,6 +302,12 @@ impl<R: Restorer> DiskJob for LoadSnapshot<R> {
             return None;
         }
         match last.transpose() {
+            // The leader can send a received file again, so a bad sector in it is no reason to halt.
+            Err(DiskError::Io(..))
+                if matches!((&self.phase, self.from), (Phase::Read, FileName::Incoming { .. })) =>
+            {
+                return self.fail(LoadError::Corrupt { file: self.from, what: "the disk cannot read it" });
+            }
             Err(error) => return self.fail(error.into()),
             Ok(Some(DiskReply::Bytes(chunk))) => match self.take_chunk(&chunk) {
                 Ok(phase) => self.phase = phase,

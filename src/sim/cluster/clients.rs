@@ -39,6 +39,8 @@ pub(super) enum Wire {
     Clerk { clerk: ClerkId, event: client::Event },
     /// A gateway's wake-up timer may be due.
     GatewayWakes { connection: u64 },
+    /// The runnable connections of a node get a turn.
+    Turn { node: NodeId },
 }
 
 /// A simulated client, with its connections and the results of its calls.
@@ -295,6 +297,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.perform_for_clerk(clerk, out);
             }
             Wire::GatewayWakes { connection } => self.wake_gateway(connection),
+            Wire::Turn { node } => self.run_gateways(node),
         }
     }
 

@@ -103,6 +103,7 @@ impl<S: StateMachine> Cluster<S> {
             && let Some(process) = &mut self.machine(node).process
         {
             process.client_memory.manage(&mut gateway.connection);
+            process.runs.manage(&mut gateway.connection);
         }
         self.clients[clerk].links.insert(link, id);
         self.gateways.insert(id, gateway);
@@ -192,6 +193,7 @@ impl<S: StateMachine> Cluster<S> {
         {
             self.gateways_of(node).into_iter().for_each(|id| self.step_gateway(id, gateway::Event::Wake));
         }
+        self.schedule_turn(node);
     }
 
     pub(super) fn deliver_message(&mut self, node: NodeId, to: &BTreeSet<u64>, delivery: Delivery) {
@@ -205,6 +207,27 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
+    /// Gives the runnable connections of `node` one turn.
+    pub(super) fn run_gateways(&mut self, node: NodeId) {
+        let Some(process) = self.machines.get_mut(&node).and_then(|it| it.process.as_mut()) else { return };
+        process.is_turn_due = false;
+        process.runs.begin_turn();
+        while let Some(connection) = self.machine(node).process.as_mut().and_then(|it| it.runs.pop()) {
+            self.step_gateway(connection, gateway::Event::Resume);
+        }
+        self.schedule_turn(node);
+    }
+
+    fn schedule_turn(&mut self, node: NodeId) {
+        let Some(machine) = self.machines.get_mut(&node) else { return };
+        let Some(process) = &mut machine.process else { return };
+        process.runs.set_congested(process.node.is_congested());
+        if !process.runs.is_empty() && !core::mem::replace(&mut process.is_turn_due, true) {
+            self.queue.push(self.now.max(machine.paused_until), Happening::Wire(Wire::Turn { node }));
+        }
+    }
+
+    /// Steps a connection, and performs its actions. With `Event::Resume`, the run queue steps it.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn step_gateway(&mut self, connection: u64, event: gateway::Event) {
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
@@ -212,8 +235,17 @@ impl<S: StateMachine> Cluster<S> {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         let (now, life) = (machine.clock.read(self.now), machine.lives);
         let Some(running) = &mut machine.process else { return };
+        let mut runs = core::mem::take(&mut running.runs);
         let ((status, process), mut out) = (running.context(), gateway::Actions::new());
-        gateway.connection.step(now, event, &gateway::Context { node: &status, process }, &mut out);
+        let context = gateway::Context { node: &status, process };
+        if matches!(event, gateway::Event::Resume) {
+            runs.run(&mut gateway.connection, now, &context, &mut out);
+        } else {
+            gateway.connection.step(now, event, &context, &mut out);
+        }
+        runs.follow(&mut gateway.connection);
+        running.runs = runs;
+        self.schedule_turn(node);
         self.write_gateway(connection);
         while let Some(action) = out.pop().filter(|_| self.gateways.contains_key(&connection)) {
             match action {

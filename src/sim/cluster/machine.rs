@@ -103,6 +103,9 @@ pub(super) struct Process<S: StateMachine> {
     /// The generation of the ACL users for which the connections were last woken.
     pub(super) users_seen: u64,
     pub(super) client_memory: gateway::ClientMemory,
+    /// The connections that have commands to run, and whether their next turn is scheduled.
+    pub(super) runs: gateway::RunQueue,
+    pub(super) is_turn_due: bool,
     /// The graceful shutdown in progress, if any, and whether the node has reported that it has stopped.
     pub(super) stop: Option<(gateway::Stop, bool)>,
     /// The node's work counters before its last step, from which the work of that step is computed.
@@ -135,6 +138,8 @@ impl<S: StateMachine> Process<S> {
             shared: gateway::Process::default(),
             users_seen: 0,
             client_memory: gateway::ClientMemory::new(super::gateways::CLIENT_BYTES),
+            runs: gateway::RunQueue::default(),
+            is_turn_due: false,
             stop: None,
             work_before: Default::default(),
             inbox: Vec::new(),

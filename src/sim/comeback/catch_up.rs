@@ -125,6 +125,35 @@ pub(super) fn overwritten_entries(seed: u64) -> Checked<()> {
     world.finish()
 }
 
+/// A deposed leader's uncommitted entries reach beyond the snapshot that replaces them. It restarts before any later
+/// entry has overwritten them on its disk, and must not take them back.
+pub(super) fn replaced_suffix(seed: u64) -> Checked<()> {
+    let mut settings = settings(seed, 3);
+    (settings.node.segment_bytes, settings.node.raft.trailing_bytes) = (512 << 10, 0);
+    let mut world = World::new(CHECKER, settings, &[|node| node.prefer_snapshots()])?;
+    let (deposed, nodes) = (world.leader()?, world.cluster.nodes());
+    world.cluster.network.partition(&[deposed], nodes);
+    (0..40).for_each(|_| world.write_at(deposed));
+    world.wait_for("no other leader is elected", |sim| sim.leader().is_some_and(|it| it != deposed))?;
+    world.write_many(20)?;
+    world.run_for(SECOND)?;
+    let leader = world.leader()?;
+    world.cluster.tell(leader, Event::TakeSnapshot);
+    world.run_for(SECOND)?;
+    world.cluster.network.heal();
+    let last = raft(&world.cluster, leader).map(|it| it.last);
+    world.wait_for("no snapshot is installed", |sim| {
+        raft(sim, deposed)
+            .is_some_and(|it| it.snapshot.is_some() && Some(it.last) == last && it.persisted == it.last.index)
+    })?;
+    world.cluster.crash(deposed, Crash::Process);
+    world.cluster.start(deposed)?;
+    world.wait_for("the node does not start", |sim| raft(sim, deposed).is_some())?;
+    let found = raft(&world.cluster, deposed).map(|it| it.last);
+    world.require(found == last, || format!("the log ends at {found:?} after the restart"))?;
+    world.finish()
+}
+
 /// The state is tiny, so the snapshot is the shorter way although the log on disk reaches back.
 pub(super) fn short_snapshot(seed: u64) -> Checked<()> {
     let mut settings = settings(seed, 3);

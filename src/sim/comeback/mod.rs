@@ -47,6 +47,7 @@ pub const CATCH_UP: &[Scenario] = scenarios![
     catch_up::long_absence,
     catch_up::short_absence,
     catch_up::overwritten_entries,
+    catch_up::replaced_suffix,
     catch_up::short_snapshot,
     catch_up::stuck_follower,
     catch_up::small_memory,
@@ -74,6 +75,7 @@ pub const REPAIR: &[Scenario] = scenarios![
     founders::wiped_minority,
     founders::claimed_founders,
     founders::recovered_founder,
+    scrubs::bad_sector_during_a_catch_up,
 ];
 
 /// Runs every scenario with `seed`, and returns their names as counters.

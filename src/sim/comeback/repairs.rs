@@ -27,6 +27,7 @@ struct Loss {
     disk: Option<DiskId>,
     /// The disk just after the fault.
     image: Disk,
+    is_rollback: bool,
 }
 
 impl Loss {
@@ -50,7 +51,12 @@ impl Loss {
         } else {
             world.cluster.machine(node).disk.clone()
         };
-        Ok(Self { node, disk: disk_in(&world.cluster, node), image })
+        Ok(Self {
+            node,
+            disk: disk_in(&world.cluster, node),
+            image,
+            is_rollback: fault == DiskFault::RolledBack,
+        })
     }
 
     /// Injects a random kind of damage at `node`, and starts the node again.
@@ -96,7 +102,8 @@ pub(super) fn all_are_back(world: &mut World, voters: &[NodeId]) -> Checked<()> 
                 && it.raft().status().leader.is_some()
                 && it.catalog().get(b"repair").is_empty()
         });
-        is_member && files(sim, node, |file| matches!(file, FileName::Damaged { .. })).is_empty()
+        is_member
+            && files(sim, node, |file| matches!(file, FileName::Damaged { cluster: 1.., .. })).is_empty()
     };
     world.wait_for("a node does not come back", |sim| {
         sim.committed_configuration().is_some_and(|it| it.voters == voters && !it.is_joint())
@@ -108,6 +115,11 @@ pub(super) fn all_are_back(world: &mut World, voters: &[NodeId]) -> Checked<()> 
 fn is_repaired(mut world: World, loss: &Loss, voters: &[NodeId]) -> Checked<()> {
     world.wait_for("the lost disk is not replaced", |sim| loss.is_replaced(sim))?;
     all_are_back(&mut world, voters)?;
+    // Only a directory that an operator may have restored is kept.
+    let folders = files(&mut world.cluster, loss.node, |file| matches!(file, FileName::Damaged { .. }));
+    world.require(folders.len() == usize::from(loss.is_rollback), || {
+        format!("the node keeps the folders {folders:?}")
+    })?;
     world.finish()
 }
 
@@ -143,7 +155,7 @@ pub(super) fn power_cut_during_the_move(seed: u64) -> Checked<()> {
     if let Some(last) = disk.survey().and_then(|it| Some(it.proven().last()?.part)) {
         disk.rot(last.file, last.offset, 1);
     }
-    let loss = Loss { node, image: disk.clone(), disk: disk_in(&world.cluster, node) };
+    let loss = Loss { node, is_rollback: false, image: disk.clone(), disk: disk_in(&world.cluster, node) };
     world.cluster.start(node)?;
     let gives_up = |sim: &mut Sim| running(sim, node).is_some_and(|it| it.status().counters.repairs > 0);
     world.wait_for("the node does not give up its directory", gives_up)?;

@@ -163,3 +163,25 @@ pub(super) fn no_space_for_a_snapshot(seed: u64) -> Checked<()> {
     world.cluster.start(node)?;
     world.finish()
 }
+
+/// The leader cannot read the snapshot or the log that a returning follower needs. It must count that as damage, and
+/// serve the follower from its memory.
+pub(super) fn bad_sector_during_a_catch_up(seed: u64) -> Checked<()> {
+    let mut world = with_files(seed, &[])?;
+    let (leader, others) = world.roles()?;
+    world.cluster.crash(others[0], Crash::Process);
+    world.write_many(300)?;
+    world.run_for(2 * SECOND)?;
+    let is_bad: [fn(&FileName) -> bool; 2] = [
+        |it| matches!(it, FileName::Snapshot { .. }),
+        |it| matches!(it, FileName::Snapshot { .. } | FileName::Segment(_)),
+    ];
+    for file in files(&mut world.cluster, leader, is_bad[seed as usize % 2]) {
+        world.cluster.machine(leader).disk.make_unreadable(file);
+    }
+    world.cluster.start(others[0])?;
+    let has_found =
+        |sim: &mut Sim| running(sim, leader).is_some_and(|it| it.status().counters.damaged_files > 0);
+    world.wait_for("a failed read is not repaired", |sim| has_found(sim) && is_clean(sim, leader, 0))?;
+    world.finish()
+}

@@ -48,12 +48,14 @@ tests! {
         ["log-on-disk-is-not-sent", "damaged-entries-are-sent"];
     leader_never_sends_overwritten_entries_from_its_disk: overwritten_entries, 2,
         ["overwritten-entries-are-read", "probe-of-the-disk-steps-back-singly"];
+    restart_does_not_revive_the_entries_that_a_snapshot_has_replaced: replaced_suffix, 2, ["recovery-keeps-the-suffix"];
     leader_sends_the_snapshot_if_the_log_is_longer: short_snapshot, 2, ["longer-log-is-sent"];
     stuck_follower_never_stops_writes: stuck_follower, 2, ["kept-log-has-no-limit", "kept-log-fills-the-disk"];
     follower_with_little_memory_drops_its_state_before_it_loads_another: small_memory, 4,
         ["two-states-share-a-small-memory", "only-state-is-discarded"];
     failed_snapshot_is_retried_after_growing_pauses: no_space_for_a_snapshot, 2,
         ["failed-snapshot-is-repeated-at-once"];
+    leader_repairs_a_file_that_it_cannot_read_for_a_follower: bad_sector_during_a_catch_up, 4, [];
     scrub_of_sound_disks_reports_nothing: sound_disks, 2,
         ["scrub-reads-unsynced-records", "scrub-judges-obsolete-files"];
     all_nodes_start_after_damage_a_scrub_and_a_power_cut: damage_at_all_nodes, 12,

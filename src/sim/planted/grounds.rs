@@ -28,7 +28,6 @@ pub(super) const RARE: &[(&str, &str)] = &[
     ("changes-overlap", "members"),
     ("removed-node-never-campaigns", "members"),
     ("reply-by-index-alone", "reigns"),
-    ("recovery-keeps-the-suffix", "drops"),
     ("uncommitted-ack-is-remembered", "drops"),
     ("failed-handshake-is-not-redialled", "members"),
     ("refusal-never-ends", "disks"),

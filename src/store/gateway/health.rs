@@ -21,6 +21,9 @@ const SLOW_SYNC: Micros = 50_000;
 /// timeout is used instead if that is less.
 const SLOW_LINK: Micros = 100_000;
 
+/// The time for which a write that got no memory for its reply causes a warning, in microseconds.
+const STANDSTILL_SHOWN: u64 = 10_000_000;
+
 /// The number of a node's own warnings that are shown.
 const MAX_OF_NODE: usize = 16;
 
@@ -94,6 +97,17 @@ impl Health {
         for id in self.heard.iter().filter(lacks_segment).filter(|id| !full.contains(id)) {
             self.warnings.push(format!(
                 "the disk of node {id} is full: its log cannot grow, and takes only writes that fit into its last files"
+            ));
+        }
+        if process
+            .counters
+            .standstill_at
+            .get()
+            .is_some_and(|at| process.reports.made_at < at + STANDSTILL_SHOWN)
+        {
+            self.warnings.push(format!(
+                "the memory for unread replies at node {own} is full, and writes that return data get TRYAGAIN; \
+                 CLIENT LIST shows the clients that do not read"
             ));
         }
         let (needed, machine) = (process.guards.memory_budget.needed() >> 20, process.system_memory >> 20);

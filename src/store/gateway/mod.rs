@@ -77,7 +77,8 @@ pub(crate) use caller::Caller;
 /// The earlier name of [`DriverRequest`].
 pub use connection::DriverRequest as Order;
 pub use connection::{
-    Action, Actions, ClientMemory, Connection, Context, DriverRequest, Encoding, Event, Notice, Push, Victims,
+    Action, Actions, ClientMemory, Connection, Context, DriverRequest, Encoding, Event, Notice, Push,
+    RunQueue, Victims,
 };
 pub use health::Health;
 pub(crate) use process::is_sentinel_channel;

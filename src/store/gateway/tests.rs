@@ -26,6 +26,7 @@
 //! | `subscribers.rs` | pub/sub subscribers and Sentinel announcements |
 //! | `table.rs` | consistency of the command specs, and feature levels |
 //! | `transactions.rs` | MULTI, EXEC, DISCARD and WATCH |
+//! | `turns.rs` | the run queue |
 
 mod acl;
 mod audit;
@@ -49,6 +50,7 @@ mod shards;
 mod subscribers;
 mod table;
 mod transactions;
+mod turns;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -150,6 +152,11 @@ impl Harness {
     pub(super) fn step(&mut self, event: Event) {
         let context = Context { node: &&self.status, process: &self.process };
         self.connection.step(self.now, event, &context, &mut self.actions);
+        self.perform();
+    }
+
+    /// Performs the actions of the last step.
+    fn perform(&mut self) {
         assert!(self.actions.batch.is_empty(), "the next step may be another connection's");
         let mut listens = 0;
         while let Some(action) = self.actions.pop() {

@@ -53,6 +53,9 @@ pub(crate) const JOINED_EXPIRE: u64 = 3;
 /// * A full cache with a `volatile-` eviction policy still accepts migrating slots.
 pub(crate) const SAFE_REPAIRS: u64 = 3;
 
+/// The feature level from which `command-max-growth` also limits a lone SETRANGE, SETBIT or BITFIELD.
+pub(crate) const LIMITED_GAPS: u64 = 4;
+
 /// Returns whether a log entry may contain reads. This needs cluster version 6 as well as the feature level.
 pub(crate) const fn has_logged_reads(version: Version) -> bool {
     version.cluster >= 6 && version.machine >= LOGGED_READS

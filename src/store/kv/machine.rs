@@ -62,11 +62,12 @@ impl StateMachine for KvStore {
     ///   detects a key that was created and deleted again.
     /// * At level 3, XREADGROUP and XAUTOCLAIM never omit entries inside a transaction or a script, a group
     ///   keeps the keys that a shard repair takes away from it, and a pipeline may contain EXPIRE.
+    /// * At level 4, `command-max-growth` also limits a lone write at an offset, such as SETRANGE.
     ///
     /// While the store is below the level of an operation, it treats the opcode as unknown, exactly as an older
     /// build does. All builds therefore agree on the result of any bytes in the log, and no node has to halt
     /// because of a client's malformed command.
-    const LEVEL: u64 = 3;
+    const LEVEL: u64 = 4;
 
     fn raised(&mut self, level: u64) {
         self.level = level.min(Self::LEVEL);

@@ -66,6 +66,7 @@ pub(crate) mod level;
 mod limits;
 mod machine;
 mod maxmemory;
+mod message_limit;
 mod number;
 mod reply;
 mod scripts;
@@ -88,6 +89,7 @@ pub use limits::{
     MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
+pub(crate) use message_limit::{MessageLimit, TOO_MANY_MESSAGES};
 pub(crate) use scripts::effects::{Draft, Effects};
 pub(crate) use scripts::script_flags;
 #[doc(hidden)]

@@ -306,10 +306,13 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             Some((database, argv)) => eval::command(&mut self.interpreter, &mut calls, database, &argv, out),
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
-        let (limit, most_bytes) = (calls.limit, calls.most_bytes);
+        let (mut limit, most_bytes) = (calls.limit, calls.most_bytes);
         calls.report.insert(out, start);
-        let abort =
+        let mut abort =
             ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
+        if abort.is_none() && self.effects.have_too_many_messages(audience) {
+            (abort, limit) = (Some(Abort::Limit), Some(crate::kv::TOO_MANY_MESSAGES));
+        }
         self.needs_more_time =
             matches!((&self.place, abort), (RunsOn::Step, Some(Abort::Time | Abort::Memory | Abort::Size)));
         if let Some(abort) = abort {

@@ -244,6 +244,9 @@ impl Repair {
             return Err(Advice::Repeat.because("a group has come or gone during the repair"));
         }
         exact.check(&Consent::Groups(accepted.clone()))?;
+        if !exact.losses().is_subset(&self.losses()) {
+            return Err(Advice::Repeat.because("a group would lose keys that the first plan did not show"));
+        }
         let orders = exact.survey.repair(era, &exact.survey.missing());
         orders.map(|it| exact.addressed(it)).map_err(|_| Advice::Repeat.because("another repair has begun"))
     }

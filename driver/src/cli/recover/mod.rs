@@ -114,7 +114,10 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     let (source, found) = read::<S::Machine>(&options)?;
     let addresses = addresses(&options, &source)?;
     say(found);
-    if !options.yes && !agreed(&mut io::stdin().lock(), &mut io::stdout()).unwrap_or(false) {
+    if !options.yes
+        && !agreed("Create a new cluster from it?", &mut io::stdin().lock(), &mut io::stdout())
+            .unwrap_or(false)
+    {
         return Err(Failure::Failed { code: NOT_DONE, text: "nothing was created".into() });
     }
     let cluster = source.refound(&destination, &addresses).map_err(|error| failure("into", error))?;
@@ -412,8 +415,8 @@ each, and add it to the new cluster as a new node ('quorate serve --join').
 
 /// Asks the user for confirmation. Only the answer `yes` confirms: any other answer, or the end of the input,
 /// declines.
-fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool> {
-    write!(output, "Create a new cluster from it? Type 'yes': ")?;
+pub(super) fn agreed(question: &str, input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool> {
+    write!(output, "{question} Type 'yes': ")?;
     output.flush()?;
     let mut answer = String::new();
     input.read_line(&mut answer)?;
@@ -459,7 +462,8 @@ mod tests {
 
     #[test]
     fn confirmation_prompt_accepts_only_the_full_word_yes() {
-        let answer = |mut text: &[u8]| agreed(&mut text, &mut Vec::new()).unwrap();
+        let answer =
+            |mut text: &[u8]| agreed("Create a new cluster from it?", &mut text, &mut Vec::new()).unwrap();
         assert!(answer(b"yes\n") && answer(b" yes \r\n"));
         assert!(
             !answer(b"") && !answer(b"\n") && !answer(b"y\n") && !answer(b"YES!\n") && !answer(b"no\nyes\n")

@@ -18,9 +18,16 @@ use crate::tools::salvage::Salvage;
 /// The number of damaged places that are listed for each directory.
 const LISTED: usize = 20;
 
+const CONFIRMED: &str = "
+No acknowledged write is lost, unless several disks have dropped the same writes without a trace: the
+logs of more than a majority of the voters are readable at their ends, and the result is at least as new
+as each of them. The result can include writes that were never acknowledged.
+";
+
 const PROVEN: &str = "
-No acknowledged write is lost: the logs of a majority of the voters are readable at their ends, and the
-result is at least as new as each of them. The result can include writes that were never acknowledged.
+No loss is visible, but the last writes may be lost: the result is as new as the logs of a bare majority
+of the voters. If a disk has zeroed the end of one of those logs, nothing shows that. Add the directory
+of every other node that still has one. The result can include writes that were never acknowledged.
 ";
 
 const NOT_PROVEN: &str = "
@@ -56,6 +63,7 @@ pub(super) fn read<S: StateMachine>(
     loss(plan).into_iter().for_each(|loss| line(&mut text, "missing", loss));
     let verdict = match until {
         Some(_) => ends_with(&replay),
+        None if plan.is_confirmed() => CONFIRMED.into(),
         None if plan.is_proven => PROVEN.into(),
         None => NOT_PROVEN.into(),
     };

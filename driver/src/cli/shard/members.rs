@@ -1,6 +1,8 @@
 //! `quorate shard add` and `quorate shard remove`. A [`Survey`](quorate::shard::Survey) decides which admin
 //! commands are needed, and this module sends them.
 
+use std::io::{self, IsTerminal};
+
 use quorate::shard::GroupId;
 
 use super::create::{check_logins, copy_records};
@@ -8,6 +10,7 @@ use super::groups::{Groups, refused};
 use super::moving::{self, Terms};
 use super::site::Site;
 use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::recover::agreed;
 use crate::cli::{Failure, say};
 
 pub(super) fn add(target: &ConnectFlags, new: &ConnectFlags) -> Result<(), Failure> {
@@ -39,7 +42,12 @@ pub(super) fn add(target: &ConnectFlags, new: &ConnectFlags) -> Result<(), Failu
     groups.conclude()
 }
 
-pub(super) fn remove(target: &ConnectFlags, id: GroupId, terms: Terms) -> Result<(), Failure> {
+pub(super) fn remove(
+    target: &ConnectFlags,
+    id: GroupId,
+    terms: Terms,
+    may_evict: bool,
+) -> Result<(), Failure> {
     let mut groups = moving::settled(target, terms)?;
     groups.survey.remove(id).map_err(refused)?;
     if groups.survey.tables().all(|it| it.own == id) {
@@ -55,6 +63,11 @@ pub(super) fn remove(target: &ConnectFlags, id: GroupId, terms: Terms) -> Result
     }
     if terms.is_dry_run {
         return Ok(());
+    }
+    let agrees = || agreed("Evict these keys?", &mut io::stdin().lock(), &mut io::stdout()).unwrap_or(false);
+    // A script is not asked, because scripts for earlier releases must keep working.
+    if evicts && !may_evict && io::stdin().is_terminal() && !agrees() {
+        return Err(refused("the other groups would evict keys: raise their maxmemory, or agree with --yes"));
     }
     loop {
         match groups.survey.remove(id).map_err(Failure::not_done)? {

@@ -44,7 +44,7 @@ usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
        quorate shard balance [--dry-run] [--long-pause] [FLAGS]
        quorate shard move FIRST[-LAST] --to GROUP [--dry-run] [--long-pause] [FLAGS]
        quorate shard move --cancel [FLAGS]
-       quorate shard remove GROUP [--dry-run] [--long-pause] [FLAGS]
+       quorate shard remove GROUP [--yes | --dry-run] [--long-pause] [FLAGS]
        quorate shard sync --from GROUP [--dry-run] [--delete] [FLAGS]
        quorate shard repair [ADDRESS…] [--dry-run] [--accept-loss=GROUPS] [--assume-stopped LIST] [FLAGS]
        quorate shard drop GROUP [--dry-run] [FLAGS]
@@ -67,7 +67,8 @@ without the command.
 
   --dry-run       only show what would be done; for 'create', what would break among data and commands
   --seconds N     for how long that watches the commands (10)
-  --yes           let a single cluster with data become a group; it then has the rules of Redis Cluster
+  --yes           let a single cluster with data become a group; it then has the rules of Redis Cluster.
+                  For 'remove', let the other groups evict keys without asking at the terminal
   --long-pause    also move slots above 8 MiB, whose clients wait meanwhile
   --delete        also delete the users and the libraries that the group of --from lacks
   --accept-loss=GROUPS
@@ -90,7 +91,7 @@ const COMMANDS: [(&str, &[&str]); 9] = [
     ("shard add", &[]),
     ("shard balance", &["dry-run", "long-pause"]),
     ("shard move", &["to=", "cancel", "dry-run", "long-pause"]),
-    ("shard remove", &["dry-run", "long-pause"]),
+    ("shard remove", &["yes", "dry-run", "long-pause"]),
     ("shard sync", &["from=", "dry-run", "delete"]),
     ("shard repair", &["dry-run", "accept-loss[=]", "assume-stopped="]),
     ("shard drop", &["dry-run"]),
@@ -136,7 +137,7 @@ pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
             group(&arguments.required("to")?.to_string_lossy())?,
             terms,
         ),
-        ("remove", [number]) => members::remove(&target, group(number)?, terms),
+        ("remove", [number]) => members::remove(&target, group(number)?, terms, has("yes")),
         ("sync", []) => {
             let from = group(&arguments.required("from")?.to_string_lossy())?;
             sync::sync(&target, from, has("delete"), terms.is_dry_run)

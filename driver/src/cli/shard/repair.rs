@@ -45,6 +45,12 @@ pub(super) fn repair(
     let (era, orders) = plan.freeze(random_u128().map_err(Failure::not_done)? as u32);
     send(&mut sites, &orders).map_err(|(_, why)| unfinished(why))?;
     let exact = search::plan(flags, leads)?.map_err(|it| unfinished(it.to_string()))?;
+    let mut news = describe(&exact, &mut sites).map_err(|it| unfinished(reason_of(it)))?;
+    news.retain(|line| !shown.contains(line));
+    if !news.is_empty() && !exact.losses().is_empty() {
+        say("now that no slot moves, the plan has changed:");
+        news.iter().for_each(|line| say(printable(line)));
+    }
     let orders = plan.finish(era, &exact, &accepted).map_err(|it| unfinished(it.to_string()))?;
     send(&mut sites, &orders).map_err(|(id, why)| {
         Failure::not_done(format!("{why}. The repair has not reached group {id} and the later ones"))

@@ -7,11 +7,12 @@ use quorate::replica::defrag::{Defragmenter, LoadMeter};
 use quorate::time::Micros;
 
 use crate::event_loop::EventLoop;
+use crate::event_loop::threads::backups::OUT_OF_MEMORY;
 use crate::os::memory::{self, CgroupLimit, Gauge};
 use crate::timed::Timed;
 
 /// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
-/// in this time.
+/// in this time. Under pressure it measures five times as often.
 const PERIOD: Micros = 5_000;
 
 #[derive(Debug)]
@@ -78,22 +79,34 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline(never)]
     pub(in crate::event_loop) fn measure_memory(&mut self) {
         self.follow_cgroup();
-        let Memory { memory_budget, due, gauge, .. } = &mut self.memory;
-        *due = self.now.mono + PERIOD;
+        let Memory { memory_budget, due, gauge, cgroup, .. } = &mut self.memory;
         memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
-        let used = gauge
-            .as_ref()
-            .filter(|_| memory_budget.limit.is_some() || memory_budget.maxmemory > 0)
-            .and_then(Gauge::bytes);
+        let used = gauge.as_ref().and_then(Gauge::bytes).unwrap_or(0)
+            + cgroup.as_ref().map_or(0, CgroupLimit::charged);
         // The pressure follows the process's real memory, and not the counted size of the data. That size
         // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
-        memory_budget.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
+        memory_budget.measure(used, self.process.usage.bytes.unwrap_or(0));
+        *due = self.now.mono + if memory_budget.pressure == Pressure::Low { PERIOD } else { PERIOD / 5 };
+        if self.backups.keep_within(memory_budget) {
+            self.stderr.warn(OUT_OF_MEMORY);
+        }
+        // Without a limit, the process counts on half of its machine.
+        let all = memory_budget.limit.unwrap_or(self.process.system_memory / 2);
+        self.clients.set_free_memory(memory_budget.free().unwrap_or(all.saturating_sub(used)), all / 4);
         if memory_budget.pressure > Pressure::Low {
             memory::release_freed();
         }
         self.node.set_allowance(*memory_budget);
         self.process.set_allowance(self.id, *memory_budget);
         self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
+    }
+
+    /// Returns the time of the next measurement, if the loop must wake for it. That is so while another thread can fill
+    /// the memory, because it loads the state or runs a heavy command.
+    pub(in crate::event_loop) fn measure_at(&self) -> Option<Micros> {
+        let is_away =
+            || self.node.is_recovering() || self.node.replica().is_some_and(|it| it.is_state_lent());
+        (self.memory.memory_budget.limit.is_some() && is_away()).then_some(self.memory.due)
     }
 
     /// Runs a slice of defragmentation. Called at the end of a turn, when the replies have been sent.

@@ -1,7 +1,8 @@
 //! Streams a backup to a client, for `SNAPSHOT` or `SYNC`. Only one backup is open at a time.
 //!
 //! A thread serializes the backup from a point-in-time view of the state, one chunk at a time as the client
-//! asks for it. The backup therefore needs no disk space, and unread data does not accumulate in memory.
+//! asks for it. The backup therefore needs no disk space, and unread data does not accumulate in memory. But
+//! the view keeps all data that clients overwrite meanwhile, so a node that runs out of memory gives the backup up.
 //!
 //! A node cannot see whether a backup that it has sent was stored: an upload may fail after its last byte. So a
 //! client *defers* its backup, and *confirms* it after reading it back from its destination. Only then does the
@@ -13,6 +14,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
+use quorate::budget::MemoryBudget;
 use quorate::codec::resp::write;
 use quorate::kv::KvStore;
 use quorate::kv::dump::rdb::{Dialect, Writer};
@@ -37,9 +39,16 @@ const MAX_DEFERRED: usize = 64;
 
 const GONE: &str = "ERR there is no such backup: it was closed, replaced or not read for 60 s; open another";
 
+pub(crate) const OUT_OF_MEMORY: &str = "the backup was given up, because the node has no memory left for the data that \
+    clients changed meanwhile; save it to a faster destination or while they write less, or give the nodes more memory";
+
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     open: Option<Open>,
+    /// The memory budget as it was last measured without a backup.
+    budget_before: MemoryBudget,
+    /// The id of the last backup that was given up for lack of memory.
+    given_up: Option<u64>,
     ledger: Arc<Mutex<Ledger>>,
 }
 
@@ -194,9 +203,22 @@ impl Backups {
         offset: u64,
         count: u64,
     ) -> Result<(), String> {
+        if self.given_up == Some(id) {
+            return Err(format!("ERR {OUT_OF_MEMORY}"));
+        }
         let open = self.open.as_mut().filter(|open| open.id == id).ok_or(GONE)?;
         (open.reader, open.used) = (request.connection, now);
         open.reads.send((request, offset, count)).map_err(|_| GONE.into())
+    }
+
+    /// Gives up the open backup if it has cost all the memory that it may, and returns whether that has happened. Call
+    /// this after each measurement.
+    pub(crate) fn keep_within(&mut self, budget: &MemoryBudget) -> bool {
+        if self.open.is_none() {
+            self.budget_before = *budget;
+        }
+        let outgrown = self.open.take_if(|_| budget.has_outgrown(&self.budget_before));
+        outgrown.map(|open| self.given_up = Some(open.id)).is_some()
     }
 
     pub(crate) fn close(&mut self, id: u64) {
@@ -282,6 +304,22 @@ mod tests {
 
         (100..200).for_each(|digest| ledger.finish(4, digest, 50));
         assert_eq!((ledger.deferred.len(), ledger.confirm(0xd)), (MAX_DEFERRED, false));
+    }
+
+    #[test]
+    fn backup_is_given_up_when_memory_runs_out_and_its_reader_learns_why() {
+        let (mut backups, mut budget) = (Backups::default(), MemoryBudget::default());
+        budget.limit = Some(256 << 20);
+        let trace = [177, 220, 225].map(|used| {
+            budget.measure(used << 20, 0);
+            let is_given_up = backups.keep_within(&budget);
+            backups.open =
+                Some(Open { id: 1, reader: 7, used: 5, reads: channel().0 }).filter(|_| !is_given_up);
+            is_given_up
+        });
+        assert_eq!(trace, [false, false, true]);
+        let read = backups.read(6, RequestId { connection: 7, number: 0 }, 1, 0, 9);
+        assert_eq!(read, Err(format!("ERR {OUT_OF_MEMORY}")));
     }
 
     #[test]

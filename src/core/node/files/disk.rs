@@ -204,7 +204,7 @@ impl<S: StateMachine> Node<S> {
                 self.recovered(recovery.take(), out);
             }
             Work::Verify { snapshot, check } => self.verified(snapshot, check.take(), out),
-            Work::ReadEntries { to, from, read } => self.entries_read(to, from, read),
+            Work::ReadEntries { to, from, read } => self.entries_read(to, from, read, out),
             Work::Scrub(scrub) => self.scrubbed(scrub, out),
             Work::RewriteIdentity(rewrite) => self.identity_rewritten(rewrite.take(), out),
             Work::SetAside(moved) => self.files_moved(moved, out),

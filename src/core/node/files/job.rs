@@ -150,7 +150,6 @@ impl<S: StateMachine> Job<S> {
             Work::Recover(_)
             | Work::Form(_)
             | Work::Load(_)
-            | Work::Reapply(_)
             | Work::Mend(_)
             | Work::LoadWritten { .. }
             | Work::Install { .. }
@@ -165,8 +164,9 @@ impl<S: StateMachine> Job<S> {
             Work::ReadRecords(..) | Work::Batch(_) | Work::Import(..) => Pace::State,
             Work::Marker(pace) => *pace,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
-            // job. No other short job has to wait for it at startup.
-            Work::LoadEarly(_) => Pace::Short,
+            // job. No other short job has to wait for it at startup. The replay follows on the same thread, because
+            // allocators reuse a thread's own blocks best.
+            Work::LoadEarly(_) | Work::Reapply(_) => Pace::Short,
             Work::Upkeep(upkeep) if upkeep.makes_spare() => Pace::Ahead,
             Work::ReadPromises(_)
             | Work::WritePromises(_)

@@ -12,7 +12,7 @@
 //! | spare segment | a new spare |
 //!
 //! `storage/scrub.rs` does the reading. This file decides when a scrub is due, how fast it runs, and what follows
-//! from its findings.
+//! from its findings. A read for a follower that fails is such a finding too.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -84,7 +84,7 @@ impl<S: StateMachine> Node<S> {
         Some(self.counters.scrubs + 1 + u64::from(!is_idle))
     }
 
-    /// Returns the files that a scrub has found damaged, and that have not been replaced yet.
+    /// Returns the files that were found damaged, and that have not been replaced yet.
     pub fn damaged_files(&self) -> impl Iterator<Item = FileName> + '_ {
         self.scrubs.damaged.iter().copied()
     }

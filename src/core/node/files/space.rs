@@ -207,11 +207,8 @@ impl<S: StateMachine> Node<S> {
     /// A leader appends nothing while a heavy entry runs. A follower that catches up, however, receives the later
     /// entries at the speed of the network while it runs the same entry, and must keep them all in memory.
     fn has_too_much_to_apply(&self) -> bool {
-        let memory = &self.memory_budget;
-        (memory.limit.is_some() || memory.maxmemory > 0)
-            && self.replica().is_some_and(|replica| {
-                replica.raft().committed_bytes_after(replica.applied().index) > memory.soft(budget::UNAPPLIED)
-            })
+        let most = self.memory_budget.soft(budget::UNAPPLIED);
+        self.replica().is_some_and(|it| it.raft().committed_bytes_after(it.applied().index) > most)
     }
 
     /// Returns whether a follower must drop an append with `entries`: the node is behind, or the disk is full

@@ -16,7 +16,7 @@ use super::job::Work;
 use crate::node::{Action, Actions, Config, Job, Member, Node};
 use crate::raft::{LogIndex, NodeId, Raft};
 use crate::replica::{self, StateMachine};
-use crate::storage::{LogWriter, ReadEntries};
+use crate::storage::{Damage, FileName, LogWriter, ReadEntries};
 
 /// The limit for the log that is kept behind the latest snapshot, as a multiple of
 /// [`Config::snapshot_log_bytes`]. The default is then 512 MiB, which takes the writes of about ten seconds at
@@ -99,15 +99,26 @@ impl<S: StateMachine> Node<S> {
     /// Passes the entries that a job has read to the replica.
     ///
     /// If a segment could not be read, followers get a snapshot in place of that segment and all older ones.
-    /// The segment may just have been removed. If it is still there, a scrub finds out whether it is damaged.
-    pub(in crate::node) fn entries_read(&mut self, to: NodeId, from: LogIndex, read: ReadEntries) {
+    /// The segment may just have been removed. If it is still there, it is damaged.
+    pub(in crate::node) fn entries_read(
+        &mut self,
+        to: NodeId,
+        from: LogIndex,
+        read: ReadEntries,
+        out: &mut Actions<S>,
+    ) {
         let Some(member) = &mut self.member else { return };
         let (entries, unreadable) = read.take();
         self.counters.entries_read += entries.len() as u64;
         self.inbox.push(replica::Event::EntriesRead { to, from, entries });
-        if unreadable.is_some_and(|segment| member.log.stop_reading(segment)) {
+        if let Some(segment) = unreadable.filter(|segment| member.log.stop_reading(*segment)) {
             self.disk.offer_stored_log(member, &self.config, &self.options);
-            self.start_scrub();
+            if member.log.needs_segment(segment) {
+                self.damage_found(
+                    &Damage::unreadable(FileName::Segment(segment), "a record cannot be read"),
+                    out,
+                );
+            }
         }
     }
 }

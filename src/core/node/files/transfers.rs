@@ -25,7 +25,7 @@ use crate::node::{Action, Actions, Fault, Job, Node, Note};
 use crate::raft::{Message, NodeId, SnapshotId, SnapshotMeta, Term};
 use crate::replica::{self, Garbage, ReplicaRestorer, Restored, StateMachine};
 use crate::storage::{
-    CheckSnapshot, DiskError, FileName, Identity, LoadError, LoadSnapshot, LogWriter, RaiseIdentity,
+    CheckSnapshot, Damage, DiskError, FileName, Identity, LoadError, LoadSnapshot, LogWriter, RaiseIdentity,
     ReadChunk, RemoveFile, WriteChunk,
 };
 
@@ -174,8 +174,7 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::ReadChunk { to, term, snapshot, offset, read })));
     }
 
-    /// Sends a snapshot chunk that a job has read to the follower `to`. An I/O error from the operating system
-    /// halts the node, and any other error starts a check of the file.
+    /// Sends a snapshot chunk that a job has read to the follower `to`.
     pub(in crate::node) fn chunk_read(
         &mut self,
         to: NodeId,
@@ -190,14 +189,12 @@ impl<S: StateMachine> Node<S> {
                 let message = Message::SnapshotChunk { term, snapshot, offset, data };
                 self.send(to, &PeerMessage::Raft(message), out);
             }
-            Err(error @ DiskError::Io(_, 1..)) => self.fault = Some(Fault::Disk(error)),
-            // The snapshot file is missing or truncated. Verify it, so that a damaged snapshot gets replaced.
-            Err(_) => self.check_snapshot(to, *snapshot, out),
+            Err(error) => self.snapshot_unreadable(snapshot.id, &error.into(), out),
         }
     }
 
-    /// Starts a job that verifies a snapshot file, because `peer` could not use the snapshot or a chunk for
-    /// `peer` could not be read. Does nothing if the same snapshot is already being verified.
+    /// Starts a job that verifies a snapshot file, because `peer` could not use the snapshot. Does nothing if
+    /// the same snapshot is already being verified.
     #[cold]
     pub(in crate::node) fn check_snapshot(
         &mut self,
@@ -223,25 +220,25 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         self.transfers.checking.take_if(|checking| *checking == snapshot);
-        let note = match outcome {
-            Ok(()) => format!(
+        match outcome {
+            Ok(()) if self.newest_snapshot() != Some(snapshot) => {}
+            Ok(()) => out.warn(format!(
                 "node {peer} could not use the snapshot up to {:?}, although the file here is \
                  intact; see the log of that node. The snapshot is sent again with increasing \
                  delays",
                 snapshot.last
-            ),
-            Err(LoadError::Disk(error @ DiskError::Io(_, 1..))) => {
-                return self.fault = Some(Fault::Disk(error));
-            }
-            Err(error) => {
-                self.inbox.push(replica::Event::SnapshotUnreadable { snapshot });
-                format!("{error}; a new snapshot replaces it")
-            }
-        };
-        // Warn only about the newest snapshot, because the file of an older snapshot may have been deleted on
-        // purpose.
+            )),
+            Err(error) => self.snapshot_unreadable(snapshot, &error, out),
+        }
+    }
+
+    /// Stops sending a snapshot whose file could not be read. That is damage if a restart would need the file. An older
+    /// file may have been deleted on purpose.
+    fn snapshot_unreadable(&mut self, snapshot: SnapshotId, error: &LoadError, out: &mut Actions<S>) {
         if self.newest_snapshot() == Some(snapshot) {
-            out.warn(note);
+            self.damage_found(&Damage::unreadable(FileName::snapshot(snapshot.last), error), out);
+        } else {
+            self.inbox.push(replica::Event::SnapshotUnreadable { snapshot });
         }
     }
 
@@ -496,7 +493,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles the result of loading a snapshot from the leader. Passes the loaded state to the replica, or
-    /// reports that the snapshot is unusable. An I/O error halts the node.
+    /// reports that the snapshot is unusable. A failed fsync or rename halts the node.
     ///
     /// A node that has dropped its state halts after any error. Its directory still holds the old state, from
     /// which the next start goes on.

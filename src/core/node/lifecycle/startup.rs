@@ -34,6 +34,9 @@ use crate::storage::{
     OpenError, Opened, ReadPromises, Reapply, ReapplyError, Recovery,
 };
 
+/// The bytes at the end of the log that a start keeps in memory. It applies the earlier entries while it reads them.
+const KEPT_LOG: u64 = 4 << 20;
+
 /// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
 /// replaying the beginning of a long log on top of it.
 enum State<S: StateMachine> {
@@ -63,7 +66,7 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
     /// from here.
     pub(in crate::node) applied_at_start: LogIndex,
-    /// `Some` while a cluster that this process has founded still needs its automatic upgrade to the newest
+    /// `Some` while a new cluster still needs its automatic upgrade to the newest
     /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
     /// yet.
     pub(in crate::node) raised_in_term: Option<Term>,
@@ -98,8 +101,7 @@ impl<S: StateMachine> Node<S> {
     /// Starts the jobs that read the data directory.
     pub(in crate::node) fn open_directory(&self, out: &mut Actions<S>) {
         let config = &self.config;
-        let kept =
-            config.snapshot_log_bytes.and_then(|it| usize::try_from(it / 4).ok()).unwrap_or(usize::MAX);
+        let kept = config.snapshot_log_bytes.map_or(KEPT_LOG, |it| KEPT_LOG.min(it / 4)) as usize;
         // Checkpoints are frequent, so the log after the last checkpoint fits into memory.
         let kept = if self.has_database() { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
         let recovery = Recovery::new(config.storage()).keeping(kept);
@@ -265,7 +267,8 @@ impl<S: StateMachine> Node<S> {
         let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
         match Replay::new(snapshot, restored) {
             Ok(replay) => {
-                out.push(Action::Job(Job::new(Work::Reapply(Reapply::new(skipped, replay, configuration)))))
+                let job = Reapply::new(skipped, replay, configuration, self.memory_budget.limit);
+                out.push(Action::Job(Job::new(Work::Reapply(job))))
             }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
         }
@@ -381,7 +384,6 @@ impl<S: StateMachine> Node<S> {
             }
         };
         self.startup.has_founded = self.is_founder();
-        self.startup.raised_in_term = self.is_founder().then_some(0);
         self.identity = Some(identity);
         recovered.life = identity.boots;
         self.founding.learn(identity.node, identity.disk, identity.cluster);
@@ -405,6 +407,8 @@ impl<S: StateMachine> Node<S> {
         // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
+        // No leader has reached a log of one entry, so its cluster is new, however often the founders have restarted.
+        self.startup.raised_in_term = (last == 1 && recovered.snapshot.is_none()).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_probation(&recovered);
         let vote = recovered.vote;

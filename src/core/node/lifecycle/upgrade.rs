@@ -53,8 +53,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Upgrades a cluster that this process has founded to the newest version, because a new cluster has no
-    /// older build to downgrade to.
+    /// Upgrades a new cluster to the newest version, because it has no older build to downgrade to.
     ///
     /// The upgrade is proposed right after the leader's first commit, since the first commands often create
     /// users and set limits, which need a newer version.

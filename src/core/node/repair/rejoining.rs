@@ -24,6 +24,8 @@ pub(in crate::node) struct Rejoining {
     /// The proof that the disk has lost data, from its discovery until the node gives up the directory.
     loss: Option<String>,
     stage: Stage,
+    /// Whether the directory that is given up was intact, and only older than the peers remember.
+    was_intact: bool,
     /// The folders that hold the files of earlier disks.
     folders: Vec<FileName>,
     /// The time since which this node has known that it must be replaced. `None` once it has been.
@@ -125,6 +127,7 @@ impl<S: StateMachine> Node<S> {
         self.dismiss_subscribers(out);
         self.dismiss_tracking(out);
         self.links.all().for_each(|link| out.push(Action::CloseLink { link }));
+        let was_intact = self.member.is_some();
         let mut old = mem::replace(self, Self::blank(self.config.clone(), self.now));
         // The node keeps what its driver has set, and knows of the work that is still running.
         (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
@@ -139,7 +142,7 @@ impl<S: StateMachine> Node<S> {
         let markers = [Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure];
         markers.into_iter().for_each(|pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
         let (stage, since) = (Stage::Waiting(markers.len()), Some(self.now.mono));
-        self.rejoining = Rejoining { stage, since, ..Rejoining::default() };
+        self.rejoining = Rejoining { stage, was_intact, since, ..Rejoining::default() };
         true
     }
 
@@ -163,7 +166,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn move_files_when_quiet(&mut self, out: &mut Actions<S>) {
         if self.rejoining.stage == Stage::Waiting(0) && self.disk.is_quiet() && self.background_tasks == 0 {
             self.rejoining.stage = Stage::Moving;
-            out.push(Action::Job(Job::new(Work::SetAside(SetAside::default()))));
+            out.push(Action::Job(Job::new(Work::SetAside(SetAside::new(self.rejoining.was_intact)))));
         }
     }
 
@@ -196,7 +199,7 @@ impl<S: StateMachine> Node<S> {
         };
         let (ours, foreign): (Vec<_>, Vec<_>) =
             mem::take(&mut self.rejoining.folders).into_iter().partition(is_own);
-        if foreign.is_empty() || !ours.is_empty() {
+        if foreign.is_empty() || !ours.is_empty() || self.rejoining.was_intact {
             out.push(Action::Note(Note("this node is a member again, with a new disk".into())));
         }
         for file in ours {
@@ -206,8 +209,12 @@ impl<S: StateMachine> Node<S> {
         for folder in foreign {
             let has_command = self.options.advice == crate::node::options::Advice::Commands;
             let look = if has_command { "'quorate recover --dry-run' shows them; " } else { "" };
+            let origin = match folder {
+                FileName::Damaged { cluster: 0, .. } => "may have been restored from a copy",
+                _ => "is not from this cluster",
+            };
             out.warn(format!(
-                "{folder} is kept, because it is not from this cluster and may hold writes that this cluster \
+                "{folder} is kept, because it {origin} and may hold writes that this cluster \
                  lacks; {look}delete the folder if you do not need them"
             ));
         }

@@ -76,7 +76,8 @@ fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
     memory_budget.pressure = Pressure::Critical;
     world.machine(leader).node.as_mut().unwrap().set_allowance(memory_budget);
     let write = world.write(leader, b"b");
-    world.run_for(500_000);
+    // A deletion at a full node must not time out, however long the snapshot takes.
+    world.run_for(2 * world.node(leader).config.request_timeout);
     assert!(world.node(leader).is_snapshot_pressing() && !world.machine(leader).replies.contains_key(&write));
     world.machine(leader).jobs_stall = false;
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
@@ -120,4 +121,37 @@ fn follower_takes_few_entries_while_it_runs_a_heavy_entry() {
     world.tell(follower, Event::TaskDone(task.run()));
     run_until_alike(&mut world, leader, follower);
     assert_eq!(world.leader(), leader);
+}
+
+#[test]
+fn follower_without_a_memory_limit_has_a_budget_for_unapplied_entries() {
+    static VALUE: [u8; 500_000] = [b'a'; 500_000];
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.machine(follower).node.as_mut().unwrap().defer_heavy_work(1_000);
+    world.write_through(leader, b"toil 1000");
+    (0..145).for_each(|_| _ = world.write_through(leader, &VALUE));
+    assert_eq!(log_bytes(&world, follower) >> 21, 32, "the budget is 64 MiB");
+}
+
+#[test]
+fn heavy_entry_waits_for_a_snapshot_if_its_copies_might_not_fit() {
+    let mut world = compacting();
+    let (leader, mut memory_budget) = (world.leader(), MemoryBudget::default());
+    world.machine(leader).jobs_stall = true;
+    world.write_through(leader, &[b'a'; 5000]);
+    memory_budget.limit = Some(256 << 20);
+    memory_budget.measure(190 << 20, 0);
+    let node = world.machine(leader).node.as_mut().unwrap();
+    node.set_allowance(memory_budget);
+    node.defer_heavy_work(1_000);
+    let write = world.write(leader, b"toil 90000000");
+    for (is_saving, tasks) in [(true, 0), (false, 1)] {
+        world.machine(leader).jobs_stall = is_saving;
+        world.run_for(2 * world.node(leader).config.request_timeout);
+        assert_eq!(
+            (world.machine(leader).tasks.len(), world.machine(leader).replies.get(&write)),
+            (tasks, None)
+        );
+    }
 }

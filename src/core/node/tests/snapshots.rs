@@ -68,7 +68,7 @@ fn row_14_leader_replaces_its_missing_or_truncated_snapshot_file() {
         });
         run_until_alike(&mut world, away, leader);
         assert_eq!(world.machines[&leader].halted, None);
-        assert_eq!(notes(&world, leader, "a new snapshot replaces it"), 1);
+        assert_eq!(notes(&world, leader, "a snapshot from memory replaces it"), 1);
     }
 }
 
@@ -224,4 +224,26 @@ fn installing_a_snapshot_invalidates_all_client_side_caches() {
     let within = world.machines[&away].config.raft.election_timeout;
     world.run_until(within, |world| world.node(away).status().digest == world.node(leader).status().digest);
     assert_eq!(world.machines[&away].invalidated, [(7, None)]);
+}
+
+#[test]
+fn leader_replaces_a_snapshot_that_its_disk_cannot_read() {
+    let (mut world, leader, away) = with_a_spoiled_file(false, |world, leader, file| {
+        world.write_through(leader, b"after the snapshot");
+        world.machine(leader).disk.files.unreadable = Some(file);
+    });
+    run_until_alike(&mut world, away, leader);
+    assert_eq!((world.leader(), world.node(leader).status().counters.damaged_files), (leader, 1));
+}
+
+#[test]
+fn follower_asks_again_for_a_received_snapshot_that_its_disk_cannot_read() {
+    let (mut world, leader, away) = left_behind();
+    let last = newest(&world, leader).last;
+    world.machine(away).disk.files.unreadable =
+        Some(FileName::Incoming { index: last.index, term: last.term });
+    world.start(away);
+    world.run_until(10_000_000, |world| notes(world, away, "the disk cannot read it") > 0);
+    world.machine(away).disk.files.unreadable = None;
+    run_until_alike(&mut world, away, leader);
 }

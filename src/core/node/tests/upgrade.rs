@@ -176,3 +176,15 @@ fn new_cluster_stays_at_version_1_if_members_run_the_first_release() {
     world.run_for(3_000_000);
     assert!((1..=3).all(|id| world.node(id).version() == Version::FIRST));
 }
+
+#[test]
+fn founders_that_restart_before_their_first_election_get_the_newest_version() {
+    let mut world = World::new(3);
+    (1..=3).for_each(|id| world.start(id));
+    world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).member.is_some()));
+    assert!((1..=3).all(|id| world.node(id).leader().is_none()));
+    (1..=3).for_each(|id| world.crash(id));
+    (1..=3).for_each(|id| world.start(id));
+    world.run_for(5_000_000);
+    assert_eq!([1, 2, 3].map(|id| world.node(id).version()), [NEWEST; 3]);
+}

@@ -348,9 +348,9 @@ impl<S: StateMachine> Replica<S> {
     pub(in crate::replica) fn await_import(&mut self, snapshot: SnapshotMeta, restored: Restored<S>) {
         let at_home = (!self.is_state_lent()).then(|| self.lend_without_task());
         let digest = restored.exported_digest.wrapping_add(restored.catalog.digest());
-        let room_for_messages = self.machine.room_for_messages;
+        let listening = self.machine.listening;
         self.machine = Machine::restored(restored);
-        self.machine.listen(room_for_messages);
+        self.machine.listen(listening);
         self.heavy.loan.iter_mut().for_each(|loan| loan.digest = digest);
         let Some(on_disk) = &mut self.on_disk else { return };
         on_disk.import = Some(snapshot);

@@ -11,7 +11,16 @@ use bytes::Bytes;
 
 use crate::raft::LogIndex;
 use crate::redis::pubsub::{Audience, Published};
-use crate::replica::{Replica, StateMachine, Tag};
+use crate::replica::{Catalog, Replica, StateMachine, Tag};
+
+/// Which messages a node with subscribers collects.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::replica) struct Listening {
+    /// The memory for the messages of one entry.
+    pub(in crate::replica) bytes: usize,
+    /// Whether keyspace events are among them.
+    pub(in crate::replica) wants_events: bool,
+}
 
 /// The notifications that wait until the node takes them.
 #[derive(Debug, Default)]
@@ -28,17 +37,22 @@ impl<S: StateMachine> Replica<S> {
     /// Sets the Pub/Sub subscriptions of the whole cluster. `has_own` says whether this node has subscribers
     /// itself. While it does, the caller must collect the messages with `take_messages`.
     pub(crate) fn set_audience(&mut self, audience: Audience, has_own: bool) {
-        self.keep_messages(has_own);
         // A follower can deliver a message only after it learns that the entry is committed. So while there are
         // subscribers, send the commit index without delay.
         self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
         self.scripts.audience = audience;
+        self.keep_messages(has_own);
     }
 
     /// Switches the collection of messages on or off. The messages of one entry get the memory that the current
     /// budget leaves for them.
     pub(in crate::replica) fn keep_messages(&mut self, keeps: bool) {
-        self.machine.listen(keeps.then(|| self.policy.memory_budget.room_for_messages()));
+        let (budget, audience) = (&self.policy.memory_budget, &mut self.scripts.audience);
+        let wants_events = audience.hears_keyspace();
+        let events = if wants_events { self.machine.catalog.get(Catalog::KEYSPACE_EVENTS) } else { &[] };
+        audience.message_limit =
+            (!audience.is_empty()).then(|| (Bytes::copy_from_slice(events), budget.room_for_messages()));
+        self.machine.listen(keeps.then(|| Listening { bytes: budget.most_for_messages(), wants_events }));
     }
 
     /// Moves the messages of the entry at `index`, which has just been applied, out of the state machine.

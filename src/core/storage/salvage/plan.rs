@@ -84,8 +84,9 @@ pub struct Plan {
     /// ends with `last`.
     pub is_end_lost: bool,
     /// Whether the directories prove that the history up to `last` is available, and contains every
-    /// acknowledged write.
+    /// acknowledged write. The proof assumes that each log which looks complete is complete.
     pub is_proven: bool,
+    is_confirmed: bool,
     runs: Vec<Run>,
     configurations: BTreeMap<LogIndex, Configuration>,
 }
@@ -148,21 +149,42 @@ impl Plan {
         let configurations: BTreeMap<_, _> =
             known.filter(|(id, _)| lineage.contains(**id)).map(|(id, it)| (id.index, it.clone())).collect();
 
-        let wins_election = |configuration: &Configuration| {
+        let wins_election = |configuration: &Configuration, without: Option<NodeId>| {
             let supports = |node: NodeId, it: &Directory| {
                 it.owner.node == node
+                    && Some(node) != without
                     && configuration.names(node, it.owner.disk)
                     && it.end == LogEnd::Intact
                     && it.last <= last
             };
             is_majority(configuration, |node| directories.iter().any(|it| supports(node, it)))
         };
-        let is_proven = missing.is_empty() && configurations.values().next_back().is_some_and(wins_election);
+        let members = configurations.values().next_back().filter(|_| missing.is_empty());
+        let is_proven = members.is_some_and(|it| wins_election(it, None));
+        let is_confirmed =
+            members.is_some_and(|it| it.members.keys().all(|node| wins_election(it, Some(*node))));
         let is_end_lost = !is_proven
             && directories.iter().any(|it| it.end == LogEnd::Lost)
             && !directories.iter().any(|it| it.end != LogEnd::Lost && it.last == last);
         let directories = Vec::new();
-        Self { directories, last, commit, bases, missing, is_end_lost, is_proven, runs, configurations }
+        Self {
+            directories,
+            last,
+            commit,
+            bases,
+            missing,
+            is_end_lost,
+            is_proven,
+            is_confirmed,
+            runs,
+            configurations,
+        }
+    }
+
+    /// Returns whether the plan [is proven](Self::is_proven) even without the word of any one directory. A disk that
+    /// has zeroed the last page of its log leaves no trace, because that looks like a clean end.
+    pub fn is_confirmed(&self) -> bool {
+        self.is_confirmed
     }
 
     /// Returns whether nothing is known to be missing. Unless the plan [is proven](Self::is_proven) too, writes

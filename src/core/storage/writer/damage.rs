@@ -37,14 +37,17 @@ impl LogWriter {
     pub(crate) fn still_counts(&self, file: FileName, scrub: &Scrub) -> bool {
         planted!("scrub-judges-obsolete-files" => return true);
         match file {
-            FileName::Segment(number) => {
-                self.segments.iter().any(|it| it.number == number) && self.retiring != Some(number)
-            }
+            FileName::Segment(number) => self.needs_segment(number),
             FileName::Snapshot { .. } => self.snapshot.as_ref().map(|it| it.id) == scrub.snapshot(),
             FileName::Spare(number) => self.spares.iter().any(|it| it.number == number),
             FileName::Vote => self.votes.durable() == scrub.vote(),
             _ => true,
         }
+    }
+
+    /// Returns whether a restart would read the segment `number`.
+    pub(crate) fn needs_segment(&self, number: u64) -> bool {
+        self.segments.iter().any(|it| it.number == number) && self.retiring != Some(number)
     }
 
     /// Marks the segment or snapshot `file` as damaged, so that it is removed once it is obsolete. A follower's

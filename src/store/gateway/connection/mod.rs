@@ -39,7 +39,7 @@
 //! | `batching/` | sends several commands as one request: pipelines and transactions |
 //! | `continuation/` | commands that need several requests, such as BLPOP, KEYS and SUBSCRIBE |
 //! | `replies/` | the reply queue, the output buffer, chunked replies and push messages |
-//! | `lifecycle/` | timeouts, memory accounting, draining and closing |
+//! | `lifecycle/` | shares of time and memory, timeouts, draining and closing |
 //! | `inspection/` | CLIENT LIST, MONITOR, SLOWLOG and CLIENT PAUSE |
 
 mod action;
@@ -66,6 +66,7 @@ pub(super) use edit::{Edit, too_many_rules};
 pub use encoding::Encoding;
 pub(super) use inspection::filter::Filter;
 pub use lifecycle::budget::ClientMemory;
+pub use lifecycle::run_queue::RunQueue;
 pub(super) use replies::notice::Content;
 pub use replies::notice::Notice;
 pub(super) use replies::tracking::Tracking;
@@ -122,6 +123,8 @@ pub enum Event {
         /// Whether the command fails with an `UNBLOCKED` error. Otherwise it replies as if it had timed out.
         is_error: bool,
     },
+    /// Nothing has happened, but a [`RunQueue`] lets the connection go on with its commands.
+    Resume,
 }
 
 /// The shared state that a connection can read during a step: the status of the node and of the process.
@@ -335,9 +338,9 @@ pub struct Connection {
     /// No input is read while at least this many bytes of output are buffered. The limit is small until the
     /// client logs in.
     output_limit: usize,
-    /// Whether commands have stopped running only because too much output was buffered, or because a step has
-    /// run its share of a backlog.
+    /// Whether commands have stopped running only because too much output was buffered.
     stopped_by_output: bool,
+    slice: lifecycle::run_queue::Slice,
     /// Whether the driver has written output since the last step. That counts as client activity for timeouts.
     has_written: bool,
 
@@ -387,9 +390,6 @@ struct Inbound {
     has_ended: bool,
     /// Whether parsing failed because the input is not RESP at all.
     is_garbage: bool,
-    /// Whether input has piled up while commands could not run, and has not all been parsed since. Each step
-    /// then parses only a part of it.
-    has_backlog: bool,
 }
 
 /// The per-connection modes, most of which the client switches on with commands.
@@ -548,6 +548,9 @@ impl Connection {
     /// Returns the time at which the driver must step `Event::Wake`, if any. Call this again after each step
     /// and each call of [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
+        if self.slice.is_runnable && self.is_open() {
+            return None;
+        }
         let own = if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() };
         let earlier = |one: Option<Micros>, other: Option<Micros>| match (one, other) {
             (Some(one), Some(other)) => Some(one.min(other)),

@@ -17,6 +17,7 @@ use super::blocking::End;
 use super::encoding::MAY_BE_LONG;
 use super::inspection::client_info::ClientInfo;
 use super::inspection::filter::Filter;
+use super::lifecycle::run_queue::Slice;
 use super::replies::output::Output;
 use super::replies::queue::{Queue, Stamp};
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Replies, Step};
@@ -34,21 +35,6 @@ const CHUNK: usize = 16 * 1024;
 
 /// The maximum number of input bytes that are buffered while a blocking command such as BLPOP waits.
 const BEHIND_BLOCKED: usize = 1 << 20;
-
-/// The bytes of input after which a step ends, if input has piled up while commands could not run.
-///
-/// Many clients send a whole pipeline before they read, and the driver keeps reading from them while the output
-/// buffer is full or a command waits. The backlog can then hold millions of commands, and running them in one
-/// step would delay heartbeats. The value is the amount that the `quorate` server reads from a client in one
-/// turn.
-const BACKLOG_PER_STEP: u64 = 128 << 10;
-
-/// The number of commands after which a step ends, unless its event is input or a wake-up.
-///
-/// A driver can spread input and wake-ups over the turns of its event loop, but not replies: one `RPUSH` may
-/// serve hundreds of blocked clients, each with a backlog. A higher `Settings::max_pipeline` replaces this
-/// value, so that a reply can always refill the pipeline.
-const COMMANDS_PER_REPLY: usize = 1024;
 
 /// The capacity, in arguments, that the argument vector keeps between commands.
 const ARGUMENTS_KEPT: usize = 64;
@@ -83,6 +69,8 @@ pub(super) enum Held {
     /// A command that is dispatched a second time, after this node has caught up with the leader or after the
     /// driver has encoded the command.
     Retry(Stamp, Vec<Bytes>),
+    /// The next round of a SUBSCRIBE or UNSUBSCRIBE with many channels.
+    Round(NodeRequest),
 }
 
 impl Connection {
@@ -117,7 +105,6 @@ impl Connection {
                 has_sent_command: false,
                 has_ended: false,
                 is_garbage: false,
-                has_backlog: false,
             },
             login: Login::default(),
             output_limit: Login::LIMITS.bytes,
@@ -135,6 +122,7 @@ impl Connection {
             redirect_due: None,
             uses_data: false,
             stopped_by_output: false,
+            slice: Slice::UNLIMITED,
             has_written: false,
             filter: Filter::default(),
             answered: 0,
@@ -159,11 +147,6 @@ impl Connection {
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
         self.note_progress(step.now);
         self.review_readonly(step);
-        let max_commands = if matches!(event, Event::Input | Event::InputEnded | Event::Wake) {
-            usize::MAX
-        } else {
-            COMMANDS_PER_REPLY.max(self.settings.max_pipeline)
-        };
         match event {
             Event::Input if self.phase == Phase::Open => self.client.note_activity(step.now),
             Event::Input => self.discard_input(),
@@ -181,6 +164,7 @@ impl Connection {
                 self.leave_moved_channels(step);
                 self.on_wake(step.now)
             }
+            Event::Resume => {}
             Event::Kill => self.kill(step),
             Event::Unblock { is_error } => self.end_wait(End::Unblocked { is_error }, step),
         }
@@ -203,7 +187,7 @@ impl Connection {
         {
             self.follow_command_limits(command_limits);
         }
-        self.pump(max_commands, step);
+        self.pump(step);
         if self.is_blocked {
             self.tend_blocking(step);
         }
@@ -234,11 +218,9 @@ impl Connection {
     ///
     /// Each iteration handles the oldest work first: it flushes replies, continues a chunked reply, and retries
     /// the held command. A new command is parsed only if none of these is outstanding, so commands start in the
-    /// order in which the client sent them. After `max_commands`, or after its share of a backlog, the step
-    /// leaves the remaining input to a wake-up.
-    fn pump(&mut self, max_commands: usize, step: &mut Step<'_>) {
-        self.inbound.has_backlog |= mem::take(&mut self.stopped_by_output);
-        let (start, mut commands) = (self.inbound.consumed, 0);
+    /// order in which the client sent them. Commands start only within the connection's slice of a turn.
+    fn pump(&mut self, step: &mut Step<'_>) {
+        (self.stopped_by_output, self.slice.is_runnable) = (false, false);
         loop {
             self.flush(step);
             self.end_refusal(step);
@@ -246,48 +228,46 @@ impl Connection {
                 return;
             }
             if self.long.is_some() {
-                self.ask_for_chunk(step);
-                break;
+                return self.ask_for_chunk(step);
             }
             if self.held.is_some() {
-                if self.release(step) {
-                    continue;
-                }
-                break;
-            }
-            if self.phase != Phase::Open || self.is_blocked {
-                break;
-            }
-            if self.is_full() {
-                self.stopped_by_output = self.has_much_output() && !self.inbound.input.filled().is_empty();
-                break;
-            }
-            if commands >= max_commands
-                || self.inbound.has_backlog && self.inbound.consumed.wrapping_sub(start) >= BACKLOG_PER_STEP
-            {
-                // With this flag set, `wake_at` asks the driver for the next step at once.
-                self.stopped_by_output = true;
-                return;
-            }
-            match self.parse() {
-                Ok(true) => {
-                    commands += 1;
-                    self.on_command(step);
-                }
-                Ok(false) => {
-                    self.inbound.has_backlog = false;
-                    if self.inbound.has_ended {
-                        self.phase = Phase::Closing;
-                    }
+                if self.slice.must_yield() || !self.release(step) {
                     return;
                 }
-                Err(error) => {
-                    self.on_protocol_error(error, step);
+                self.slice.add_command(self.inbound.consumed.wrapping_sub(self.inbound.command_start));
+                continue;
+            }
+            if self.phase != Phase::Open || self.is_blocked {
+                return;
+            }
+            let has_input = !self.inbound.input.filled().is_empty();
+            if self.is_full() {
+                self.stopped_by_output = self.has_much_output() && has_input;
+                return;
+            }
+            if !has_input || self.slice.must_yield() || !self.start_next(step) {
+                if self.inbound.has_ended && !self.slice.is_runnable {
+                    self.phase = Phase::Closing;
                 }
+                return;
             }
         }
-        // The connection waits for something, and the driver may go on reading meanwhile.
-        self.inbound.has_backlog |= self.inbound.input.filled().len() as u64 > BACKLOG_PER_STEP;
+    }
+
+    /// Parses and dispatches the next command, and counts that work. Returns `false` if the command is incomplete.
+    #[inline]
+    fn start_next(&mut self, step: &mut Step<'_>) -> bool {
+        let (consumed, replied) = (self.inbound.consumed, self.queue.reply_bytes());
+        let parsed = self.parse();
+        let is_incomplete = matches!(parsed, Ok(false));
+        match parsed {
+            Ok(true) => self.on_command(step),
+            Ok(false) => {}
+            Err(error) => self.on_protocol_error(error, step),
+        }
+        let replied = self.queue.reply_bytes().saturating_sub(replied);
+        self.slice.add_command(self.inbound.consumed.wrapping_sub(consumed) + replied as u64);
+        !is_incomplete
     }
 
     /// Replies with an error to input that is malformed or too long, and starts closing the connection. No
@@ -306,9 +286,6 @@ impl Connection {
     /// Parses the next command into `inbound.arguments`, and returns whether it is complete. Also tracks the
     /// command's offset in the input stream, which decides whether a refusal covers it.
     fn parse(&mut self) -> Result<bool, ProtocolError> {
-        if self.inbound.input.filled().is_empty() {
-            return Ok(false);
-        }
         if !self.inbound.parser.is_in_array() {
             self.inbound.command_start = self.inbound.consumed;
         }
@@ -486,8 +463,17 @@ impl Connection {
         self.output.len().saturating_add(self.queue.reply_bytes()) >= self.output_limit
     }
 
+    /// Returns whether the connection waits for its slice of a turn, and has enough input for that slice.
+    pub(super) fn has_enough_queued(&self) -> bool {
+        self.slice.is_queued && self.inbound.input.filled().len() >= CHUNK
+    }
+
     pub(super) fn takes_input(&self) -> bool {
-        if self.phase != Phase::Open || self.inbound.has_ended || self.has_much_output() {
+        if self.phase != Phase::Open
+            || self.inbound.has_ended
+            || self.has_much_output()
+            || self.has_enough_queued()
+        {
             return false;
         }
         let waits = self.held.is_some() || self.long.is_some() || self.is_blocked || self.is_full();

@@ -56,7 +56,10 @@ impl Connection {
     /// `joins` says whether the command can be part of a batch. If it cannot be added to the current batch,
     /// that batch is sent first, to keep the requests in order.
     #[inline(never)]
-    fn start_or_hold(&mut self, data: NodeRequest, joins: bool, step: &mut Step<'_>) {
+    fn start_or_hold(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
+        if data.bytes >= crate::kv::MessageLimit::HARMLESS && !joins {
+            self.check_messages(&mut data, step);
+        }
         if !joins || !step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
             self.send_batch(step);
         }
@@ -81,7 +84,7 @@ impl Connection {
                     self.queue.expect_long_reply(reserved);
                 }
                 Admission::Later => self.held = Some(Held::Request(data)),
-                Admission::Refused => self.refuse_for_memory(&data),
+                Admission::Refused => self.refuse_for_memory(&data, step),
             }
         }
     }
@@ -111,6 +114,7 @@ impl Connection {
                 (self.held, self.stopped_by_output) = (Some(Held::Request(data)), true);
             }
             Some(Held::Request(data)) => self.submit(data, step),
+            Some(Held::Round(data)) => self.next_round(data, step),
             Some(Held::Wait(reply)) if self.queue.pending().is_empty() => {
                 self.answer_now(reply(step.context.node))
             }

@@ -15,6 +15,8 @@ pub(in crate::gateway) struct Counters {
     pub(crate) expired_fields: u64,
     /// The number of clients, other than subscribers, that were closed because they read too slowly.
     pub(crate) slow_readers: Cell<u64>,
+    /// The last time at which a write was refused because other replies had taken the memory for its own.
+    pub(crate) standstill_at: Cell<Option<crate::time::Micros>>,
     /// The values of the counters of `INFO stats` at the last CONFIG RESETSTAT.
     pub(crate) reset_at: Cell<[u64; 16]>,
 }

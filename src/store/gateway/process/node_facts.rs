@@ -18,6 +18,8 @@ pub(in crate::gateway) struct NodeFacts {
     pub(crate) keeps_old_data: bool,
     /// The number of connections that have subscriptions.
     pub(crate) subscribers: usize,
+    /// Whether a subscriber at any node may receive keyspace events.
+    pub(crate) has_keyspace_audience: bool,
     /// The number of keys on which blocking commands are waiting at this node, if it is the leader.
     pub(crate) awaited_keys: usize,
     /// The numbers of connections, keys and prefixes that CLIENT TRACKING has registered.
@@ -35,6 +37,7 @@ impl Process {
         (self.topic_bytes, self.node.tracked) = (node.topic_bytes(), node.tracked());
         (self.node.subscribers, self.node.awaited_keys) =
             (node.subscribed_connections(), node.awaited_topics());
+        self.node.has_keyspace_audience = node.audience().hears_keyspace();
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());

@@ -154,7 +154,7 @@ fn unsubscribing_from_many_channels_is_done_in_batches_of_4096() {
         h.settle();
         let text = String::from_utf8(h.connection.take_output()).unwrap();
         assert_eq!((text.matches("unsubscribe").count(), text.ends_with(end)), (confirmations, true));
-        assert_eq!(h.listens, [4096, 4096, 1808]);
+        assert_eq!(h.listens, [&[512; 19][..], &[272]].concat());
     }
 }
 
@@ -178,5 +178,35 @@ fn at_the_memory_limit_only_commands_that_add_data_are_refused() {
         h.process.set_allowance(crate::raft::NodeId(1), memory_budget);
         assert_eq!(h.say("DEL k\r\nEXISTS k\r\n"), ":0\r\n:0\r\n");
         assert!(h.say("SET k v\r\n").starts_with(reply));
+    }
+}
+
+#[test]
+fn exhausted_node_refuses_ttls_but_never_deletions() {
+    let (mut h, mut budget) = (Harness::new(), crate::budget::MemoryBudget::default());
+    budget.limit = Some(256 << 20);
+    let refused = [200, 230, 250].map(|used| {
+        budget.measure(used << 20, 0);
+        h.process.set_allowance(NodeId(1), budget);
+        ["SET k v\r\n", "EXPIRE k 9\r\n", "UNLINK k\r\n"].map(|it| h.say(it).starts_with("-OOM"))
+    });
+    assert_eq!(refused, [[false; 3], [true, false, false], [true, true, false]]);
+}
+
+#[test]
+fn lone_write_at_an_offset_keeps_to_the_growth_limit_from_level_4() {
+    for command in ["SETRANGE k 2000000 x\r\n", "SETBIT k 16000000 1\r\n", "BITFIELD k SET u8 16000000 1\r\n"]
+    {
+        for (level, len, is_refused) in [(3, 1, false), (4, 1, true), (4, 1_000_000, false)] {
+            let (mut h, mut limit) = (Harness::new(), replica::MemoryLimit::default());
+            limit.command_limits[1] = 1 << 20;
+            h.store.raised(level);
+            h.process.version = raft::Version::new(raft::CLUSTER_VERSION, level);
+            h.store.limit_memory(limit);
+            h.store_runs(&format!("SETRANGE k {len} x"));
+            let before = h.store.digest();
+            let has_error = h.say(command).contains("exceeds command-max-growth");
+            assert_eq!((has_error, h.store.digest() == before), (is_refused, is_refused), "{command}");
+        }
     }
 }

@@ -87,6 +87,8 @@ fn pop_is_refused_after_waiting_5_seconds_for_reply_memory() {
         drive(&mut memory, &mut h);
     }
     assert_eq!((h.text().matches("-TRYAGAIN").count(), h.now.mono - began, h.store.len()), (2, 5_000_000, 1));
+    let warnings = crate::gateway::Health::of(&h.status, &h.process).warnings;
+    assert!(warnings.iter().any(|it| it.contains("unread replies at node 1 is full")), "{warnings:?}");
     memory.set_limit(usize::MAX);
     assert_eq!(memory.next_in_line(), None, "it has left the line");
 }
@@ -220,30 +222,39 @@ fn wake(memory: &mut ClientMemory, h: &mut Harness) {
 }
 
 #[test]
-fn write_with_an_unknown_reply_size_waits_at_most_one_second() {
-    let (mut memory, _holders) = full_room();
+fn client_waits_only_for_its_own_replies_while_memory_is_free() {
+    let (mut memory, _hung) = full_room();
+    memory.set_free_memory(100 * MIB, usize::MAX);
     let mut h = consumer(&mut memory, 3);
-    send(&mut memory, &mut h, "LPOP nothing\r\n");
-    let began = h.now.mono;
-    while h.connection.output().is_empty() {
-        h.now.mono = h.connection.wake_at().unwrap();
-        drive(&mut memory, &mut h);
-    }
-    assert_eq!((h.text().as_str(), h.now.mono - began), ("$-1\r\n", 1_000_000));
+    h.store_runs("SETRANGE first 100000 x");
+    send(&mut memory, &mut h, "GETDEL first\r\n");
+    send(&mut memory, &mut h, "GETDEL job\r\n");
+    assert_eq!(h.store.len(), 1, "the first pop has run, and the second waits for the client");
+    h.connection.take_output();
+    drive(&mut memory, &mut h);
+    assert!(h.store.is_empty());
 }
 
 #[test]
-fn new_connections_skip_memory_reservation_after_short_replies() {
-    let mut memory = ClientMemory::new(2 * MIB);
-    let mut first = consumer(&mut memory, 1);
-    send(&mut memory, &mut first, "LPOP nothing 9\r\n");
-    let mut pool: Vec<_> = (2..12).map(|id| consumer(&mut memory, id)).collect();
-    let (soon, later) = pool.split_at_mut(5);
-    later.iter_mut().for_each(|h| h.now.mono += 2_000_000);
-    for (connections, admitted) in [(soon, 5), (later, 2)] {
-        connections.iter_mut().for_each(|h| ask(&mut memory, h, "LPOP nothing 9\r\n"));
-        assert_eq!(connections.iter().filter(|h| !h.requests.is_empty()).count(), admitted);
+fn free_memory_admits_no_more_unread_replies_than_a_full_node_keeps() {
+    let (mut memory, _hung) = full_room();
+    for id in 3..20 {
+        memory.set_free_memory(100 * MIB, 8 * MIB);
+        let mut h = consumer(&mut memory, id);
+        send(&mut memory, &mut h, "GETDEL job\r\n");
     }
+    assert!((6..=8).contains(&(memory.owed() / MIB)), "{}", memory.owed());
+}
+
+#[test]
+fn free_memory_admits_only_as_many_writes_as_fit() {
+    let (mut memory, _hung) = full_room();
+    memory.set_free_memory(48 * MIB, usize::MAX);
+    let mut pool: Vec<_> = (3..8).map(|id| consumer(&mut memory, id)).collect();
+    pool.iter_mut().for_each(|h| ask(&mut memory, h, "LPOP nothing 9\r\n"));
+    assert_eq!((pool.iter().filter(|h| !h.requests.is_empty()).count(), memory.next_in_line()), (3, None));
+    drive(&mut memory, &mut pool[0]);
+    assert_eq!(memory.next_in_line(), Some(6));
 }
 
 /// Sends four pops, of which the last two have to queue for reply memory, and ends the first pop with
@@ -253,7 +264,7 @@ fn reply_to_the_last_in_line(outcome: Outcome) -> String {
     holders.into_iter().for_each(|mut h| memory.forget(&mut h.connection));
     let [mut first, _pending, mut next, mut last] = [3, 4, 5, 6].map(|id| {
         let mut h = consumer(&mut memory, id);
-        ask(&mut memory, &mut h, "GETDEL job\r\n");
+        ask(&mut memory, &mut h, "LPOP jobs 9\r\n");
         h
     });
     first.answer(outcome);
@@ -276,19 +287,6 @@ fn unknown_write_outcome_does_not_reset_the_memory_wait_timeout() {
 #[test]
 fn error_reply_resets_the_timeout_of_writes_waiting_for_memory() {
     assert_eq!(reply_to_the_last_in_line(Outcome::Reply("-WRONGTYPE it is a list\r\n".into())), "");
-}
-
-#[test]
-fn shared_estimate_of_reply_sizes_expires_after_a_minute() {
-    let (mut memory, _holders) = full_room();
-    let mut h = consumer(&mut memory, 3);
-    h.now.mono += 61_000_000;
-    send(&mut memory, &mut h, "GETDEL nothing\r\n");
-    while h.connection.output().is_empty() {
-        h.now.mono = h.connection.wake_at().unwrap();
-        drive(&mut memory, &mut h);
-    }
-    assert_eq!(h.text(), "$-1\r\n");
 }
 
 #[test]

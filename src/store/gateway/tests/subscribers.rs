@@ -7,7 +7,7 @@ use crate::pubsub::{Delivery, Message, Scope, Topic};
 
 /// Advances the clock by `seconds`, and delivers a message with a payload of `bytes` bytes. Returns whether the
 /// connection stays open.
-fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
+pub(super) fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
     h.now.mono += seconds * 1_000_000;
     let topic = Topic::new(Scope::Channel, b"news");
     let message = Message { channel: topic.clone(), payload: vec![0; bytes].into() };
@@ -119,5 +119,27 @@ fn cluster_clients_do_not_count_pubsub_subscribers_twice() {
         let roles = [Role::Leader, Role::Follower];
         assert_eq!(roles.map(|role| reports(role, false)), expected, "{handshake:?}");
         assert_eq!(roles.map(|role| reports(role, true)), [true; 2], "{handshake:?} in standalone mode");
+    }
+}
+
+#[test]
+fn write_whose_events_would_not_fit_is_refused_before_it_runs() {
+    let mut h = Harness::new();
+    (h.store, h.process.version) =
+        (KvStore::newest(1), raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL));
+    h.process.guards.memory_budget.limit = Some(1 << 20);
+    let alone = format!("DEL{}\r\n", " k".repeat(20_000));
+    let together = format!("MULTI\r\n{}EXEC\r\n", format!("DEL{}\r\n", " k".repeat(1_000)).repeat(20));
+    for (events, topics, is_refused) in
+        [("KEg", 1, true), ("KEg", 0, false), ("Kg", 1, false), ("KEx$", 1, false)]
+    {
+        h.say(format!("CONFIG SET notify-keyspace-events {events}\r\n"));
+        h.process.access.adopt(&h.catalog);
+        h.process.node.has_keyspace_audience = topics > 0;
+        for command in [&alone, &together] {
+            h.store_runs("SET k v");
+            let has_error = h.say(command).contains("would not fit into memory, and nothing was done");
+            assert_eq!((has_error, h.store.len()), (is_refused, is_refused.into()), "{events}");
+        }
     }
 }

@@ -26,14 +26,14 @@ use crate::glob;
 use crate::kv::encoding::{Done, Packer, Refused, Unpacker, fields};
 use crate::kv::limits::{CommandLimits, MAX_REPLY, old};
 use crate::kv::store::{KvStore, Libraries, Library, Shelf, Sources};
-use crate::kv::{Prefix, level, reply, table};
-use crate::pubsub::Scope;
+use crate::kv::{MessageLimit, Prefix, level, reply, table};
+use crate::pubsub::{Audience, Scope};
 use crate::replica::{Context, EXPIRED_BY_ENTRY, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
 pub(in crate::kv) const OPCODE: u8 = 0x42;
 
-const PUBLISH: u8 = 0x70;
+pub(in crate::kv) const PUBLISH: u8 = 0x70;
 const REMEMBER: u8 = 0x71;
 const FORGET: u8 = 0x72;
 const MAKE_ROOM: u8 = 0x73;
@@ -122,6 +122,16 @@ impl Effects {
     /// Returns the encoded size of the collected effects, in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns whether a node could not hold the messages that the effects cause for `audience`.
+    pub(crate) fn have_too_many_messages(&self, audience: &Audience) -> bool {
+        audience.message_limit().filter(|_| self.bytes >= MessageLimit::HARMLESS).is_some_and(
+            |(events, bytes)| {
+                let mut limit = MessageLimit::new(events, bytes);
+                !self.list.iter().all(|effect| limit.take(effect))
+            },
+        )
     }
 
     pub(crate) fn clear(&mut self) {

@@ -164,9 +164,6 @@ impl Tree {
         let result = change(&mut slot);
         if slot.is_occupied != was_occupied || slot.leaf.bytes() != bytes {
             let added = isize::from(slot.is_occupied) - isize::from(was_occupied);
-            if slot.leaf.bytes() < bytes {
-                slot.leaf.trim();
-            }
             if added != 0 || slot.leaf.exceeds(4) || !slot.leaf.exceeds(1) {
                 self.settle(&path, added);
             }

@@ -312,3 +312,14 @@ fn repair_advises_importing_the_keys_of_a_replaced_shard() {
     world.run_for(2_000_000);
     assert_eq!(world.repair_with(&[1], &[]), Err(Advice::Rescue("g1:1".into())));
 }
+
+#[test]
+fn repair_stops_at_a_loss_that_its_first_plan_did_not_show() {
+    let (mut world, line) = (filled(2), Line { named: &[1], ..Line::default() });
+    let (shown, store) = (world.plan(&line).unwrap(), world.sites[1].store.fork_state().unwrap());
+    world.send(vec![world.sites[0].table().replan(vec![(Slots(3300, 3300), 1)])]);
+    world.run_for(2_000_000);
+    world.sites[1].store = store;
+    let refusal = shown.finish(shown.freeze(0).0, &world.plan(&line).unwrap(), &[1].into()).unwrap_err();
+    assert!(refusal.to_string().contains("the first plan did not show"), "{refusal}");
+}

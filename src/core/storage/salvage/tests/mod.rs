@@ -209,3 +209,11 @@ fn plan_refuses_directories_that_are_not_different_disks_of_one_history() {
     other.stop();
     assert_eq!(refusal(&[&first, &other.nodes[1].scan().unwrap()]), Mismatch::Histories(2));
 }
+
+#[test]
+fn bare_majority_of_directories_does_not_confirm_that_nothing_is_lost() {
+    let cluster = written();
+    let verdicts =
+        [&[0][..], &[0, 1], ALL].map(|nodes| cluster.plan(nodes)).map(|it| (it.is_proven, it.is_confirmed()));
+    assert_eq!(verdicts, [(false, false), (true, false), (true, true)]);
+}

@@ -9,10 +9,12 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use crate::command::{Flag, Group, NO_MEMORY, NO_REPLICAS, Pause};
-use crate::gateway::connection::{Connection, Step};
+use crate::gateway::connection::{Connection, NodeRequest, Step};
 use crate::gateway::process::{Options, OutputLimit};
+use crate::gateway::reply::Reply;
 use crate::gateway::table::CommandSpec;
-use crate::kv::script_flags;
+use crate::kv::{MessageLimit, TOO_MANY_MESSAGES, script_flags};
+use crate::replica::Catalog;
 use crate::time::Micros;
 
 /// A connection's copy of the node's input and output buffer limits, with the state for enforcing them.
@@ -92,6 +94,25 @@ impl Connection {
         }
     }
 
+    /// Replaces a write whose keyspace events this node could not hold by an entry that only returns an error. That
+    /// entry passes the write's session, so the retry of a write that has run still gets its first reply.
+    #[cold]
+    pub(in crate::gateway::connection) fn check_messages(&self, data: &mut NodeRequest, step: &Step<'_>) {
+        let process = step.context.process;
+        let has_audience = process.node.has_keyspace_audience && self.commands.has_scripts();
+        let Some(command) = data.request.command_mut().filter(|_| has_audience) else { return };
+        let catalog = process.access.catalog();
+        let events = catalog.get(Catalog::KEYSPACE_EVENTS);
+        if !MessageLimit::new(events, process.guards.memory_budget.room_for_messages()).admits(command)
+            && let Some(refusal) = self.recorded_refusal(
+                &Reply::error(&format!("{TOO_MANY_MESSAGES}: change fewer keys at a time")),
+                step,
+            )
+        {
+            *command = refusal;
+        }
+    }
+
     /// Refuses a command because of `busy-reply-threshold`, the memory limit or `min-replicas-to-write`. A
     /// script is told about the last two conditions through its `Terms` instead.
     pub(in crate::gateway::connection) fn check_guards(
@@ -118,7 +139,12 @@ impl Connection {
                 ));
             }
         }
-        if process.guards.lacks_memory.is_some() && spec.has(Flag::DenyOom) {
+        // Redis allows TTLs on a full server, and so does a node for as long as it can. But each new TTL takes memory.
+        let sets_ttl =
+            || spec.has(Flag::Write) && (spec.name.contains("expire") || spec.name.ends_with("getex"));
+        if process.guards.lacks_memory.is_some()
+            && (spec.has(Flag::DenyOom) || (process.guards.memory_budget.is_exhausted() && sets_ttl()))
+        {
             return Err(NO_MEMORY.into());
         }
         let writes = spec.has(Flag::Write)

@@ -5,23 +5,16 @@
 //! therefore predicts the length from its own recent replies, and reserves that much in the node's
 //! [`ClientMemory`](crate::gateway::connection::ClientMemory) before it sends the write.
 //!
-//! For example, four consumers send `LPOP jobs 1000` to a node whose budget has space for two replies. Two pops
-//! run at once. The other two wait in a FIFO queue (called `line` in the code), and each runs when an earlier
-//! reply has been read.
+//! A client does not wait for the replies of others while the process has free memory. For example, two consumers pop
+//! 14 MB each and then hang, which uses up the budget. The pop of a third consumer still runs, because that consumer has
+//! no unread reply. Only if memory is short too does the pop wait in a FIFO queue (called `line` in the code).
 //!
-//! Most writes reserve nothing, and so never wait for another client. These are the writes that return no data,
-//! and all writes of a connection whose recent replies were short.
-//!
-//! A new connection has no recent replies. Its prediction is what the same command has returned to other new
-//! connections ([`FirstReplies`]). Without such a reply the connection can only guess, and a guess delays a
-//! write for at most a second. Otherwise a pool of 500 connections would run its first scripts four at a time.
-
-use alloc::collections::BTreeMap;
+//! Most writes reserve nothing, and so never wait. These are the writes that return no data, and all writes of a
+//! connection whose recent replies were short. A new connection has no recent replies, and guesses by the command.
 
 use crate::gateway::connection::step::Held;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
-use crate::gateway::table::CommandId;
 use crate::kv::{self, Returns};
 use crate::replica::Request;
 use crate::time::Micros;
@@ -33,13 +26,6 @@ const SHORT: usize = 16 << 10;
 /// element, and `FIRST_MANY` for a command that returns many.
 const FIRST_ELEMENT: usize = 256 << 10;
 const FIRST_MANY: usize = 4 << 20;
-
-/// The maximum time that a write waits for a reservation whose size is only a guess. It is also how long a
-/// short reply on another new connection stays valid as a prediction.
-const GUESS_LASTS: Micros = 1_000_000;
-
-/// How long a long reply on another new connection stays valid as a prediction.
-const LONG_REPLY_LASTS: Micros = 60_000_000;
 
 /// A waiting write is refused if no reservation has been granted for this long, which means that the clients
 /// that hold the memory are not reading.
@@ -63,41 +49,8 @@ pub(in crate::gateway::connection) struct Forecast {
     expected: Option<usize>,
     /// The number of bytes currently reserved for the replies to pending writes.
     pub(in crate::gateway::connection) reserved: usize,
-    has_replied: bool,
-    /// Whether a reply was so long that it was streamed in chunks. The default size is then treated as a real
-    /// prediction, not as a guess that stops delaying the write after `GUESS_LASTS`.
-    was_in_chunks: bool,
-    /// The command and length of the connection's first reply, until `ClientMemory` collects them. `has_failed`
-    /// likewise reports whether the last write with a reservation was refused or has an unknown outcome.
-    pub(in crate::gateway::connection) first_reply: Option<(CommandId, usize)>,
+    /// Whether the last write with a reservation was refused or has an unknown outcome, until `ClientMemory` asks.
     pub(in crate::gateway::connection) has_failed: Option<bool>,
-}
-
-/// Predicts reply sizes for new connections. For each command, stores the length of its first reply on recent
-/// connections, and the time of the latest such reply.
-#[derive(Debug, Clone)]
-pub(in crate::gateway::connection) struct FirstReplies(BTreeMap<CommandId, (usize, Micros)>);
-
-impl FirstReplies {
-    pub(in crate::gateway::connection) const NONE: Self = Self(BTreeMap::new());
-
-    pub(in crate::gateway::connection) fn add(&mut self, command: CommandId, bytes: usize, now: Micros) {
-        let (known, at) = self.0.entry(command).or_default();
-        (*known, *at) = (bytes.max(*known / 2), now.max(*at));
-    }
-
-    /// Replaces the guessed size of `reservation` with the size that other new connections have seen, if that
-    /// is recent enough. Returns the predicted size if the reply is short enough to need no reservation.
-    pub(in crate::gateway::connection) fn inform(&self, reservation: &mut Reservation) -> Option<usize> {
-        let &(bytes, at) = self.0.get(&reservation.first_of?)?;
-        // A short reply stays valid only briefly as a prediction, because a list that was empty a moment ago
-        // may be full by now.
-        if at + if bytes <= SHORT { GUESS_LASTS } else { LONG_REPLY_LASTS } < reservation.asked_at {
-            return None;
-        }
-        (reservation.bytes, reservation.is_guess) = (if bytes > SHORT { bytes } else { 0 }, false);
-        (bytes <= SHORT).then_some(bytes)
-    }
 }
 
 impl Forecast {
@@ -105,33 +58,14 @@ impl Forecast {
     ///
     /// The prediction rises immediately but falls by only a quarter per reply, because a worker typically
     /// alternates between large pops and short acknowledgements.
-    pub(in crate::gateway::connection) fn answered(
-        &mut self,
-        command: Option<CommandId>,
-        reserved: u32,
-        reply: &Reply,
-    ) {
+    pub(in crate::gateway::connection) fn answered(&mut self, reserved: u32, reply: &Reply) {
         self.reserved -= reserved as usize;
         if reserved > 0 {
             self.has_failed = Some(reply.is_error() && super::once::leaves_open(reply.error_text()));
         }
         if !reply.is_error() {
-            self.note_first(command, reply.len());
-            self.has_replied = true;
             self.expected = Some(reply.len().max(self.expected.map_or(0, |bytes| bytes - bytes / 4)));
         }
-    }
-
-    pub(in crate::gateway::connection) fn note_first(&mut self, command: Option<CommandId>, bytes: usize) {
-        if !self.has_replied {
-            self.first_reply = command.zip(Some(bytes));
-        }
-    }
-
-    /// Adopts a prediction from other connections if this connection has none, so that its next writes need not
-    /// ask the budget again.
-    pub(in crate::gateway::connection) fn adopt(&mut self, bytes: usize) {
-        self.expected.get_or_insert(bytes);
     }
 
     fn bytes_to_reserve(&self, returns: Returns) -> usize {
@@ -160,10 +94,6 @@ pub(in crate::gateway::connection) struct Reservations {
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Reservation {
     pub(in crate::gateway::connection) bytes: usize,
-    /// The command by which to look up a prediction in `FirstReplies`. Set only if the connection has no
-    /// prediction of its own.
-    first_of: Option<CommandId>,
-    is_guess: bool,
     pub(in crate::gateway::connection) is_granted: bool,
     /// The connection's ticket number in the queue for reservations, once it has joined that queue.
     pub(in crate::gateway::connection) ticket: Option<u64>,
@@ -224,11 +154,8 @@ impl Connection {
             return Admission::Now(Some(0));
         }
         let Some(next) = &mut reservations.next else {
-            let is_guess = self.queue.forecast.expected.is_none() && !self.queue.forecast.was_in_chunks;
             reservations.next = (self.queue.forecast.reserved < reservations.most).then_some(Reservation {
                 bytes,
-                first_of: self.current.command.filter(|_| is_guess),
-                is_guess,
                 is_granted: false,
                 ticket: None,
                 grants: 0,
@@ -244,9 +171,7 @@ impl Connection {
         if is_abandoned || (!next.is_granted && now - next.moved_at >= STANDSTILL) {
             return Admission::Refused;
         }
-        if next.is_guess && !next.is_granted && now - next.asked_at >= GUESS_LASTS {
-            next.bytes = 0;
-        } else if !next.is_granted {
+        if !next.is_granted {
             next.checked_at = now;
             return Admission::Later;
         }
@@ -260,12 +185,15 @@ impl Connection {
     /// discards its prediction and allows only one pending command with a potentially long reply.
     pub(in crate::gateway) fn note_reply_in_chunks(&mut self) {
         self.queue.narrow_window();
-        (self.queue.forecast.expected, self.queue.forecast.was_in_chunks) = (None, true);
+        self.queue.forecast.expected = None;
     }
 
     /// Refuses a write that got no memory reservation, together with the rest of its pipeline.
     #[cold]
-    pub(in crate::gateway::connection) fn refuse_for_memory(&mut self, data: &NodeRequest) {
+    pub(in crate::gateway::connection) fn refuse_for_memory(&mut self, data: &NodeRequest, step: &Step<'_>) {
+        if !self.inbound.has_ended {
+            step.context.process.counters.standstill_at.set(Some(step.now.mono));
+        }
         self.begin_refusal();
         self.reject(Reply::error(NO_MEMORY));
         // Close the connection if the refused transaction has already changed subscriptions, because that

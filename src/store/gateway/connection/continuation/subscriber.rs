@@ -26,7 +26,7 @@ use bytes::Bytes;
 use crate::codec::resp::write;
 use crate::gateway::connection::action::Action;
 use crate::gateway::connection::replies::queue::Stamp;
-use crate::gateway::connection::step::Phase;
+use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply, number};
 use crate::pubsub::{Delivery, Interest, Scope, Topic};
@@ -38,9 +38,12 @@ use crate::time::{Micros, Now};
 /// counting its name.
 const PER_SUBSCRIPTION: usize = 384;
 
-/// The maximum number of subscriptions that are removed in one step when a connection unsubscribes from
-/// everything.
-const ROUND: usize = 4096;
+/// The maximum number of subscriptions that are selected at a time when a connection unsubscribes from everything.
+const BATCH: usize = 4096;
+
+/// The maximum number of subscriptions that change in one step, outside of a transaction. A command with more takes
+/// several rounds, between which other clients run.
+const ROUND: usize = 512;
 
 /// A pub/sub message to be delivered to many connections. It is encoded at most once per protocol version.
 #[derive(Debug)]
@@ -99,13 +102,35 @@ pub(in crate::gateway) struct Subscriber {
 #[derive(Debug)]
 pub(crate) struct Change {
     scope: Scope,
+    /// The names for this round, and those for later rounds.
     names: Vec<Bytes>,
+    later: Vec<Bytes>,
     listens: bool,
     is_node_notified: bool,
     /// For UNSUBSCRIBE, the log index of the last message that is still delivered.
     last: LogIndex,
     /// Whether more subscriptions remain to be removed after this batch of `names`.
     goes_on: bool,
+}
+
+impl Change {
+    fn new(scope: Scope, names: Vec<Bytes>, listens: bool, goes_on: bool) -> Self {
+        Self {
+            scope,
+            names,
+            later: Vec::new(),
+            listens,
+            is_node_notified: false,
+            last: LogIndex::MAX,
+            goes_on,
+        }
+    }
+
+    /// Returns the first request of a round.
+    fn into_request(self) -> NodeRequest {
+        let request = if self.listens { Request::ReadIndex } else { Request::Barrier };
+        NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(Box::new(self)))
+    }
 }
 
 impl Subscriber {
@@ -144,8 +169,8 @@ impl Subscriber {
     /// Applies a SUBSCRIBE or UNSUBSCRIBE, and returns the bytes for the client: the confirmations and the
     /// buffered messages. New subscriptions receive the messages after `index`.
     ///
-    /// For UNSUBSCRIBE, buffered messages up to the index `last` are written before the confirmations. All
-    /// other buffered messages follow the confirmations, if the connection is still subscribed to their topics.
+    /// For UNSUBSCRIBE, buffered messages up to the index `last` are written before the confirmations. The
+    /// caller releases all other buffered messages after the command's last confirmation.
     fn change(
         &mut self,
         Change { scope, names, listens, last, .. }: Change,
@@ -183,7 +208,6 @@ impl Subscriber {
             let [channels, patterns, shards] = self.topics.each_ref().map(BTreeMap::len);
             number(&mut out, if scope == Scope::Shard { shards } else { channels + patterns } as u64);
         }
-        self.release(&mut out);
         out
     }
 }
@@ -232,21 +256,20 @@ impl Connection {
         listens: bool,
         names: &[Bytes],
     ) -> NodeRequest {
-        let goes_on = names.is_empty() && self.subscriptions()[scope as usize] > ROUND;
+        let goes_on = names.is_empty() && self.subscriptions()[scope as usize] > BATCH;
         let names = match (names, &self.subscriber) {
-            ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().take(ROUND).cloned().collect(),
+            ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().take(BATCH).cloned().collect(),
             _ => names.iter().map(|name| Bytes::copy_from_slice(name)).collect(),
         };
-        let change =
-            Box::new(Change { scope, names, listens, is_node_notified: false, last: LogIndex::MAX, goes_on });
-        let request = if listens { Request::ReadIndex } else { Request::Barrier };
-        NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(change))
+        Change::new(scope, names, listens, goes_on).into_request()
     }
 
     /// Starts a SUBSCRIBE or UNSUBSCRIBE when its first request is sent. Begins buffering messages, and tells
     /// the node about the new or departing subscriptions.
     pub(in crate::gateway) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
-        self.subscriber.get_or_insert_default().held = Some(Vec::new());
+        self.subscriber.get_or_insert_default().held.get_or_insert_default();
+        change.later = change.names.split_off(change.names.len().min(ROUND));
+        self.slice.add_subscriptions(change.names.len());
         if change.listens {
             self.notify_node(change, step);
         } else if step.context.process.relays {
@@ -263,6 +286,7 @@ impl Connection {
                 "ERR too many subscriptions to end within a transaction: send this outside of one",
             );
         }
+        self.slice.add_subscriptions(change.names.len());
         self.notify_node(&mut change, step);
         let reply = self.subscriber.get_or_insert_default().change(change, 0, self.protocol);
         self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
@@ -314,13 +338,22 @@ impl Connection {
                 return self.close_after_replies();
             }
         };
-        let next = (change.goes_on && self.phase == Phase::Open).then_some(change.scope);
-        let reply = self.subscriber.get_or_insert_default().change(*change, index, self.protocol);
+        let rest =
+            Change::new(change.scope, core::mem::take(&mut change.later), change.listens, change.goes_on);
+        let subscriber = self.subscriber.get_or_insert_default();
+        let mut reply = subscriber.change(*change, index, self.protocol);
+        if rest.names.is_empty() {
+            subscriber.release(&mut reply);
+        }
         self.queue.answer(number, Reply::Encoded(reply.into()));
         self.is_blocked = false;
         self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
-        match next {
-            Some(scope) => self.next_round(self.change_subscriptions(scope, false, &[]), step),
+        let next = match rest.names.is_empty() {
+            true => rest.goes_on.then(|| self.change_subscriptions(rest.scope, false, &[])),
+            false => Some(rest.into_request()),
+        };
+        match next.filter(|_| self.phase == Phase::Open) {
+            Some(request) => self.held = Some(Held::Round(request)),
             None => {
                 self.review_subscriptions();
                 self.leave_moved_channels(step);
@@ -337,22 +370,14 @@ impl Connection {
         let names: Vec<_> =
             all.filter(|it| table.holder(crate::slot::of_key(it)) != table.own).cloned().collect();
         if !names.is_empty() {
-            let change = Change {
-                scope: Scope::Shard,
-                names,
-                listens: false,
-                is_node_notified: false,
-                last: LogIndex::MAX,
-                goes_on: false,
-            };
-            let confirmations = self.change_at_once(change, step);
+            let confirmations = self.change_at_once(Change::new(Scope::Shard, names, false, false), step);
             self.queue.answered(self.protocol, Stamp::default(), confirmations);
         }
     }
 
     /// Sends an additional request for the current command, without counting the command again in the
     /// statistics.
-    fn next_round(&mut self, request: NodeRequest, step: &mut Step<'_>) {
+    pub(in crate::gateway::connection) fn next_round(&mut self, request: NodeRequest, step: &mut Step<'_>) {
         let counted = core::mem::take(&mut self.current);
         self.send_batch(step);
         self.start(request, false, step);

@@ -6,8 +6,8 @@
 //!   because the client can send its commands again. When it exceeds the budget, the largest connections are
 //!   evicted.
 //! * *Owed* memory is the replies to writes, which must not be dropped. It may take half of the budget. Beyond
-//!   that, writes with long replies wait in a FIFO queue until earlier replies have been read
-//!   (`admission/reservation.rs`).
+//!   that, a write with a long reply waits until its own client has read its earlier replies. If the process is
+//!   short of memory, the write waits for the other clients too (`admission/reservation.rs`).
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,7 +16,6 @@ use core::mem;
 
 use super::memory::LONG;
 use crate::gateway::connection::Connection;
-use crate::gateway::connection::admission::reservation::FirstReplies;
 use crate::gateway::connection::step::Phase;
 use crate::time::{Micros, Now};
 
@@ -37,8 +36,19 @@ pub(in crate::gateway::connection) struct Share {
     /// The bytes charged against the part of the budget for replies to writes: `owed` plus the connection's
     /// reservations, capped at half of that part.
     committed: usize,
+    /// The bytes that the connection has reserved, without a cap.
+    reserved: usize,
     /// The connection's ticket number in the queue for reservations, if it is waiting.
     ticket: Option<u64>,
+}
+
+/// A request for a reservation.
+#[derive(Debug, Clone, Copy)]
+struct Claim {
+    connection: u64,
+    bytes: usize,
+    /// Whether the connection has neither unread replies to writes nor other reservations.
+    owes_nothing: bool,
 }
 
 /// A shared budget for the [memory](Connection::memory) of all connections. The first 16 KiB of each connection
@@ -62,13 +72,14 @@ pub struct ClientMemory {
     /// An upper bound on the evictable bytes really in use, with shared buffers counted once: the exact amount
     /// at the last call of `victims`, plus all growth since.
     bound: usize,
-    /// The sum of `owed` over the [`Share`] of every connection. `committed` is the corresponding sum of that
-    /// field.
+    /// The sums of these fields over the [`Share`] of every connection.
     owed: usize,
     committed: usize,
-    /// The FIFO queue of connections that wait for a reservation. Maps each ticket number to the connection's
-    /// id and the requested bytes.
-    line: BTreeMap<u64, (u64, usize)>,
+    reserved: usize,
+    /// The sum of `owed` and `reserved` for which the process has free memory, whatever the budget says.
+    affordable: usize,
+    /// The FIFO queue of connections that wait for a reservation, by ticket number.
+    line: BTreeMap<u64, Claim>,
     /// The number of tickets issued so far. `grants` counts the reservations granted in queue order.
     tickets: u64,
     grants: u64,
@@ -77,7 +88,6 @@ pub struct ClientMemory {
     /// The queue then still advances by a few writes per request timeout. That must not count as progress, or
     /// the waiting writes would not time out.
     is_failing: bool,
-    first_replies: FirstReplies,
     hard_limit: usize,
     /// The earliest time of the next search for stalled connections, and the value of `owed` that remained
     /// after the last search.
@@ -93,11 +103,12 @@ impl ClientMemory {
             bound: 0,
             owed: 0,
             committed: 0,
+            reserved: 0,
+            affordable: 0,
             line: BTreeMap::new(),
             tickets: 0,
             grants: 0,
             is_failing: false,
-            first_replies: FirstReplies::NONE,
             hard_limit: usize::MAX,
             searched: (0, 0),
         }
@@ -121,6 +132,17 @@ impl ClientMemory {
     /// waiting for a minute of silence.
     pub fn set_hard_limit(&mut self, bytes: usize) {
         self.hard_limit = bytes;
+    }
+
+    /// Says by how many bytes the process may still grow. Call this whenever that has been measured. While its reply
+    /// fits, a client without unread replies need not wait for the replies of others. By default nothing is free.
+    ///
+    /// Unread replies are admitted only up to `most` bytes, which must not exceed any later [hard
+    /// limit](Self::set_hard_limit). They would otherwise be dropped when other clients take the free memory.
+    pub fn set_free_memory(&mut self, bytes: usize, most: usize) {
+        // A reply is copied on its way to the connection, and may be longer than predicted.
+        let more = (bytes / 4).min(most.saturating_sub(self.owed) / 2);
+        self.affordable = if more == 0 { 0 } else { self.owed + more };
     }
 
     /// Returns an upper bound on the number of bytes in use.
@@ -158,6 +180,11 @@ impl ClientMemory {
         self.committed == 0 || self.committed.saturating_add(bytes.min(self.most_of_one())) <= self.room()
     }
 
+    /// Returns whether free memory lets `claim` pass the budget and the queue.
+    fn can_afford(&self, claim: &Claim) -> bool {
+        claim.owes_nothing && self.owed + self.reserved + claim.bytes <= self.affordable
+    }
+
     /// Recomputes the memory charged to a connection, and grants its reservation if it is first in the queue
     /// and fits. Call [`Connection::wake_at`] afterwards, because a granted reservation needs a step.
     pub fn count(&mut self, connection: &mut Connection) {
@@ -178,24 +205,20 @@ impl ClientMemory {
 
     /// Synchronizes a connection's reservations with the shared budget.
     ///
-    /// Collects what the connection has learned about reply sizes, charges the bytes that it has reserved, and
-    /// removes its ticket if it has stopped waiting. A requested reservation is granted if it is first in the
-    /// queue and fits, if the reply is predicted to be short, or if the connection is exempt. Otherwise the
-    /// connection joins the queue, or keeps its position.
+    /// Charges the bytes that the connection has reserved, and removes its ticket if it has stopped waiting. A requested
+    /// reservation is granted if it is first in the queue and fits, if the process can afford it, or if the connection
+    /// is exempt. Otherwise the connection joins the queue, or keeps its position.
     fn count_reservations(&mut self, connection: &mut Connection) {
         // Short replies need no reservation, so they could pile up without bound. While the memory for replies
         // to writes is used up, lower the output limit of a connection that has unread replies.
         let is_throttled = connection.counted.owed > 0 && self.committed >= self.room();
         connection.output_limit =
             connection.usual_output_limit().min(if is_throttled { UNCOUNTED_BYTES } else { usize::MAX });
-        let Connection { reservations: Some(reservations), counted: share, queue, id, modes, client, .. } =
+        let Connection { reservations: Some(reservations), counted: share, queue, id, modes, .. } =
             connection
         else {
             return;
         };
-        if let Some((command, bytes)) = queue.forecast.first_reply.take() {
-            self.first_replies.add(command, bytes, client.last_activity);
-        }
         self.is_failing = queue.forecast.has_failed.take().unwrap_or(self.is_failing);
         reservations.most = self.most_of_one().max(1);
         self.commit(share, queue.forecast.reserved);
@@ -205,18 +228,18 @@ impl ClientMemory {
         }
         let Some(next) = &mut reservations.next else { return };
         if !next.is_granted {
-            let short = self.first_replies.inform(next).inspect(|bytes| queue.forecast.adopt(*bytes));
+            let claim =
+                Claim { connection: *id, bytes: next.bytes, owes_nothing: share.owed + share.reserved == 0 };
             let is_first = self.line.first_key_value().is_none_or(|(first, _)| Some(*first) == ticket);
-            let is_its_turn = is_first && self.has_room_for(next.bytes);
-            if modes.is_exempt || short.is_some() || is_its_turn {
+            if modes.is_exempt || self.can_afford(&claim) || (is_first && self.has_room_for(next.bytes)) {
                 (next.is_granted, next.ticket) = (true, None);
-                self.grants += u64::from(is_its_turn && !self.is_failing);
+                self.grants += u64::from((is_first || ticket.is_some()) && !self.is_failing);
                 share.ticket.take().into_iter().for_each(|ticket| _ = self.line.remove(&ticket));
             } else {
                 let ticket = ticket.unwrap_or(self.tickets + 1);
                 (self.tickets, next.ticket, share.ticket) =
                     (self.tickets.max(ticket), Some(ticket), Some(ticket));
-                self.line.insert(ticket, (*id, next.bytes));
+                self.line.insert(ticket, claim);
             }
             next.follow_line(self.grants);
         }
@@ -243,13 +266,14 @@ impl ClientMemory {
     fn commit(&mut self, share: &mut Share, reserved: usize) {
         let bytes = (share.owed + reserved).min(self.most_of_one());
         self.committed = self.committed - mem::replace(&mut share.committed, bytes) + bytes;
+        self.reserved = self.reserved - mem::replace(&mut share.reserved, reserved) + reserved;
     }
 
-    /// Returns the id of the first connection in the queue if its reservation fits. The reservation is granted
+    /// Returns the id of the first connection in the queue that may go on. The reservation is granted
     /// when that connection is next [counted](Self::count).
     pub fn next_in_line(&self) -> Option<u64> {
-        let (_, &(id, bytes)) = self.line.first_key_value()?;
-        self.has_room_for(bytes).then_some(id)
+        let first = Some(self.line.first_key_value()?.1).filter(|it| self.has_room_for(it.bytes));
+        first.or_else(|| self.line.values().find(|it| self.can_afford(it))).map(|it| it.connection)
     }
 
     /// Returns the part of the budget that is left for evictable memory after the replies to writes. This is

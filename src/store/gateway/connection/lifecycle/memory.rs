@@ -55,7 +55,9 @@ impl Connection {
     pub(in crate::gateway::connection) fn long_bytes(&self) -> usize {
         let command = match &self.held {
             Some(Held::Request(request)) => request.bytes,
-            _ if self.inbound.parser.is_in_array() && self.wants_input() => self.input_bytes(),
+            _ if self.inbound.parser.is_in_array() && (self.wants_input() || self.slice.is_queued) => {
+                self.input_bytes()
+            }
             _ => 0,
         };
         let request = command + self.transaction.as_ref().map_or(0, |it| it.memory());
@@ -72,6 +74,8 @@ impl Connection {
     /// This prevents a deadlock: many clients send a whole pipeline before they read, so each side would wait
     /// for the other. A closing connection that [owes a reply](Self::owes_reply) discards such input.
     pub fn may_read_ahead(&self) -> bool {
-        (self.phase == Phase::Open || self.owes_reply()) && !self.inbound.has_ended
+        (self.phase == Phase::Open || self.owes_reply())
+            && !self.inbound.has_ended
+            && !self.has_enough_queued()
     }
 }

@@ -24,10 +24,14 @@ impl Connection {
             Phase::Closing if self.is_finished() || self.is_waiting() => return Some(0),
             // No timeout applies to a closing connection. It may still hold the request that refuses an
             // overlong `ONCE`, which can be sent once the output has drained.
-            Phase::Closing => return (self.held.is_some() && self.is_runnable()).then_some(0),
+            Phase::Closing => return (self.held.is_some() && self.has_drained()).then_some(0),
             // The output has drained, so the commands that were waiting for it can run immediately.
-            Phase::Open if self.is_runnable() => return Some(0),
+            Phase::Open if self.has_drained() => return Some(0),
             Phase::Open => {}
+        }
+        if self.slice.is_queued && self.queue.pending().is_empty() {
+            // The client is not silent while its input waits for a slice.
+            return self.login.deadline;
         }
         if let Some(Held::Paused(until, ..)) = self.held {
             return Some(until);
@@ -44,7 +48,7 @@ impl Connection {
     }
 
     /// Returns whether commands were stopped by a full output buffer, and that buffer has room again.
-    fn is_runnable(&self) -> bool {
+    fn has_drained(&self) -> bool {
         self.stopped_by_output && !self.has_much_output()
     }
 

@@ -249,7 +249,6 @@ impl Queue {
     /// Releases the memory reserved for the reply to a blocking command, which has found nothing to return so
     /// far.
     pub(in crate::gateway::connection) fn release_reserved(&mut self) {
-        self.forecast.note_first(self.places.front().and_then(|place| place.stamp.command), 0);
         self.places.iter_mut().filter_map(|place| place.reserved.as_mut()).for_each(|bytes| *bytes = 0);
         self.forecast.reserved = 0;
     }
@@ -338,7 +337,7 @@ impl Queue {
         if place.may_be_long {
             self.window.answered(reply.len());
             if let Some(reserved) = place.reserved.take() {
-                self.forecast.answered(place.stamp.command, reserved, &reply);
+                self.forecast.answered(reserved, &reply);
             }
         }
         place.reply = Some(reply);

@@ -299,6 +299,7 @@ impl Write for BitField {
         // write that needed the space fails with OVERFLOW FAIL.
         let grown = steps.filter_map(Step::written_len).max().filter(|&needed| needed > len);
         if let Some(needed) = grown {
+            db.check_extension(len, needed)?;
             db.overwrite(key, needed - 1, &[0]);
         }
         let (mut overflow, mut is_changed) = (Overflow::Wrap, false);

@@ -177,7 +177,9 @@ impl Write for SetBit {
 
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (Key(key), BitOffset(offset), bit) = arguments;
-        let old = db.text(key)?.and_then(|value| byte_of(value, offset));
+        let text = db.text(key)?.unwrap_or_default();
+        let (old, len) = (byte_of(text, offset), text.len());
+        db.check_extension(len, (offset / 8) as usize + 1)?;
         let mask = mask_of(offset);
         let was = old.unwrap_or_default() & mask != 0;
         // Skip the write and its keyspace event if the bit already has this value, unless the string must grow.

@@ -158,6 +158,7 @@ impl Write for SetRange {
             let end = usize::try_from(offset).ok().and_then(|offset| offset.checked_add(part.len()));
             let end =
                 end.filter(|&end| end <= db.command_limits().value).ok_or(CommandError::ValueTooLong)?;
+            db.check_extension(len, end)?;
             db.overwrite(key, end - part.len(), part);
             db.notify(Classes::STRING, "setrange", key);
             len = len.max(end);

@@ -58,6 +58,12 @@ impl DbMut<'_> {
         self.store.has(level)
     }
 
+    /// Fails if extending a string of `len` bytes to `end` bytes exceeds `command-max-growth`.
+    pub(crate) fn check_extension(&self, len: usize, end: usize) -> Result<(), crate::command::CommandError> {
+        let is_limited = self.has(crate::kv::level::LIMITED_GAPS);
+        self.command_limits().check_growth(if is_limited { end.saturating_sub(len) as u64 } else { 0 })
+    }
+
     pub(crate) const fn protocol(&self) -> Protocol {
         self.protocol
     }

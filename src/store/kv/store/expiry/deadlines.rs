@@ -9,7 +9,9 @@
 //! An index entry refers to its key by the key's hash, so it takes 16 bytes regardless of the key's length. Two
 //! keys with the same expiry time and the same hash share one entry.
 
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use crate::cow_map::CowMap;
 use crate::replica::defrag::{Pass, Walk};
@@ -79,11 +81,54 @@ fn split(&(joined, ()): &(u128, ())) -> (Millis, u64) {
     ((joined >> 64) as u64, joined as u64)
 }
 
+/// Builds the index from entries in any order, with hardly more memory than the index itself takes.
+///
+/// Inserting in sorted order fills each node of the index. One sorted list would double the memory until the last insert,
+/// so the entries are sorted in runs, whose blocks are freed while the runs are merged.
+#[derive(Default)]
+pub(crate) struct DeadlinesBuilder {
+    unsorted: Vec<(Millis, u64)>,
+    runs: Vec<Vec<Vec<(Millis, u64)>>>,
+}
+
+impl DeadlinesBuilder {
+    /// The number of entries in a run, and in one of its blocks.
+    const RUN: usize = 1 << 16;
+    const BLOCK: usize = 256;
+
+    /// Adds the key with the hash `place`, which expires at `deadline`.
+    pub(crate) fn push(&mut self, deadline: Millis, place: u64) {
+        self.unsorted.push((deadline, place));
+        if self.unsorted.len() == Self::RUN {
+            self.end_run();
+        }
+    }
+
+    fn end_run(&mut self) {
+        self.unsorted.sort_unstable();
+        self.runs.push(self.unsorted.chunks(Self::BLOCK).map(Vec::from).collect());
+        self.unsorted.clear();
+    }
+
+    pub(crate) fn finish(mut self) -> Deadlines {
+        self.end_run();
+        let mut runs: Vec<_> = self.runs.into_iter().map(|run| run.into_iter().flatten()).collect();
+        let numbers = 0..runs.len();
+        let mut next_of = |run: usize| runs[run].next().map(|entry| Reverse((entry, run)));
+        let (mut heads, mut all) =
+            (numbers.filter_map(&mut next_of).collect::<BinaryHeap<_>>(), Deadlines::default());
+        while let Some(Reverse(((deadline, place), run))) = heads.pop() {
+            all.insert(deadline, place);
+            heads.extend(next_of(run));
+        }
+        all
+    }
+}
+
 impl Deadlines {
     /// Builds the index from pairs of an expiry time and a key's hash, in any order.
-    pub(crate) fn of(mut all: Vec<(Millis, u64)>) -> Self {
-        // Inserting in sorted order fills each tree node, and touches little memory.
-        all.sort_unstable();
+    #[cfg(any(test, feature = "test-client"))]
+    pub(crate) fn of(all: Vec<(Millis, u64)>) -> Self {
         let mut deadlines = Self::default();
         all.into_iter().for_each(|(deadline, place)| deadlines.insert(deadline, place));
         deadlines
@@ -151,6 +196,15 @@ impl Deadlines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn builder_merges_its_runs_into_one_index() {
+        let (mut rng, mut builder) = (Rng::new(1), DeadlinesBuilder::default());
+        let all: Vec<_> =
+            (0..DeadlinesBuilder::RUN as u64 + 700).map(|place| (1 + rng.below(999), place)).collect();
+        all.iter().for_each(|(deadline, place)| builder.push(*deadline, *place));
+        assert!(builder.finish() == Deadlines::of(all));
+    }
 
     #[test]
     fn clock_offset_determines_which_key_expires_first() {

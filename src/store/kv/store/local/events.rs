@@ -67,6 +67,19 @@ impl Classes {
             .collect()
     }
 
+    /// Returns the most messages that the write `command` causes for one of its keys. For example, `SET k v EX 9` can
+    /// cause `new`, `set` and `expire`, each on two channels.
+    pub(in crate::kv) fn messages_for_key(self, command: &str) -> usize {
+        let has = |any: Self| usize::from(self.0 & any.0 != 0);
+        let types = Self(Self::ALL.0 & !(Self::GENERIC.0 | Self::EXPIRED.0 | Self::EVICTED.0));
+        let events = match command {
+            "DEL" | "UNLINK" => has(Self::GENERIC),
+            "MSET" | "MSETNX" => has(Self::NEW) + has(Self::STRING),
+            _ => has(Self::NEW) + has(types) + has(Self::GENERIC),
+        };
+        events * (has(Self::KEYSPACE) + has(Self::KEYEVENT))
+    }
+
     fn contain(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

@@ -19,14 +19,13 @@ use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL};
 use crate::kv::limits::{CommandLimits, MAX_VALUE};
 use crate::kv::store::access::database::{DATABASES, Database, DbIndex};
 use crate::kv::store::collection::{Assembly, IncomingLeaf, MAX_LEAF};
-use crate::kv::store::expiry::deadlines::Deadlines;
+use crate::kv::store::expiry::deadlines::DeadlinesBuilder;
 use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{HEADER, IncomingRecord, MAX_RECORD, PAGED_FROM, Record, TREE};
 use crate::kv::store::scripts::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
 use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{RestoreError, Restorer, StateMachine};
-use crate::time::Millis;
 
 /// An upper estimate of the bytes of memory that each byte of a snapshot needs when restored. The factor is
 /// above 1 because a short record also needs a slot in the tree, and leaves have free space.
@@ -51,7 +50,7 @@ struct Growing {
     records_left: u64,
     builder: Builder,
     /// The expiry times of the keys restored so far, each with the hash of its key.
-    deadlines: Vec<(Millis, u64)>,
+    deadlines: DeadlinesBuilder,
     /// The remaining fields of the database. Its tree and its expiry index are filled in by `finish`.
     database: Database,
 }
@@ -59,12 +58,13 @@ struct Growing {
 impl Growing {
     fn new(records_left: u64, swapped_at: u64) -> Self {
         let database = Database { swapped_at, ..Database::default() };
-        Self { records_left, builder: Builder::new(), deadlines: Vec::new(), database }
+        Self { records_left, builder: Builder::new(), deadlines: DeadlinesBuilder::default(), database }
     }
 
     fn finish(self) -> Database {
-        let deadlines = if planted!("snapshot-without-deadlines") { Vec::new() } else { self.deadlines };
-        Database { tree: self.builder.finish(), deadlines: Deadlines::of(deadlines), ..self.database }
+        let deadlines =
+            if planted!("snapshot-without-deadlines") { DeadlinesBuilder::default() } else { self.deadlines };
+        Database { tree: self.builder.finish(), deadlines: deadlines.finish(), ..self.database }
     }
 }
 
@@ -335,7 +335,7 @@ impl KvRestorer {
         database.bytes += record.counted();
         let deadline = record.meta().deadline;
         if deadline != 0 {
-            deadlines.push((deadline, place));
+            deadlines.push(deadline, place);
         }
         if record.large().is_some() {
             database.trees += 1;

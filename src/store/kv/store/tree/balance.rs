@@ -25,15 +25,19 @@ impl Leaf {
         4 * len > quarters * MAX || (len > 0 && 4 * bytes * (len + 1) > quarters * MAX_BYTES * len)
     }
 
-    /// Returns the index at which to split the leaf into two about equally full halves. Records with the same hash
-    /// stay together, so the result is `None` if all records have the same hash.
+    /// Returns the index at which to split the leaf. Records with the same hash stay together, so the result is `None`
+    /// if all records have the same hash.
+    ///
+    /// New keys spread evenly, so equal halves would grow in step. All leaves would then leave a size class together,
+    /// and nothing would reuse their blocks. The first part therefore gets between a third and two thirds.
     fn middle(&self) -> Option<usize> {
         // Even a tiny record uses up one of the leaf's slots.
         let weight = |at: usize| self.bytes_of(at).max(MAX_BYTES / MAX);
         let (total, mut sum) = ((0..self.len()).map(weight).sum::<usize>(), 0);
+        let twelfths = 4 + (self.hash(self.len() / 2) % 5) as usize;
         let is_in_first_half = |at: &usize| {
             sum += weight(*at);
-            2 * sum - weight(*at) <= total
+            12 * sum - 6 * weight(*at) <= twelfths * total
         };
         let half = (0..self.len()).take_while(is_in_first_half).count().max(1);
         let begins_run = |at: &usize| self.hash(at - 1) != self.hash(*at);

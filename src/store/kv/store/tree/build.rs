@@ -5,13 +5,16 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::leaf::{Leaf, MAX_BYTES};
-use super::{Child, Tree};
+use super::{Child, MAX, Tree};
 use crate::kv::store::record::Record;
 
-/// The number of records or children that the builder puts into a node, and the bytes that it puts into a leaf.
-/// Both are below the maximum, so that the next inserts do not split every leaf.
+/// The number of children that the builder puts into an inner node. It is below the maximum, so that the next inserts do
+/// not split every node.
 const BUILT: usize = 56;
-const BUILT_BYTES: usize = MAX_BYTES / 8 * 7;
+
+/// How full the builder makes its leaves in turn, in percent. A tree that has grown by inserts has about the same mix.
+/// Further inserts then keep the mix, so each block that a growing leaf frees is taken by another leaf.
+const FILLS: [usize; 12] = [41, 47, 52, 56, 60, 64, 68, 73, 78, 84, 90, 97];
 
 /// Builds a tree from sorted records, in time proportional to their number.
 pub(in crate::kv::store) struct Builder {
@@ -45,10 +48,9 @@ impl Builder {
             }
             self.has_collisions |= is_collision;
             let bytes = self.leaf.bytes() + Leaf::bytes_for(record.as_ref());
-            if !is_collision && (self.leaf.len() >= BUILT || bytes > BUILT_BYTES) {
-                // The next leaf will probably need as much space as this one.
-                let next = Leaf::with_capacity(self.leaf.bytes());
-                self.close_leaf(next);
+            let fill = FILLS[self.finished.len() % FILLS.len()];
+            if !is_collision && (100 * self.leaf.len() >= fill * MAX || 100 * bytes > fill * MAX_BYTES) {
+                self.close_leaf(Leaf::with_capacity(MAX_BYTES));
             }
         }
         self.leaf.push(hash, record);

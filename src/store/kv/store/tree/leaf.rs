@@ -11,8 +11,9 @@
 //! An insert moves only slots. A removal closes its gap at once, so a leaf never contains garbage. Records that
 //! are too long to be packed are stored *apart*, in allocations of their own.
 //!
-//! A leaf grows in steps of 1 KiB, because each step copies it. The defragmenter later shrinks it to the smallest
-//! size class of the allocator that fits.
+//! A leaf that grows takes the smallest size class of the allocator that fits. Otherwise it keeps its size, even when it
+//! is copied or loses records, because a block of another size would need a new page while its old page stays in use.
+//! Only the defragmenter shrinks leaves.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -32,9 +33,6 @@ const MAX_PACKED: usize = 640;
 
 /// The size in bytes above which a leaf is split. The first write to a leaf after a fork copies this much.
 pub(super) const MAX_BYTES: usize = 4096;
-
-/// The step in which a leaf grows, in bytes.
-const GROWTH: usize = 1024;
 
 /// The bytes of a leaf's allocation before its slots: the reference count and the head.
 const OVERHEAD: usize = size_of::<usize>() + size_of::<Head>();
@@ -92,11 +90,6 @@ impl Location {
 
 const _: () = assert!(MAX_PACKED < 1 << Location::LEN_BITS);
 
-/// Returns the size to allocate for a leaf of `bytes` that may go on growing.
-fn with_room(bytes: usize) -> usize {
-    if bytes <= GROWTH { bytes.next_power_of_two() } else { bytes.next_multiple_of(GROWTH) }
-}
-
 fn hash_of(slot: &[u8; SLOT]) -> u64 {
     slot.first_chunk().map_or(0, |hash| u64::from_le_bytes(*hash))
 }
@@ -140,7 +133,8 @@ impl Leaf {
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let mut apart = self.take_apart();
         let mut half = |range: Range<usize>| {
-            let mut half = Self::with_room_for(range.len(), range.clone().map(|at| self.bytes_of(at)).sum());
+            let mut half =
+                Self::with_capacity(OVERHEAD + range.clone().map(|at| self.bytes_of(at)).sum::<usize>());
             half.extend(self, range, &mut apart);
             half
         };
@@ -151,19 +145,9 @@ impl Leaf {
 
     /// Appends the records of `right`, which must sort after all others.
     pub(super) fn append(&mut self, mut right: Self) {
-        let mut both =
-            Self::with_room_for(self.len() + right.len(), self.bytes() + right.bytes() - 2 * OVERHEAD);
-        for leaf in [&mut *self, &mut right] {
-            let mut apart = leaf.take_apart();
-            both.extend(leaf, 0..leaf.len(), &mut apart);
-        }
-        *self = both;
-    }
-
-    /// Creates an empty leaf for `len` records that take `bytes` with their slots, and for one more of their average
-    /// size.
-    fn with_room_for(len: usize, bytes: usize) -> Self {
-        Self::with_capacity(with_room(OVERHEAD + bytes + bytes / len.max(1)))
+        self.reserve(right.bytes() - OVERHEAD);
+        let mut apart = right.take_apart();
+        self.extend(&right, 0..right.len(), &mut apart);
     }
 
     /// Takes the records that are stored apart out of a leaf that is about to be replaced. Cloning them instead would
@@ -324,11 +308,8 @@ impl Leaf {
     #[inline]
     fn reserve(&mut self, more: usize) -> &mut Body {
         let bytes = self.bytes() + more;
-        if bytes > self.capacity() {
-            self.reallocate(with_room(bytes));
-        } else if !self.0.is_unique() {
-            // A copy that need not grow gets no spare room, because a snapshot may hold the original for long.
-            self.reallocate(if more == 0 { bytes } else { self.capacity() });
+        if bytes > self.capacity() || !self.0.is_unique() {
+            self.reallocate(bytes.max(self.capacity()));
         }
         Arc::get_mut(&mut self.0).expect("the leaf has one owner")
     }
@@ -363,10 +344,9 @@ impl Leaf {
         new.header = head;
     }
 
-    /// Moves the leaf into a smaller allocation if it uses less than half of its own. The margin keeps a leaf from
-    /// moving back and forth between two sizes.
+    /// Moves the leaf into the smallest allocation that fits.
     pub(super) fn trim(&mut self) {
-        if 2 * size_class(self.bytes()) < self.capacity() {
+        if size_class(self.bytes()) < self.capacity() {
             self.reallocate(self.bytes());
         }
     }

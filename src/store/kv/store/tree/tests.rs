@@ -69,7 +69,7 @@ fn check(tree: &Tree, runs: bool) -> usize {
                 assert_eq!(at.records, leaf.len());
                 let records: usize = (0..leaf.len()).map(|at| leaf.bytes_of(at)).sum();
                 assert_eq!(leaf.bytes(), Leaf::with_capacity(0).bytes() + records, "a leaf has no garbage");
-                assert!(leaf.bytes() <= leaf.capacity() && leaf.capacity() <= 4 * leaf.bytes());
+                assert!(leaf.bytes() <= leaf.capacity() && (runs || leaf.capacity() <= 2 * MAX_BYTES));
                 // A split cannot balance both the count and the bytes, so it may miss either limit by a little.
                 assert!(runs || (!leaf.exceeds(5) && (is_root || leaf.len() > 0)));
                 1
@@ -236,6 +236,38 @@ fn leaf_that_cannot_be_split_stores_records_apart_when_it_runs_out_of_offsets() 
     let tree = builder.finish();
     assert!(tree.range(0).zip(0..).all(|((_, it), n)| it.key() == key(n) && it.payload() == [n as u8; 600]));
     assert_eq!((tree.len(), check(&tree, true)), (4_000, 1));
+}
+
+/// An allocator keeps the pages of a size class while any block in them lives. So the memory of a tree is the sum of
+/// the peaks of all classes, which is far above the tree's size if the leaves change their class in step.
+#[test]
+fn inserts_and_removals_after_a_load_leave_few_blocks_that_no_leaf_reuses() {
+    let (key, hash) = (|n: u64| u128::from(n).to_le_bytes(), |n| Rng::new(n).next_u64());
+    let (mut numbers, mut builder): (Vec<u64>, _) = ((0..20_000).collect(), Builder::new());
+    numbers.sort_by_key(|n| hash(*n));
+    numbers.into_iter().for_each(|n| assert!(builder.push(hash(n), record(&key(n), &[0; 100]))));
+    let (mut tree, mut peaks) = (builder.finish(), BTreeMap::new());
+    let mut memory = |tree: &Tree| {
+        let mut sizes = BTreeMap::new();
+        for (leaf, _) in leaves(&tree.root.node, false) {
+            let size = *sizes
+                .entry(leaf.capacity())
+                .and_modify(|it| *it += leaf.capacity())
+                .or_insert(leaf.capacity());
+            peaks.entry(leaf.capacity()).and_modify(|it| *it = size.max(*it)).or_insert(size);
+        }
+        peaks.values().sum::<usize>()
+    };
+    for first in (20_000..30_000).step_by(500) {
+        let each = memory(&tree) / tree.len();
+        assert!(each <= 165, "{each} bytes for each of {first} keys");
+        (first..first + 500).for_each(|n| put(&mut tree, hash(n), &key(n), &[0; 100]));
+    }
+    let full = memory(&tree);
+    for first in (0..30_000).step_by(1_000) {
+        (first..first + 1_000).for_each(|n| drop(remove(&mut tree, hash(n), &key(n))));
+        assert!(memory(&tree) <= full + full / 25, "{} of {full} after {first} removals", memory(&tree));
+    }
 }
 
 #[test]
