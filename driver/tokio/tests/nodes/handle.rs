@@ -142,7 +142,7 @@ async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
     site.disks[2] = memory::Disk::default();
     let advice = site.start::<0>(3).ended().await.unwrap_err().to_string();
     assert!(
-        advice.contains("Handle::remove(3), and then add_learner") && !advice.contains("quorate "),
+        advice.contains("Handle::remove(3), then start it with") && !advice.contains("quorate "),
         "{advice}"
     );
 
