@@ -47,7 +47,7 @@ def test_a_write_with_too_many_events_is_refused_and_its_subscribers_stay():
         client, keys = nodes.connect(1), [f"k{n}" for n in range(50_000)]
         assert client("CONFIG SET notify-keyspace-events Kg") == "+OK"
         assert client("MSET", *(word for key in keys for word in (key, 1))) == "+OK"
-        assert client("CONFIG SET memory-limit 1mb") == "+OK"
+        assert client("CONFIG SET memory-limit 1mb maxmemory-clients 64mb") == "+OK"
         client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE __keyspace@0__:news\r\n")
         assert b"__keyspace@0__:news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
         script = "for n = 0, 49999 do redis.call('del', 'k' .. n) end return 7"
