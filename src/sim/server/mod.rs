@@ -235,11 +235,7 @@ impl Run {
         // down and need different memory limits.
         let (has_collections, begins_at_level_0) = (seed % 5 == 4, seed % 10 == 9);
         if begins_at_level_0 {
-            // Only the processes that founded a cluster upgrade its version automatically. Restart all nodes,
-            // so that the cluster stays at feature level 0.
-            cluster.run_until(PATIENCE, |cluster| cluster.leader().is_some())?;
-            cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
-            cluster.start_all()?;
+            Self::prevent_automatic_upgrade(&mut cluster)?;
         }
         let is_raised = |cluster: &mut Cluster<KvStore>| {
             let replica = cluster.leader().and_then(|leader| cluster.replica(leader));
@@ -266,6 +262,24 @@ impl Run {
         }
         run.is_busy = true;
         Ok(run)
+    }
+
+    /// Keeps a new cluster at its first version. A node that starts with only the founding entry upgrades the
+    /// cluster after its first commit as leader, so all nodes restart whenever one has stored a second entry.
+    fn prevent_automatic_upgrade(cluster: &mut Cluster<KvStore>) -> Checked<()> {
+        let has_second_entry = |cluster: &Cluster<KvStore>, node: &NodeId| {
+            cluster.status(*node).and_then(|status| status.raft).is_some_and(|raft| raft.persisted > 1)
+        };
+        let mut new = cluster.nodes();
+        while !new.is_empty()
+            && cluster
+                .run_until(PATIENCE, |cluster| new.iter().any(|node| has_second_entry(cluster, node)))?
+        {
+            new.retain(|node| !has_second_entry(cluster, node));
+            cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
+            cluster.start_all()?;
+        }
+        Ok(())
     }
 
     /// Upgrades the cluster to the newest cluster version, with `level` as the store's feature level.
