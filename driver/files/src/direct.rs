@@ -9,7 +9,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use memmap2::MmapMut;
@@ -17,6 +16,7 @@ use quorate_core::storage::{DiskError, DiskOp, DiskReply, FileName};
 
 use super::errors::classify;
 use crate::directory::{Files, ZERO_CHUNK};
+use crate::sys;
 
 /// The size of the write buffer in bytes. It equals one huge page, so that a write comes from contiguous
 /// physical memory.
@@ -48,14 +48,11 @@ impl Direct {
     /// Opens the segment `name` for direct I/O. Returns `None` if direct I/O is unavailable, in which case the
     /// caller should write through the page cache.
     pub fn open(disk: &Files, name: FileName) -> Option<Self> {
-        Self::of(disk, name, open(&disk.path(name))?)
+        Self::of(disk, name, sys::open_direct(&disk.path(name))?)
     }
 
     fn of(disk: &Files, name: FileName, file: File) -> Option<Self> {
-        let (buffer, page) = (MmapMut::map_anon(BUFFER).ok()?, rustix::param::page_size());
-        // Huge pages are only an optimization, so a failure is ignored.
-        #[cfg(target_os = "linux")]
-        let _ = buffer.advise(memmap2::Advice::HugePage);
+        let (buffer, page) = (sys::aligned_buffer(BUFFER).ok()?, sys::page_size());
         Some(Self {
             disk: disk.clone(),
             name,
@@ -78,7 +75,7 @@ impl Direct {
     /// Switches the writer to the segment `name`. Call [flush](Self::flush) first. The buffer is reused,
     /// because allocating a new buffer would delay the next write.
     pub fn reopen(self, name: FileName) -> Option<Self> {
-        Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
+        Some(Self { file: sys::open_direct(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
     }
 
     /// Buffers the record `data` at `offset`, followed by `zeros` bytes of padding. The padding must be at most
@@ -125,7 +122,7 @@ impl Direct {
                 self.buffer[..self.len].copy_from_slice(&earlier);
                 Ok(())
             }
-            _ => Err(classify(Some(self.name), &rustix::io::Errno::IO.into())),
+            _ => Err(DiskError::Io(Some(self.name), sys::DEVICE_FAILED)),
         }
     }
 
@@ -137,7 +134,7 @@ impl Direct {
         let pages = &mut self.buffer[..(self.due - self.start) as usize];
         pages[self.len..].fill(0);
         self.fell_back = false;
-        match self.file.write_all_at(pages, self.start) {
+        match sys::write_all_at(&self.file, pages, self.start) {
             // `O_DIRECT` rejected the alignment: the device's blocks are larger than a page, or a short write
             // ended in the middle of a block. Fall back to the page cache.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
@@ -154,24 +151,6 @@ impl Direct {
     }
 }
 
-/// Opens `path` with `O_DIRECT`, but only on ext4 and XFS. Other file systems ignore the flag or give it
-/// different semantics.
-#[cfg(target_os = "linux")]
-fn open(path: &std::path::Path) -> Option<File> {
-    use rustix::fs::{FsWord, Mode, OFlags};
-
-    const EXT4: FsWord = 0xef53;
-    const XFS: FsWord = 0x5846_5342;
-    let file =
-        rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
-    matches!(rustix::fs::fstatfs(&file).ok()?.f_type, EXT4 | XFS).then(|| file.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn open(_: &std::path::Path) -> Option<File> {
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,7 +165,8 @@ mod tests {
             let disk = Files::open(dir.path()).unwrap();
             let (path, mut expected) = (disk.path(FILE), vec![b'x'; 4 * BUFFER]);
             std::fs::write(&path, &expected).unwrap();
-            let file = open(&path).unwrap_or_else(|| File::options().write(true).open(&path).unwrap());
+            let file =
+                sys::open_direct(&path).unwrap_or_else(|| File::options().write(true).open(&path).unwrap());
             let mut direct = Direct::of(&disk, FILE, file).unwrap();
             let mut offset = 128 * rng.below(100) as usize;
             while offset < 2 * BUFFER {

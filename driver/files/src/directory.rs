@@ -10,9 +10,9 @@ mod damaged;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
@@ -24,6 +24,7 @@ use crate::directory_lock::{DirectoryLock, LockError, UNFINISHED};
 use crate::errors::{Failed, classify, sync};
 use crate::history;
 use crate::space::{self, Reclaimer};
+use crate::sys::{self, Directory};
 
 /// The default length of a log segment, in bytes.
 #[doc(hidden)]
@@ -38,10 +39,6 @@ pub(crate) const ZERO_CHUNK: usize = 256 << 10;
 /// The number of zero bytes written between two fsyncs while zeroing a file. One large fsync at the end would
 /// delay the fsyncs of the log.
 const ZERO_SYNC: u64 = 4 << 20;
-
-/// The maximum number of slices passed to one vectored write. 1,024 is the lowest limit among the POSIX systems
-/// in use.
-const MAX_SLICES: usize = 1024;
 
 /// The source of writes of zeros. An array in a static would be stored in the executable, byte for byte.
 pub(crate) static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZERO_CHUNK]);
@@ -59,7 +56,7 @@ pub struct Files {
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
-    directory: File,
+    directory: Directory,
     open: Mutex<BTreeMap<FileName, Arc<File>>>,
     /// Whether the directory may be modified. If false, only listing and reading are allowed.
     writable: bool,
@@ -114,7 +111,7 @@ impl Files {
     }
 
     fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {
-        let (path, directory) = (path.to_owned(), File::open(path)?);
+        let (path, directory) = (path.to_owned(), Directory::open(path)?);
         let open = Mutex::new(BTreeMap::new());
         let history = Arc::new(history::History::new(path.clone()));
         Ok(Self {
@@ -191,7 +188,7 @@ impl Files {
     pub fn perform(&self, op: &DiskOp) -> DiskResult {
         let done = |()| DiskReply::Done;
         if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
-            return Err(DiskError::Io(None, rustix::io::Errno::ROFS.raw_os_error()));
+            return Err(DiskError::Io(None, sys::READ_ONLY));
         }
         let in_folder =
             |file: &FileName, result: io::Result<()>| result.map(done).map_err(|e| classify(Some(*file), &e));
@@ -235,11 +232,9 @@ impl Files {
                 self.rename(*from, *to).map(done).map_err(|e| classify(Some(*from), &e))
             }
             DiskOp::Remove { file } => self.remove(*file).map(done).map_err(|e| classify(Some(*file), &e)),
-            DiskOp::SyncDirectory => {
-                self.shared.directory.sync_all().map(done).map_err(|e| classify(None, &e))
-            }
+            DiskOp::SyncDirectory => self.shared.directory.sync().map(done).map_err(|e| classify(None, &e)),
             // A newer `quorate-core` may add operations. Fail them, so that they are never reported as done.
-            _ => Err(DiskError::Io(None, rustix::io::Errno::NOSYS.raw_os_error())),
+            _ => Err(DiskError::Io(None, sys::UNSUPPORTED)),
         }
     }
 
@@ -269,7 +264,7 @@ impl Files {
         for entry in fs::read_dir(&self.shared.path)? {
             let entry = entry?;
             let Some(name) = entry.file_name().to_str().and_then(FileName::parse) else { continue };
-            match entry.metadata() {
+            match sys::entry_metadata(&entry) {
                 Ok(data) if data.is_file() => files.push((name, data.len())),
                 Ok(_) => {}
                 // Another thread removed the file after its directory entry was read.
@@ -290,7 +285,7 @@ impl Files {
         let mut bytes = vec![0; there];
         let mut filled = 0;
         while filled < there {
-            match file.read_at(&mut bytes[filled..], offset + filled as u64) {
+            match sys::read_at(&file, &mut bytes[filled..], offset + filled as u64) {
                 Ok(0) => break,
                 Ok(n) => filled += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -302,18 +297,18 @@ impl Files {
     }
 
     fn create(&self, name: FileName) -> io::Result<()> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true).mode(0o600);
+        let mut options = sys::private_file();
+        options.read(true).write(true).create(true).truncate(true);
         let file = Arc::new(options.open(self.path(name))?);
         keep(&mut self.table(), name, &file);
         Ok(())
     }
 
     fn recycle(&self, from: FileName, to: FileName) -> io::Result<()> {
-        match fs::symlink_metadata(self.path(from)) {
+        match sys::link_count(&self.path(from)) {
             // The file has another hard link, for example in a backup, so its contents must not be overwritten.
             // Unlink it and create a new file instead.
-            Ok(there) if there.nlink() > 1 => self.remove(from)?,
+            Ok(2..) => self.remove(from)?,
             Ok(_) => return self.rename(from, to),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -324,8 +319,8 @@ impl Files {
     fn write_at(&self, name: FileName, offset: u64, data: &[Bytes]) -> io::Result<()> {
         let file = self.file(name)?;
         match data {
-            [one] => file.write_all_at(one, offset),
-            chunks => write_chunks(&file, offset, chunks),
+            [one] => sys::write_all_at(&file, one, offset),
+            chunks => sys::write_chunks(&file, offset, chunks),
         }
     }
 
@@ -335,7 +330,7 @@ impl Files {
         let (mut at, mut unsynced) = (offset, 0);
         while at < end {
             let chunk = (end - at).min(ZERO_CHUNK as u64);
-            file.write_all_at(&ZEROS[..chunk as usize], at)?;
+            sys::write_all_at(&file, &ZEROS[..chunk as usize], at)?;
             at += chunk;
             unsynced += chunk;
             if unsynced >= ZERO_SYNC {
@@ -355,7 +350,7 @@ impl Files {
 
     /// Returns the free space of the file system in bytes, or `None` if it cannot be determined.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        space::free_bytes(&self.shared.directory)
+        self.shared.directory.free_bytes()
     }
 
     /// Returns the length of the file `name` in bytes.
@@ -367,9 +362,8 @@ impl Files {
     /// Returns the offset of the first byte that is [reserved](Self::reserve) but not yet written, or the
     /// file's length if there is no such byte.
     pub(crate) fn written(&self, name: FileName) -> Result<u64, DiskError> {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Ok(open) = self.file(name)
-            && let Ok(hole) = rustix::fs::seek(&*open, rustix::fs::SeekFrom::Hole(0))
+            && let Some(hole) = sys::first_hole(&open)
         {
             return Ok(hole);
         }
@@ -379,13 +373,9 @@ impl Files {
     /// Asks the kernel to evict the byte range `from..to` of a file from the page cache. The range must already
     /// be fsynced.
     pub(crate) fn drop_from_cache(&self, name: FileName, from: u64, to: u64) {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if let (Ok(file), Some(len)) = (self.file(name), std::num::NonZeroU64::new(to - from)) {
-            // Evicting the pages is only an optimization, so a failure is ignored.
-            let _ = rustix::fs::fadvise(&*file, from, Some(len), rustix::fs::Advice::DontNeed);
+        if let (Ok(file), Some(len)) = (self.file(name), NonZeroU64::new(to - from)) {
+            sys::drop_from_cache(&file, from, len);
         }
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        let _ = (name, from, to);
     }
 
     /// Performs a [`DiskOp::ReadAt`] on the storage medium, for a job that reads a file from its start. The
@@ -406,8 +396,7 @@ impl Files {
     fn check_handle(&self, name: FileName) -> io::Result<()> {
         let mut open = self.table();
         let Some(handle) = open.get(&name) else { return Ok(()) };
-        let (used, named) = (handle.metadata()?, fs::metadata(self.path(name))?);
-        if (used.dev(), used.ino()) == (named.dev(), named.ino()) {
+        if sys::is_same_file(handle, &self.path(name))? {
             return Ok(());
         }
         open.remove(&name);
@@ -417,14 +406,10 @@ impl Files {
     /// Extends a file that ends at `offset` by `len` zero bytes. Uses `fallocate` where possible, which avoids
     /// writing the zeros, but makes the first fsync of each reserved block slower.
     pub(crate) fn reserve(&self, name: FileName, offset: u64, len: u64) -> DiskResult {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
         if self.length(name)? <= offset {
             let open = self.file(name).map_err(|e| classify(Some(name), &e))?;
-            match rustix::fs::fallocate(&*open, rustix::fs::FallocateFlags::empty(), offset, len) {
-                Ok(()) => return Ok(DiskReply::Done),
-                // The file system does not support `fallocate`, so fall back to writing zeros.
-                Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => {}
-                Err(error) => return Err(classify(Some(name), &error.into())),
+            if sys::reserve(&open, offset, len).map_err(|e| classify(Some(name), &e))? {
+                return Ok(DiskReply::Done);
             }
         }
         self.perform(&DiskOp::Zero { file: name, offset, len })
@@ -436,9 +421,12 @@ impl Files {
         }
         // Keep the replaced file open, so that its space is freed after the rename and outside the lock, as in
         // `remove`.
-        let replaced = self.file(to);
+        let replaced = self.hold_through_unlink(to);
         {
             let mut open = self.table();
+            if !sys::CAN_UNLINK_OPEN_FILES {
+                open.remove(&to);
+            }
             fs::rename(self.path(from), self.path(to))?;
             let moved = open.remove(&from);
             open.remove(&to);
@@ -446,24 +434,29 @@ impl Files {
                 keep(&mut open, to, &file);
             }
         }
-        self.free_space(replaced.ok());
+        self.free_space(replaced);
         Ok(())
     }
 
     fn remove(&self, name: FileName) -> io::Result<()> {
         self.shared.history.keep(name);
         // Keep the file open, so that the unlink returns quickly. Its space is then freed outside the lock.
-        let handle = self.file(name);
+        let handle = self.hold_through_unlink(name);
         let removed = {
             let mut open = self.table();
             open.remove(&name);
             fs::remove_file(self.path(name))
         };
-        self.free_space(handle.ok());
+        self.free_space(handle);
         match removed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
+    }
+
+    /// Returns a handle to a file that is about to be removed or replaced, if the system lets the file stay open.
+    fn hold_through_unlink(&self, name: FileName) -> Option<Arc<File>> {
+        if sys::CAN_UNLINK_OPEN_FILES { self.file(name).ok() } else { None }
     }
 
     /// Frees the space of a file that has been unlinked. This can be slow, so do not call it while the table of
@@ -498,40 +491,9 @@ fn make_directory(path: &Path) -> io::Result<()> {
     if !parent.is_dir() {
         make_directory(parent)?;
     }
-    match DirBuilder::new().mode(0o700).create(path) {
+    match sys::private_directory().create(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         Err(error) => Err(error),
-        Ok(()) => File::open(parent)?.sync_all(),
+        Ok(()) => Directory::open(parent)?.sync(),
     }
-}
-
-/// Writes all `chunks` in order, starting at `offset`. After a short write, the remainder is retried, which
-/// either succeeds or returns the underlying error.
-#[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
-fn write_chunks(file: &File, mut offset: u64, chunks: &[Bytes]) -> io::Result<()> {
-    let slices: Vec<IoSlice<'_>> = chunks.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();
-    let mut slices = slices;
-    let mut left = slices.as_mut_slice();
-    while !left.is_empty() {
-        let n = left.len().min(MAX_SLICES);
-        match rustix::io::pwritev(file, &left[..n], offset) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => {
-                offset += written as u64;
-                IoSlice::advance_slices(&mut left, written);
-            }
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
-fn write_chunks(file: &File, mut offset: u64, chunks: &[Bytes]) -> io::Result<()> {
-    for chunk in chunks {
-        file.write_all_at(chunk, offset)?;
-        offset += chunk.len() as u64;
-    }
-    Ok(())
 }

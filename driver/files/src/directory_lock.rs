@@ -2,14 +2,11 @@
 //! log would corrupt it. See row 17 of the manual's table of disk faults (`storage_rows`).
 
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::FlockOperation;
-use rustix::io::Errno;
-use rustix::process::{Pid, test_kill_process};
+use crate::sys::{self, HOW_TO_GET_ACCESS, Lock};
 
 /// The name of the lock file. The file contains the holder's process id, which is used in error messages.
 pub const NAME: &str = "lock";
@@ -57,7 +54,7 @@ impl fmt::Display for LockError {
             }
             Self::Directory { path, error } if error.kind() == ErrorKind::PermissionDenied => write!(
                 f,
-                "cannot use the data directory {}: {error}; give it and its files to this process's user with chown -R, or \
+                "cannot use the data directory {}: {error}; {HOW_TO_GET_ACCESS}, or \
                  name a directory that it can make or write to",
                 path.display()
             ),
@@ -94,10 +91,10 @@ impl DirectoryLock {
     /// that process where possible.
     pub fn take(directory: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: directory.to_owned(), error };
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let mut options = sys::private_file();
+        options.read(true).write(true).create(true).truncate(false);
         let mut file = options.open(directory.join(NAME)).map_err(failed)?;
-        lock(directory, &mut file, FlockOperation::NonBlockingLockExclusive)?;
+        lock(directory, &mut file, Lock::Exclusive)?;
         // Ignore write errors. The process id is only used in error messages, and a full disk must not prevent
         // a node from starting.
         let _ = file.set_len(0).and_then(|()| file.rewind());
@@ -114,15 +111,15 @@ impl DirectoryLock {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(LockError::Directory { path: directory.to_owned(), error }),
         };
-        lock(directory, &mut file, FlockOperation::NonBlockingLockShared)?;
+        lock(directory, &mut file, Lock::Shared)?;
         Ok(Some(Self { _file: file }))
     }
 }
 
-fn lock(directory: &Path, file: &mut File, how: FlockOperation) -> Result<(), LockError> {
-    match rustix::fs::flock(&*file, how) {
-        Ok(()) => Ok(()),
-        Err(Errno::WOULDBLOCK) => {
+fn lock(directory: &Path, file: &mut File, kind: Lock) -> Result<(), LockError> {
+    match sys::try_lock(file, kind) {
+        Ok(true) => Ok(()),
+        Ok(false) => {
             let mut text = String::new();
             // The holder's process id only improves the error message. If the holder has not written it yet,
             // the message omits it.
@@ -130,16 +127,14 @@ fn lock(directory: &Path, file: &mut File, how: FlockOperation) -> Result<(), Lo
             let holder = holder.filter(|&holder| is_another(holder));
             Err(LockError::Held { path: directory.to_owned(), holder })
         }
-        Err(error) => Err(LockError::Directory { path: directory.to_owned(), error: error.into() }),
+        Err(error) => Err(LockError::Directory { path: directory.to_owned(), error }),
     }
 }
 
 /// Returns whether `process` is the id of a running process other than the current one. A lock holder in
 /// another container has its own id namespace, so its id may match no process here, or even our own id.
 fn is_another(process: u32) -> bool {
-    let number = i32::try_from(process).ok().and_then(Pid::from_raw);
-    process != std::process::id()
-        && number.is_some_and(|number| test_kill_process(number) != Err(Errno::SRCH))
+    process != std::process::id() && sys::is_running(process)
 }
 
 #[cfg(test)]
@@ -154,12 +149,16 @@ mod tests {
         assert!(error.contains(dir.path().to_str().unwrap()), "{error}");
         // The lock file contains our own process id, so the holder is assumed to be in another container.
         assert!(error.contains("in use by another process, perhaps in another container"), "{error}");
-        std::fs::write(dir.path().join(NAME), format!("{}\n", std::os::unix::process::parent_id())).unwrap();
-        let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
-        assert!(
-            error.contains(&format!("in use by process {}", std::os::unix::process::parent_id())),
-            "{error}"
-        );
+        #[cfg(unix)]
+        {
+            std::fs::write(dir.path().join(NAME), format!("{}\n", std::os::unix::process::parent_id()))
+                .unwrap();
+            let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("in use by process {}", std::os::unix::process::parent_id())),
+                "{error}"
+            );
+        }
         drop(first);
         DirectoryLock::take(dir.path()).unwrap();
     }

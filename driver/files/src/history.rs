@@ -5,8 +5,7 @@
 //! copied. A retained file is only needed to recover to a time before it was given up. Nodes never read the
 //! folder, and errors in it never stop a node.
 
-use std::fs::{self, DirBuilder, File, Metadata};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{self, File, Metadata};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,6 +15,7 @@ use std::{io, thread};
 use quorate_core::storage::FileName;
 
 use super::space::{self, PLENTY};
+use super::sys::{self, Directory};
 
 pub const FOLDER: &str = "history";
 
@@ -64,8 +64,9 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 /// nothing if the folder does not exist.
 pub fn files(folder: &Path) -> impl Iterator<Item = (FileName, PathBuf, Metadata)> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries
-        .filter_map(|it| Some((FileName::parse(it.file_name().to_str()?)?, it.path(), it.metadata().ok()?)))
+    entries.filter_map(|it| {
+        Some((FileName::parse(it.file_name().to_str()?)?, it.path(), sys::entry_metadata(&it).ok()?))
+    })
 }
 
 impl History {
@@ -110,10 +111,10 @@ impl History {
         }
         let (file, folder) = (self.directory.join(name.to_string()), self.directory.join(FOLDER));
         let link = || {
-            File::open(&file)?.set_modified(SystemTime::now())?;
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+            sys::touch(&file)?;
+            sys::private_directory().recursive(true).create(&folder)?;
             fs::hard_link(&file, folder.join(name.to_string()))?;
-            File::open(&folder)?.sync_all()
+            Directory::open(&folder)?.sync()
         };
         if let Err(error) = link()
             && !matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound)
@@ -125,7 +126,7 @@ impl History {
     /// Removes the oldest history files until the rest are within the age and size limits. Returns an
     /// explanation if the history covers less time than configured.
     fn prune(&self, now: SystemTime) -> Option<String> {
-        let free = File::open(&self.directory).ok().and_then(|it| space::free_bytes(&it))?;
+        let free = Directory::open(&self.directory).ok()?.free_bytes()?;
         self.free_bytes.store(free, Ordering::Relaxed);
         let (retention, mut trouble) = (*locked(&self.retention), locked(&self.trouble).take());
         let mut kept: Vec<_> = files(&self.directory.join(FOLDER))

@@ -3,7 +3,9 @@
 //!
 //! A node decides what to write and when to fsync, but does no I/O itself. Its safety depends on the code that
 //! does: reporting a write as durable too early can lose acknowledged data. This crate provides that code. Both
-//! `quorate-tokio` and the server use it, and so can a driver of your own. It requires Unix.
+//! `quorate-tokio` and the server use it, and so can a driver of your own.
+//!
+//! Durability is promised on Linux. On macOS and Windows, the crate is meant for development.
 //!
 //! * [`Files`] is a locked data directory. Its methods block, which suits a test or a simple driver.
 //! * [`Lanes`] runs the same operations on background threads ("lanes"), so that a slow fsync never delays the
@@ -59,6 +61,7 @@
 //! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
 //! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
 //! | `clock` | a clock that keeps running while the machine is suspended |
+//! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
 #![forbid(unsafe_code)]
 
 mod direct;
@@ -68,6 +71,7 @@ mod lanes;
 mod log_disk;
 mod page_cache;
 mod space;
+mod sys;
 
 // The following modules are public but hidden, because the server's driver needs them. That driver uses the
 // components of `Lanes` individually, so that it can report on each component.

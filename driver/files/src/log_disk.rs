@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn log_record_is_padded_with_zeros_to_the_end_of_its_page() {
-        let page = rustix::param::page_size();
+        let page = crate::sys::page_size();
         let all = written(3 * page as u64, 5);
         assert_eq!(&all[..11], b"xxxxxrecord");
         assert!(all[11..page].iter().all(|byte| *byte == 0));
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn zero_padding_never_extends_the_segment_file() {
         assert_eq!(&written(7, 5)[..], b"xxxxxrecord");
-        let page = rustix::param::page_size() as u64;
+        let page = crate::sys::page_size() as u64;
         assert_eq!(written(page - 1, 0).len() as u64, page - 1);
     }
 
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn log_writes_survive_segment_switches_renames_and_file_growth() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
+        let (disk, page) = (Files::open(dir.path()).unwrap(), crate::sys::page_size());
         let (next, spare) = (FileName::Segment(2), FileName::Spare(1));
         for file in [FILE, next, spare] {
             std::fs::write(disk.path(file), vec![0; page]).unwrap();
@@ -236,7 +236,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn retry_after_failed_direct_write_uses_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
+        let (disk, page) = (Files::open(dir.path()).unwrap(), crate::sys::page_size());
         std::fs::write(disk.path(FILE), vec![0; page]).unwrap();
         let log = LogDisk::new(disk.clone(), true);
         let commit = |offset, record: &'static [u8]| {

@@ -21,7 +21,7 @@ pub struct CachedRange {
 
 impl Default for CachedRange {
     fn default() -> Self {
-        Self { file: None, from: 0, to: 0, page: rustix::param::page_size() as u64 }
+        Self { file: None, from: 0, to: 0, page: crate::sys::page_size() as u64 }
     }
 }
 

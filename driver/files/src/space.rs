@@ -4,10 +4,10 @@
 //! at once delayed the fsyncs of other files by 60 to 90 ms, while chunks of 4 MiB delayed them by 4 ms.
 
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use super::errors::{Failed, sync};
+use super::sys;
 
 /// The number of bytes freed between two fsyncs when the space is needed immediately.
 pub(super) const CHUNK: u64 = 4 << 20;
@@ -41,9 +41,9 @@ impl Reclaimer {
 /// Frees the space of an unlinked file, through `reclaimer` if possible. Does nothing if the file still has
 /// another hard link, for example in a backup.
 pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
-    let Some(metadata) = file.metadata().ok().filter(|it| it.nlink() == 0) else { return };
+    let Some(len) = sys::length_if_unlinked(&file) else { return };
     let left = match reclaimer {
-        Some(reclaimer) => reclaimer.offer(file, metadata.len()),
+        Some(reclaimer) => reclaimer.offer(file, len),
         None => Some(file),
     };
     if let Some(file) = left {
@@ -55,12 +55,7 @@ pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
 /// Returns whether the file system of `file` has at least `bytes` bytes free. Returns false if that cannot be
 /// determined.
 pub(crate) fn has_free(file: &File, bytes: u64) -> bool {
-    free_bytes(file).is_some_and(|free| free >= bytes)
-}
-
-/// Returns the free space of the file system that holds `file`, in bytes, or `None` if it cannot be determined.
-pub(super) fn free_bytes(file: &File) -> Option<u64> {
-    rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+    sys::free_bytes(file).is_some_and(|free| free >= bytes)
 }
 
 /// Truncates `file` to `len` bytes in chunks, with an fsync after each chunk but the last. Does nothing if the
@@ -130,6 +125,7 @@ mod tests {
 
     /// Frees files of the given `lengths`. Returns each file's length afterwards, and the lengths of the files
     /// that were queued for the reclaimer.
+    #[cfg(unix)]
     fn freed(min_free: u64, lengths: &[u64]) -> (Vec<u64>, Vec<u64>) {
         let (files, taken) = std::sync::mpsc::sync_channel(1);
         let reclaimer = Reclaimer { files, min_free };
@@ -142,11 +138,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)]
     fn large_file_is_freed_in_the_background_unless_the_queue_is_full() {
         assert_eq!(freed(0, &[CHUNK, CHUNK + 1, CHUNK + 2]), (vec![0, CHUNK + 1, 0], vec![CHUNK + 1]));
     }
 
     #[test]
+    #[cfg(unix)]
     fn removed_file_is_freed_immediately_when_the_disk_is_nearly_full() {
         assert_eq!(freed(u64::MAX, &[CHUNK + 1]), (vec![0], vec![]));
     }

@@ -1,7 +1,7 @@
 //! The folders `damaged/CLUSTER-DISK`, which keep the files of a disk that has lost data until its node has been
 //! repaired. See [`FileName::Damaged`].
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -10,6 +10,7 @@ use quorate_core::storage::FileName;
 
 use super::{Files, make_directory};
 use crate::history;
+use crate::sys::Directory;
 
 /// The directory that contains the folders.
 const PARENT: &str = "damaged";
@@ -46,7 +47,7 @@ impl Files {
     }
 
     pub(super) fn sync_folder(&self, folder: FileName) -> io::Result<()> {
-        File::open(self.path(folder))?.sync_all()
+        Directory::open(&self.path(folder))?.sync()
     }
 
     pub(super) fn remove_folder(&self, folder: FileName) -> io::Result<()> {

@@ -54,9 +54,9 @@ fn write_at_stores_its_chunks_consecutively() {
 fn write_at_handles_more_chunks_than_one_vectored_write_allows() {
     let (_dir, disk) = disk();
     disk.perform(&DiskOp::Create { file: FILE }).unwrap();
-    let data = (0..MAX_SLICES * 3).map(|i| Bytes::from(vec![i as u8])).collect();
+    let data = (0..3 * 1024).map(|i| Bytes::from(vec![i as u8])).collect();
     disk.perform(&DiskOp::WriteAt { file: FILE, offset: 0, data }).unwrap();
-    let expected: Vec<u8> = (0..MAX_SLICES * 3).map(|i| i as u8).collect();
+    let expected: Vec<u8> = (0..3 * 1024).map(|i| i as u8).collect();
     assert_eq!(read(&disk, FILE, 0, 1 << 20), Ok(DiskReply::Bytes(expected.into())));
 }
 
@@ -98,6 +98,7 @@ fn all_disk_operations_except_remove_fail_on_a_missing_file() {
 }
 
 #[test]
+#[cfg(unix)]
 fn removed_file_is_truncated_unless_it_has_another_hard_link() {
     let (dir, disk) = disk();
     let len = 2 * space::CHUNK + 7;
@@ -119,6 +120,7 @@ fn removed_file_is_truncated_unless_it_has_another_hard_link() {
 /// Regression test: with the `discard` mount option, removing old segments cut the write throughput to a
 /// seventh for several seconds.
 #[test]
+#[cfg(unix)]
 fn removed_or_replaced_file_is_queued_for_background_freeing() {
     let (dir, disk) = disk();
     let (files, taken) = std::sync::mpsc::sync_channel(2);
@@ -204,15 +206,18 @@ fn files_stay_usable_when_the_open_file_table_overflows() {
 
 #[test]
 fn os_errors_keep_their_errno_and_full_disk_errors_are_recognized() {
-    let full = io::Error::from_raw_os_error(rustix::io::Errno::NOSPC.raw_os_error());
+    #[cfg(unix)]
+    let [full, quota] = [rustix::io::Errno::NOSPC, rustix::io::Errno::DQUOT].map(io::Error::from);
+    // These are `ERROR_DISK_FULL` and `ERROR_DISK_QUOTA_EXCEEDED`.
+    #[cfg(windows)]
+    let [full, quota] = [112, 1295].map(io::Error::from_raw_os_error);
     assert_eq!(classify(Some(FILE), &full), DiskError::NoSpace(FILE));
-    let quota = io::Error::from_raw_os_error(rustix::io::Errno::DQUOT.raw_os_error());
     for (sync, other) in [(full, io::ErrorKind::StorageFull), (quota, io::ErrorKind::QuotaExceeded)] {
         assert_eq!(Failed::InSync(sync).of(FILE), DiskError::NotSynced(FILE), "what was written may be lost");
         assert_eq!(Failed::from(io::Error::from(other)).of(FILE), DiskError::NoSpace(FILE));
     }
-    let io = io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error());
-    assert_eq!(classify(Some(FILE), &io), DiskError::Io(Some(FILE), 5));
+    let io = io::Error::from_raw_os_error(sys::DEVICE_FAILED);
+    assert_eq!(classify(Some(FILE), &io), DiskError::Io(Some(FILE), sys::DEVICE_FAILED));
     assert_eq!(classify(None, &io::ErrorKind::WriteZero.into()), DiskError::Io(None, 0));
 }
 
@@ -267,7 +272,37 @@ fn read_past_the_cache_notices_a_file_that_another_program_has_replaced() {
     disk.perform(&write(0, &[b"abc"])).unwrap();
     assert_eq!(disk.read_past_cache(FILE, 0, 3), bytes(b"abc"));
     fs::write(dir.path().join("copy"), b"old").unwrap();
+    // Windows cannot replace an open file on every file system, but can move it away.
+    #[cfg(windows)]
+    fs::rename(disk.path(FILE), dir.path().join("moved")).unwrap();
     fs::rename(dir.path().join("copy"), disk.path(FILE)).unwrap();
     assert_eq!(disk.read_past_cache(FILE, 0, 3), Err(DiskError::NotFound(FILE)));
     assert_eq!(read(&disk, FILE, 0, 3), bytes(b"old"));
+}
+
+#[test]
+fn free_space_is_known() {
+    let (_dir, disk) = disk();
+    assert!(disk.free_bytes().is_some_and(|free| free > 0));
+}
+
+#[test]
+fn write_at_an_impossible_offset_fails_instead_of_appending() {
+    let (_dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    assert!(disk.perform(&write(u64::MAX, &[b"x"])).is_err());
+    assert_eq!(disk.length(FILE), Ok(0));
+}
+
+#[test]
+fn removed_segment_stays_in_the_history_and_its_name_is_free_at_once() {
+    let (dir, disk) = disk();
+    disk.history().set(history::Retention { time: Some(std::time::Duration::MAX), ..Default::default() });
+    let create = DiskOp::Create { file: FILE };
+    for op in [create.clone(), write(0, &[b"abc"]), DiskOp::Remove { file: FILE }, create] {
+        disk.perform(&op).unwrap();
+    }
+    let kept = history::files(&dir.path().join(history::FOLDER)).map(|(name, _, it)| (name, it.len()));
+    assert_eq!(kept.collect::<Vec<_>>(), [(FILE, 3)]);
+    assert_eq!(disk.length(FILE), Ok(0));
 }

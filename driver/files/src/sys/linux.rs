@@ -1,0 +1,58 @@
+//! The system calls that only Linux offers: reserving space, and controlling the page cache.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::path::Path;
+
+use memmap2::MmapMut;
+use rustix::fs::{Advice, FallocateFlags, SeekFrom};
+use rustix::io::Errno;
+
+/// Extends `file` by `len` zero bytes at `offset`, without writing them. Returns false if the file system cannot
+/// do that.
+pub fn reserve(file: &File, offset: u64, len: u64) -> io::Result<bool> {
+    match rustix::fs::fallocate(file, FallocateFlags::empty(), offset, len) {
+        Ok(()) => Ok(true),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the offset of the first byte that has never been written, or `None` if it cannot be determined.
+pub fn first_hole(file: &File) -> Option<u64> {
+    rustix::fs::seek(file, SeekFrom::Hole(0)).ok()
+}
+
+/// Asks the kernel to evict a byte range from the page cache. Eviction is only an optimization, so a failure is
+/// ignored.
+pub fn drop_from_cache(file: &File, offset: u64, len: NonZeroU64) {
+    let _ = rustix::fs::fadvise(file, offset, Some(len), Advice::DontNeed);
+}
+
+/// Opens `path` with `O_DIRECT`, but only on ext4 and XFS. Other file systems ignore the flag or give it
+/// different semantics.
+#[cfg(target_os = "linux")]
+pub fn open_direct(path: &Path) -> Option<File> {
+    use rustix::fs::{FsWord, Mode, OFlags};
+
+    const EXT4: FsWord = 0xef53;
+    const XFS: FsWord = 0x5846_5342;
+    let file =
+        rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    matches!(rustix::fs::fstatfs(&file).ok()?.f_type, EXT4 | XFS).then(|| file.into())
+}
+
+#[cfg(target_os = "android")]
+pub fn open_direct(_: &Path) -> Option<File> {
+    None
+}
+
+/// Allocates a buffer that starts at a page boundary, as `O_DIRECT` requires.
+pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
+    let buffer = MmapMut::map_anon(len)?;
+    // Huge pages are only an optimization, so a failure is ignored.
+    #[cfg(target_os = "linux")]
+    let _ = buffer.advise(memmap2::Advice::HugePage);
+    Ok(buffer)
+}
