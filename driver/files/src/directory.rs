@@ -14,7 +14,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -51,6 +51,19 @@ pub(crate) static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZERO_CHUNK
 pub struct Files {
     shared: Arc<Shared>,
     reclaimer: Option<Reclaimer>,
+    /// Present in the clones that the threads of a `Lanes` hold.
+    _claim: Option<Arc<Claim>>,
+}
+
+/// The exclusive use of a directory by one node. The lock file cannot ensure that, because clones of a [`Files`]
+/// share their lock.
+#[derive(Debug)]
+struct Claim(Arc<Shared>);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.0.is_claimed.store(false, Ordering::Release);
+    }
 }
 
 #[derive(Debug)]
@@ -64,6 +77,8 @@ struct Shared {
     history: Arc<history::History>,
     /// The number of folders for damaged files that have been created.
     emptied: AtomicU64,
+    /// Whether a [`Claim`] exists.
+    is_claimed: AtomicBool,
 }
 
 impl Files {
@@ -123,8 +138,10 @@ impl Files {
                 lock,
                 history,
                 emptied: AtomicU64::new(0),
+                is_claimed: AtomicBool::new(false),
             }),
             reclaimer: None,
+            _claim: None,
         })
     }
 
@@ -136,7 +153,21 @@ impl Files {
     /// Returns a handle to the same directory that passes removed files to `reclaimer`, which frees their space
     /// in the background.
     pub(crate) fn reclaimed_by(&self, reclaimer: Reclaimer) -> Self {
-        Self { shared: Arc::clone(&self.shared), reclaimer: Some(reclaimer) }
+        Self { reclaimer: Some(reclaimer), ..self.clone() }
+    }
+
+    /// Returns a handle to the same directory for the threads of one node. Further calls fail until that handle and
+    /// all its clones are dropped.
+    pub(crate) fn claim(&self) -> io::Result<Self> {
+        if self.shared.is_claimed.swap(true, Ordering::Acquire) {
+            let text = format!(
+                "the data directory {} is in use by another node of this process, so this node was not started; \
+                 shut the other node down and wait until it has ended, or give this node a directory of its own",
+                self.shared.path.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
+        }
+        Ok(Self { _claim: Some(Arc::new(Claim(Arc::clone(&self.shared)))), ..self.clone() })
     }
 
     /// Returns whether the directory is locked against use by nodes. This is false only if it was opened

@@ -32,10 +32,13 @@ impl<S: StateMachine> Lanes<S> {
     ///
     /// # Errors
     ///
-    /// The operating system fails to start a thread.
+    /// * [`io::ErrorKind::ResourceBusy`]: the threads of another `Lanes` still use `files` or a clone of it, and two
+    ///   nodes would corrupt each other's log. [`join`](Self::join) waits for those threads, but dropping does not.
+    /// * The operating system fails to start a thread.
     pub fn start(files: &Files, waker: &Waker) -> io::Result<Self> {
+        let files = files.claim()?;
         let log = LogLane::start(files.clone(), waker.clone())?;
-        Ok(Self { log, jobs: JobLanes::start(files, waker)?, is_full: false })
+        Ok(Self { log, jobs: JobLanes::start(&files, waker)?, is_full: false })
     }
 
     /// Queues an [`Action::Log`], [`Action::Job`] or [`Action::Discard`] on the appropriate thread. Any other
@@ -93,5 +96,56 @@ impl<S: StateMachine> Lanes<S> {
     /// Returns the number of log fsyncs so far.
     pub fn log_syncs(&self) -> u64 {
         self.log.times().count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use quorate_core::node::Garbage;
+    use quorate_core::replica::testing::Tape;
+
+    use super::*;
+
+    fn start(files: &Files) -> io::Result<Lanes<Tape>> {
+        Lanes::start(files, Waker::noop())
+    }
+
+    #[test]
+    fn directory_is_busy_until_its_lanes_are_joined() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Files::open(dir.path()).unwrap();
+        let first = start(&files).unwrap();
+        for same in [&files.clone(), &files] {
+            let error = start(same).map(drop).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ResourceBusy);
+            assert!(error.to_string().contains(dir.path().to_str().unwrap()), "{error}");
+        }
+        first.join();
+        start(&files).unwrap().join();
+    }
+
+    /// Garbage that blocks its thread until the sender is dropped.
+    struct Slow(Receiver<()>);
+
+    impl Drop for Slow {
+        fn drop(&mut self) {
+            let _ = self.0.recv();
+        }
+    }
+
+    #[test]
+    fn directory_is_busy_while_a_thread_of_dropped_lanes_works() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Files::open(dir.path()).unwrap();
+        let (Lanes { log, jobs, .. }, (release, released)) = (start(&files).unwrap(), channel());
+        jobs.discard(Garbage::Leftovers(Box::new(Slow(released))));
+        log.join();
+        drop(jobs);
+        assert_eq!(start(&files).map(drop).unwrap_err().kind(), io::ErrorKind::ResourceBusy);
+        drop(release);
+        files.wait_until_unshared();
+        start(&files).unwrap().join();
     }
 }
