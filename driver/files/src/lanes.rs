@@ -28,7 +28,9 @@ pub struct Lanes<S: StateMachine> {
 }
 
 impl<S: StateMachine> Lanes<S> {
-    /// Starts the threads. They wake `waker` whenever [`collect`](Self::collect) has new events to return.
+    /// Starts the threads. They wake `waker` whenever [`collect`](Self::collect) has new events to return: work is
+    /// done, or the disk has filled up or has space again. A thread that panics wakes it too, so a driver need
+    /// not poll.
     ///
     /// # Errors
     ///

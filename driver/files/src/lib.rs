@@ -72,6 +72,8 @@ mod log_disk;
 mod page_cache;
 mod space;
 mod sys;
+#[cfg(test)]
+mod test_waker;
 
 // The following modules are public but hidden, because the server's driver needs them. That driver uses the
 // components of `Lanes` individually, so that it can report on each component.

@@ -11,6 +11,7 @@
 //! afford to block may then perform a group [on its own thread](LogLane::perform_here).
 
 use std::io;
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -53,10 +54,13 @@ pub struct LogLane {
     thread: Option<JoinHandle<()>>,
     times: Arc<SyncTimes>,
     full: Arc<AtomicBool>,
+    /// Set before the thread's last wake-up. `JoinHandle::is_finished` may still be false when the driver looks.
+    has_panicked: Arc<AtomicBool>,
 }
 
 impl LogLane {
-    /// Starts the log thread, which wakes `waker` after each group of batches.
+    /// Starts the log thread, which wakes `waker` after each group of batches, when it begins to wait for free
+    /// space, and if it panics.
     pub fn start(disk: Files, waker: Waker) -> io::Result<Self> {
         Self::start_with(disk, waker, true)
     }
@@ -74,10 +78,14 @@ impl LogLane {
             failed: None,
         };
         let writer = Arc::new(Mutex::new(writer));
-        let shared = Arc::clone(&writer);
-        let thread = thread::Builder::new()
-            .name("log".into())
-            .spawn(move || run(&shared, &batches, &report, &waker))?;
+        let has_panicked = Arc::new(AtomicBool::new(false));
+        let (shared, panicked) = (Arc::clone(&writer), Arc::clone(&has_panicked));
+        let thread = thread::Builder::new().name("log".into()).spawn(move || {
+            if panic::catch_unwind(AssertUnwindSafe(|| run(&shared, &batches, &report, &waker))).is_err() {
+                panicked.store(true, Ordering::Release);
+                waker.wake();
+            }
+        })?;
         Ok(Self {
             submit: Some(submit),
             outstanding: 0,
@@ -86,6 +94,7 @@ impl LogLane {
             thread: Some(thread),
             times,
             full,
+            has_panicked,
         })
     }
 
@@ -136,7 +145,7 @@ impl LogLane {
 
     /// Returns whether the log thread is still running.
     pub fn is_alive(&self) -> bool {
-        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
+        !self.has_panicked.load(Ordering::Acquire)
     }
 
     /// Blocks until the log thread has processed all queued batches and exited.
@@ -174,7 +183,12 @@ pub fn written_bytes(batches: &[DiskBatch]) -> usize {
     batches.iter().flat_map(|batch| &batch.ops).map(written).sum()
 }
 
-fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Completion>, waker: &Waker) {
+fn run(
+    writer: &Mutex<Writer<impl Perform>>,
+    batches: &Receiver<DiskBatch>,
+    report: &Sender<Completion>,
+    waker: &Waker,
+) {
     let mut group = Vec::new();
     while let Ok(first) = batches.recv() {
         group.push(first);
@@ -187,7 +201,7 @@ fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Co
         // If performing the group panics, no result is sent. The event loop notices through `is_alive` that the
         // thread has died.
         let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
-        for completion in writer.perform(&group) {
+        for completion in writer.perform(&group, waker) {
             // Sending only fails if the event loop has exited, so the error is ignored.
             let _ = report.send(completion);
         }
@@ -240,14 +254,18 @@ struct Writer<D = LogDisk> {
 
 impl<D: Perform> Writer<D> {
     /// Performs a group of batches, and returns their results in order. Blocks and retries while the disk is
-    /// full.
-    fn perform(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
+    /// full, and wakes `waker` before the first retry, so that the node can reject writes meanwhile.
+    fn perform(&mut self, group: &[DiskBatch], waker: &Waker) -> Vec<Completion> {
         let mut all = Vec::with_capacity(group.len());
+        let mut to_wake = Some(waker);
         loop {
             let done = self.attempt(group.get(all.len()..).unwrap_or_default());
             all.extend(done);
             if all.len() == group.len() {
                 return all;
+            }
+            if let Some(waker) = to_wake.take() {
+                waker.wake_by_ref();
             }
             thread::sleep(PAUSE);
         }
@@ -336,6 +354,7 @@ impl<D: Perform> Writer<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_waker;
     use bytes::Bytes;
     use quorate_core::storage::{DiskReply, FileName};
     use tempfile::TempDir;
@@ -373,7 +392,7 @@ mod tests {
     }
 
     fn perform(writer: &mut Writer, group: &[DiskBatch]) -> Vec<Result<(), DiskError>> {
-        let completions = writer.perform(group);
+        let completions = writer.perform(group, Waker::noop());
         let ids: Vec<_> = completions.iter().map(|c| c.batch).collect();
         assert_eq!(ids, group.iter().map(|b| b.id).collect::<Vec<_>>());
         completions.into_iter().map(|c| c.result).collect()
@@ -515,10 +534,35 @@ mod tests {
         ];
         assert_eq!(writer.attempt(&group), []);
         assert!(writer.full.load(Ordering::Relaxed));
-        let done = writer.perform(&group);
+        let done = writer.perform(&group, Waker::noop());
         assert!(done.iter().all(|done| done.result.is_ok()) && done.len() == 2);
         assert!(!writer.full.load(Ordering::Relaxed));
         let expected = [rename, write(LOG, 0, "a"), write(LOG, 1, "b"), sync(LOG)];
         assert_eq!(*writer.disk.done.borrow(), expected);
+    }
+
+    #[test]
+    fn log_thread_wakes_the_driver_when_the_disk_fills_and_when_it_has_space_again() {
+        let (disk, full) = (Full { tries: 2.into(), done: Vec::new().into() }, Arc::<AtomicBool>::default());
+        let writer = Writer { disk, times: Arc::default(), full: Arc::clone(&full), failed: None };
+        let (waker, seen) = test_waker::recording(move || full.load(Ordering::Relaxed));
+        let (submit, batches) = channel();
+        submit.send(batch(1, [write(LOG, 0, "a"), sync(LOG)])).unwrap();
+        drop(submit);
+        run(&Mutex::new(writer), &batches, &channel().0, &waker);
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), [true, false]);
+    }
+
+    #[test]
+    fn panic_of_the_log_thread_is_visible_when_it_wakes_the_driver() {
+        // The waker is the only foreign code on the log thread, so its first call supplies the panic.
+        let was_called = AtomicBool::new(false);
+        let (waker, woken) = test_waker::pausing(move || assert!(was_called.swap(true, Ordering::Relaxed)));
+        let dir = tempfile::tempdir().unwrap();
+        let mut lane = LogLane::start(Files::open(dir.path()).unwrap(), waker).unwrap();
+        assert!(lane.is_alive());
+        lane.submit(batch(1, []));
+        let _paused = woken.recv_timeout(test_waker::TIMEOUT).unwrap();
+        assert!(!lane.is_alive());
     }
 }

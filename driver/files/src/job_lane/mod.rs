@@ -68,7 +68,8 @@ pub struct JobLanes<S: StateMachine> {
 }
 
 impl<S: StateMachine> JobLanes<S> {
-    /// Starts the job threads, which wake `waker` after each finished job.
+    /// Starts the job threads, which wake `waker` after each finished job, when
+    /// [`wait_for_room`](Self::wait_for_room) changes, and if they panic.
     pub fn start(disk: &Files, waker: &Waker) -> io::Result<Self>
     where
         Job<S>: Send,
@@ -275,7 +276,12 @@ impl<S: StateMachine> Lane<S> {
                         Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
                         _ if job.is_needed_to_start() => {
                             let perform = |op: &DiskOp| self.disk.perform(op);
-                            run_waiting_for_space(perform, &mut *job, &self.shared.waits_for_room);
+                            run_waiting_for_space(
+                                perform,
+                                &mut *job,
+                                &self.shared.waits_for_room,
+                                &self.waker,
+                            );
                         }
                         _ => run_job(&self.disk, &mut *job),
                     }
@@ -370,12 +376,19 @@ fn zero(
 }
 
 /// Runs a job that the node needs in order to start. If overwriting the identity file, the vote file or a
-/// segment fails because the disk is full, retries until there is space. `waits` is true during that time.
+/// segment fails because the disk is full, retries until there is space. `waits` is true during that time, and
+/// each change of it wakes `waker`.
 fn run_waiting_for_space(
     perform: impl Fn(&DiskOp) -> DiskResult,
     job: &mut impl DiskJob,
     waits: &AtomicBool,
+    waker: &Waker,
 ) {
+    let set_waiting = |is_waiting| {
+        if waits.swap(is_waiting, Relaxed) != is_waiting {
+            waker.wake_by_ref();
+        }
+    };
     let overwritten = |op: &DiskOp| match op {
         DiskOp::WriteAt { file, .. } | DiskOp::Sync { file } => {
             matches!(file, FileName::Identity | FileName::Vote | FileName::Segment(_))
@@ -389,12 +402,12 @@ fn run_waiting_for_space(
     while let Some(op) = job.next(last) {
         let mut result = perform(&op);
         while overwritten(&op) && result.as_ref().is_err_and(DiskError::is_full) {
-            waits.store(true, Relaxed);
+            set_waiting(true);
             thread::sleep(RETRY_DELAY);
             result =
                 unsynced.iter().try_fold(DiskReply::Done, |_, op| perform(op)).and_then(|_| perform(&op));
         }
-        waits.store(false, Relaxed);
+        set_waiting(false);
         match op {
             DiskOp::Sync { .. } => unsynced.clear(),
             op if overwritten(&op) => unsynced.push(op),
@@ -412,6 +425,7 @@ pub fn run_job(disk: &Files, job: &mut impl DiskJob) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_waker;
     use quorate_core::storage::DiskError;
 
     /// A test job that creates one file, fsyncs another file that does not exist, and records both results.
@@ -504,7 +518,9 @@ mod tests {
     #[test]
     fn row_07_startup_retries_disk_writes_until_the_disk_has_space() {
         let done = std::cell::RefCell::new(Vec::new());
-        let (full, waits) = (std::cell::Cell::new(2), AtomicBool::new(false));
+        let (full, waits) = (std::cell::Cell::new(2), Arc::new(AtomicBool::new(false)));
+        let shared = Arc::clone(&waits);
+        let (waker, seen) = test_waker::recording(move || shared.load(Relaxed));
         let perform = |op: &DiskOp| {
             if let DiskOp::Sync { file } = op
                 && full.get() > 0
@@ -516,9 +532,26 @@ mod tests {
             done.borrow_mut().push(op.clone());
             Ok(DiskReply::Done)
         };
-        run_waiting_for_space(perform, &mut Overwrite(0), &waits);
+        run_waiting_for_space(perform, &mut Overwrite(0), &waits, &waker);
         assert_eq!(done.borrow().len(), 3, "what the syncs may have lost is written again");
         assert!(!waits.load(Relaxed));
+        assert_eq!(seen.try_iter().collect::<Vec<_>>(), [true, false], "each change wakes the driver");
+    }
+
+    #[test]
+    fn panic_of_a_job_thread_is_visible_when_it_wakes_the_driver() {
+        struct Spoiled;
+        impl Drop for Spoiled {
+            fn drop(&mut self) {
+                panic!("it is spoiled");
+            }
+        }
+        let (dir, (waker, woken)) = (tempfile::tempdir().unwrap(), test_waker::pausing(|| {}));
+        let lanes: JobLanes<quorate_core::replica::testing::Tape> =
+            JobLanes::start(&Files::open(dir.path()).unwrap(), &waker).unwrap();
+        lanes.discard(Garbage::Leftovers(Box::new(Spoiled)));
+        let _paused = woken.recv_timeout(test_waker::TIMEOUT).unwrap();
+        assert_eq!(crate::panic_message(&*lanes.take_panic().unwrap()), "it is spoiled");
     }
 
     #[test]
