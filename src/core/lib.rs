@@ -4,8 +4,8 @@
 //!
 //! | you want | use | test it with |
 //! | --- | --- | --- |
-//! | a replicated value with typed commands | a [`Model`], run by the crate `quorate-tokio` | [`node::testing`] |
-//! | a whole node on your own runtime | [`node::Node`], and a [`clerk`] for its callers | [`node::testing`] |
+//! | a replicated value with typed commands | a [`Model`], run by the crate `quorate-mio` or `quorate-tokio` | [`node::testing`] |
+//! | a whole node on your own runtime | [`node::embedded`] | [`node::testing`] |
 //! | your own log store, with sessions and snapshots | [`replica::Replica`] | [`replica::Replica::step`] |
 //! | consensus, and nothing else | [`raft::Raft`] | [`raft::testing`] |
 //!
@@ -30,6 +30,7 @@
 //! | `replica` | a state machine on top of Raft, with exactly-once sessions and snapshots |
 //! | `storage` | the on-disk format of the log, the vote and snapshots, and crash recovery |
 //! | `node` | a complete cluster member: storage, peer connections and request forwarding |
+//! | `node::embedded` | a node within a program: takes calls and bytes, and leaves no decision to its driver |
 //!
 //! Supporting modules:
 //!

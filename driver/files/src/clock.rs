@@ -14,10 +14,12 @@ pub struct Clock {
 }
 
 impl Clock {
+    /// Starts a clock whose monotonic time goes on while the machine is suspended, as a node requires.
     pub fn start() -> Self {
         Self { origin: elapsed() }
     }
 
+    /// Returns the readings for a step.
     pub fn now(&self) -> Now {
         Now::new(self.mono(), unix_ms())
     }

@@ -61,6 +61,7 @@
 //! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
 //! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
 //! | `clock` | a clock that keeps running while the machine is suspended |
+//! | `supervisor` | times the user's code, and catches the panics of queries |
 //! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
 #![forbid(unsafe_code)]
 
@@ -71,6 +72,7 @@ mod lanes;
 mod log_disk;
 mod page_cache;
 mod space;
+mod supervisor;
 mod sys;
 #[cfg(test)]
 mod test_waker;
@@ -90,10 +92,13 @@ pub mod log_lane;
 #[doc(hidden)]
 pub mod sync_times;
 
+#[doc(inline)]
+pub use clock::Clock;
 pub use directory::{Files, SEGMENT_BYTES};
 #[doc(inline)]
 pub use directory_lock::LockError;
 pub use lanes::Lanes;
+pub use supervisor::SUPERVISOR;
 
 /// Extracts the message from the payload of a caught panic, such as a panic that [`Lanes::collect`] has
 /// resumed.

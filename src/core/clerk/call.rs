@@ -21,22 +21,42 @@ pub enum Call {
     /// The clerk retries the request after a temporary refusal. After a lost answer, it retries only if that is
     /// safe: if the request changes nothing, or belongs to a session that the caller manages itself.
     Other(Request),
+    /// Like [`Write`](Self::Write), but a write that may have run is retried beyond the timeout, until its outcome is
+    /// known. It ends as [`CallError::Undetermined`] only if the clerk is closed, or if the session expires or is full.
+    WriteUntilKnown(Bytes),
 }
 
 impl Call {
     /// Returns the length of the call's command or query, in bytes.
-    pub(super) fn len(&self) -> usize {
+    #[doc(hidden)]
+    #[allow(clippy::len_without_is_empty)]
+    pub fn len(&self) -> usize {
         match self {
-            Self::Write(bytes) | Self::Read(bytes) => bytes.len(),
+            Self::Write(bytes) | Self::WriteUntilKnown(bytes) | Self::Read(bytes) => bytes.len(),
             Self::Other(request) => request.payload().len(),
         }
+    }
+
+    /// Returns whether the call has a command for the state machine.
+    #[doc(hidden)]
+    pub const fn is_command(&self) -> bool {
+        matches!(
+            self,
+            Self::Write(_) | Self::WriteUntilKnown(_) | Self::Other(Request::Write(_) | Request::Once { .. })
+        )
+    }
+
+    /// Returns whether the call is a linearizable read or a barrier.
+    #[doc(hidden)]
+    pub const fn is_read(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::Other(Request::Read(_) | Request::Barrier))
     }
 
     /// Returns whether the call can change the cluster's state. If the answer to such a call is lost, its
     /// outcome is unknown.
     pub(super) fn has_effect(&self) -> bool {
         match self {
-            Self::Write(_) => true,
+            Self::Write(_) | Self::WriteUntilKnown(_) => true,
             Self::Read(_) => false,
             Self::Other(Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_)) => true,
             Self::Other(request) => request.is_write(),
@@ -46,7 +66,9 @@ impl Call {
     /// Returns whether the call is idempotent, so that it is safe to send again after a lost answer.
     pub(super) fn is_repeatable(&self) -> bool {
         match self {
-            Self::Write(_) | Self::Other(Request::Once { .. } | Request::CloseSession { .. }) => true,
+            Self::Write(_)
+            | Self::WriteUntilKnown(_)
+            | Self::Other(Request::Once { .. } | Request::CloseSession { .. }) => true,
             Self::Other(Request::OpenSession { nonce }) => !nonce.is_empty(),
             Self::Read(_) | Self::Other(_) => !self.has_effect(),
         }
@@ -59,7 +81,8 @@ impl Call {
 #[non_exhaustive]
 pub enum CallError {
     /// The call did not run, because a node refused it for the given reason. If the reason is temporary, such
-    /// as a missing leader, it has lasted for the whole call timeout.
+    /// as a missing leader, it has lasted for the whole call timeout. But [`Refused::Busy`] usually comes at
+    /// once, when more calls wait than the cluster can run in time.
     Refused(Refused),
     /// The call did not run: no node answered within the timeout.
     TimedOut,
@@ -78,11 +101,14 @@ pub enum CallError {
     /// only: all sessions are in use, or the write has run and its stored reply was dropped for lack of memory.
     Session(SessionError),
     /// The outcome is unknown: the call may have run or may still run, but at most once. Either all answers
-    /// were lost until the timeout, or the node has stopped. Read the state to find out whether the call ran.
+    /// were lost until the timeout, or the node has stopped. A later linearizable read through the same clerk
+    /// or node waits until a write has run or can no longer run, and so tells its final outcome.
     Undetermined,
     /// The call has run, but its reply cannot be deserialized into the type that this build expects. Holds
     /// serde's error message.
     UnreadableReply(String),
+    /// The query has panicked. The node goes on. Holds the panic's message.
+    Panicked(String),
 }
 
 impl CallError {
@@ -90,7 +116,11 @@ impl CallError {
     /// risk of running twice.
     pub const fn may_have_run(&self) -> bool {
         match self {
-            Self::Refused(_) | Self::TimedOut | Self::Encoding(_) | Self::NotUpgraded { .. } => false,
+            Self::Refused(_)
+            | Self::TimedOut
+            | Self::Encoding(_)
+            | Self::NotUpgraded { .. }
+            | Self::Panicked(_) => false,
             Self::Session(SessionError::TooMany | SessionError::BeyondWindow | SessionError::RepliesFull) => {
                 false
             }
@@ -106,6 +136,10 @@ impl fmt::Display for CallError {
             Self::Refused(Refused::NotLeader(leader)) => {
                 write!(f, "not done: only the leader takes this request; send it to node {leader}")
             }
+            Self::Refused(Refused::Busy) => {
+                f.write_str("not done: too many requests are in progress; call again after a pause")
+            }
+            Self::Panicked(message) => write!(f, "not done: the query has panicked: {message}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
                 f.write_str("not done: no answer came in time; are more than half of the members up?")
@@ -130,7 +164,8 @@ impl fmt::Display for CallError {
                 }
             }),
             Self::Undetermined => f.write_str(
-                "it is unknown whether the call was done; read the state before you repeat it, or it may run twice",
+                "it is unknown whether the call was done; repeat it only after a read through the same node has \
+                 succeeded and shows that it was not",
             ),
             Self::UnreadableReply(why) => write!(f, "done, but the reply cannot be read: {why}"),
         }

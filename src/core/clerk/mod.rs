@@ -46,15 +46,24 @@
 //! Calls that are in progress at the same time may run in any order. To order two calls, wait for the result of
 //! the first before you make the second.
 //!
+//! A write whose answers are lost until its timeout fails as [undetermined](CallError::Undetermined). Later reads
+//! of the same clerk wait until that write has run or can no longer run, so they tell its final outcome.
+//!
 //! # The files
 //!
 //! * `mod.rs` has the `Clerk` with its queues and timers.
-//! * `call.rs` defines the kinds of calls and their errors.
+//! * `interface.rs` and `call.rs` define its settings, events and actions, and the kinds of calls with their errors.
+//! * `admission.rs` takes or refuses new calls, by the limits that `lane.rs` adapts to the load.
+//! * `doubt.rs` holds reads back behind undetermined writes.
 //! * `session.rs` tracks the session and assigns sequence numbers to writes.
 //! * `retry.rs` decides after each attempt whether to retry, and at which node.
 //! * `tests.rs` tests the clerk against scripted outcomes.
 
+mod admission;
 mod call;
+mod doubt;
+mod interface;
+mod lane;
 mod retry;
 mod session;
 #[cfg(test)]
@@ -64,8 +73,12 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
+pub use admission::Room;
 pub use call::{Call, CallError};
+pub use interface::{Action, AttemptId, Config, Event};
 
+use self::doubt::Doubts;
+use self::lane::{Departure, Lane};
 use self::session::{Number, Session};
 use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, Request};
@@ -75,112 +88,10 @@ use crate::time::Micros;
 /// for the answer of a node that gives up exactly at the timeout and reports that the request did not run.
 const GRACE: Micros = 100_000;
 
-/// Identifies one attempt, which is one transmission of a call to a node. A clerk numbers its attempts from 1.
-pub type AttemptId = u64;
+/// The most linearizable reads in flight.
+const MAX_READ_WINDOW: usize = 16 << 10;
 
-/// The settings of a [`Clerk`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Config {
-    /// The nodes that the driver can reach. The clerk sends its first attempt to the first node in the list.
-    pub nodes: Vec<NodeId>,
-    /// The nonce that identifies the clerk's session. **Choose it at random for each clerk.** Two clerks with
-    /// the same nonce would share a session and its sequence numbers. The writes of one clerk would then get
-    /// the other clerk's stored replies, and would never run.
-    pub nonce: u128,
-    /// How long a call is retried, in microseconds. 10 s by default.
-    pub call_timeout: Micros,
-    /// How long the clerk waits for one node before it tries the next node, in microseconds. 2 s by default.
-    pub attempt_timeout: Micros,
-    /// The maximum number of calls in progress, 65,536 by default. Further calls are refused as
-    /// [`Refused::Busy`].
-    pub max_calls: usize,
-    /// The maximum total size of the commands and queries of all calls in progress, in bytes. 256 MiB by
-    /// default.
-    pub max_bytes: usize,
-}
-
-impl Config {
-    /// Creates a configuration with the given [`nodes`](Self::nodes), the given random [`nonce`](Self::nonce),
-    /// and default timeouts and limits.
-    pub fn new(nodes: impl IntoIterator<Item = NodeId>, nonce: u128) -> Self {
-        Self {
-            nodes: nodes.into_iter().collect(),
-            nonce,
-            call_timeout: 10_000_000,
-            attempt_timeout: 2_000_000,
-            max_calls: 1 << 16,
-            max_bytes: 256 << 20,
-        }
-    }
-}
-
-/// An input to a clerk. Events that refer to an attempt that has already timed out are ignored.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Event<T> {
-    /// Starts a new call. The clerk answers each call with exactly one [`Action::Done`].
-    Call {
-        /// A value that is returned with the call's result, such as an id or the channel on which the caller
-        /// waits.
-        tag: T,
-        /// The operation to perform.
-        call: Call,
-    },
-    /// A node has answered an attempt.
-    Answer {
-        /// The id of the attempt that the node has answered.
-        attempt: AttemptId,
-        /// The outcome of the node's [`Reply`](crate::node::Action::Reply).
-        outcome: Outcome,
-    },
-    /// The attempt has certainly not reached its node, for example because the connection was refused.
-    Unsent {
-        /// The id of the attempt that could not be sent.
-        attempt: AttemptId,
-    },
-    /// The attempt may have reached its node, but no answer will arrive, for example because the connection
-    /// broke. If the driver does not report this, the clerk waits until the attempt times out.
-    Lost {
-        /// The id of the attempt whose answer was lost.
-        attempt: AttemptId,
-    },
-    /// Shuts the clerk down: it refuses new calls and stops retrying. The session is closed as soon as no write
-    /// is in flight. A session that is never closed expires after an hour by default.
-    Close,
-    /// The timer requested by the latest [`Action::WakeAt`] has fired.
-    Wake,
-}
-
-/// An output of a clerk: work that its driver has to carry out.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Action<T> {
-    /// Send a request to a node, and report the node's outcome to the clerk as [`Event::Answer`].
-    Send {
-        /// The node to send the request to.
-        to: NodeId,
-        /// The id of this attempt. The event that reports the outcome must carry the same id.
-        attempt: AttemptId,
-        /// How long the node may take to answer, in microseconds. Use this value to compute the deadline of the
-        /// node's request.
-        timeout: Micros,
-        /// The request to send.
-        request: Request,
-    },
-    /// A call has finished, successfully or with an error.
-    Done {
-        /// The tag that was passed in the call's [`Event::Call`].
-        tag: T,
-        /// The successful outcome, such as [`Outcome::Reply`], or the reason why the call failed.
-        result: Result<Outcome, CallError>,
-    },
-    /// Set a timer, and pass [`Event::Wake`] to the clerk at this time. Replaces the timer of any earlier
-    /// `WakeAt`.
-    WakeAt(Micros),
-}
-
-/// A call in progress. Each call is in exactly one of the clerk's four queues: `unnumbered`, `sent`,
+/// A call in progress. It waits in the queue of its lane, and is then in exactly one of `unnumbered`, `sent`,
 /// `backing_off` or `held`.
 #[derive(Debug)]
 struct Pending<T> {
@@ -203,6 +114,33 @@ struct Pending<T> {
     is_in_doubt: bool,
     /// The reason why the latest attempt failed.
     error: CallError,
+    /// The position of a write among all calls. A read has that of the last write for which it waits (`doubt.rs`).
+    ordinal: u64,
+    /// `Some` while the call counts against the window of its lane.
+    departure: Option<Departure>,
+}
+
+impl<T> Pending<T> {
+    const fn new(tag: Option<T>, call: Call, deadline: Micros) -> Self {
+        Self {
+            tag,
+            call,
+            deadline,
+            due: deadline,
+            node: NodeId(0),
+            attempts: 0,
+            number: None,
+            unacknowledged: 0,
+            is_in_doubt: false,
+            error: CallError::TimedOut,
+            ordinal: 0,
+            departure: None,
+        }
+    }
+
+    const fn is_own_close(&self) -> bool {
+        self.tag.is_none() && matches!(self.call, Call::Other(Request::CloseSession { .. }))
+    }
 }
 
 /// A client that retries calls until they finish, and runs each write exactly once. See [the module](self).
@@ -215,6 +153,10 @@ pub struct Clerk<T = u64> {
     /// The index in `config.nodes` of the node that gets the next attempt.
     target: usize,
     session: Session,
+    writes: Lane<T>,
+    reads: Lane<T>,
+    doubts: Doubts,
+    last_ordinal: u64,
     /// Writes that have no sequence number yet, because the session is not open or its window of in-flight
     /// writes is full.
     unnumbered: VecDeque<Pending<T>>,
@@ -240,8 +182,13 @@ pub struct Clerk<T = u64> {
 impl<T> Clerk<T> {
     /// Creates an idle clerk. The session is opened when the first write is made.
     pub fn new(config: Config) -> Self {
+        let max_window = config.max_window.clamp(1, 1 << 24);
         Self {
-            session: Session::new(config.nonce),
+            session: Session::new(config.nonce, max_window),
+            writes: Lane::new(config.call_timeout, config.first_window, max_window),
+            reads: Lane::new(config.call_timeout, lane::USUAL_WINDOW, MAX_READ_WINDOW),
+            doubts: Doubts::default(),
+            last_ordinal: 0,
             config,
             now: 0,
             target: 0,
@@ -266,7 +213,8 @@ impl<T> Clerk<T> {
 
     /// Returns the number of calls in progress, including the clerk's own request to open or close its session.
     pub fn pending(&self) -> usize {
-        self.unnumbered.len() + self.sent.len() + self.backing_off.len() + self.held.len()
+        let queued = self.writes.queue.len() + self.reads.queue.len();
+        queued + self.unnumbered.len() + self.sent.len() + self.backing_off.len() + self.held.len()
     }
 
     /// Handles one event and returns the resulting actions. `now` is the time of a monotonic clock, in
@@ -291,48 +239,17 @@ impl<T> Clerk<T> {
                 Event::Answer { attempt, outcome } => self.end_attempt(attempt, Some(outcome), out),
                 Event::Lost { attempt } => self.end_attempt(attempt, Some(Outcome::Undetermined), out),
                 Event::Unsent { attempt } => self.end_attempt(attempt, None, out),
+                Event::Abandoned => self.doubts.awaited = self.last_ordinal,
                 Event::Close => self.close(out),
                 Event::Wake => self.wake(out),
             }
         }
+        self.work_off_lanes(out);
         self.number_writes(out);
         if let Some(due) = self.due.filter(|&due| self.wake_at.is_none_or(|at| due < at)) {
             self.wake_at = Some(due);
             out.push(Action::WakeAt(due));
         }
-    }
-
-    fn admit(&mut self, tag: T, call: Call, out: &mut Vec<Action<T>>) {
-        let refused = if self.is_closed {
-            Refused::Stopping
-        } else if call.len() > self.config.max_bytes {
-            Refused::TooLarge
-        } else if self.pending() >= self.config.max_calls || call.len() > self.config.max_bytes - self.bytes {
-            Refused::Busy
-        } else {
-            return self.begin(Some(tag), call, out);
-        };
-        out.push(Action::Done { tag, result: Err(CallError::Refused(refused)) });
-    }
-
-    fn begin(&mut self, tag: Option<T>, call: Call, out: &mut Vec<Action<T>>) {
-        if tag.is_some() {
-            self.bytes += call.len();
-        }
-        let deadline = self.now.saturating_add(self.config.call_timeout);
-        let pending = Pending {
-            tag,
-            call,
-            deadline,
-            due: deadline,
-            node: NodeId(0),
-            attempts: 0,
-            number: None,
-            unacknowledged: 0,
-            is_in_doubt: false,
-            error: CallError::TimedOut,
-        };
-        self.send(pending, out);
     }
 
     /// Sends the next attempt of a call. A write that has no sequence number in the current session is queued
@@ -341,18 +258,20 @@ impl<T> Clerk<T> {
         let request = match (&pending.call, pending.number) {
             (Call::Read(query), _) => Request::Read(query.clone()),
             (Call::Other(request), _) => request.clone(),
-            (Call::Write(command), Some(number)) if self.session.has(number) => {
+            (Call::Write(command) | Call::WriteUntilKnown(command), Some(number))
+                if self.session.has(number) =>
+            {
                 pending.unacknowledged = self.session.unacknowledged_below(number);
                 self.session.request(number, command.clone())
             }
             // The write's session has expired, and the stored replies with it. The write may already have run
             // in that session, so sending it in a new session could run it twice.
-            (Call::Write(_), Some(_))
+            (Call::Write(_) | Call::WriteUntilKnown(_), Some(_))
                 if pending.is_in_doubt && !planted!("clerk-repeats-in-a-new-session") =>
             {
                 return self.fail(pending, out);
             }
-            (Call::Write(_), _) => {
+            (Call::Write(_) | Call::WriteUntilKnown(_), _) => {
                 pending.number = None;
                 self.wake_by(pending.deadline);
                 return self.unnumbered.push_back(pending);
@@ -379,6 +298,7 @@ impl<T> Clerk<T> {
             self.send(write, out);
         }
         while self.held.is_empty()
+            && !self.doubts.is_session_doomed
             && !self.unnumbered.is_empty()
             && let Some(number) = self.session.next_number()
             && let Some(mut write) = self.unnumbered.pop_front()
@@ -386,15 +306,17 @@ impl<T> Clerk<T> {
             write.number = Some(number);
             self.send(write, out);
         }
-        let own = if self.is_closed {
-            self.session.close()
-        } else if self.unnumbered.is_empty() {
-            None
-        } else {
-            self.session.open()
+        let own = match () {
+            () if self.doubts.is_fencing => None,
+            () if self.is_closed => self.session.close(),
+            () if self.unnumbered.is_empty() || self.doubts.is_session_doomed => self.fence(),
+            () => self.session.open(),
         };
         if let Some(request) = own {
-            self.begin(None, Call::Other(request), out);
+            self.send(
+                Pending::new(None, Call::Other(request), self.now.saturating_add(self.config.call_timeout)),
+                out,
+            );
         }
     }
 
@@ -409,27 +331,41 @@ impl<T> Clerk<T> {
         if let Some(number) = pending.number {
             self.session.release(number);
         }
-        let Some(tag) = pending.tag else { return self.end_own_request(pending.deadline, result, out) };
-        self.bytes -= pending.call.len();
+        let (now, len) = (self.now, pending.call.len());
+        if let Some((departure, lane)) = pending.departure.zip(self.lane(&pending.call)) {
+            lane.arrive(len);
+            if result.is_ok() {
+                lane.succeeded(now, departure);
+            } else if matches!(result, Err(CallError::Undetermined)) {
+                lane.lost(now, departure);
+                self.doubt(&pending);
+            }
+        }
+        let Some(tag) = pending.tag else { return self.end_own_request(&pending, result, out) };
+        self.bytes -= len;
         out.push(Action::Done { tag, result });
     }
 
     /// Handles the result of the clerk's own request to open or close the session.
     fn end_own_request(
         &mut self,
-        deadline: Micros,
+        request: &Pending<T>,
         result: Result<Outcome, CallError>,
         out: &mut Vec<Action<T>>,
     ) {
         if let Ok(Outcome::SessionOpened(id)) = result {
             return self.session.opened(Some(id));
         }
+        // The calls that wait for this request were never sent, so they must not be reported as `Undetermined`.
+        let error =
+            result.err().map(|it| if it == CallError::Undetermined { CallError::TimedOut } else { it });
+        if request.is_own_close() && self.doubts.is_fencing {
+            return self.end_fence(request, error, out);
+        }
         self.session.opened(None);
         // No session was opened. Fail the writes that were already queued when the request started; later
-        // writes trigger a new request. The queued writes were never sent, so they must not be reported as
-        // `Undetermined`.
-        let error = result.err().filter(|it| *it != CallError::Undetermined).unwrap_or(CallError::TimedOut);
-        self.fail_unnumbered(deadline, &error, out);
+        // writes trigger a new request.
+        self.fail_unnumbered(request.deadline, &error.unwrap_or(CallError::TimedOut), out);
     }
 
     /// Fails, with `error`, the writes in `unnumbered` whose deadline is at or before `until`.
@@ -449,6 +385,8 @@ impl<T> Clerk<T> {
             mem::take(&mut self.unnumbered),
             mem::take(&mut self.backing_off).into(),
             mem::take(&mut self.held),
+            mem::take(&mut self.writes.queue),
+            mem::take(&mut self.reads.queue),
         ];
         for mut pending in queues.into_iter().flatten() {
             pending.error = CallError::Refused(Refused::Stopping);
@@ -473,15 +411,15 @@ impl<T> Clerk<T> {
         for write in mem::take(&mut self.held) {
             if write.deadline > now { self.held.push_back(write) } else { self.fail(write, out) }
         }
-        self.fail_unnumbered(now, &self.opening_error().unwrap_or(CallError::TimedOut), out);
+        self.fail_unnumbered(now, &self.own_error().unwrap_or(CallError::TimedOut), out);
         let timers = self.sent.values().chain(&self.backing_off).map(|it| it.due);
         self.due = timers.chain(self.unnumbered.iter().chain(&self.held).map(|it| it.deadline)).min();
         self.wake_at = None;
     }
 
-    /// Returns the error of the latest attempt to open the session, if that request is still in progress.
-    /// Writes that time out while they wait for the session report this error.
-    fn opening_error(&self) -> Option<CallError> {
+    /// Returns the error of the latest attempt to open or to close the session, if that request is still in progress.
+    /// Calls that time out while they wait for it report this error.
+    fn own_error(&self) -> Option<CallError> {
         self.sent.values().chain(&self.backing_off).find(|it| it.tag.is_none()).map(|it| it.error.clone())
     }
 }

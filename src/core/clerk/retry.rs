@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
 use crate::raft::{ChangeRefused, NodeId};
-use crate::replica::{Outcome, Refused, SessionError};
+use crate::replica::{Outcome, Refused, SessionError, panic_in};
 use crate::time::Micros;
 
 /// The backoff before the third attempt, in microseconds. The backoff doubles with each further attempt, up to
@@ -34,12 +34,16 @@ impl<T> Clerk<T> {
                 self.avoid(pending.node);
                 pending.is_in_doubt |= pending.call.has_effect();
                 planted!("clerk-renumbers-a-lost-write" => self.renumber(&mut pending));
+                if matches!(pending.call, Call::WriteUntilKnown(_)) {
+                    pending.deadline = Micros::MAX;
+                }
                 pending.call.is_repeatable()
             }
             Some(Outcome::Refused(why)) => {
                 planted!("clerk-forgets-its-doubt" => pending.is_in_doubt = false);
                 pending.error = CallError::Refused(why);
-                self.follow_refusal(pending.node, why)
+                let insists = pending.is_in_doubt && matches!(pending.call, Call::WriteUntilKnown(_));
+                self.follow_refusal(pending.node, why) || insists
             }
             Some(Outcome::Session(SessionError::ReplyDropped)) => {
                 return self.finish(pending, Err(CallError::Session(SessionError::ReplyDropped)), out);
@@ -50,7 +54,12 @@ impl<T> Clerk<T> {
                 return self.hold(pending);
             }
             Some(Outcome::Session(why)) => self.follow_session_error(&mut pending, why),
+            Some(Outcome::Reply(reply)) if !pending.call.has_effect() => {
+                let result = panic_in(&reply).map(CallError::Panicked).map_or(Ok(Outcome::Reply(reply)), Err);
+                return self.finish(pending, result, out);
+            }
             Some(done) => {
+                self.settle_by(id, &pending);
                 self.session.grow_window();
                 return self.finish(pending, Ok(done), out);
             }
@@ -105,7 +114,7 @@ impl<T> Clerk<T> {
 
     /// Handles a session error in the answer to `pending`, and returns whether a retry may succeed.
     fn follow_session_error(&mut self, pending: &mut Pending<T>, why: SessionError) -> bool {
-        let (Call::Write(_), Some(number)) = (&pending.call, pending.number) else {
+        let Some(number) = pending.number else {
             // The request is not a write in the clerk's session. Either it belongs to a session that the caller
             // manages, or the clerk failed to open its own session. The error is final.
             pending.error = CallError::Session(why);
@@ -127,7 +136,7 @@ impl<T> Clerk<T> {
             // must not take a new number. A retry cannot help.
             SessionError::RepliesFull => return false,
             // A retry can succeed, because the window advances as earlier writes finish.
-            SessionError::BeyondWindow => {}
+            SessionError::BeyondWindow => self.session.limit_window(number, pending.unacknowledged),
             SessionError::Stale | SessionError::TooMany | SessionError::ReplyDropped => {
                 pending.is_in_doubt = true;
                 return false;

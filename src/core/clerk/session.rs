@@ -7,10 +7,6 @@ use bytes::Bytes;
 
 use crate::replica::{Request, SessionId};
 
-/// The maximum number of writes in flight, which equals the default of `node::Config::session_window`. A
-/// cluster with a smaller window refuses the excess writes, and the clerk retries them later.
-const WINDOW: usize = 256;
-
 /// The number of successful writes after which a shrunken window grows by one write.
 const GROWTH: usize = 8;
 
@@ -19,6 +15,12 @@ const GROWTH: usize = 8;
 pub(super) struct Number {
     session: SessionId,
     seq: u64,
+}
+
+impl Number {
+    pub(super) const fn minus(self, count: usize) -> Self {
+        Self { seq: self.seq - count as u64, ..self }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,17 +46,23 @@ pub(super) struct Session {
     /// The current limit on writes in flight, multiplied by [`GROWTH`] so that the limit can grow in fractions
     /// of a write.
     window: usize,
+    /// The most writes in flight that the settings allow, and that the cluster allows in this session. The leader that
+    /// has opened the session may have other settings.
+    configured: usize,
+    granted: usize,
 }
 
 impl Session {
-    pub(super) const fn new(nonce: u128) -> Self {
+    pub(super) const fn new(nonce: u128, max_window: usize) -> Self {
         Self {
             nonce,
             generation: 0,
             stage: Stage::Closed,
             floor: 1,
             awaited: VecDeque::new(),
-            window: WINDOW * GROWTH,
+            window: max_window * GROWTH,
+            configured: max_window,
+            granted: max_window,
         }
     }
 
@@ -87,7 +95,29 @@ impl Session {
     /// resets the state so that a new session can be opened.
     pub(super) fn expired(&mut self, number: Number) {
         if self.has(number) {
-            *self = Self { generation: self.generation + 1, ..Self::new(self.nonce) };
+            self.renew();
+        }
+    }
+
+    /// Forgets the session, which has ended, so that the next write opens another.
+    pub(super) fn renew(&mut self) {
+        *self = Self { generation: self.generation + 1, ..Self::new(self.nonce, self.configured) };
+    }
+
+    pub(super) const fn id(&self) -> Option<SessionId> {
+        if let Stage::Open(id) = self.stage { Some(id) } else { None }
+    }
+
+    /// Returns whether no write has a sequence number.
+    pub(super) fn is_idle(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    /// Handles the cluster's report that the session of `number` has a window of at most `writes`.
+    pub(super) fn limit_window(&mut self, number: Number, writes: usize) {
+        if self.has(number) {
+            self.granted = self.granted.min(writes.max(1));
+            self.shrink_window(writes);
         }
     }
 
@@ -111,7 +141,7 @@ impl Session {
     /// Grows the window a little after a successful write, because replies may have become shorter since the
     /// window shrank.
     pub(super) fn grow_window(&mut self) {
-        self.window = (self.window + 1).min(WINDOW * GROWTH);
+        self.window = (self.window + 1).min(self.granted * GROWTH);
     }
 
     /// Assigns the next sequence number. Returns `None` if the session is not open or its window is full.

@@ -74,6 +74,7 @@
 //! | `repair/` | replaces a member whose disk has lost data |
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
+//! | [`embedded`] | a node together with its program's calls and its connections, for a thin driver |
 //! | `vitals.rs` | health reports between nodes |
 //! | `census.rs` | lists the events, actions and options for the simulator |
 //! | `notices.rs` | throttled log lines |
@@ -85,6 +86,7 @@ mod action;
 #[doc(hidden)]
 pub mod census;
 mod config;
+pub mod embedded;
 mod event;
 mod fault;
 mod files;
@@ -182,6 +184,7 @@ use timers::Timers;
 pub struct Node<S: StateMachine> {
     config: Config,
     options: Options,
+    embedding: Option<embedded::Embedding>,
     now: Now,
     phase: Phase,
     /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
@@ -288,6 +291,7 @@ impl<S: StateMachine> Node<S> {
         Self {
             config,
             options: Options::default(),
+            embedding: None,
             now,
             phase: Phase::Recovering,
             fault: None,

@@ -48,7 +48,8 @@ impl Raft {
         if let State::Leader(lead) = &mut self.state {
             let committed = self.log.bytes_between(self.commit + 1, index);
             lead.uncommitted = lead.uncommitted.saturating_sub(committed);
-            if index >= lead.first && self.commit < lead.first {
+            let awaited = lead.first.max(lead.reads.floor);
+            if index >= awaited && self.commit < awaited {
                 lead.reads.open(index);
             }
         }

@@ -49,6 +49,8 @@ pub(super) struct PendingReads {
     queue: VecDeque<Pending>,
     /// The number of reads at the back of the queue for which no round of heartbeats has been sent yet.
     without_round: usize,
+    /// The index that must be committed before a new read gets its read index, or 0.
+    pub(super) floor: LogIndex,
 }
 
 impl PendingReads {
@@ -157,7 +159,7 @@ impl Raft {
         }
         let (commit, now) = (self.commit, self.now.mono);
         let State::Leader(lead) = &self.state else { return };
-        let mut is_known = commit >= lead.first;
+        let mut is_known = commit >= lead.first.max(lead.reads.floor);
         planted!("read-before-the-no-op" => is_known = true);
         if is_known && lead.lease.holds(now) && self.is_timely() {
             let time = self.offsets.are_kept().then_some(self.read_time.time);
@@ -165,6 +167,16 @@ impl Raft {
         }
         if let State::Leader(lead) = &mut self.state {
             lead.reads.push(asker, is_known.then_some(commit));
+        }
+    }
+
+    /// Makes later reads wait until `index` is committed, as they wait for a new leader's first entry. Does nothing
+    /// unless this node leads, and has an uncommitted entry at that index.
+    pub(crate) fn hold_reads_until(&mut self, index: LogIndex) {
+        if let State::Leader(lead) = &mut self.state
+            && (self.commit + 1..=self.log.last().index).contains(&index)
+        {
+            lead.reads.floor = lead.reads.floor.max(index);
         }
     }
 

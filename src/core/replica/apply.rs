@@ -21,7 +21,7 @@ use super::redis::notifications::Listening;
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, Head, ReplicaView, Restored};
 use super::unix_time::UnixTime;
-use super::{Answer, Catalog, Context, Outcome, Owner, SessionId, StateMachine, View};
+use super::{Answer, Catalog, Context, Outcome, Owner, SessionId, StateMachine, Supervisor, View};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta,
     Stamp, Version, offset_of,
@@ -478,11 +478,19 @@ impl<S: StateMachine> Machine<S> {
     /// Answers a query from the current state. `wall` is this node's wall-clock time, and `in_chunks` says
     /// whether a long reply may be streamed.
     #[inline]
-    pub(super) fn query(&mut self, query: &[u8], wall: Millis, in_chunks: bool, out: &mut Vec<u8>) -> Answer {
+    pub(super) fn query(
+        &mut self,
+        query: &[u8],
+        wall: Millis,
+        in_chunks: bool,
+        supervisor: Option<Supervisor>,
+        out: &mut Vec<u8>,
+    ) -> Answer {
         let context = self.context_of_query(wall);
-        match in_chunks {
-            true => self.state.query_in_pieces(context, query, out),
-            false => self.state.query_or_share(context, query, out).into(),
+        match (in_chunks, supervisor) {
+            (true, _) => self.state.query_in_pieces(context, query, out),
+            (false, None) => self.state.query_or_share(context, query, out).into(),
+            (false, Some(it)) => it.guard(out, |out| self.state.query_or_share(context, query, out).into()),
         }
     }
 

@@ -10,7 +10,9 @@ use alloc::boxed::Box;
 use core::mem;
 
 use super::apply::Machine;
-use super::{Action, Actions, Garbage, Outcome, Phase, Refused, Replica, Restored, StateMachine};
+use super::{
+    Action, Actions, Garbage, Outcome, Phase, Refused, Replica, ReplicaView, Restored, StateMachine,
+};
 use crate::raft::{self, Fault, LogIndex, SnapshotId, SnapshotMeta};
 
 const NEVER_LOADED: Fault = Fault::Invariant("a snapshot to switch to was never loaded");
@@ -64,13 +66,21 @@ impl<S: StateMachine> Replica<S> {
         if !(asked || is_due || is_needed) || self.phase != Phase::Running {
             return;
         }
-        if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
-            self.policy.set_size(self.machine.state.usage().bytes);
-            self.policy.taken();
-            self.heavy.unsaved = 0;
-            let (point, view) = (Box::new(point), Box::new(self.machine.view()));
-            out.push(Action::SaveSnapshot { point, view });
+        if self.raft.snapshot_point(self.machine.applied.index).is_some() && !self.start_view(out) {
+            self.save_snapshot(Box::new(self.machine.view()), out);
         }
+    }
+
+    /// Emits `Action::SaveSnapshot` for `view`, which shows the applied state.
+    #[cold]
+    pub(super) fn save_snapshot(&mut self, view: Box<ReplicaView<S>>, out: &mut Actions<S>) {
+        let point =
+            self.raft.snapshot_point(self.machine.applied.index).filter(|_| self.phase == Phase::Running);
+        let Some(point) = point else { return out.push(Action::Discard(Garbage::Leftovers(view))) };
+        self.policy.set_size(self.machine.state.usage().bytes);
+        self.policy.taken();
+        self.heavy.unsaved = 0;
+        out.push(Action::SaveSnapshot { point: Box::new(point), view });
     }
 
     /// Returns whether no snapshot is being saved, and the pause after a failed attempt is over.

@@ -22,11 +22,11 @@ use core::mem;
 
 use bytes::Bytes;
 
-use self::task::Input;
+pub(super) use self::task::Input;
 pub use self::task::{Task, TaskDone};
 use super::apply::Machine;
 use super::lag::Lag;
-use super::{Action, Actions, Garbage, Replica, StateMachine, StateSize, Usage};
+use super::{Action, Actions, Garbage, Kind, Replica, StateMachine, StateSize, Usage};
 use crate::raft::{Entry, EntryKind, Fault};
 use crate::time::Micros;
 
@@ -81,6 +81,8 @@ pub(super) struct Loan<S> {
     /// nanoseconds.
     command: Bytes,
     work: u64,
+    /// The kind of the work, if a supervisor measures it.
+    kind: Option<Kind>,
     pub(super) digest: u128,
     pub(super) size: StateSize,
     pub(super) usage: Usage,
@@ -156,9 +158,17 @@ impl<S: StateMachine> Replica<S> {
         };
         Some(self.start(
             machine,
-            Input::Query { query, wall: self.wall, in_chunks: self.replies_in_chunks },
+            Input::Query { tag: None, query, wall: self.wall, in_chunks: self.replies_in_chunks },
             out,
         ))
+    }
+
+    /// Lends the state to a new task, whose duration will count for its `kind`.
+    #[cold]
+    pub(super) fn start_measured(&mut self, kind: Kind, input: Input<S>, out: &mut Actions<S>) {
+        let machine = self.lend(Bytes::new(), 0);
+        self.heavy.loan.iter_mut().for_each(|loan| loan.kind = Some(kind));
+        self.start(machine, input, out);
     }
 
     /// Takes the machine out of the replica for the next task. The placeholder that is left behind has an empty
@@ -167,7 +177,7 @@ impl<S: StateMachine> Replica<S> {
         let (digest, size, usage) = (self.digest(), self.size(), self.usage());
         let (task, since) = (self.heavy.last_task + 1, self.mono);
         self.heavy.loan =
-            Some(Box::new(Loan { task, since, command, work, digest, size, usage, done: None }));
+            Some(Box::new(Loan { task, since, command, work, kind: None, digest, size, usage, done: None }));
         let stand_in = self.machine.with_state(S::empty(0));
         mem::replace(&mut self.machine, stand_in)
     }
@@ -201,9 +211,10 @@ impl<S: StateMachine> Replica<S> {
         self.machine.state.keep_changes(self.blocked.is_in_use());
     }
 
-    fn start(&mut self, machine: Machine<S>, input: Input, out: &mut Actions<S>) -> u64 {
+    fn start(&mut self, machine: Machine<S>, input: Input<S>, out: &mut Actions<S>) -> u64 {
         self.heavy.last_task += 1;
-        out.push(Action::RunTask(Box::new(Task { number: self.heavy.last_task, machine, input })));
+        let (number, supervisor) = (self.heavy.last_task, self.supervisor());
+        out.push(Action::RunTask(Box::new(Task { number, machine, input, supervisor })));
         self.heavy.last_task
     }
 
@@ -230,20 +241,30 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn end_loan(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
         self.adopt_overtaken(out)?;
         let loan = self.heavy.loan.take_if(|loan| loan.done.is_some());
-        let Some((work, since, done)) = loan.and_then(|loan| Some((loan.work, loan.since, loan.done?)))
-        else {
+        let Some(Loan { work, kind, since, done: Some(done), .. }) = loan.map(|it| *it) else {
             return Ok(());
         };
-        let TaskDone { task: Task { machine, input, .. }, effect } = *done;
+        let TaskDone { task: Task { machine, input, .. }, effect, nanos } = *done;
         let stand_in = self.regain(machine);
         self.read_until = Micros::MAX;
-        if let Input::Entry { entry, .. } = &input {
-            self.done.applying.begin_task();
-            self.done.applying.add(work);
-            self.heavy.unsaved += self.mono - since;
-            let most = MOST_UNSAVED + self.machine.state.usage().bytes.unwrap_or(0) / SAVED_PER_MICROSECOND;
-            self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
-            self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect?, out);
+        kind.into_iter().for_each(|kind| self.note_cost(kind, nanos));
+        match input {
+            Input::Entry { entry, .. } => {
+                self.done.applying.begin_task();
+                self.done.applying.add(work);
+                self.heavy.unsaved += kind.map_or(self.mono - since, |_| nanos / 1_000);
+                let most =
+                    MOST_UNSAVED + self.machine.state.usage().bytes.unwrap_or(0) / SAVED_PER_MICROSECOND;
+                self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
+                self.conclude(&entry, self.forwarded_for(&entry), self.replies.mark(), effect?, out);
+            }
+            Input::Query { tag: Some(tag), .. } if self.pending.take_ready(tag) => {
+                self.reply(tag, self.replies.mark(), effect?, out);
+            }
+            Input::View(view) => {
+                view.and_then(|it| it.downcast().ok()).into_iter().for_each(|it| self.save_snapshot(it, out));
+            }
+            Input::Query { .. } | Input::Errand(_) => {}
         }
         self.repeat_settings(&stand_in);
         Ok(())
@@ -258,10 +279,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns whether requests are stalled by a background task, by a snapshot that lacks memory, or by a long write
-    /// that is still making progress. Such time does not count toward their deadlines.
+    /// that is still making progress. Such time does not count toward their deadlines. The tasks of a supervised
+    /// state do count, because they may follow each other for ever.
     #[inline]
     fn is_paused(&self) -> bool {
-        self.is_state_stalled()
+        (self.is_state_stalled() && self.supervised.is_none())
             || self.policy.lacks_memory()
             || (self.has_long_write() && self.is_long_write_advancing())
     }

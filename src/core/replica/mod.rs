@@ -63,6 +63,7 @@
 //! | `queue.rs`, `queue/` | the leader's queue of writes that cannot be proposed yet |
 //! | `redis/` | scripts, blocked commands, eviction and Pub/Sub, which only Redis clients use |
 //! | `heavy.rs`, `heavy/` | commands and queries that run on another thread |
+//! | `supervised/` | measures a state that gives no estimates, and catches the panics of its queries |
 //! | `lag.rs` | holds writes back behind slow entries, so that their TTLs start on time |
 //! | `snapshot.rs` | the snapshot format |
 //! | `policy.rs` | decides when to save a snapshot |
@@ -99,6 +100,7 @@ mod snapshot;
 mod state_machine;
 mod status;
 mod step;
+mod supervised;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -145,6 +147,8 @@ pub(crate) use request::Origin;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{Context, StateMachine};
+pub use supervised::Supervisor;
+pub(crate) use supervised::{Frozen, Kind, Visit, panic_in};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use unix_time::UnixTime;
@@ -251,6 +255,9 @@ pub struct Replica<S: StateMachine> {
     scripts: redis::scripts::Scripts<S>,
     notifications: redis::notifications::Notifications,
     heavy: heavy::Heavy<S>,
+    supervised: Option<Box<supervised::Supervised<S>>>,
+    /// Whether a leader's reads wait for the entries of writes that have timed out.
+    reads_await_doubts: bool,
     blocked: redis::blocked::Blocked,
     evictions: redis::eviction::Evictions,
     /// The number of times that a leader's snapshot has replaced the state.
@@ -316,6 +323,8 @@ struct Done {
     reading: Work,
     /// The share of `reading` that was spent on read-only scripts.
     reading_scripts: u64,
+    /// The measured nanoseconds spent on visits (`supervised/`).
+    visiting: u64,
     /// The total length of the replies to queries, in bytes.
     read_bytes: usize,
     /// Whether the step included an [`Event::Wake`].
@@ -339,7 +348,7 @@ impl Done {
         }
         self.applying.begin_step(0);
         self.reading.begin_step(self.reading_scripts);
-        (self.read_bytes, self.has_regained_state) = (0, false);
+        (self.visiting, self.read_bytes, self.has_regained_state) = (0, 0, false);
     }
 }
 
@@ -422,6 +431,8 @@ impl<S: StateMachine> Replica<S> {
             scripts: redis::scripts::Scripts::default(),
             notifications: redis::notifications::Notifications::default(),
             heavy: heavy::Heavy::default(),
+            supervised: None,
+            reads_await_doubts: false,
             blocked: redis::blocked::Blocked::default(),
             evictions: redis::eviction::Evictions::default(),
             switches: 0,
@@ -532,6 +543,12 @@ impl<S: StateMachine> Replica<S> {
     /// proportion to their length.
     pub fn reply_in_pieces(&mut self) {
         self.replies_in_chunks = true;
+    }
+
+    /// Makes a leader confirm no read while its log has the uncommitted entry of a write that has timed out. The
+    /// caller of that write can then learn its outcome by reading at any node.
+    pub(crate) fn hold_reads_behind_doubts(&mut self) {
+        self.reads_await_doubts = true;
     }
 
     /// Tells the replica which forwarded writes to look for in the log. `oldest` holds the origin of the oldest

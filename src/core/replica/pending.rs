@@ -336,11 +336,12 @@ impl Pending {
 
     /// Removes all requests whose deadline has passed, and appends their tags and outcomes to `ended`. Writes
     /// and leadership transfers end as undetermined, because they may still take effect. Reads are refused as
-    /// timed out.
-    pub(super) fn expire(&mut self, now: Micros, ended: &mut Vec<(Tag, Outcome)>) {
+    /// timed out. Returns the highest index of those writes, or 0.
+    pub(super) fn expire(&mut self, now: Micros, ended: &mut Vec<(Tag, Outcome)>) -> LogIndex {
         if self.wake_at().is_none_or(|at| at > now) {
-            return;
+            return 0;
         }
+        let doubted = self.writes.iter().filter(|it| it.waiter.deadline <= now).map(|it| it.index).max();
         let mut soonest = None;
         let mut stays = |waiter: &Waiter, outcome: Outcome| {
             if waiter.deadline <= now {
@@ -358,6 +359,7 @@ impl Pending {
         self.transfers.retain(|(_, waiter)| stays(waiter, Outcome::Undetermined));
         self.soonest = soonest;
         self.swept = now;
+        doubted.unwrap_or(0)
     }
 
     /// Removes all requests because the replica is stopping, and appends their tags and outcomes to `ended`.

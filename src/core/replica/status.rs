@@ -64,10 +64,14 @@ impl<S: StateMachine> Replica<S> {
     /// Returns an immutable view of the applied state, together with its log position. Returns `None` before
     /// the first entry is applied, and while the state is lent to a background task.
     pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
+        Some((self.applied_point().filter(|_| !self.is_state_lent())?, self.machine.view()))
+    }
+
+    /// Returns the log position of the applied state, or `None` before the first entry is applied.
+    pub(super) fn applied_point(&self) -> Option<raft::SnapshotPoint> {
         let Machine { applied: last, stamp, .. } = self.machine;
         let configuration = self.raft.configurations(last.index).next()?.clone();
-        (last.index > 0 && !self.is_state_lent())
-            .then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
+        (last.index > 0).then_some(raft::SnapshotPoint { last, stamp, configuration })
     }
 
     /// Returns the index and time of the last applied entry, for querying [`state`](Self::state) directly.

@@ -107,7 +107,10 @@ impl<S: StateMachine> Replica<S> {
         }
         self.tend_long_scripts(out);
         if woken {
-            self.pending.expire(self.mono, &mut self.ended);
+            let doubted = self.pending.expire(self.mono, &mut self.ended);
+            if self.reads_await_doubts && !planted!("leader-reads-past-a-doubted-entry") {
+                self.raft.hold_reads_until(doubted);
+            }
         }
         if self.phase != Phase::Running {
             self.refuse_queued(Refused::Stopping, |_| true);
@@ -132,6 +135,9 @@ impl<S: StateMachine> Replica<S> {
         self.follow_catalog();
         self.discard_leftovers(out);
         self.take_snapshot(out);
+        if self.supervised.is_some() {
+            self.tend_supervised(out);
+        }
         self.report_configuration(out);
         self.ask_for_wake(now, woken, out);
         self.done.was_woken |= woken;
@@ -224,7 +230,7 @@ impl<S: StateMachine> Replica<S> {
         let deadline = waiter.deadline;
         match request {
             Request::ReadLocal(query) => {
-                if self.may_answer() && self.on_disk.is_none() {
+                if self.may_answer() && self.on_disk.is_none() && self.supervised.is_none() {
                     self.see_time();
                     self.answer(waiter, &query, out);
                 } else {

@@ -39,6 +39,9 @@ impl<S: StateMachine> Replica<S> {
         if self.is_state_lent() {
             self.end_loan(out)?;
         }
+        if self.supervised.is_some() {
+            return self.apply_measured(out).map(|()| self.answer_reads(out));
+        }
         'runs: while self.may_apply()
             && let Some((run, first)) = self.backlog.first_run()
             && !self.policy.stops_applying()
@@ -61,22 +64,32 @@ impl<S: StateMachine> Replica<S> {
                 {
                     break 'runs;
                 }
-                self.backlog.take_one();
-                let forwarded = self.forwarded_for(entry);
-                let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
                 if is_heavy {
+                    self.backlog.take_one();
+                    let is_awaited =
+                        self.forwarded_for(entry).is_some() || self.pending.awaits(entry.id.index);
                     self.answer_reads(out);
                     self.start_entry(entry, is_awaited, work, out);
-                    continue;
+                } else {
+                    self.apply_next(entry, work, out)?;
                 }
-                self.done.applying.begin_task();
-                self.done.applying.add(work);
-                let start = self.replies.mark();
-                let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
-                self.conclude(entry, forwarded, start, effect, out);
             }
         }
         self.answer_reads(out);
+        Ok(())
+    }
+
+    /// Applies `entry`, the first of the backlog, whose estimated cost is `work`.
+    #[inline(always)]
+    pub(super) fn apply_next(&mut self, entry: &Entry, work: u64, out: &mut Actions<S>) -> Result<(), Fault> {
+        self.backlog.take_one();
+        let forwarded = self.forwarded_for(entry);
+        let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
+        self.done.applying.begin_task();
+        self.done.applying.add(work);
+        let start = self.replies.mark();
+        let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
+        self.conclude(entry, forwarded, start, effect, out);
         Ok(())
     }
 
@@ -279,6 +292,9 @@ impl<S: StateMachine> Replica<S> {
             return self.pass_barriers();
         }
         self.see_time();
+        if self.supervised.is_some() {
+            return self.answer_measured(out);
+        }
         let mut prefetched = 0;
         while self.may_answer()
             && let Some(index) = self.pending.next_read_index()
@@ -327,7 +343,13 @@ impl<S: StateMachine> Replica<S> {
                 return;
             }
         } else {
-            match self.machine.query(query, self.wall, self.replies_in_chunks, self.replies.space()) {
+            match self.machine.query(
+                query,
+                self.wall,
+                self.replies_in_chunks,
+                self.supervisor(),
+                self.replies.space(),
+            ) {
                 Answer::Appended => {}
                 Answer::Shared(shared) => {
                     self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());

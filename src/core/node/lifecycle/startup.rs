@@ -442,6 +442,7 @@ impl<S: StateMachine> Node<S> {
             self.remove_spare_snapshot(out);
         }
         self.options.configure(&mut replica);
+        self.embedding.iter().for_each(|it| it.configure(&mut replica));
         if let Some(runner) = self.startup.runner.take() {
             replica.run_scripts(runner);
         }

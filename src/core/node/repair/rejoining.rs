@@ -131,7 +131,7 @@ impl<S: StateMachine> Node<S> {
         let mut old = mem::replace(self, Self::blank(self.config.clone(), self.now));
         // The node keeps what its driver has set, and knows of the work that is still running.
         (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
-        (self.options, self.memory_budget) = (old.options, old.memory_budget);
+        (self.options, self.embedding, self.memory_budget) = (old.options, old.embedding, old.memory_budget);
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         if let Some(Member { mut replica, .. }) = old.member.take() {
             self.startup.runner = replica.take_runner();

@@ -9,7 +9,7 @@ use super::{Cluster, Effect, Flight, Message, Party};
 use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
 use crate::node::{Event, RequestId};
 use crate::raft::{LogIndex, NodeId};
-use crate::replica::{Outcome, StateMachine};
+use crate::replica::{Outcome, Refused, StateMachine};
 use crate::time::Micros;
 use crate::typed::{self, TypedMachine};
 
@@ -17,7 +17,7 @@ use crate::typed::{self, TypedMachine};
 /// choose for its own requests, so the two kinds can be told apart.
 const FIRST_CONNECTION: u64 = 1 << 62;
 
-type CallId = u64;
+pub(super) type CallId = u64;
 
 /// A handle to a call that has been started. [`Cluster::finish`] waits for the call's result, of type `T`.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) struct Callers {
     clerks: BTreeMap<NodeId, (Clerk<CallId>, Option<Micros>)>,
     /// The key of the clerk that makes the next call. `None` selects the clerk of node 1.
     current: Option<NodeId>,
+    /// Whether calls are made within the node `current`, and not by its clerk on the network.
+    is_within: bool,
     nodes: Vec<NodeId>,
     last_call: CallId,
     /// The calls in progress. Each is stored with the highest log index that any caller had seen acknowledged
@@ -118,7 +120,14 @@ impl<S: StateMachine> Cluster<S> {
     /// fails.
     pub fn via(&mut self, id: NodeId) -> &mut Self {
         assert!(self.callers.nodes.contains(&id), "the cluster has no node {id}");
-        self.callers.current = Some(id);
+        (self.callers.current, self.callers.is_within) = (Some(id), false);
+        self
+    }
+
+    /// Makes later calls within the process of node `id`, as a driver's `Handle` does, until the next [`via`](Self::via).
+    /// Such a call tries no other node, and ends if its node crashes.
+    pub fn at(&mut self, id: NodeId) -> &mut Self {
+        self.via(id).callers.is_within = true;
         self
     }
 
@@ -148,13 +157,19 @@ impl<S: StateMachine> Cluster<S> {
             Err(error) => _ = self.callers.results.insert(ticket.id, Err(error)),
             Ok(call) => {
                 match &call {
-                    Call::Write(command) => self.history.note_write(command),
+                    Call::Write(command) | Call::WriteUntilKnown(command) => self.history.note_write(command),
                     Call::Other(request) => self.history.note_request(request),
                     Call::Read(_) => {}
                 }
                 self.callers.open.insert(ticket.id, (call.clone(), self.history.acknowledged));
                 let clerk = self.callers.current.unwrap_or(NodeId(1));
-                self.step_clerk(clerk, clerk::Event::Call { tag: ticket.id, call });
+                if !self.callers.is_within {
+                    self.step_clerk(clerk, clerk::Event::Call { tag: ticket.id, call });
+                } else if self.is_up(clerk) {
+                    self.call_within(clerk, ticket.id, call);
+                } else {
+                    self.end_call(ticket.id, Err(CallError::Refused(Refused::Stopping)));
+                }
             }
         }
         ticket
@@ -188,13 +203,13 @@ impl<S: StateMachine> Cluster<S> {
         ended.into_iter().for_each(|(call, result)| self.end_call(call, result));
     }
 
-    fn end_call(&mut self, id: CallId, result: Result<Outcome, CallError>) {
+    pub(super) fn end_call(&mut self, id: CallId, result: Result<Outcome, CallError>) {
         let (call, floor) = self.callers.open.remove(&id).expect("a clerk ends each call once");
         match (&call, &result) {
-            (Call::Write(command), Ok(Outcome::Reply(reply))) => {
+            (Call::Write(command) | Call::WriteUntilKnown(command), Ok(Outcome::Reply(reply))) => {
                 self.history.check_write(command, reply, floor)
             }
-            (Call::Write(command), Err(error)) if !error.may_have_run() => {
+            (Call::Write(command) | Call::WriteUntilKnown(command), Err(error)) if !error.may_have_run() => {
                 self.history.check_refused_write(command)
             }
             (Call::Read(query), Ok(Outcome::Reply(reply))) => self.history.check_read(query, reply, floor),

@@ -1,8 +1,10 @@
 //! The `Cluster` type: the nodes of a test cluster, their in-memory disks and the simulated clock.
 //!
 //! The cluster acts as the driver of every node. It steps a node, checks the invariants, and queues the
-//! resulting disk writes and messages until the test lets them complete (`cluster/steps.rs`).
+//! resulting disk writes and messages until the test lets them complete (`cluster/steps.rs` and
+//! `cluster/driver.rs`).
 
+mod driver;
 mod steps;
 
 use alloc::boxed::Box;
@@ -12,11 +14,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::calls::Callers;
+use self::driver::Input;
+use super::calls::{CallId, Callers};
 use super::history::History;
 use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
-use crate::node::{Actions, Addresses, Config, Event, Fault, Job, Node, Options, RequestId};
+use crate::node::embedded::{self, Embedded};
+use crate::node::{Actions, Addresses, Config, Fault, Job, LinkId, Node, Options, RequestId};
 use crate::raft::{ConfigError, DiskId, LogIndex, Member, NodeId, Version};
 use crate::replica::{Durable, Outcome, StateMachine};
 use crate::rng::Rng;
@@ -43,10 +47,11 @@ struct Machine<S: StateMachine> {
 }
 
 struct Process<S: StateMachine> {
-    node: Node<Recorded<S>>,
+    embedded: Embedded<Recorded<S>, CallId>,
+    /// The node's own id for each of its links, by the network's id.
+    links: BTreeMap<LinkId, LinkId>,
     batches: Vec<DiskBatch>,
     jobs: Vec<Job<Recorded<S>>>,
-    wake_at: Option<Micros>,
     /// The log index of the last command that the node's state machine has applied.
     applied: LogIndex,
 }
@@ -80,7 +85,9 @@ pub struct Cluster<S: StateMachine> {
     pub(super) network: Network,
     /// Queued connection events (opened, closed, dial failed). Each is delivered to its node right after the
     /// step that caused it.
-    notices: VecDeque<(NodeId, Event<Recorded<S>>)>,
+    notices: VecDeque<(NodeId, Input<S>)>,
+    /// The number of starts of all nodes, which gives each process its own session.
+    starts: u64,
     pub(super) callers: Callers,
     pub(super) history: History,
     /// The number of bytes that trial snapshots may still take, which keeps them cheap for a large state. `None`
@@ -95,8 +102,8 @@ impl<S: StateMachine> fmt::Debug for Cluster<S> {
         writeln!(f, "Cluster at {} µs, with {} messages on their way", self.now, self.flights().len())?;
         for (id, machine) in &self.machines {
             match (&machine.process, &machine.fault) {
-                (Some(Process { node, .. }), _) => {
-                    writeln!(f, "node {id}: {:?}, {:?}", node.phase, node.role())?
+                (Some(Process { embedded, .. }), _) => {
+                    writeln!(f, "node {id}: {:?}, {:?}", embedded.node().phase, embedded.node().role())?
                 }
                 (None, Some(fault)) => writeln!(f, "node {id} has halted: {fault}")?,
                 (None, None) => writeln!(f, "node {id} is down")?,
@@ -133,9 +140,8 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Like [`with`](Self::with), but the nodes have the given `options`. With [`Options::embedded`], they behave as
-    /// under `quorate-tokio`. The cluster neither runs tasks nor asks for chunks, so it turns those two options off.
+    /// under the drivers. The cluster neither runs tasks nor asks for chunks, so it turns those two options off.
     pub fn with_options(size: u64, options: Options, configure: impl FnMut(&mut Config)) -> Self {
-        let options = options.heavy_work(None).chunked_replies(false);
         Self::started_by(Box::new(Node::new), size, options, configure)
     }
 
@@ -173,6 +179,7 @@ impl<S: StateMachine> Cluster<S> {
             machines: BTreeMap::new(),
             network: Network::default(),
             notices: VecDeque::new(),
+            starts: 0,
             callers: Callers::default(),
             history: History::default(),
             trial_bytes: None,
@@ -247,7 +254,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = &Node<Recorded<S>>> {
-        self.machines.values().filter_map(|machine| Some(&machine.process.as_ref()?.node))
+        self.machines.values().filter_map(|machine| Some(machine.process.as_ref()?.embedded.node()))
     }
 
     fn clock(&self) -> Now {
@@ -284,7 +291,7 @@ impl<S: StateMachine> Cluster<S> {
     #[track_caller]
     pub fn node(&self, id: NodeId) -> &Node<Recorded<S>> {
         let process = self.machine(id).process.as_ref();
-        &process.unwrap_or_else(|| panic!("node {id} is not running:\n{self:?}")).node
+        process.unwrap_or_else(|| panic!("node {id} is not running:\n{self:?}")).embedded.node()
     }
 
     /// Returns the state machine of a node. A follower's state may lag behind the leader's. Panics if the node
@@ -305,9 +312,9 @@ impl<S: StateMachine> Cluster<S> {
         &self.machine(id).notes
     }
 
-    /// Returns the time at which the node has asked for its next [`Event::Wake`].
+    /// Returns the time at which the node has asked for its next [`Event::Wake`](crate::node::Event::Wake).
     pub fn wake_at(&self, id: NodeId) -> Option<Micros> {
-        self.machine(id).process.as_ref()?.wake_at
+        self.machine(id).process.as_ref()?.embedded.deadline()
     }
 
     /// Returns the node's answer to a request that the test submitted with [`step`](Self::step), or `None` if
@@ -350,25 +357,27 @@ impl<S: StateMachine> Cluster<S> {
     fn end_process(&mut self, id: NodeId) -> Option<Process<S>> {
         self.network.close_all(id);
         self.notices.retain(|(to, _)| *to != id);
-        self.machine_mut(id).process.take()
+        let (mut process, mut ends) = (self.machine_mut(id).process.take()?, Vec::new());
+        process.embedded.abort(&mut ends);
+        self.perform(id, ends);
+        Some(process)
     }
 
     /// Starts a node from its disk. Does nothing if the node is already running. The node reads its disk at the
     /// next call of [`sync`](Self::sync).
     pub fn start(&mut self, id: NodeId) {
-        let (now, mut actions) = (self.clock(), Actions::new());
         if self.is_up(id) {
             return;
         }
-        let config = self.machine(id).config.clone();
-        let node = (self.start)(config, now, &mut actions);
-        let mut node = node.unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
-        node.set_options(self.options.clone().prefer_snapshots(true));
-        let machine = self.machine_mut(id);
-        machine.process =
-            Some(Process { node, batches: Vec::new(), jobs: Vec::new(), wake_at: None, applied: 0 });
-        machine.fault = None;
-        self.perform(id, actions);
+        self.starts += 1;
+        let (now, node) = (self.clock(), self.machine(id).config.clone());
+        let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
+        (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));
+        let embedded = Embedded::created_by(&mut self.start, config, None, now)
+            .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
+        let (machine, (links, batches, jobs, applied)) = (self.machine_mut(id), Default::default());
+        (machine.process, machine.fault) = (Some(Process { embedded, links, batches, jobs, applied }), None);
+        self.step_events(id, Vec::new());
     }
 
     /// Holds back all messages from one node to another, until [`heal`](Self::heal).
@@ -403,7 +412,7 @@ impl<S: StateMachine> Cluster<S> {
         let flight = self.network.flights.remove(position);
         if let (Message::Peer(_) | Message::Hangup, Route::Link(link, _)) = (flight.message, flight.route) {
             let owners = self.network.reset(link);
-            self.notices.extend(owners.into_iter().map(|id| (id, Event::LinkClosed { link, error: None })));
+            self.notices.extend(owners.into_iter().map(|id| (id, Input::Closed(link))));
             self.step_notices();
         }
     }

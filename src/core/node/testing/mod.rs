@@ -1,7 +1,7 @@
 //! An in-memory cluster of complete nodes, for testing any state machine. Using it requires no Cargo feature,
 //! no threads and no real clock.
 //!
-//! A [`Cluster`] runs the same [`Node`](super::Node)s as a server does, with in-memory disks, an in-memory
+//! A [`Cluster`] runs the same [embedded nodes](super::embedded) as the drivers do, with in-memory disks, an in-memory
 //! network and a simulated clock. Nothing happens until the test calls a method, and every run of a test is
 //! identical. A test can work at three levels of detail, and mix them:
 //!

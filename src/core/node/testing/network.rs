@@ -40,7 +40,7 @@ pub struct Flight {
 
 #[derive(Debug, Clone)]
 pub(super) enum Route {
-    /// A connection between two nodes. Holds the link's id and the encoded payload of the frame.
+    /// A connection between two nodes. Holds the link's id and the encoded frame.
     Link(LinkId, Bytes),
     /// An exchange between a clerk and a node. Holds the id and the timeout of the clerk's attempt.
     Attempt(AttemptId, Micros),
@@ -91,9 +91,10 @@ impl Network {
     /// Sends a frame if the sender's end is open. Returns the receiver and the message.
     pub(super) fn send(&mut self, from: NodeId, link: LinkId, frame: &Frame) -> Option<(NodeId, Message)> {
         let to = *self.ends.get(&(from, link))?;
-        let payload = Bytes::from(frame.0.concat()).slice(FRAME_HEADER..);
+        let bytes = Bytes::from(frame.0.concat());
+        let payload = bytes.slice(FRAME_HEADER..);
         let message = Message::from(PeerMessage::open(&payload).expect("a node sends valid frames").0);
-        self.push(Party::Node(from), Party::Node(to), message.clone(), Route::Link(link, payload));
+        self.push(Party::Node(from), Party::Node(to), message.clone(), Route::Link(link, bytes));
         Some((to, message))
     }
 

@@ -9,7 +9,7 @@ use super::records::{self, Home};
 use super::{Casts, Durable, StateError};
 use crate::raft::{Entry, Fault};
 use crate::replica::apply::{Effect, Machine};
-use crate::replica::{Outcome, StateMachine, Tag};
+use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
 
 /// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
@@ -51,6 +51,7 @@ pub(crate) struct Batch<S> {
     pub(super) wall: Millis,
     /// Whether the reply to a query may be streamed.
     pub(super) in_chunks: bool,
+    pub(super) supervisor: Option<Supervisor>,
     pub(super) entries: Vec<Entry>,
     pub(super) ending: Ending,
     pub(super) results: Results,
@@ -85,7 +86,8 @@ impl<S: StateMachine> Batch<S> {
         while let Some((_, query)) = self.queries.get(self.results.answers.len())
             && replies.total < REPLY_BYTES
         {
-            let answer = self.machine.query(query, self.wall, self.in_chunks, &mut replies.buffer);
+            let answer =
+                self.machine.query(query, self.wall, self.in_chunks, self.supervisor, &mut replies.buffer);
             self.results.answers.push(replies.detach(answer.into()));
             if let Some(error) =
                 self.database().take_error().filter(|_| !planted!("failed-query-is-answered"))

@@ -131,8 +131,20 @@ impl<S: StateMachine> Replica<S> {
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
         let (casts, home, wall, in_chunks) = (on_disk.casts, on_disk.home, self.wall, self.replies_in_chunks);
-        let (machine, results) = (self.lend_without_task(), Results::default());
-        Some(Box::new(Batch { machine, casts, home, queries, wall, in_chunks, entries, ending, results }))
+        let (machine, supervisor, results) =
+            (self.lend_without_task(), self.supervisor(), Results::default());
+        Some(Box::new(Batch {
+            machine,
+            casts,
+            home,
+            queries,
+            wall,
+            in_chunks,
+            supervisor,
+            entries,
+            ending,
+            results,
+        }))
     }
 
     /// Takes a batch that has succeeded. The next step answers its requests.

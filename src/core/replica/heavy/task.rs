@@ -3,13 +3,15 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::any::Any;
 use core::fmt;
 
 use bytes::Bytes;
 
 use crate::raft::{Entry, Fault};
 use crate::replica::apply::{Effect, Machine};
-use crate::replica::{Outcome, StateMachine};
+use crate::replica::supervised::Errand;
+use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
 
 /// An entry or query that is [too slow for a step](crate::replica::Replica::defer_heavy_work), together with
@@ -20,13 +22,26 @@ use crate::time::Millis;
 pub struct Task<S> {
     pub(super) number: u64,
     pub(super) machine: Machine<S>,
-    pub(super) input: Input,
+    pub(super) input: Input<S>,
+    pub(super) supervisor: Option<Supervisor>,
 }
 
-#[derive(Debug)]
-pub(super) enum Input {
-    Entry { entry: Entry, is_awaited: bool },
-    Query { query: Bytes, wall: Millis, in_chunks: bool },
+pub(in crate::replica) enum Input<S> {
+    Entry {
+        entry: Entry,
+        is_awaited: bool,
+    },
+    /// A query. It has a `tag` if its read waits among the pending reads, and not among the long reads.
+    Query {
+        tag: Option<Tag>,
+        query: Bytes,
+        wall: Millis,
+        in_chunks: bool,
+    },
+    /// A closure, until it has run.
+    Errand(Option<Errand<S>>),
+    /// The `ReplicaView` for a snapshot, once it is taken. Its type needs a bound that `Task` does not have.
+    View(Option<Box<dyn Any + Send>>),
 }
 
 /// The result of a [`Task`], which also carries the state back to the replica.
@@ -35,6 +50,8 @@ pub struct TaskDone<S> {
     /// The result of the entry or query. This is never [`Effect::Written`], because a task cannot write to the
     /// replica's reply buffer and returns its reply as an outcome instead.
     pub(super) effect: Result<Effect, Fault>,
+    /// The time that the task took by its supervisor's stopwatch.
+    pub(super) nanos: u64,
 }
 
 impl<S: StateMachine> Task<S> {
@@ -42,18 +59,26 @@ impl<S: StateMachine> Task<S> {
     /// thread.
     pub fn run(mut self) -> Box<TaskDone<S>> {
         let mut reply = Vec::new();
-        let effect = match &self.input {
+        let (effect, nanos) = Supervisor::time(self.supervisor, || match &mut self.input {
             Input::Entry { entry, is_awaited } => self.machine.apply_for(entry, *is_awaited, &mut reply),
-            Input::Query { query, wall, in_chunks } => {
-                Ok(self.machine.query(query, *wall, *in_chunks, &mut reply).into())
+            Input::Query { query, wall, in_chunks, .. } => {
+                Ok(self.machine.query(query, *wall, *in_chunks, self.supervisor, &mut reply).into())
             }
-        };
+            Input::Errand(errand) => {
+                errand.take().into_iter().for_each(|run| run(&self.machine));
+                Ok(Effect::Nothing)
+            }
+            Input::View(view) => {
+                *view = Some(Box::new(self.machine.view()));
+                Ok(Effect::Nothing)
+            }
+        });
         let effect = effect.map(|effect| match effect {
             _ if matches!(self.input, Input::Entry { is_awaited: false, .. }) => Effect::Nothing,
             Effect::Written => Effect::Outcome(Outcome::Reply(reply.into())),
             other => other,
         });
-        Box::new(TaskDone { task: self, effect })
+        Box::new(TaskDone { task: self, effect, nanos })
     }
 }
 

@@ -102,7 +102,7 @@ fn write<const LOG: bool>(machine: &mut Machine<Watch<LOG>>, log_ms: Millis) -> 
 
 fn read<const LOG: bool>(machine: &mut Machine<Watch<LOG>>) -> Millis {
     let mut out = Vec::new();
-    machine.query(b"", 0, false, &mut out);
+    machine.query(b"", 0, false, None, &mut out);
     Millis::from_le_bytes(out.try_into().unwrap())
 }
 

@@ -1,13 +1,15 @@
-//! Steps the nodes of a test cluster, one at a time or all together, and performs their actions.
+//! Steps the nodes of a test cluster, one at a time or all together, and checks each step.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::mem;
 
-use super::{Cluster, Machine, PATIENCE, Process};
+use super::{Cluster, Input, Machine, PATIENCE, Process};
+use crate::clerk::Call;
+use crate::node::Event;
+use crate::node::testing::calls::CallId;
 use crate::node::testing::network::Route;
 use crate::node::testing::{Effect, Flight, Message, Party, Recorded};
-use crate::node::{Action, Actions, Event, Fault};
 use crate::raft::NodeId;
 use crate::replica::{StateMachine, View};
 use crate::time::Micros;
@@ -55,18 +57,16 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     fn arrive(&mut self, flight: Flight) -> Vec<Effect> {
-        let (id, event) = match (flight.to, &flight.route) {
+        let (id, input) = match (flight.to, &flight.route) {
             (Party::Node(id), &Route::Link(link, _)) if !self.network.is_open(id, link) => return Vec::new(),
             (Party::Node(id), &Route::Link(link, _)) if flight.message == Message::Hangup => {
                 self.network.close(id, link);
-                (id, Event::LinkClosed { link, error: None })
+                (id, Input::Closed(link))
             }
-            (Party::Node(id), Route::Link(link, frame)) => {
-                (id, Event::LinkFrame { link: *link, frame: frame.clone() })
-            }
+            (Party::Node(id), Route::Link(link, frame)) => (id, Input::Frame(*link, frame.clone())),
             _ => return self.arrive_for_call(flight),
         };
-        self.step_events(id, [event].into())
+        self.feed(id, input)
     }
 
     /// Completes the log writes and disk jobs that a node has asked for so far.
@@ -82,9 +82,8 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Moves the clock to the node's [next timer](Self::wake_at), and wakes only that node.
     pub fn wake(&mut self, id: NodeId) -> Vec<Effect> {
-        let due = self.machine_mut(id).process.as_mut().and_then(|process| process.wake_at.take());
-        self.now = self.now.max(due.unwrap_or(0));
-        self.step_events(id, [Event::Wake].into())
+        self.now = self.now.max(self.wake_at(id).unwrap_or(0));
+        self.feed(id, Input::Wake)
     }
 
     pub(in crate::node::testing) fn step_events(
@@ -92,22 +91,32 @@ impl<S: StateMachine> Cluster<S> {
         id: NodeId,
         events: Vec<Event<Recorded<S>>>,
     ) -> Vec<Effect> {
-        let effects = self.step_and_check(id, events);
+        self.feed(id, Input::Events(events))
+    }
+
+    pub(in crate::node::testing) fn call_within(&mut self, id: NodeId, tag: CallId, call: Call) {
+        self.feed(id, Input::Call(tag, call));
+    }
+
+    fn feed(&mut self, id: NodeId, input: Input<S>) -> Vec<Effect> {
+        let effects = self.step_and_check(id, input);
         self.step_notices();
         effects
     }
 
     pub(super) fn step_notices(&mut self) {
-        while let Some((id, event)) = self.notices.pop_front() {
-            self.step_and_check(id, [event].into());
+        while let Some((id, input)) = self.notices.pop_front() {
+            self.step_and_check(id, input);
         }
     }
 
-    fn step_and_check(&mut self, id: NodeId, events: Vec<Event<Recorded<S>>>) -> Vec<Effect> {
-        let (now, mut actions) = (self.clock(), Actions::new());
+    fn step_and_check(&mut self, id: NodeId, input: Input<S>) -> Vec<Effect> {
+        let now = self.clock();
         let machine = self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"));
-        let Some(Process { node, applied, .. }) = &mut machine.process else { return Vec::new() };
-        node.step_into(now, events, &mut actions);
+        let Some(process) = &mut machine.process else { return Vec::new() };
+        process.take(input);
+        let actions = process.embedded.step(now);
+        let (node, applied) = (process.embedded.node(), &mut process.applied);
         if node.leads() {
             self.history.note_leader(id, node.term);
         }
@@ -133,83 +142,6 @@ impl<S: StateMachine> Cluster<S> {
         }
         self.perform(id, actions)
     }
-
-    pub(super) fn perform(&mut self, id: NodeId, actions: Actions<Recorded<S>>) -> Vec<Effect> {
-        actions.into_iter().filter_map(|action| self.perform_one(id, action)).collect()
-    }
-
-    fn perform_one(&mut self, id: NodeId, action: Action<Recorded<S>>) -> Option<Effect> {
-        let machine = self.machines.get_mut(&id)?;
-        let process = machine.process.as_mut()?;
-        match action {
-            Action::Log(batch) => {
-                process.batches.push(batch);
-                Some(Effect::WriteLog)
-            }
-            Action::Job(job) => {
-                let name = job.name();
-                process.jobs.push(job);
-                Some(Effect::RunJob(name))
-            }
-            Action::Dial { peer, .. } => {
-                self.dial(id, peer);
-                Some(Effect::Dial(peer))
-            }
-            Action::Send { link, frame } => {
-                self.network.send(id, link, &frame).map(|(to, message)| Effect::Send(to, message))
-            }
-            Action::CloseLink { link } => {
-                let peer = self.network.close(id, link)?;
-                self.notices.push_back((id, Event::LinkClosed { link, error: None }));
-                Some(Effect::Close(peer))
-            }
-            Action::Reply { request, outcome } => {
-                if !self.callers.send_answer(id, request, &outcome, &mut self.network) {
-                    machine.outcomes.insert(request, outcome.clone());
-                }
-                Some(Effect::Reply(request, outcome))
-            }
-            Action::WakeAt(at) => {
-                process.wake_at = Some(at);
-                None
-            }
-            Action::Note(note) | Action::Warn(note) => {
-                machine.notes.push(note.0);
-                None
-            }
-            Action::Stopped => {
-                self.end_process(id);
-                Some(Effect::Stopped)
-            }
-            Action::Halt(fault) => {
-                assert!(fault.exit_code() != Fault::BROKEN, "Raft invariant: node {id}: {fault}");
-                machine.fault = Some(fault.clone());
-                self.end_process(id);
-                Some(Effect::Halt(fault))
-            }
-            // The nodes of a test cluster have no scripts, tasks or subscribers, so the remaining actions need
-            // no handling.
-            Action::Discard(_)
-            | Action::RunScript(_)
-            | Action::RunTask(_)
-            | Action::Deliver { .. }
-            | Action::Dismiss { .. }
-            | Action::Invalidate { .. } => None,
-        }
-    }
-
-    fn dial(&mut self, from: NodeId, peer: NodeId) {
-        // As with the real drivers, a node accepts connections only after it has recovered from its disk.
-        let process = self.machines.get(&peer).and_then(|machine| machine.process.as_ref());
-        let listens = process.is_some_and(|it| !it.node.is_recovering());
-        match listens.then(|| self.network.connect(from, peer)).flatten() {
-            Some(link) => self.notices.extend([
-                (peer, Event::LinkOpened { link, dialled: None }),
-                (from, Event::LinkOpened { link, dialled: Some(peer) }),
-            ]),
-            None => self.notices.push_back((from, Event::DialFailed { peer })),
-        }
-    }
 }
 
 /// Methods that run the whole cluster for many steps.
@@ -219,8 +151,9 @@ impl<S: StateMachine> Cluster<S> {
     pub fn settle(&mut self) {
         loop {
             while self.do_some_work() {}
-            let pauses =
-                |process: &Process<S>| process.node.replica().is_some_and(|it| it.pauses_between_batches());
+            let pauses = |process: &Process<S>| {
+                process.embedded.node().replica().is_some_and(|it| it.pauses_between_batches())
+            };
             let Some((&id, _)) = self.machines.iter().find(|(_, it)| it.process.as_ref().is_some_and(pauses))
             else {
                 return;
@@ -258,7 +191,7 @@ impl<S: StateMachine> Cluster<S> {
         let nodes = self
             .machines
             .iter()
-            .filter_map(|(&id, it)| Some((it.process.as_ref()?.wake_at?, Party::Node(id))));
+            .filter_map(|(&id, it)| Some((it.process.as_ref()?.embedded.deadline()?, Party::Node(id))));
         let timer = nodes.chain(self.callers.timers()).min();
         match timer {
             Some((at, party)) if at <= self.now => {

@@ -1,0 +1,179 @@
+//! Keeps a cluster at its best rate when calls arrive faster than it can run them.
+//!
+//! If every call waited for its turn, each would be sent just before its deadline, and would time out after the cluster
+//! had done the work. So a clerk has one *lane* for writes and one for reads, with three rules:
+//!
+//! 1. A *window* limits the calls in flight, because only a call that has not been sent can fail as "not done". The
+//!    window grows to fill a long round trip, and shrinks if calls take long.
+//! 2. Further calls wait in a queue. The lane measures how fast that queue drains, and refuses a new call at once if
+//!    it would wait for more than half of its timeout.
+//! 3. A call that has waited too long all the same is refused instead of being sent.
+//!
+//! Only calls that succeed are evidence of a rate. During a failover none does, so calls wait and are not refused.
+
+use alloc::collections::VecDeque;
+
+use super::Pending;
+use crate::time::Micros;
+
+/// The window of a busy lane, unless that many calls take too long or do not fill a round trip.
+pub(super) const USUAL_WINDOW: usize = 256;
+
+/// The bytes of commands or queries in flight from which no further call is sent.
+const WINDOW_BYTES: usize = 16 << 20;
+
+/// What the lane knew when it let a call go.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Departure {
+    at: Micros,
+    /// The number of calls in flight, including this call.
+    among: usize,
+}
+
+/// The calls of one kind that wait to be sent, and the limits on them.
+#[derive(Debug)]
+pub(super) struct Lane<T> {
+    pub(super) queue: VecDeque<Pending<T>>,
+    /// The time that each call has in all.
+    timeout: Micros,
+    window: usize,
+    /// The window for the beginning of a burst, whose calls may be much slower than earlier calls.
+    first_window: usize,
+    max_window: usize,
+    flying: usize,
+    flying_bytes: usize,
+    /// The latency of a call that waits behind no other, as far as it is known.
+    round_trip: Micros,
+    /// The latency of the call that has ended last, and whether its outcome has stayed unknown.
+    last: (Micros, bool),
+    drain: Drain,
+}
+
+/// Measures the rate at which calls succeed while others wait. It starts anew whenever the queue is empty.
+#[derive(Debug, Default)]
+struct Drain {
+    /// The beginning of the current sample, which is the time of a success.
+    since: Option<Micros>,
+    done: u64,
+    done_at: Option<Micros>,
+    /// The latest samples, each as the number of calls in half a timeout. The highest counts, so that one stall causes
+    /// no refusal.
+    samples: [Option<usize>; 3],
+}
+
+impl<T> Lane<T> {
+    pub(super) fn new(timeout: Micros, first_window: usize, max_window: usize) -> Self {
+        let first_window = first_window.clamp(1, max_window);
+        Self {
+            queue: VecDeque::new(),
+            timeout,
+            window: first_window,
+            first_window,
+            max_window,
+            flying: 0,
+            flying_bytes: 0,
+            round_trip: Micros::MAX,
+            last: (0, false),
+            drain: Drain::default(),
+        }
+    }
+
+    /// Returns whether the lane knows that calls come faster than they succeed.
+    pub(super) const fn is_overloaded(&self) -> bool {
+        self.drain.samples[1].is_some()
+    }
+
+    /// Returns how many further calls the queue takes.
+    pub(super) fn room(&self) -> usize {
+        let most = self.drain.samples.into_iter().flatten().max();
+        let most = most.filter(|_| self.is_overloaded() && !planted!("overloaded-clerk-takes-all"));
+        most.map_or(usize::MAX, |most| most.saturating_sub(self.queue.len()))
+    }
+
+    pub(super) const fn may_send(&self) -> bool {
+        self.flying < self.window && self.flying_bytes < WINDOW_BYTES
+    }
+
+    /// Returns the time that a call must have left to be worth sending.
+    pub(super) fn margin(&self) -> Micros {
+        let (latency, was_lost) = self.last;
+        let margin = latency.saturating_mul(2).clamp(self.timeout / 8, self.timeout / 2);
+        if (was_lost || self.is_overloaded()) && !planted!("clerk-sends-a-hopeless-call") {
+            margin
+        } else {
+            0
+        }
+    }
+
+    pub(super) const fn depart(&mut self, now: Micros, len: usize) -> Departure {
+        self.flying += 1;
+        self.flying_bytes += len;
+        Departure { at: now, among: self.flying }
+    }
+
+    /// Takes a call of `len` bytes out of the window, whatever its result.
+    pub(super) const fn arrive(&mut self, len: usize) {
+        self.flying -= 1;
+        self.flying_bytes -= len;
+    }
+
+    /// Adapts the window to a call that has succeeded.
+    ///
+    /// If the last of 256 calls has taken 5 s, then 64 calls fit into 1.25 s (Little's law). The window aims at the calls
+    /// that fit into two round trips, which keeps the cluster busy. It is at least the usual window, provided that
+    /// this fits into an eighth of the timeout.
+    pub(super) fn succeeded(&mut self, now: Micros, Departure { at, among }: Departure) {
+        let latency = (now - at).max(1);
+        let was_alone = among == 1 && self.flying == 0;
+        self.round_trip = if was_alone { latency } else { self.round_trip.min(latency) };
+        let fitting = |time: Micros| count((among as u64).saturating_mul(time) / latency);
+        let (busy, tolerable) = (self.round_trip.saturating_mul(2).min(self.timeout / 2), self.timeout / 8);
+        let aim = fitting(busy).max(fitting(tolerable).min(USUAL_WINDOW));
+        // A call that was quick enough is no reason to shrink, because it may have had few companions.
+        let kept = match () {
+            () if latency <= busy => self.window,
+            () if latency <= tolerable => self.window.min(USUAL_WINDOW),
+            () => 1,
+        };
+        if !planted!("clerk-window-is-constant") {
+            let is_idle = was_alone && self.queue.is_empty();
+            self.window = aim.max(kept).min(if is_idle { self.first_window } else { self.max_window });
+        }
+        self.last = (latency, false);
+        (self.drain.done, self.drain.done_at) = (self.drain.done + 1, Some(now));
+    }
+
+    /// Shrinks the window after a write whose outcome has stayed unknown, because the cluster may still have to run it.
+    pub(super) fn lost(&mut self, now: Micros, Departure { at, .. }: Departure) {
+        self.window = (self.window - 1).max(1);
+        self.last = (now - at, true);
+    }
+
+    pub(super) const fn forget_round_trip(&mut self) {
+        self.round_trip = Micros::MAX;
+    }
+
+    /// Ends a sample of the rate if it is long enough. Samples begin and end after whole steps with successes, because
+    /// replies come in batches. The first samples are short so that refusals begin early, and later ones span a latency.
+    pub(super) fn end_step(&mut self) {
+        let latency = if self.is_overloaded() { self.last.0.min(self.timeout / 4) } else { 0 };
+        let drain = &mut self.drain;
+        if self.queue.is_empty() {
+            *drain = Drain::default();
+        }
+        let Some(now) = drain.done_at.take() else { return };
+        match drain.since.map(|since| now - since) {
+            None => {}
+            Some(time) if time < latency.max(self.round_trip).max(self.timeout / 80) => return,
+            Some(time) => {
+                drain.samples.rotate_right(1);
+                drain.samples[0] = Some(count(drain.done.saturating_mul(self.timeout / 2) / time));
+            }
+        }
+        (drain.since, drain.done) = (Some(now), 0);
+    }
+}
+
+fn count(calls: u64) -> usize {
+    usize::try_from(calls).unwrap_or(usize::MAX)
+}

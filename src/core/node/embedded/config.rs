@@ -1,0 +1,86 @@
+//! The settings of an embedded node.
+
+use alloc::string::{String, ToString};
+
+use crate::clerk;
+use crate::node::{self, Addresses, Options};
+use crate::raft::{ConfigError, DiskId, NodeId};
+use crate::time::Micros;
+
+/// The length of a log segment, in bytes. It is smaller than the server's, because even an empty node keeps about three
+/// segments on disk.
+const SEGMENT_BYTES: u64 = 16 << 20;
+
+/// All callers of a node share one session, which keeps the replies to their writes in flight. These limits on that
+/// session allow 80,000 writes a second at a round trip of 100 ms, and fewer if the replies are longer than 512 bytes.
+const SESSION_WINDOW: u64 = 8 << 10;
+const SESSION_REPLY_BYTES: usize = 4 << 20;
+
+/// The writes in flight at the beginning of a burst. Three nodes with this many commands of 100 ms stay within 10 s.
+const FIRST_WINDOW: usize = 32;
+
+/// The settings for one start of an [`Embedded`](super::Embedded) node. They cannot be cloned, because each start needs
+/// another random number.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The timeouts, the limits and the snapshots of the node.
+    pub node: node::Config,
+    /// The node's options, by default [`Options::embedded`]. Heavy work and chunked replies are always turned off.
+    pub options: Options,
+    /// How long a call is retried before it fails, in microseconds. The default is 10 s.
+    pub call_timeout: Micros,
+    nonce: u128,
+}
+
+impl Config {
+    /// Returns the default settings for the node `id`. `founders` are the cluster's first members, with the addresses
+    /// at which the driver reaches them. Ids count from 1.
+    ///
+    /// **Draw `random` from the operating system at each start.** It names an empty disk and the session of the calls.
+    /// With an old number, a wiped node could vote twice in one term, and new writes would get the replies of old ones.
+    pub fn new<I: Into<NodeId>, A: ToString>(
+        id: I,
+        founders: impl IntoIterator<Item = (I, A)>,
+        random: u128,
+    ) -> Self {
+        // The client address stays empty, because only the Redis server has a port for clients.
+        let addresses = |peer: A| Addresses { peer: peer.to_string(), client: String::new() };
+        let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
+        let node = node::Config {
+            segment_bytes: SEGMENT_BYTES,
+            session_window: SESSION_WINDOW,
+            session_reply_bytes: SESSION_REPLY_BYTES,
+            ..node::Config::new(id.into(), founders, DiskId(0), 0)
+        };
+        Self::of_node(node, random)
+    }
+
+    /// Like [`new`](Self::new), but with the given settings of the `node`. `random` replaces their `fresh_disk` and
+    /// their `raft.seed`.
+    pub fn of_node(mut node: node::Config, random: u128) -> Self {
+        (node.fresh_disk, node.raft.seed) = (DiskId(random), random as u64);
+        Self { node, options: Options::embedded(), call_timeout: 10_000_000, nonce: random }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        let node::Config { founders, raft, .. } = &self.node;
+        if founders.is_empty() || raft.id.0 == 0 || founders.contains_key(&NodeId(0)) {
+            return Err(ConfigError("a cluster needs founders, and the ids of nodes count from 1"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn clerk(&self) -> clerk::Config {
+        // One attempt gets the whole timeout. The clerk has no other node to try, and the node handles a failover itself.
+        let default = clerk::Config::new([self.node.raft.id], self.nonce);
+        clerk::Config {
+            max_bytes: default.max_bytes.saturating_add(self.node.raft.max_entry_bytes),
+            call_timeout: self.call_timeout,
+            attempt_timeout: self.call_timeout,
+            max_window: usize::try_from(self.node.session_window).unwrap_or(usize::MAX),
+            first_window: FIRST_WINDOW,
+            ..default
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! A node within a program, as one pure machine. It takes calls, bytes from peers, results of the disk and the time. It
+//! returns replies, bytes, disk work and one deadline.
+//!
+//! A [`Node`] leaves several decisions to its driver: how a call is retried and when it is refused, when a connection is
+//! given up, and which of the user's code may run in a step. [`Embedded`] makes them all, so that a driver only
+//! performs. `quorate-mio`, `quorate-tokio`, the [test cluster](crate::node::testing) and the simulator run this machine.
+//!
+//! ```text
+//!  call ──► clerk ── attempts ──► node ◄── frames ──► links ◄──► input, output
+//!  Done ◄───┘  ▲──── outcomes ────┘ ▲                   └──────► Connect, Close
+//!                                   └── report ◄── disk ◄─────── Node, Run
+//! ```
+//!
+//! A driver repeats four things. The manual's page on runtimes has a complete driver with sockets and files.
+//!
+//! 1. It waits for input, at most until the [`deadline`](Embedded::deadline).
+//! 2. It passes on all that has happened. These methods only queue, so that all input shares one log write.
+//! 3. It reads its clock, and calls [`step`](Embedded::step).
+//! 4. It performs the [actions](Action), and writes the [`output`](Embedded::output) of each link.
+//!
+//! This driver runs a single node on a disk in memory:
+//!
+//! ```
+//! use quorate_core::clerk::Call;
+//! use quorate_core::node::embedded::{Action, Config, Embedded};
+//! use quorate_core::node::{self, Event};
+//! use quorate_core::replica::{Outcome, Supervisor, testing::Tape};
+//! use quorate_core::{storage::testing::MemoryDisk, time::Now};
+//!
+//! // A real driver draws a random number, and takes `quorate_files::SUPERVISOR`.
+//! let config = Config::new(1, [(1, "a:7200")], 7 << 100);
+//! let supervisor = Supervisor::new(|query| { query(); None });
+//! let (mut now, mut disk) = (Now::new(0, 0), MemoryDisk::default());
+//! let mut machine = Embedded::<Tape, &str>::new(config, supervisor, now)?;
+//!
+//! machine.call("mine", Call::Write("hello".into()));
+//! let result = 'done: loop {
+//!     now.mono = machine.deadline().expect("the node runs");
+//!     machine.wake();
+//!     for action in machine.step(now) {
+//!         match action {
+//!             Action::Node(node::Action::Log(batch)) => {
+//!                 machine.report(Event::DiskDone { batch: batch.id, result: disk.write_batch(&batch) });
+//!             }
+//!             Action::Node(node::Action::Job(job)) => machine.report(Event::JobDone(disk.finish(job))),
+//!             Action::Run(task) => machine.report(Event::TaskDone(task.run())),
+//!             Action::Done { tag: "mine", result } => break 'done result,
+//!             _ => {}
+//!         }
+//!     }
+//! };
+//! assert_eq!(result, Ok(Outcome::Reply("1".into())));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # The files
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `mod.rs` | the machine, and its input other than that of sockets |
+//! | `config.rs`, `action.rs` | the settings, and the output of a step |
+//! | `step.rs` | joins the clerk to the node, merges the timers, and ends the node |
+//! | `links.rs` | turns bytes into frames and back, and bounds the time and the memory of a connection |
+//! | `dialling.rs` | makes overlapping attempts to connect |
+//! | `learners.rs` | the steps that add a learner |
+//! | `visits.rs` | closures that look at the state, and backups |
+
+mod action;
+mod config;
+mod dialling;
+mod learners;
+mod links;
+mod step;
+mod visits;
+
+use alloc::vec::Vec;
+use core::fmt;
+
+pub use self::action::Action;
+pub use self::config::Config;
+use crate::clerk::{self, Call, CallError, Clerk, Room};
+use crate::node::{self, Node};
+use crate::raft::ConfigError;
+use crate::replica::{Durable, Refused, Replica, StateMachine, Supervisor, Visit};
+use crate::time::{Micros, Now};
+
+/// A node together with the calls of its program and the connections to its peers. See [the module](self).
+///
+/// `T` is the type of the tags by which the driver matches results to calls, such as the sender of a channel.
+pub struct Embedded<S: StateMachine, T = u64> {
+    now: Now,
+    stage: Stage,
+    call_timeout: Micros,
+    /// Whether the next step runs the timers that are due.
+    is_woken: bool,
+    /// Whether input for the links or the learners waits for a step.
+    is_stirred: bool,
+    /// The actions that input has caused between two steps.
+    pub(super) early: Vec<Action<S, T>>,
+
+    node: Node<S>,
+    events: Vec<node::Event<S>>,
+    visits: Vec<Visit<S>>,
+    node_actions: node::Actions<S>,
+    node_wake: Option<Micros>,
+
+    clerk: Clerk<T>,
+    calls: Vec<clerk::Event<T>>,
+    clerk_actions: Vec<clerk::Action<T>>,
+    clerk_wake: Option<Micros>,
+
+    links: links::Links,
+    dials: dialling::Dials,
+    learners: Vec<learners::Learner<T>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Serving,
+    /// New calls are refused, and those in progress may go on until this time, which the next step sets.
+    Finishing(Option<Micros>),
+    /// The node hands over its leadership, and waits for its disk.
+    Stopping,
+    Ended,
+}
+
+/// Marks a node as embedded. The nodes of a test cluster have no supervisor, so that a panic reaches the test.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Embedding(Option<Supervisor>);
+
+impl Embedding {
+    pub(super) fn configure<S: StateMachine>(self, replica: &mut Replica<S>) {
+        replica.hold_reads_behind_doubts();
+        self.0.into_iter().for_each(|it| replica.supervise(it));
+    }
+}
+
+impl<S: StateMachine, T> fmt::Debug for Embedded<S, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Embedded")
+            .field("stage", &self.stage)
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine, T> Embedded<S, T> {
+    /// Creates a node with a state in memory. Its first step begins to read the data directory.
+    ///
+    /// # Errors
+    ///
+    /// A setting is invalid.
+    pub fn new(config: Config, supervisor: Supervisor, now: Now) -> Result<Self, ConfigError> {
+        Self::created_by(Node::new, config, Some(supervisor), now)
+    }
+
+    /// Like [`new`](Self::new), but for a `state` that keeps itself on disk. See [`Node::open`].
+    ///
+    /// # Errors
+    ///
+    /// A setting is invalid.
+    pub fn open(config: Config, state: S, supervisor: Supervisor, now: Now) -> Result<Self, ConfigError>
+    where
+        S: Durable,
+    {
+        Self::created_by(
+            |config, now, out| Node::open(config, state, now, out),
+            config,
+            Some(supervisor),
+            now,
+        )
+    }
+
+    pub(super) fn created_by(
+        create: impl FnOnce(node::Config, Now, &mut node::Actions<S>) -> Result<Node<S>, ConfigError>,
+        config: Config,
+        supervisor: Option<Supervisor>,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let (clerk, links) = (Clerk::new(config.clerk()), links::Links::new(config.node.max_frame_bytes()));
+        let mut node_actions = node::Actions::with_warnings();
+        let mut node = create(config.node, now, &mut node_actions)?;
+        node.set_options(config.options.heavy_work(None).chunked_replies(false));
+        node.embedding = Some(Embedding(supervisor));
+        Ok(Self {
+            now,
+            stage: Stage::Serving,
+            call_timeout: config.call_timeout,
+            is_woken: false,
+            is_stirred: true,
+            early: Vec::new(),
+            node,
+            events: Vec::new(),
+            visits: Vec::new(),
+            node_actions,
+            node_wake: None,
+            clerk,
+            calls: Vec::new(),
+            clerk_actions: Vec::new(),
+            clerk_wake: None,
+            links,
+            dials: dialling::Dials::default(),
+            learners: Vec::new(),
+        })
+    }
+
+    /// Returns the node, for its role, its status and its warnings. To see its state, use [`inspect`](Self::inspect).
+    pub const fn node(&self) -> &Node<S> {
+        &self.node
+    }
+
+    /// Starts a call, which ends with exactly one [`Action::Done`] that returns `tag`. The call is retried through a
+    /// failover, and a write runs exactly once.
+    pub fn call(&mut self, tag: T, call: Call) {
+        match self.stage {
+            Stage::Serving => self.calls.push(clerk::Event::Call { tag, call }),
+            _ => self.early.push(refusal(tag, Refused::Stopping)),
+        }
+    }
+
+    /// Reports that a caller has stopped waiting for a write. See [`clerk::Event::Abandoned`].
+    pub fn abandon_write(&mut self) {
+        self.calls.push(clerk::Event::Abandoned);
+    }
+
+    /// Returns how many further calls the node would take, as of its last step. The call that crosses the limit on
+    /// bytes is taken too, so a caller need not encode its command to learn that it would be refused.
+    pub fn room(&self) -> Room {
+        let room = self.clerk.room();
+        Room { bytes: room.bytes.saturating_sub(self.node.config.raft.max_entry_bytes), ..room }
+    }
+
+    /// Passes an event to the node: the result of an [`Action::Node`] or an [`Action::Run`], or a request such as
+    /// [`TakeSnapshot`](node::Event::TakeSnapshot). The machine makes the events of links itself.
+    pub fn report(&mut self, event: node::Event<S>) {
+        self.events.push(event);
+    }
+
+    /// Lets the next step run the timers that are due. Call this once the [`deadline`](Self::deadline) has passed, or
+    /// before every step.
+    ///
+    /// Read the sockets first. After a stall of the process, the heartbeats that wait there prevent an election.
+    pub const fn wake(&mut self) {
+        self.is_woken = true;
+    }
+
+    /// Begins a shutdown, which ends with [`Action::Ended`]. New calls are refused, and calls in progress get two election
+    /// timeouts to finish. A leader then transfers its leadership.
+    pub fn stop(&mut self) {
+        if self.stage == Stage::Serving {
+            self.stage = Stage::Finishing(None);
+        }
+    }
+}
+
+fn refusal<S: StateMachine, T>(tag: T, why: Refused) -> Action<S, T> {
+    Action::Done { tag, result: Err(CallError::Refused(why)) }
+}

@@ -1,0 +1,168 @@
+//! A step of an embedded node: the clerk turns calls into requests, the node runs, and the clerk turns its replies into
+//! results.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use super::{Action, Embedded, Stage};
+use crate::clerk;
+use crate::node::{self, Event, Fault, RequestId};
+use crate::replica::StateMachine;
+use crate::time::{Micros, Now, earliest};
+
+/// The mark in the connection ids of the clerk's requests, which sets them apart from requests that a driver reports.
+const OWN: u64 = 1 << 61;
+
+/// The number of election timeouts for which calls may go on at a shutdown.
+const FINISHING_TIMEOUTS: u64 = 2;
+
+impl<S: StateMachine, T> Embedded<S, T> {
+    /// Handles all input since the last step, and returns the resulting actions.
+    ///
+    /// Read `now` after that input. Its monotonic clock must go on while the machine is suspended, as
+    /// `quorate_files::Clock` does.
+    #[must_use]
+    pub fn step(&mut self, now: Now) -> Vec<Action<S, T>> {
+        let mut out = Vec::new();
+        self.step_into(now, &mut out);
+        out
+    }
+
+    /// Like [`step`](Self::step), but appends the actions to `out`.
+    pub fn step_into(&mut self, now: Now, out: &mut Vec<Action<S, T>>) {
+        out.append(&mut self.early);
+        if self.stage == Stage::Ended {
+            return self.visits.clear();
+        }
+        self.now = Now::new(now.mono.max(self.now.mono), now.wall);
+        let (now, is_woken) = (self.now.mono, mem::take(&mut self.is_woken));
+        self.is_stirred = false;
+
+        self.tend_links(is_woken, out);
+        self.step_clerk(out);
+        self.advance_stop(out);
+        if self.node_wake.take_if(|at| is_woken && *at <= now).is_some() {
+            self.events.push(Event::Wake);
+        }
+        let end = self.step_node(out);
+        // The clerk's timers run after the node's, because only the node knows whether a late call has run.
+        if self.clerk_wake.take_if(|at| is_woken && *at <= now).is_some() {
+            self.calls.push(clerk::Event::Wake);
+        }
+        self.tend_learners(out);
+        self.tend_dials(out);
+        self.step_clerk(out);
+        self.advance_stop(out);
+        if let Some(end) = end {
+            self.abort(out);
+            out.push(Action::Ended(end));
+        }
+    }
+
+    /// Returns the time at which the machine needs its next [`wake`](Self::wake) and step. That is the time of the last
+    /// step if work is left, and `None` if only input can make it go on.
+    pub fn deadline(&self) -> Option<Micros> {
+        let finishing = match self.stage {
+            _ if !self.early.is_empty() => return Some(self.now.mono),
+            Stage::Ended => return None,
+            _ if self.has_input() => return Some(self.now.mono),
+            Stage::Finishing(until) => until.or(Some(0)),
+            Stage::Serving | Stage::Stopping => None,
+        };
+        let (visits, learners) = (self.wake_for_visits(), self.wake_for_learners());
+        let times = [
+            self.node_wake,
+            self.clerk_wake,
+            self.links.wake_at(),
+            self.dials.wake_at(),
+            visits,
+            learners,
+            finishing,
+        ];
+        earliest(times).map(|at| at.max(self.now.mono))
+    }
+
+    pub(in crate::node) const fn has_input(&self) -> bool {
+        self.is_stirred || !(self.events.is_empty() && self.calls.is_empty() && self.visits.is_empty())
+    }
+
+    /// Ends the node without another step, as after a panic of its state. Appends an [`Action::Done`] for each call in
+    /// progress, which says whether the call may have run.
+    pub fn abort(&mut self, out: &mut Vec<Action<S, T>>) {
+        self.stage = Stage::Ended;
+        out.append(&mut self.early);
+        self.refuse_learners(out);
+        self.visits.clear();
+        // Calls that no step has seen come after the `Close`, and are therefore refused as not done.
+        self.calls.insert(0, clerk::Event::Close);
+        self.step_clerk(out);
+        self.now.mono = Micros::MAX;
+        self.calls.push(clerk::Event::Wake);
+        self.step_clerk(out);
+    }
+
+    fn advance_stop(&mut self, out: &mut Vec<Action<S, T>>) {
+        let Stage::Finishing(until) = &mut self.stage else { return };
+        let patience = self.node.config.raft.election_timeout.saturating_mul(FINISHING_TIMEOUTS);
+        let until = *until.get_or_insert(self.now.mono.saturating_add(patience));
+        if self.clerk.pending() == 0 || until <= self.now.mono || planted!("stop-refuses-queued-calls") {
+            // The session is closed first, because a stopping node refuses all requests.
+            self.stage = Stage::Stopping;
+            self.calls.push(clerk::Event::Close);
+            self.step_clerk(out);
+            self.events.push(Event::Stop);
+        }
+    }
+
+    fn step_clerk(&mut self, out: &mut Vec<Action<S, T>>) {
+        if self.calls.is_empty() {
+            return;
+        }
+        self.clerk.step_into(self.now.mono, self.calls.drain(..), &mut self.clerk_actions);
+        for action in self.clerk_actions.drain(..) {
+            match action {
+                clerk::Action::Send { attempt, timeout, request, .. } => {
+                    let id = RequestId { connection: OWN | attempt, number: attempt };
+                    let deadline = Some(self.now.mono.saturating_add(timeout));
+                    self.events.push(Event::Request { id, epoch: 0, deadline, request });
+                }
+                clerk::Action::Done { tag, result } => out.push(Action::Done { tag, result }),
+                clerk::Action::WakeAt(at) => self.clerk_wake = Some(at),
+            }
+        }
+    }
+
+    /// Steps the node, and passes its actions on. Returns the node's end if it has stopped or halted.
+    fn step_node(&mut self, out: &mut Vec<Action<S, T>>) -> Option<Result<(), Fault>> {
+        let (now, leader) = (self.now.mono, self.node.leader());
+        self.call_up_visits();
+        self.node.step_into(self.now, self.events.drain(..), &mut self.node_actions);
+        if self.node.leader() != leader {
+            self.clerk.forget_round_trips();
+        }
+        let mut end = None;
+        for action in self.node_actions.drain() {
+            match action {
+                node::Action::Reply { request, outcome } if request.connection ^ request.number == OWN => {
+                    self.calls.push(clerk::Event::Answer { attempt: request.number, outcome });
+                }
+                node::Action::Send { link, frame } => {
+                    out.extend(self.links.send(link, frame, &mut self.events))
+                }
+                node::Action::CloseLink { link } => out.extend(self.links.close(link, now, &mut self.events)),
+                node::Action::Dial { peer, address } => self.dials.begin(peer, address),
+                node::Action::WakeAt(at) => self.node_wake = Some(at),
+                node::Action::RunTask(task) => out.push(Action::Run(task)),
+                node::Action::Note(note) => out.push(Action::Note(note.0)),
+                node::Action::Warn(note) => out.push(Action::Warn(note.0)),
+                node::Action::Stopped => end = Some(Ok(())),
+                node::Action::Halt(fault) => end = Some(Err(fault)),
+                other => out.push(Action::Node(other)),
+            }
+        }
+        if !self.node.is_recovering() && !mem::replace(&mut self.links.is_listening, true) {
+            out.push(Action::Listen);
+        }
+        end
+    }
+}

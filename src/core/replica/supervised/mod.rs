@@ -1,0 +1,269 @@
+//! Runs a state machine that gives no estimates of its work, and whose queries may panic.
+//!
+//! The Redis store predicts the cost of each command. A user's state does not, so 4,000 queries of 1 ms would run in
+//! one step, and the followers would elect another leader meanwhile. With a [`Supervisor`], the replica measures the
+//! state's code instead:
+//!
+//! * The measured time counts against the [step's budgets](super::Config::step_work).
+//! * Work of a kind that has been slow, or has never run, borrows the state as a [`Task`](super::Task) on another
+//!   thread (`heavy.rs`). That holds for commands, queries, the view of a snapshot, and *visits*, which are closures
+//!   that look at the state.
+//! * A query that panics fails alone.
+//!
+//! Nothing can interrupt the user's code. So the first slow command of a kind that has always been quick still stalls
+//! one step. Measurements decide only where and when code runs, and never what it does.
+//!
+//! `costs.rs` remembers which kinds are slow, and `supervisor.rs` has what the driver provides.
+
+mod costs;
+mod supervisor;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use core::fmt;
+
+use self::costs::Costs;
+pub(crate) use self::costs::Kind;
+pub use self::supervisor::Supervisor;
+pub(crate) use self::supervisor::panic_in;
+use super::apply::Machine;
+use super::heavy::Input;
+use super::{Actions, Exported, Phase, Refused, Replica, ReplicaView, StateMachine};
+use crate::raft::{Entry, SnapshotPoint};
+use crate::time::Micros;
+
+/// Work is slow from this fraction of the election timeout on, which is 10 ms by default.
+const SLOW_FRACTION: u64 = 30;
+
+/// A closure that gets the state, or the reason why it cannot.
+pub(crate) type Look<S> = Box<dyn FnOnce(Result<&S, Refused>) + Send>;
+
+/// A closure that gets a frozen copy of the state, or the reason why it cannot.
+pub(crate) type Freeze<S> = Box<dyn FnOnce(Result<(SnapshotPoint, Frozen<S>), Refused>) + Send>;
+
+/// The replicated state at one position of the log.
+pub(crate) enum Frozen<S: StateMachine> {
+    View(ReplicaView<S>),
+    Export(Exported),
+}
+
+/// A closure that waits for its turn at the state.
+pub(crate) enum Visit<S: StateMachine> {
+    Look(Kind, Look<S>),
+    Freeze(Freeze<S>),
+}
+
+impl<S: StateMachine> Visit<S> {
+    const fn kind(&self) -> Kind {
+        match self {
+            Self::Look(kind, _) => *kind,
+            Self::Freeze(_) => Kind::VIEW,
+        }
+    }
+
+    pub(crate) fn refuse(self, why: Refused) {
+        match self {
+            Self::Look(_, look) => look(Err(why)),
+            Self::Freeze(freeze) => freeze(Err(why)),
+        }
+    }
+}
+
+/// A visit that needs nothing but the machine, and can therefore run on any thread.
+pub(super) type Errand<S> = Box<dyn FnOnce(&Machine<S>) + Send>;
+
+/// The bookkeeping of a replica that has a supervisor.
+pub(super) struct Supervised<S: StateMachine> {
+    supervisor: Supervisor,
+    costs: Costs,
+    /// The waiting visits, each with its deadline.
+    visits: VecDeque<(Micros, Visit<S>)>,
+    /// Counts the offers of a task, which go to entries, queries and visits in turn.
+    turn: usize,
+}
+
+impl<S: StateMachine> fmt::Debug for Supervised<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Supervised").field("visits", &self.visits.len()).finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    pub(crate) fn supervise(&mut self, supervisor: Supervisor) {
+        let costs = Costs::new(self.config.raft.election_timeout.saturating_mul(1_000) / SLOW_FRACTION);
+        self.supervised = Some(Box::new(Supervised { supervisor, costs, visits: VecDeque::new(), turn: 0 }));
+    }
+
+    #[inline]
+    pub(super) fn supervisor(&self) -> Option<Supervisor> {
+        self.supervised.as_ref().map(|it| it.supervisor)
+    }
+
+    /// Returns whether work of this `kind` belongs on another thread. `estimate` is the state's own, in nanoseconds. A
+    /// state on disk is lent only to its jobs.
+    fn is_slow(&self, kind: Kind, estimate: u64) -> bool {
+        self.on_disk.is_none()
+            && self.supervised.as_ref().is_some_and(|it| it.costs.is_slow(kind, estimate))
+            && !planted!("slow-work-stays-in-the-step")
+    }
+
+    /// Records that work of this `kind` has taken `nanos`.
+    pub(super) fn note_cost(&mut self, kind: Kind, nanos: u64) {
+        self.supervised.iter_mut().for_each(|it| it.costs.note(kind, nanos));
+    }
+
+    /// Runs `work`, and returns its result and its duration in nanoseconds.
+    fn measure<T>(&mut self, kind: Option<Kind>, work: impl FnOnce(&mut Self) -> T) -> (T, u64) {
+        let (result, mut nanos) = Supervisor::time(self.supervisor(), || work(self));
+        kind.into_iter().for_each(|kind| self.note_cost(kind, nanos));
+        planted!("measured-time-is-not-counted" => nanos = 0);
+        (result, nanos)
+    }
+
+    /// Applies the next entries until the step's budget is used up, or a slow entry has to wait for its task.
+    #[inline(never)]
+    pub(super) fn apply_measured(&mut self, out: &mut Actions<S>) -> Result<(), crate::raft::Fault> {
+        while let Some((run, first)) = self.backlog.first_run() {
+            for (at, entry) in run.iter().enumerate().skip(first) {
+                if !self.may_apply() || (self.blocked.is_in_use() && !self.leave_state(out)) {
+                    return Ok(());
+                }
+                let (kind, estimate) = (Kind::of_entry(entry), self.machine.work(entry));
+                if kind.is_some_and(|kind| self.is_slow(kind, estimate)) {
+                    return Ok(());
+                }
+                if (at - first) % super::work::AHEAD == 0 {
+                    self.machine.prefetch(run.iter().skip(at).take(super::work::AHEAD));
+                }
+                let (applied, nanos) = self.measure(kind, |it| it.apply_next(entry, estimate, out));
+                self.done.applying.add(nanos.saturating_sub(estimate));
+                applied?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers the next reads until the step's budget is used up, or a slow query has to wait for its task.
+    #[inline(never)]
+    pub(super) fn answer_measured(&mut self, out: &mut Actions<S>) {
+        let applied = self.machine.applied.index;
+        loop {
+            self.pass_barriers();
+            let Some(query) = self.pending.queries(applied).next() else { return };
+            let kind = Kind::of_query(query);
+            if !self.may_answer() || self.is_slow(kind, self.machine.state.work(query)) {
+                self.read_until = Micros::MAX;
+                return;
+            }
+            if let Some((waiter, Some(query))) = self.pending.answerable(applied) {
+                let ((), nanos) = self.measure(Some(kind), |it| it.answer(waiter, &query, out));
+                self.done.reading.add(nanos);
+            }
+        }
+    }
+
+    /// Queues `visit`. It is refused if it has not had its turn by `deadline`.
+    pub(crate) fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
+        match &mut self.supervised {
+            Some(it) if it.visits.len() < self.config.max_pending => it.visits.push_back((deadline, visit)),
+            _ => visit.refuse(Refused::Busy),
+        }
+    }
+
+    /// Returns the time at which the waiting visits need a step.
+    pub(crate) fn wake_for_visits(&self) -> Option<Micros> {
+        let (deadline, _) = self.supervised.as_ref()?.visits.front()?;
+        Some(if self.is_state_lent() { *deadline } else { self.mono })
+    }
+
+    /// Runs the quick visits, and then lends the state to the next slow work. Called at the end of a step.
+    #[inline(never)]
+    pub(super) fn tend_supervised(&mut self, out: &mut Actions<S>) {
+        self.run_visits();
+        // A state that has just come back stays for one step, in which the waiting writes enter the log.
+        if self.is_state_lent() || self.done.has_regained_state || self.phase != Phase::Running {
+            return;
+        }
+        for _ in 0..3 {
+            let Some(supervised) = &mut self.supervised else { return };
+            supervised.turn += 1;
+            let slow = match supervised.turn % 3 {
+                0 => self.take_slow_entry(),
+                1 => self.take_slow_query(),
+                _ => self.take_slow_visit(),
+            };
+            if let Some((kind, input)) = slow {
+                return self.start_measured(kind, input, out);
+            }
+        }
+    }
+
+    fn run_visits(&mut self) {
+        while let Some((deadline, visit)) = self.supervised.as_ref().and_then(|it| it.visits.front()) {
+            let (kind, is_late) = (visit.kind(), *deadline <= self.mono);
+            let is_possible = !self.is_state_lent() && !self.is_slow(kind, 0);
+            let refusal = match () {
+                () if is_late => Some(Refused::TimedOut),
+                () if is_possible && self.done.visiting < self.config.step_work => None,
+                () if self.phase != Phase::Running => Some(Refused::Stopping),
+                () => return,
+            };
+            let Some(visit) = self.next_visit() else { return };
+            if let Some(why) = refusal {
+                visit.refuse(why);
+            } else {
+                let (_, nanos) = self.measure(Some(kind), |it| it.errand(visit).map(|run| run(&it.machine)));
+                self.done.visiting = self.done.visiting.saturating_add(nanos);
+            }
+        }
+    }
+
+    fn next_visit(&mut self) -> Option<Visit<S>> {
+        Some(self.supervised.as_mut()?.visits.pop_front()?.1)
+    }
+
+    /// Prepares `visit` for the current state. Returns `None` if nothing is left to do.
+    fn errand(&self, visit: Visit<S>) -> Option<Errand<S>> {
+        match (visit, self.applied_point()) {
+            (Visit::Look(_, look), _) => return Some(Box::new(|it| look(Ok(&it.state)))),
+            (Visit::Freeze(freeze), Some(point)) if self.on_disk.is_none() => {
+                return Some(Box::new(|it| freeze(Ok((point, Frozen::View(it.view()))))));
+            }
+            (Visit::Freeze(freeze), _) => {
+                freeze(self.export().map(|(point, it)| (point, Frozen::Export(it))).ok_or(Refused::NoLeader));
+            }
+        }
+        None
+    }
+
+    fn take_slow_entry(&mut self) -> Option<(Kind, Input<S>)> {
+        let (run, first) = self.backlog.first_run()?;
+        let entry: &Entry = run.get(first)?;
+        let kind = Kind::of_entry(entry).filter(|kind| self.is_slow(*kind, self.machine.work(entry)))?;
+        self.backlog.take_one();
+        Some((kind, Input::Entry { entry: entry.clone(), is_awaited: true }))
+    }
+
+    /// The read stays in its queue, so its deadline holds while the task runs.
+    fn take_slow_query(&mut self) -> Option<(Kind, Input<S>)> {
+        let (tag, query) = self.pending.tagged_queries(self.machine.applied.index).next()?;
+        let kind = Kind::of_query(&query);
+        self.is_slow(kind, self.machine.state.work(&query))
+            .then_some((kind, Input::Query { tag: Some(tag), query, wall: self.wall, in_chunks: false }))
+    }
+
+    fn take_slow_visit(&mut self) -> Option<(Kind, Input<S>)> {
+        let kind = self.supervised.as_ref()?.visits.front()?.1.kind();
+        let visit = self.is_slow(kind, 0).then(|| self.next_visit())??;
+        Some((kind, Input::Errand(Some(self.errand(visit)?))))
+    }
+
+    /// Starts the task that takes the view for a snapshot. Returns `false` if the caller must take the view itself.
+    pub(super) fn start_view(&mut self, out: &mut Actions<S>) -> bool {
+        let is_slow = self.is_slow(Kind::VIEW, 0);
+        if is_slow {
+            self.start_measured(Kind::VIEW, Input::View(None), out);
+        }
+        is_slow
+    }
+}
