@@ -8,7 +8,15 @@ use std::fs;
 use std::path::Path;
 
 /// The folders of the crates that have several top modules with code.
-const CRATES: [&str; 5] = ["src/core", "src/store", "driver/src", "driver/files/src", "driver/tokio/src"];
+const CRATES: [&str; 7] = [
+    "src/core",
+    "src/store",
+    "driver/src",
+    "driver/files/src",
+    "driver/handle/src",
+    "driver/mio/src",
+    "driver/tokio/src",
+];
 
 /// For each top module, the top modules that it imports, each with a file that does so.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;

@@ -5,8 +5,10 @@
 //! leader could resume with a lease that all other nodes consider expired. This module therefore adds the time
 //! spent suspended.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use quorate_core::replica::Supervisor;
 use quorate_core::time::{Micros, Now};
 use quorate_files::clock::{micros, suspended};
 use tokio::time::Instant;
@@ -14,6 +16,20 @@ use tokio::time::Instant;
 /// The smallest increase of the suspended time that counts as a suspension, in microseconds. Smaller changes
 /// are noise from reading two clocks one after the other.
 const NOISE: Micros = 100_000;
+
+/// Times the user's code by tokio's clock, so that it takes no time while that is paused.
+pub(crate) const SUPERVISOR: Supervisor = quorate_files::SUPERVISOR.stopwatch(|| {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
+    ORIGIN.elapsed().as_nanos() as u64
+});
+
+/// Returns whether tokio's clock stands still while the system's clock advances.
+pub(crate) fn is_paused() -> bool {
+    let (before, real) = (Instant::now(), std::time::Instant::now());
+    // A simulator may have stopped the system's clock too.
+    let has_advanced = (0..100_000).any(|_| !real.elapsed().is_zero());
+    !has_advanced || Instant::now() == before
+}
 
 #[derive(Debug)]
 pub(crate) struct Clock {

@@ -25,47 +25,44 @@
 //! | test your program without sockets and files | [`memory`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
 //!
-//! The node logs through [`tracing`]. The crate requires Unix, and a runtime with timers and I/O enabled.
+//! The node logs through [`tracing`]. It needs a runtime with timers and I/O enabled.
 //!
 //! # What runs where
 //!
-//! One task steps the [`Node`](quorate_core::node::Node) and serves its connections. Your `apply` and `query`
-//! run in that task, so they must not block. If a command takes longer than the election timeout (300 ms by
-//! default), the leader loses its leadership. Files are written by the threads of [`quorate_files::Lanes`]. A
-//! [`Database`] works on one of those threads too, so its `apply` and `query` may block.
+//! One task steps the [embedded node](quorate_core::node::embedded), and serves its connections. Your `apply` and
+//! `query` run in that task for up to 2 ms at a time, or on a thread of the node if their kind has been slow. Files are
+//! written by the threads of [`quorate_files::Lanes`]. A [`Database`] works on one of those threads too.
 //!
 //! # The source
 //!
+//! The embedded node makes all decisions, and `quorate-handle` has the logic of the handle.
+//!
 //! | files | purpose |
 //! | --- | --- |
-//! | `handle`, `config`, `error` | the public API |
-//! | `backup` | writes a backup, and founds a cluster from one |
-//! | `task` | the task that steps the node and retries calls; start reading here |
-//! | `request` | the messages from a handle to that task |
-//! | `links`, `link`, `transport` | the set of peer connections; a single connection; how they are opened |
-//! | `storage` | where disk operations go: files or memory |
-//! | `clock`, `random` | the monotonic and wall clocks; random numbers |
+//! | `task` | the task that steps the node; start reading here |
+//! | `links`, `transport` | the streams to the peers, and how they are opened |
+//! | `clock`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
 //! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
 
-mod backup;
 mod clock;
-mod config;
-mod error;
-mod handle;
-mod link;
 mod links;
 pub mod memory;
-mod random;
-mod request;
-mod storage;
+mod runtime;
 mod task;
 mod transport;
 
-pub use backup::restore;
-pub use config::Config;
-pub use error::{Failure, StartError};
-pub use handle::Handle;
+/// A handle to a node that runs on tokio. [`quorate_handle::Handle`] documents its calls and their limits.
+///
+/// ```
+/// # async fn example(node: quorate_tokio::Handle<quorate_core::replica::testing::Tape>) {
+/// if node.role().wait_for(|it| it.role == quorate_tokio::Role::Leader).await.is_ok() {
+///     println!("this node leads, and may begin its background work");
+/// }
+/// # }
+/// ```
+pub type Handle<S> = quorate_handle::Handle<S, Tokio>;
+
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
@@ -73,13 +70,14 @@ pub use quorate_core::clerk::CallError;
 #[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
 #[doc(no_inline)]
-pub use quorate_core::replica::{Durable, Export, Import, StateError};
+pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
 #[doc(no_inline)]
 pub use quorate_core::typed::{Database, OnDisk};
 #[doc(no_inline)]
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
-pub use storage::Storage;
+pub use quorate_handle::{Config, Failure, StartError, Storage, restore};
+pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};
 pub use transport::{Tcp, Transport};

@@ -1,7 +1,7 @@
 //! An in-memory network and in-memory disks, for testing a program that embeds nodes.
 //!
 //! Neither uses threads, sockets or files. Both therefore work with tokio's `start_paused` clock, under which
-//! an election takes no real time.
+//! an election takes no real time, and all code of the state runs in the node's task.
 //!
 //! ```
 //! use quorate_core::{clerk::Call, replica::testing::Tape};
@@ -22,10 +22,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::raft::NodeId;
-use quorate_core::storage::testing::MemoryDisk;
+pub use quorate_handle::MemoryDisk as Disk;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::{self, mpsc};
 
@@ -33,27 +33,6 @@ use crate::Transport;
 
 /// The capacity of an in-memory stream in each direction, in bytes. A writer waits while the buffer is full.
 const BUFFER: usize = 1 << 20;
-
-/// An in-memory disk. Clones share the same contents, so keep a clone to restart a node with its data.
-///
-/// Every write completes immediately and is never lost. To test torn writes, use the [test
-/// cluster](quorate_core::node::testing).
-#[derive(Debug, Clone)]
-pub struct Disk(Arc<Mutex<MemoryDisk>>);
-
-impl Default for Disk {
-    fn default() -> Self {
-        Self(Arc::new(Mutex::new(MemoryDisk::unbreakable())))
-    }
-}
-
-impl Disk {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, MemoryDisk> {
-        // Ignore poisoning. A state machine can only panic between two disk operations of a job, so the disk
-        // stays consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// An in-memory network. Clones refer to the same network.
 #[derive(Debug, Clone, Default)]

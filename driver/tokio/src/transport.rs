@@ -5,8 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use quorate_core::raft::NodeId;
+use quorate_handle::streams::Rotation;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
+use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
 
 /// Opens the byte streams between nodes. Use [`Tcp`], or implement this trait for TLS, QUIC or a gRPC stream.
 ///
@@ -27,7 +28,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Connects to `peer`. `address` is the string from the [`Config`](crate::Config) or from
     /// [`add_learner`](crate::Handle::add_learner), and the transport is free to interpret it.
     ///
-    /// After an error, or after a timeout of three seconds, the node drops the future and retries later.
+    /// The node calls this again after an error, and also if a second passes without a result. It drops the future when
+    /// another attempt has succeeded, or after 20 seconds.
     fn dial(&self, peer: NodeId, address: &str) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// Waits for the next incoming connection. After an error, the node calls this again following a short
@@ -43,7 +45,7 @@ pub trait Transport: Send + Sync + 'static {
 ///
 /// Addresses have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
-pub struct Tcp(TcpListener);
+pub struct Tcp(TcpListener, Rotation);
 
 impl Tcp {
     /// Binds a listener at `address`, to which the other nodes connect.
@@ -52,7 +54,7 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        TcpListener::bind(address).await.map(Self)
+        TcpListener::bind(address).await.map(Self::from)
     }
 
     /// Returns the address that the listener is bound to. Useful after binding to port 0.
@@ -67,7 +69,7 @@ impl Tcp {
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self(listener)
+        Self(listener, Rotation::default())
     }
 }
 
@@ -76,7 +78,8 @@ impl Transport for Tcp {
     type Incoming = TcpStream;
 
     async fn dial(&self, _: NodeId, address: &str) -> io::Result<TcpStream> {
-        self.handshake(TcpStream::connect(address).await?).await
+        let addresses = self.1.order(address, lookup_host(address).await?);
+        self.handshake(TcpStream::connect(&addresses[..]).await?).await
     }
 
     async fn accept(&self) -> io::Result<TcpStream> {

@@ -14,18 +14,25 @@ use quorate_tokio::{
 use crate::store::config;
 
 #[derive(Clone, Default)]
-struct Content {
+pub struct Content {
     text: String,
     records: BTreeMap<u64, Vec<u8>>,
 }
 
 /// A database that appends to one text. Only `synced` outlives it. The command `fail` makes it fail.
-struct Text {
+pub struct Text {
     content: Content,
     synced: Arc<Mutex<Content>>,
     applied: usize,
     /// A character that this node wrongly appends after each command.
     quirk: Option<char>,
+}
+
+impl Text {
+    pub fn open(synced: &Arc<Mutex<Content>>) -> OnDisk<Self> {
+        Self { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0, quirk: None }
+            .into()
+    }
 }
 
 impl Database for Text {
@@ -89,10 +96,9 @@ impl Durable for Text {
 }
 
 fn alone(directory: &Path, synced: &Arc<Mutex<Content>>) -> Handle<OnDisk<Text>> {
-    let state =
-        Text { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0, quirk: None };
     let transport = memory::Network::default().bind("a");
-    spawn_on_disk(config(1, [(1, "a")]), state.into(), Files::open(directory).unwrap(), transport).unwrap()
+    spawn_on_disk(config(1, [(1, "a")]), Text::open(synced), Files::open(directory).unwrap(), transport)
+        .unwrap()
 }
 
 #[tokio::test]

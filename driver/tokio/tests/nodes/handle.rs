@@ -234,3 +234,27 @@ async fn spawn_rejects_invalid_settings() {
         assert!(matches!(started, Err(StartError::Config(_))));
     }
 }
+
+#[test]
+fn node_whose_runtime_has_ended_does_not_claim_to_lead() {
+    let runtime =
+        || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let node = runtime().block_on(async {
+        let (_, nodes) = Site::of(1);
+        nodes[leader(&nodes).await].clone()
+    });
+    assert_eq!(node.role().borrow().role, Role::Follower);
+    assert_eq!(runtime().block_on(node.shutdown()), Err(Failure::Cancelled));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_waits_for_a_write_whose_future_was_dropped() {
+    let (_site, nodes) = Site::of(3);
+    value(&nodes[0]).await;
+    tokio::select! {
+        biased;
+        _ = nodes[0].write(append("a")) => panic!("the write needs the node's task"),
+        () = async {} => {}
+    }
+    assert_eq!(value(&nodes[0]).await, "a");
+}

@@ -1,16 +1,17 @@
-//! Integration tests of complete nodes on tokio. They are modules of one test binary, because each separate
-//! binary would compile the generic node code again.
+//! Integration tests of complete nodes. They are modules of one test binary, because each separate binary would compile
+//! the generic node code again.
 //!
-//! `handle` tests the API in memory, `files` uses real directories, `database` has a state on disk,
-//! `mistakes` has users' errors, `tls` uses
-//! a custom transport, and `turmoil` injects network faults and crashes. `store` is the state machine that they
+//! `both` runs on mio and on tokio, with real files and sockets. The others need tokio's simulated clock or its
+//! transports: `handle` tests the shared handle, `database` has a state on disk, `mistakes` has users' errors, `tls`
+//! uses a custom transport, and `turmoil` injects network faults and crashes. `store` is the state machine that they
 //! share, and `history` is the linearizability check of `turmoil`.
 
 mod database;
-mod files;
 mod handle;
 mod history;
 mod mistakes;
+mod on_mio;
+mod on_tokio;
 mod store;
 mod tls;
 mod turmoil;

@@ -57,6 +57,7 @@ impl<const LEVEL: u64> Model for Store<LEVEL> {
     }
 
     fn query(&self, _: Context, key: String) -> Reply {
+        assert!(key != "panic", "the query has a bug");
         Reply::Value(self.values.get(&key).cloned())
     }
 

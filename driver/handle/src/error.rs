@@ -10,16 +10,19 @@ use quorate_core::node::Fault;
 pub enum StartError {
     /// A setting is invalid. The message names the setting.
     Config(String),
-    /// The operating system failed to start a thread or to provide random numbers.
+    /// The operating system has refused a thread, a descriptor or random numbers.
     System(io::Error),
+    /// Another node of this process runs on a clone of the same `Files`. Wait for its `shutdown` first.
+    InUse(io::Error),
 }
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Config(why) => write!(f, "the node was not started: {why}"),
+            Self::InUse(error) => write!(f, "the node was not started: {error}"),
             Self::System(error) => {
-                write!(f, "the node was not started: the system refused a thread or random numbers: {error}")
+                write!(f, "the node was not started: the system refused a resource: {error}")
             }
         }
     }

@@ -1,66 +1,24 @@
-//! Backups: writes the state of a running node to a stream, and founds a new cluster from such a stream.
+//! Founds a new cluster from a backup.
 
-use std::io::{self, Read, Seek, Write};
-use std::panic;
+use std::io::{self, Read, Seek};
 use std::sync::mpsc::{Receiver, channel};
 
-use quorate_core::clerk::Call;
 use quorate_core::raft::{DiskId, NodeId};
-use quorate_core::replica::{Request, RestoreError, StateError, StateMachine, View};
+use quorate_core::replica::{RestoreError, StateError, View};
 use quorate_core::storage::{BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains};
+use quorate_files::Files;
 
+use crate::Config;
 use crate::random::random;
-use crate::{Config, Files, Handle};
 
 /// The number of bytes that are read or written at once.
-const CHUNK: usize = 256 << 10;
+pub(crate) const CHUNK: usize = 256 << 10;
 
-impl<S: StateMachine> Handle<S> {
-    /// Writes a backup to `out`, and returns `out`. The backup holds every write that any node acknowledged before
-    /// this call, and the sessions. [`restore`] founds a new cluster from it.
-    ///
-    /// Any node can make a backup, and writes go on meanwhile. The bytes are produced and written on one of tokio's
-    /// blocking threads. If `out` is a file, sync it afterwards.
-    ///
-    /// # Errors
-    ///
-    /// No majority was reached within the timeout, the state could not be read, or `out` has failed. What was
-    /// written until then is incomplete, and `restore` refuses it.
-    pub async fn backup<W: Write + Send + 'static>(&self, out: W) -> io::Result<W> {
-        self.call(Call::Other(Request::Barrier)).await.map_err(io::Error::other)?;
-        self.backup_local(out).await
-    }
-
-    /// Like [`backup`](Self::backup), but saves what this node has applied, without contacting other nodes. Use this
-    /// to found a new cluster from a survivor when no majority is left. The latest acknowledged writes may be missing.
-    ///
-    /// # Errors
-    ///
-    /// The node has no state yet, the state could not be read, or `out` has failed.
-    pub async fn backup_local<W: Write + Send + 'static>(&self, mut out: W) -> io::Result<W> {
-        let mut backup = self.look_at_state(|node| node.backup()).await.map_err(io::Error::other)?;
-        let writing = tokio::task::spawn_blocking(move || {
-            let mut chunk = Vec::new();
-            while backup.read(CHUNK, &mut chunk) {
-                out.write_all(&chunk)?;
-                chunk.clear();
-            }
-            backup.take_error().map_or(Ok(()), |error| Err(io::Error::other(error)))?;
-            out.flush().map(|()| out)
-        });
-        match writing.await.map_err(|error| error.try_into_panic()) {
-            Ok(written) => written,
-            Err(Ok(cause)) => panic::resume_unwind(cause),
-            Err(Err(cancelled)) => Err(io::Error::other(cancelled)),
-        }
-    }
-}
-
-/// Founds a new cluster from a [`backup`](Handle::backup), in the empty directory `files`. Its only member is the
+/// Founds a new cluster from a [`backup`](crate::Handle::backup), in the empty directory `files`. Its only member is the
 /// node `id`, which the others will reach at `address`. This function blocks, and reads `backup` twice from its start.
 ///
 /// Then start that node with itself as the only founder, with [`Config::may_found`] turned off, and with a new
-/// database if its state is on disk. Add further nodes with [`Handle::add_learner`]. The new cluster has a new id, so the old nodes cannot join it.
+/// database if its state is on disk. Add further nodes with [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
 ///
 /// # Errors
 ///

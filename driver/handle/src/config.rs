@@ -1,30 +1,26 @@
-//! The settings of a node on tokio.
+//! The settings of a node under a driver.
 
+use std::io;
 use std::time::{Duration, SystemTime};
 
-use quorate_core::node::{self, Addresses};
-use quorate_core::raft::{DiskId, NodeId};
+use quorate_core::node::{self, embedded};
+use quorate_core::raft::NodeId;
+use quorate_files::clock::micros;
 
-/// The default length of a log segment, in bytes. It is smaller than the server's default, because even an
-/// empty node keeps about three segments on disk.
-const SEGMENT_BYTES: u64 = 16 << 20;
-
-/// The limit on the stored replies of one session, in bytes. All callers of a node share one session, which
-/// keeps the replies to their in-flight writes. If those replies exceed the limit, fewer writes run
-/// concurrently.
-const SESSION_REPLY_BYTES: usize = 4 << 20;
+use crate::random::random;
 
 /// The settings of one node.
 ///
 /// ```
-/// let mut config = quorate_tokio::Config::new(1, [(1, "a:7200"), (2, "b:7200"), (3, "c:7200")]);
+/// # use quorate_handle::Config;
+/// let mut config = Config::new(1, [(1, "a:7200"), (2, "b:7200"), (3, "c:7200")]);
 /// // The machines are far apart.
 /// config.node.raft.election_timeout = 1_000_000;
 /// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The settings of the underlying node: timeouts, limits and snapshots. [`spawn`](crate::spawn) overwrites
+    /// The settings of the underlying node: timeouts, limits and snapshots. Each start overwrites
     /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
     /// Whether a founder with an empty directory founds a cluster. The default is `true`. Turn this off for every start
@@ -40,33 +36,39 @@ pub struct Config {
     /// seed is used.
     pub seed: Option<u64>,
     /// The function that reads the wall clock, which a simulation can replace. Elapsed time always comes from
-    /// tokio's clock.
+    /// the driver's clock.
     pub wall_clock: fn() -> SystemTime,
 }
 
 impl Config {
     /// Returns the default settings for the node `id`. Node ids start at 1.
     ///
-    /// `founders` are the cluster's initial members, each with the address at which the other nodes'
-    /// [transport](crate::Transport) reaches it. All founders need the same list, and the cluster forms once
+    /// `founders` are the cluster's initial members, each with the address at which the other nodes
+    /// reach it. All founders need the same list, and the cluster forms once
     /// all of them are running. Pass the same values on later starts, although the membership is then read from
     /// the log, and turn [`may_found`](Self::may_found) off.
     ///
     /// To add a node to a running cluster, pass the current members as `founders`, and an `id` that is not
     /// among them. The node waits until the leader [adds it](crate::Handle::add_learner).
     pub fn new<I: Into<NodeId>, A: ToString>(id: I, founders: impl IntoIterator<Item = (I, A)>) -> Self {
-        // The client address stays empty, because only the Redis-compatible server has a client port.
-        let addresses = |peer: A| Addresses { peer: peer.to_string(), client: String::new() };
-        let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
-        let mut node = node::Config::new(id.into(), founders, DiskId(0), 0);
-        (node.segment_bytes, node.session_reply_bytes) = (SEGMENT_BYTES, SESSION_REPLY_BYTES);
+        let embedded::Config { node, call_timeout, .. } = embedded::Config::new(id, founders, 0);
         Self {
             node,
             may_found: true,
-            call_timeout: Duration::from_secs(10),
+            call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             seed: None,
             wall_clock: SystemTime::now,
         }
+    }
+
+    /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.
+    pub(crate) fn for_one_start(self) -> io::Result<embedded::Config> {
+        let mut config = embedded::Config::of_node(self.node, random()?);
+        config.node.raft.seed = self.seed.unwrap_or(config.node.raft.seed);
+        config.options =
+            config.options.may_found(self.may_found).scrub_interval(self.scrub_interval.map(micros));
+        config.call_timeout = micros(self.call_timeout);
+        Ok(config)
     }
 }

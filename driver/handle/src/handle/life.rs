@@ -1,0 +1,81 @@
+//! Watches a node, and stops it.
+
+use quorate_core::clerk::CallError;
+use quorate_core::node::Status;
+use quorate_core::raft::{NodeId, RoleChange};
+use quorate_core::replica::StateMachine;
+
+use super::Handle;
+use crate::Failure;
+use crate::board::Notices;
+use crate::driver::{Driver, Machine};
+
+/// Methods for monitoring and stopping the node.
+impl<S: StateMachine, D: Driver> Handle<S, D> {
+    /// Returns the id of this node.
+    pub fn id(&self) -> NodeId {
+        self.0.node.id
+    }
+
+    /// Returns this node's role, its term and the leader that it knows of. On mio that is a [`RoleChange`], and on tokio
+    /// a `watch::Receiver<RoleChange>`. A node that has stopped is a follower without a leader, and the channel closes.
+    ///
+    /// A partitioned leader only steps down after an election timeout, so two nodes may briefly both believe
+    /// that they are the leader. Pass the term to external systems as a fencing token.
+    pub fn role(&self) -> D::Role {
+        self.0.driver.role(self.0.node.board.role())
+    }
+
+    /// Waits until the [role](Self::role) differs from `seen`, and returns it. A short-lived role may be skipped. Returns
+    /// `None` if the node has stopped, and `seen` is its last role.
+    pub async fn next_role(&self, seen: RoleChange) -> Option<RoleChange> {
+        let find = |it: &Notices| {
+            if it.role == seen { it.end.is_some().then_some(None) } else { Some(Some(it.role)) }
+        };
+        self.0.node.board.wait_for(find).await
+    }
+
+    /// Returns the node's status: the members, the positions of their logs, and counters for metrics.
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped.
+    pub async fn status(&self) -> Result<Status, CallError> {
+        self.ask(|machine, sender| drop(sender.send(machine.node().status()))).await
+    }
+
+    /// Returns a sentence for each lasting problem of this node that needs an operator: a state that cannot be saved,
+    /// a peer whose state or replies differ, and settings that could found a second cluster. Show them wherever your
+    /// program shows its [`status`](Self::status).
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped.
+    pub async fn warnings(&self) -> Result<Vec<String>, CallError> {
+        self.ask(|machine, sender| drop(sender.send(machine.node().warnings()))).await
+    }
+
+    /// Waits until the node has stopped. A server should await this alongside its listener, and exit when it
+    /// returns.
+    ///
+    /// # Errors
+    ///
+    /// The node halted or panicked, instead of being stopped by [`shutdown`](Self::shutdown).
+    pub async fn ended(&self) -> Result<(), Failure> {
+        self.0.node.board.wait_for(|it| it.end.clone()).await
+    }
+
+    /// Stops the node, and waits until its port and its data directory are released.
+    ///
+    /// New calls are rejected, and calls in progress get two election timeouts to finish. A leader then transfers its
+    /// leadership, so the cluster does not have to wait for an election. A snapshot that is being written is completed,
+    /// and a state on disk is synced and dropped. If the disk hangs, this method waits for as long as it hangs.
+    ///
+    /// # Errors
+    ///
+    /// The node had already halted or panicked. The port and the directory are released in that case too.
+    pub async fn shutdown(&self) -> Result<(), Failure> {
+        self.0.node.mailbox.tell(Machine::stop);
+        self.0.node.board.wait_for(|it| it.end.clone().filter(|_| it.is_released)).await
+    }
+}

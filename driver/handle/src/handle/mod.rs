@@ -1,0 +1,245 @@
+//! `Handle`, through which any task or thread calls a running node.
+//!
+//! This file has the writes and the reads. `state.rs` has inspections and backups, `life.rs` the role and the end of the
+//! node, and `members.rs` the changes of the cluster.
+
+mod life;
+mod members;
+mod state;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::{fmt, mem};
+
+use futures_channel::oneshot;
+use quorate_core::bytes::Bytes;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::replica::{Outcome, Refused, Request, SessionId, StateMachine};
+use quorate_core::typed::{self, TypedMachine};
+
+use crate::driver::{Driver, Machine};
+use crate::mailbox::{self, Lane, Mailbox};
+use crate::random::random;
+use crate::shared::Shared;
+
+/// A handle to a running node. Clones are cheap and refer to the same node. The node stops when the last clone
+/// is dropped.
+///
+/// Calls wait through a failover, for up to [`Config::call_timeout`](crate::Config::call_timeout). Concurrent
+/// calls may run in any order. Dropping the future of a call does not cancel it: a write may still run, but at
+/// most once, and later reads through this node wait for it.
+///
+/// A node accepts up to 65,536 concurrent calls with a total size of 256 MiB, and rejects further calls with
+/// [`Refused::Busy`]. It also rejects a call that would wait for more than half of its timeout behind others. A single command may be as large as
+/// [`max_entry_bytes`](quorate_core::raft::Config::max_entry_bytes), which is 16 MiB by default.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct Handle<S: StateMachine, D>(Arc<Owner<S, D>>);
+
+/// What the clones of a handle share. Dropping it stops the node.
+struct Owner<S: StateMachine, D> {
+    node: Arc<Shared<S>>,
+    driver: D,
+}
+
+impl<S: StateMachine, D> Drop for Owner<S, D> {
+    fn drop(&mut self) {
+        self.node.mailbox.tell(Machine::stop);
+    }
+}
+
+/// Tells the node if the future of a write is dropped before its result has come.
+struct Awaited<'a, S: StateMachine>(&'a Mailbox<S>);
+
+impl<S: StateMachine> Drop for Awaited<'_, S> {
+    fn drop(&mut self) {
+        self.0.tell(Machine::abandon_write);
+    }
+}
+
+/// Returns a refusal after yielding once. A caller that retries at once would otherwise keep its executor from running
+/// the node.
+async fn refuse<T>(why: Refused) -> Result<T, CallError> {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(Err(CallError::Refused(why)));
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
+impl<S: StateMachine, D> Clone for Handle<S, D> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S: StateMachine, D> fmt::Debug for Handle<S, D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Handle").field("id", &self.0.node.id).finish_non_exhaustive()
+    }
+}
+
+/// Methods for typed commands and queries.
+impl<S: TypedMachine, D: Driver> Handle<S, D> {
+    /// Runs a command exactly once, and returns its reply once the command is fsynced on a majority of the
+    /// nodes. A follower forwards the command to the leader.
+    ///
+    /// # Errors
+    ///
+    /// The most common error is that no majority was reached within the timeout. [`CallError::may_have_run`]
+    /// tells whether the command may still take effect. If it returns false, the call is safe to retry. Otherwise
+    /// the next [`read`](Self::read) or [`inspect`](Self::inspect) that succeeds at this node shows the final outcome.
+    pub async fn write(&self, command: S::Command) -> Result<S::Reply, CallError> {
+        self.write_as(command, Call::Write).await
+    }
+
+    /// Like [`write`](Self::write), but where that would fail as [undetermined](CallError::Undetermined), this call goes
+    /// on until a majority is back, and returns the reply. To show progress meanwhile, put your own timeout on a
+    /// reference to the future.
+    ///
+    /// # Errors
+    ///
+    /// A command that has certainly not run fails after the usual timeout. The outcome stays unknown only if this node
+    /// stops, or if its session is lost, which takes an hour of isolation by default.
+    pub async fn write_until_known(&self, command: S::Command) -> Result<S::Reply, CallError> {
+        self.write_as(command, Call::WriteUntilKnown).await
+    }
+
+    async fn write_as(
+        &self,
+        command: S::Command,
+        call: impl FnOnce(Bytes) -> Call,
+    ) -> Result<S::Reply, CallError> {
+        if self.0.node.mailbox.is_full(Lane::Writes) {
+            return refuse(Refused::Busy).await;
+        }
+        let (level, bytes) = (S::level(&command), typed::encode_checked(&command)?);
+        drop(command);
+        self.require(level).await?;
+        typed::decode_reply(self.call(call(bytes)).await?)
+    }
+
+    /// Runs a linearizable query: the result reflects every write that any node acknowledged before this call.
+    /// The query is not written to the log, and costs one round trip to a majority.
+    ///
+    /// # Errors
+    ///
+    /// No majority was reached within the timeout, or the query has [panicked](CallError::Panicked).
+    pub async fn read(&self, query: S::Query) -> Result<S::Reply, CallError> {
+        if self.0.node.mailbox.is_full(Lane::Reads) {
+            return refuse(Refused::Busy).await;
+        }
+        let query = typed::encode_checked(&query)?;
+        typed::decode_reply(self.call(Call::Read(query)).await?)
+    }
+
+    /// Runs a command exactly once on behalf of a remote client, even if the client retries it, and even
+    /// through different nodes.
+    ///
+    /// [`write`](Self::write) survives the failure of any node except this one. If this process dies, its
+    /// remote client cannot tell whether the write has run. To retry safely, the client [opens a
+    /// session](Self::open_session) and numbers its writes 1, 2, 3 and so on. The client resends a number until
+    /// it gets the reply, and only then sends the next. A repeated number returns the original reply,
+    /// regardless of the command that comes with it.
+    ///
+    /// # Errors
+    ///
+    /// The errors are those of `write`, but they describe only this call: an earlier call with the same number
+    /// may have run. After an error, the client should therefore retry with the same number. Only
+    /// [`CallError::Session`] is final. It means that the session has expired, or that the client has already
+    /// sent a higher number.
+    pub async fn write_once(
+        &self,
+        session: SessionId,
+        seq: u64,
+        command: S::Command,
+    ) -> Result<S::Reply, CallError> {
+        self.write_as(command, |command| Call::Other(Request::Once { session, seq, ack: seq, command })).await
+    }
+
+    /// Returns an error unless the cluster has been upgraded to at least the feature level `needed`, so that
+    /// all members understand the command.
+    async fn require(&self, needed: u64) -> Result<(), CallError> {
+        let level = || self.0.node.level.load(Ordering::Acquire);
+        if needed > level() {
+            // This node may lag behind and not have applied the upgrade entry yet. Catch up with a read barrier
+            // before rejecting the command.
+            self.call(Call::Other(Request::Barrier)).await?;
+        }
+        match level() {
+            cluster if needed > cluster => Err(CallError::NotUpgraded { needed, cluster }),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Methods that work with any state machine, typed or not.
+impl<S: StateMachine, D: Driver> Handle<S, D> {
+    pub(crate) fn new(node: Arc<Shared<S>>, driver: D) -> Self {
+        Self(Arc::new(Owner { node, driver }))
+    }
+
+    /// Sends a call whose command or query is already encoded as bytes. Prefer the typed methods where
+    /// possible, because a node halts when it has to apply a command that its state machine does not
+    /// [understand](StateMachine::understands).
+    ///
+    /// # Errors
+    ///
+    /// The call was not executed, or its outcome is unknown.
+    pub async fn call(&self, call: Call) -> Result<Outcome, CallError> {
+        let (caller, result) = oneshot::channel();
+        let (mailbox, is_command) = (&self.0.node.mailbox, call.is_command());
+        if let Err(why) = mailbox.offer(mailbox::Request::Call(call, caller)) {
+            return refuse(why).await;
+        }
+        let awaited = is_command.then(|| Awaited(mailbox));
+        let result = result.await;
+        mem::forget(awaited);
+        result.unwrap_or(Err(CallError::Undetermined))
+    }
+
+    /// Calls `begin` on the node's thread, and waits for the answer on the channel that it gets.
+    async fn ask<T: Send + 'static>(
+        &self,
+        begin: impl FnOnce(&mut Machine<S>, oneshot::Sender<T>) + Send + 'static,
+    ) -> Result<T, CallError> {
+        let (sender, answer) = oneshot::channel();
+        match self.0.node.mailbox.offer(mailbox::Request::Other(Box::new(|machine| begin(machine, sender)))) {
+            Ok(()) => answer.await.or(Err(CallError::Refused(Refused::Stopping))),
+            Err(why) => refuse(why).await,
+        }
+    }
+
+    /// Opens a session for [`write_once`](Self::write_once). The returned id is valid on every node.
+    ///
+    /// By default, a session expires after an hour without a write, and a cluster holds at most 16,384
+    /// sessions. Both limits are set in [`Config::node`](crate::Config::node). Session ids are easy to guess,
+    /// so check that each client uses only its own.
+    ///
+    /// # Errors
+    ///
+    /// The session limit is reached, or no majority was reached. Retrying is always safe.
+    pub async fn open_session(&self) -> Result<SessionId, CallError> {
+        // If no random number is available, use an empty nonce. The only consequence is that the request is not
+        // retried automatically after a failover.
+        let nonce = random().map(|it| Bytes::copy_from_slice(&it.to_le_bytes())).unwrap_or_default();
+        match self.call(Call::Other(Request::OpenSession { nonce })).await? {
+            Outcome::SessionOpened(session) => Ok(session),
+            _ => Err(CallError::Undetermined),
+        }
+    }
+
+    /// Closes a session and frees its stored reply. Closing a session that does not exist is not an error.
+    ///
+    /// # Errors
+    ///
+    /// No majority was reached. Retrying is always safe.
+    pub async fn close_session(&self, session: SessionId) -> Result<(), CallError> {
+        self.call(Call::Other(Request::CloseSession { session })).await.map(drop)
+    }
+}

@@ -1,0 +1,90 @@
+//! Direct access to the state: inspections and backups.
+
+use std::io::{self, Write};
+use std::panic::{self, AssertUnwindSafe};
+
+use futures_channel::oneshot;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::replica::{Request, StateMachine, View};
+
+use super::Handle;
+use crate::driver::Driver;
+use crate::restore::CHUNK;
+
+/// Methods that see the whole state.
+impl<S: StateMachine, D: Driver> Handle<S, D> {
+    /// Calls `look` with the state, once this node has applied every write that was acknowledged before this
+    /// call. This is a linearizable read that needs neither a query type nor serialization.
+    ///
+    /// The node applies nothing while `look` runs, so keep it short. If it panics, the panic is propagated to the
+    /// caller, and the node keeps running. A state on disk is shown between two of its batches. Use
+    /// [`read`](Self::read) for anything that waits for the disk.
+    ///
+    /// # Errors
+    ///
+    /// No majority was reached within the timeout.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&S) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        self.call(Call::Other(Request::Barrier)).await?;
+        self.inspect_local(look).await
+    }
+
+    /// Like [`inspect`](Self::inspect), but does not contact other nodes. This works without a majority, but
+    /// the state may be arbitrarily stale.
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped, or has no state yet because it is still reading its disk or waiting for the other
+    /// founding members. Also if other work keeps the state for longer than the timeout.
+    pub async fn inspect_local<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&S) -> T + Send + 'static,
+    ) -> Result<T, CallError> {
+        let look = |state: &S| panic::catch_unwind(AssertUnwindSafe(|| look(state)));
+        let seen =
+            self.ask(|machine, sender| machine.inspect(|state| drop(sender.send(state.map(look))))).await?;
+        Ok(seen.map_err(CallError::Refused)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
+    }
+
+    /// Writes a backup to `out`, and returns `out`. The backup holds every write that any node acknowledged before
+    /// this call, and the sessions. [`restore`](crate::restore()) founds a new cluster from it.
+    ///
+    /// Any node can make a backup, and writes go on meanwhile. The bytes are produced and written on another
+    /// thread. If `out` is a file, sync it afterwards.
+    ///
+    /// # Errors
+    ///
+    /// No majority was reached within the timeout, the state could not be read, or `out` has failed. What was
+    /// written until then is incomplete, and `restore` refuses it.
+    pub async fn backup<W: Write + Send + 'static>(&self, out: W) -> io::Result<W> {
+        self.call(Call::Other(Request::Barrier)).await.map_err(io::Error::other)?;
+        self.backup_local(out).await
+    }
+
+    /// Like [`backup`](Self::backup), but saves what this node has applied, without contacting other nodes. Use this
+    /// to found a new cluster from a survivor when no majority is left. The latest acknowledged writes may be missing.
+    ///
+    /// # Errors
+    ///
+    /// The node has no state yet, the state could not be read, or `out` has failed.
+    pub async fn backup_local<W: Write + Send + 'static>(&self, mut out: W) -> io::Result<W> {
+        let taken = self.ask(|machine, sender| machine.backup(|backup| drop(sender.send(backup)))).await;
+        let mut backup = taken.and_then(|it| it.map_err(CallError::Refused)).map_err(io::Error::other)?;
+        let write = move || {
+            let mut chunk = Vec::new();
+            while backup.read(CHUNK, &mut chunk) {
+                out.write_all(&chunk)?;
+                chunk.clear();
+            }
+            backup.take_error().map_or(Ok(()), |error| Err(io::Error::other(error)))?;
+            out.flush().map(|()| out)
+        };
+        let (sender, written) = oneshot::channel();
+        D::spawn_blocking(Box::new(|| drop(sender.send(panic::catch_unwind(AssertUnwindSafe(write))))));
+        let written =
+            written.await.map_err(|_| io::Error::other("no thread was available to write the backup"))?;
+        written.unwrap_or_else(|cause| panic::resume_unwind(cause))
+    }
+}

@@ -1,0 +1,162 @@
+//! The part of a driver that no runtime affects: passes requests and the disk's results to an embedded node, performs
+//! all its actions except those for sockets, and tells the handles of its end.
+
+use std::fmt;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Waker;
+
+use quorate_core::node::Event;
+use quorate_core::node::embedded::{self, Action};
+use quorate_core::raft::{ConfigError, RoleChange};
+use quorate_core::replica::{StateMachine, Task};
+use quorate_core::time::Now;
+
+use crate::board::Board;
+use crate::driver::{Caller, Driver, Machine, Sockets, Work};
+use crate::mailbox::{Mailbox, Request};
+use crate::shared::{Publisher, Shared};
+use crate::storage::Disk;
+use crate::worker::Worker;
+use crate::{Config, Failure, Handle, StartError, Storage};
+
+/// An embedded node with its disk and its handles.
+pub struct Host<S: StateMachine> {
+    pub machine: Machine<S>,
+    disk: Disk<S>,
+    worker: Worker,
+    offload: fn(Work) -> Option<Work>,
+    end: Option<Result<(), Failure>>,
+    // These three are empty between turns, and are kept for their allocations.
+    requests: Vec<Request<S>>,
+    events: Vec<Event<S>>,
+    actions: Vec<Action<S, Caller>>,
+    /// This comes last, because dropping it reports that everything else is released.
+    publisher: Publisher<S>,
+}
+
+impl<S: StateMachine> fmt::Debug for Host<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.machine.fmt(f)
+    }
+}
+
+impl<S: StateMachine> Host<S> {
+    /// Starts the disk's threads for the node that `create` returns. `waker` is woken whenever a turn is needed.
+    pub fn start<D: Driver>(
+        config: Config,
+        storage: Storage,
+        create: impl FnOnce(embedded::Config) -> Result<Machine<S>, ConfigError>,
+        waker: Waker,
+        driver: D,
+    ) -> Result<(Self, Handle<S, D>), StartError> {
+        let (id, config) = (config.node.raft.id, config.for_one_start().map_err(StartError::System)?);
+        let machine = create(config).map_err(|error| StartError::Config(error.to_string()))?;
+        let (disk, role) = (Disk::start(storage, &waker)?, machine.node().role());
+        let mailbox = Mailbox::new(machine.room(), waker);
+        let shared = Arc::new(Shared { id, mailbox, board: Board::new(role), level: AtomicU64::new(0) });
+        let publisher = Publisher { shared: Arc::clone(&shared), role, on_role: None };
+        let (worker, end, requests, events, actions) = Default::default();
+        let host =
+            Self { machine, disk, worker, offload: D::offload, end, requests, events, actions, publisher };
+        Ok((host, Handle::new(shared, driver)))
+    }
+
+    /// Calls `tell` with each new role, before the callers of that step get their results.
+    pub fn on_role(&mut self, tell: impl FnMut(RoleChange) + Send + 'static) {
+        self.publisher.on_role = Some(Box::new(tell));
+    }
+
+    /// Runs one turn of the driver's loop, and returns its result unless the node has ended. A panic ends the node.
+    pub fn turn<T>(&mut self, turn: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        // After a panic, the machine is only used to end its calls.
+        let result = panic::catch_unwind(AssertUnwindSafe(|| turn(self)));
+        let end = match (result, self.end.take()) {
+            (Ok(result), None) => return Some(result),
+            (Ok(_), Some(end)) => end,
+            (Err(cause), _) => Err(Failure::Panicked(quorate_files::panic_message(&*cause))),
+        };
+        if let Err(failure) = &end {
+            tracing::error!("{failure}");
+        }
+        self.publisher.end(end);
+        self.machine.abort(&mut self.actions);
+        for action in self.actions.drain(..) {
+            if let Action::Done { tag, result } = action {
+                let _ = tag.send(result);
+            }
+        }
+        None
+    }
+
+    /// Collects the input of the handles and of the disk, reads the `clock`, steps the node and performs its actions.
+    /// Returns the time of the step.
+    pub fn step(&mut self, clock: impl FnOnce() -> Now, sockets: &mut impl Sockets) -> Now {
+        self.publisher.shared.mailbox.take(&mut self.requests);
+        for request in self.requests.drain(..) {
+            match request {
+                Request::Call(call, caller) => self.machine.call(caller, call),
+                Request::Other(input) => input(&mut self.machine),
+            }
+        }
+        self.disk.collect(self.machine.node(), &mut self.events);
+        self.events.drain(..).for_each(|event| self.machine.report(event));
+        let now = clock();
+        self.machine.step_into(now, &mut self.actions);
+        self.publish();
+        let mut actions = std::mem::take(&mut self.actions);
+        actions.drain(..).for_each(|action| self.perform(action, sockets));
+        self.actions = actions;
+        now
+    }
+
+    /// Runs before the results of a step are delivered, so that a caller sees the effects of its own call.
+    fn publish(&mut self) {
+        let (node, publisher) = (self.machine.node(), &mut self.publisher);
+        publisher.shared.level.store(node.version().machine, Ordering::Release);
+        publisher.shared.mailbox.set_room(Some(self.machine.room()));
+        if publisher.role != node.role() {
+            publisher.set_role(node.role());
+        }
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn perform(&mut self, action: Action<S, Caller>, sockets: &mut impl Sockets) {
+        match action {
+            // The caller may have dropped its future.
+            Action::Done { tag, result } => drop(tag.send(result)),
+            Action::Node(action) => {
+                self.disk.perform(action).into_iter().for_each(|it| self.machine.report(it))
+            }
+            Action::Run(task) => self.run(task),
+            Action::Listen => sockets.listen(),
+            Action::Connect { link, peer, address } => sockets.connect(link, peer, address),
+            Action::Close(link) => sockets.close(link),
+            Action::Write { .. } => {}
+            Action::Note(text) => tracing::info!("{text}"),
+            Action::Warn(text) => tracing::warn!("{text}"),
+            Action::Ended(end) => self.end = Some(end.map_err(Failure::Halted)),
+            _ => unreachable!("this crate pins the version of the core"),
+        }
+    }
+
+    fn run(&mut self, task: Box<Task<S>>) {
+        let (shared, span) = (Arc::clone(&self.publisher.shared), tracing::Span::current());
+        let work = move || match span.in_scope(|| panic::catch_unwind(AssertUnwindSafe(|| task.run()))) {
+            Ok(done) => shared.mailbox.tell(|machine| machine.report(Event::TaskDone(done))),
+            Err(cause) => shared.mailbox.tell(|_| panic::resume_unwind(cause)),
+        };
+        (self.offload)(Box::new(work)).into_iter().for_each(|work| self.worker.run(work));
+    }
+
+    /// Returns whether [`release`](Self::release) may block.
+    pub const fn has_threads(&self) -> bool {
+        matches!(self.disk, Disk::Threads(_))
+    }
+
+    /// Waits for the disk's threads, drops the state, and lets `Handle::shutdown` return. Drop the sockets first.
+    pub fn release(self) {
+        self.disk.join();
+    }
+}

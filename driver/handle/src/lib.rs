@@ -1,0 +1,50 @@
+//! What `quorate-mio` and `quorate-tokio` share. Depend on one of those, which re-export these types.
+//!
+//! An [embedded node](quorate_core::node::embedded) makes all decisions, and a driver owns the sockets and the timer.
+//! This crate has the rest, which needs threads but no particular runtime:
+//!
+//! ```text
+//!  Handle ── requests ──► mailbox ──► host ◄──► embedded node
+//!     ▲                                │ ├────► the disk's threads, and a worker for slow code
+//!     └──── results, and the board ────┘ └────► the driver's sockets
+//! ```
+//!
+//! | files | purpose |
+//! | --- | --- |
+//! | `handle/`, `config`, `error` | the public interface |
+//! | `restore` | founds a cluster from a backup |
+//! | `host` | one turn of a driver's loop, and the end of a node; start reading here |
+//! | `driver` | what each driver provides |
+//! | `shared`, `mailbox`, `board` | the requests from the handles; the role and the end, which all handles can watch |
+//! | `storage`, `worker` | where disk operations go; the thread for slow commands and queries |
+//! | `streams` | moves bytes between a socket and the node, and orders the addresses of a name |
+//! | `random` | random numbers |
+#![forbid(unsafe_code)]
+
+mod board;
+mod config;
+#[doc(hidden)]
+pub mod driver;
+mod error;
+mod handle;
+#[doc(hidden)]
+pub mod host;
+mod mailbox;
+mod random;
+mod restore;
+mod shared;
+mod storage;
+#[doc(hidden)]
+pub mod streams;
+mod worker;
+
+pub use config::Config;
+pub use error::{Failure, StartError};
+pub use handle::Handle;
+pub use restore::restore;
+pub use storage::{MemoryDisk, Storage};
+
+/// Locks `mutex`, and ignores poisoning. No code that can panic leaves the data of this crate's locks half changed.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

@@ -1,0 +1,59 @@
+//! The meeting point of a node and its handles.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use quorate_core::clerk::CallError;
+use quorate_core::raft::{NodeId, Role, RoleChange};
+use quorate_core::replica::{Refused, StateMachine};
+
+use crate::Failure;
+use crate::board::Board;
+use crate::mailbox::{Mailbox, Request};
+
+/// What a node and its handles share.
+pub(crate) struct Shared<S: StateMachine> {
+    pub(crate) id: NodeId,
+    pub(crate) mailbox: Mailbox<S>,
+    pub(crate) board: Board,
+    /// The state machine's feature level, as of the last entry that this node has applied.
+    pub(crate) level: AtomicU64,
+}
+
+/// The node's side of `Shared`. The handles learn of the node's end even if this is merely dropped, as when a runtime
+/// shuts down.
+pub(crate) struct Publisher<S: StateMachine> {
+    pub(crate) shared: Arc<Shared<S>>,
+    pub(crate) role: RoleChange,
+    /// The driver's own channel for the role, until the node ends.
+    pub(crate) on_role: Option<Box<dyn FnMut(RoleChange) + Send>>,
+}
+
+impl<S: StateMachine> Publisher<S> {
+    pub(crate) fn set_role(&mut self, role: RoleChange) {
+        self.role = role;
+        self.shared.board.post(|it| it.role = role);
+        self.on_role.iter_mut().for_each(|tell| tell(role));
+    }
+
+    pub(crate) fn end(&mut self, end: Result<(), Failure>) {
+        let mut requests = Vec::new();
+        self.shared.mailbox.set_room(None);
+        self.shared.mailbox.take(&mut requests);
+        self.set_role(RoleChange { role: Role::Follower, leader: None, ..self.role });
+        self.on_role = None;
+        self.shared.board.post(|it| _ = it.end.get_or_insert(end));
+        for request in requests {
+            if let Request::Call(_, caller) = request {
+                let _ = caller.send(Err(CallError::Refused(Refused::Stopping)));
+            }
+        }
+    }
+}
+
+impl<S: StateMachine> Drop for Publisher<S> {
+    fn drop(&mut self) {
+        self.end(Err(Failure::Cancelled));
+        self.shared.board.post(|it| it.is_released = true);
+    }
+}

@@ -1,0 +1,75 @@
+//! What the sockets of both drivers have in common.
+
+use std::collections::HashMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+
+use quorate_core::node::LinkId;
+use quorate_core::replica::StateMachine;
+
+use crate::driver::Machine;
+use crate::lock;
+
+/// The most slices in one vectored write.
+const MAX_SLICES: usize = 32;
+
+/// Reads from a socket for as long as the machine takes its bytes. Returns whether the socket may have more.
+pub fn read<S: StateMachine>(
+    machine: &mut Machine<S>,
+    link: LinkId,
+    mut read: impl FnMut(&mut [u8]) -> io::Result<usize>,
+) -> bool {
+    while let Some(space) = machine.input(link) {
+        match read(space) {
+            Ok(len) => machine.received(link, len),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => machine.closed(link, error),
+        }
+    }
+    true
+}
+
+/// Writes to a socket for as long as it takes the machine's bytes. Returns whether the socket may take more.
+pub fn write<S: StateMachine>(
+    machine: &mut Machine<S>,
+    link: LinkId,
+    mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
+) -> bool {
+    while machine.output(link).next().is_some() {
+        let (mut slices, mut count) = ([IoSlice::new(&[]); MAX_SLICES], 0);
+        for chunk in machine.output(link).take(MAX_SLICES) {
+            slices[count] = IoSlice::new(chunk);
+            count += 1;
+        }
+        match write(&slices[..count]) {
+            Ok(0) => machine.closed(link, ErrorKind::WriteZero),
+            Ok(len) => machine.written(link, len),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => machine.closed(link, error),
+        }
+    }
+    true
+}
+
+/// Counts the lookups of each name that has several addresses, so that each attempt to connect begins at the next.
+#[derive(Debug, Default)]
+pub struct Rotation(Mutex<HashMap<String, usize>>);
+
+impl Rotation {
+    /// Returns the addresses that were `found` for `name`, in the order in which to try them.
+    pub fn order(&self, name: &str, found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+        let mut all: Vec<_> = found.collect();
+        // A name server may rotate its answers too, which would cancel this rotation.
+        all.sort_unstable();
+        if let count @ 2.. = all.len() {
+            let mut turns = lock(&self.0);
+            let turn = turns.entry(name.into()).or_default();
+            all.rotate_left(*turn % count);
+            *turn += 1;
+        }
+        all
+    }
+}

@@ -1,0 +1,27 @@
+//! The thread on which slow commands, queries and clones of the state run. It is not taken from a runtime's pool,
+//! because the node waits for it, and the program may keep that pool busy.
+
+use std::sync::mpsc::{SendError, Sender, channel};
+use std::thread;
+
+use crate::driver::{STACK_BYTES, Work};
+
+/// The thread starts with its first work, and ends after this value.
+#[derive(Debug, Default)]
+pub(crate) struct Worker(Option<Sender<Work>>);
+
+impl Worker {
+    /// Runs `work` on the thread. If the system refuses a thread, runs it here, which risks no more than an election.
+    pub(crate) fn run(&mut self, work: Work) {
+        let start = || {
+            let (sender, queue) = channel::<Work>();
+            let builder = thread::Builder::new().name("quorate-worker".into()).stack_size(STACK_BYTES);
+            drop(builder.spawn(|| queue.into_iter().for_each(|work| work())));
+            sender
+        };
+        if let Err(SendError(work)) = self.0.get_or_insert_with(start).send(work) {
+            self.0 = None;
+            work();
+        }
+    }
+}

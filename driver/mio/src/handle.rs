@@ -1,0 +1,166 @@
+//! The blocking handle. Each of its calls waits for the future of the same name.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::{fmt, thread};
+
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::node::Status;
+use quorate_core::raft::{Change, NodeId, RoleChange};
+use quorate_core::replica::{Outcome, SessionId, StateMachine};
+use quorate_core::typed::TypedMachine;
+use quorate_handle::driver::{Driver, Work};
+
+use crate::Failure;
+
+/// A handle whose calls are futures. Any executor can await them, because the node has its own thread and timers.
+pub type AsyncHandle<S> = quorate_handle::Handle<S, Mio>;
+
+/// Marks the [`AsyncHandle`] of a node that runs on mio.
+#[derive(Debug)]
+pub struct Mio(pub(crate) ());
+
+impl Driver for Mio {
+    type Role = RoleChange;
+
+    fn role(&self, current: RoleChange) -> RoleChange {
+        current
+    }
+
+    fn spawn_blocking(work: Work) {
+        drop(thread::Builder::new().name("quorate-backup".into()).spawn(work));
+    }
+
+    fn offload(work: Work) -> Option<Work> {
+        Some(Box::new(|| {
+            forbid_blocking_calls();
+            work();
+        }))
+    }
+}
+
+thread_local! {
+    static SERVES_A_NODE: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn forbid_blocking_calls() {
+    SERVES_A_NODE.set(true);
+}
+
+fn wait<T>(call: impl Future<Output = T>) -> T {
+    assert!(
+        !SERVES_A_NODE.get(),
+        "a blocking call within `apply`, `query` or `inspect` would wait for itself; make it from another thread"
+    );
+    pollster::block_on(call)
+}
+
+/// A handle to a running node, whose calls block their thread. Clones are cheap and refer to the same node. The node
+/// stops when its last handle is dropped.
+///
+/// Calls from many threads share their log writes. In async code, use [`as_async`](Self::as_async). The
+/// [async handle](quorate_handle::Handle) also documents the limits and the errors of each call.
+///
+/// # Panics
+///
+/// A call panics if it is made from within a node's `apply`, `query` or `inspect`.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct Handle<S: StateMachine>(AsyncHandle<S>);
+
+impl<S: StateMachine> Clone for Handle<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Handle<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<S: StateMachine> From<AsyncHandle<S>> for Handle<S> {
+    fn from(handle: AsyncHandle<S>) -> Self {
+        Self(handle)
+    }
+}
+
+/// Defines blocking methods. Their generic parameters stand in square brackets.
+macro_rules! blocking {
+    ($($(#[$doc:meta])* fn $name:ident$([$($generic:tt)*])?($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        $(#[$doc])*
+        #[doc = concat!("See [the details and errors](quorate_handle::Handle::", stringify!($name), ").")]
+        pub fn $name$(<$($generic)*>)?(&self, $($argument: $type),*) -> $result {
+            wait(self.0.$name($($argument),*))
+        }
+    )*};
+}
+
+impl<S: TypedMachine> Handle<S> {
+    blocking! {
+        /// Runs a command exactly once, and returns its reply once the command is fsynced on a majority.
+        fn write(command: S::Command) -> Result<S::Reply, CallError>;
+        /// Like `write`, but goes on waiting where that would report an unknown outcome.
+        fn write_until_known(command: S::Command) -> Result<S::Reply, CallError>;
+        /// Runs a linearizable query.
+        fn read(query: S::Query) -> Result<S::Reply, CallError>;
+        /// Runs a command exactly once for a remote client, which may retry it through any node.
+        fn write_once(session: SessionId, seq: u64, command: S::Command) -> Result<S::Reply, CallError>;
+    }
+}
+
+impl<S: StateMachine> Handle<S> {
+    /// Returns the same node with calls that are futures. Clone the result to move it into a task.
+    pub const fn as_async(&self) -> &AsyncHandle<S> {
+        &self.0
+    }
+
+    /// Returns the id of this node.
+    pub fn id(&self) -> NodeId {
+        self.0.id()
+    }
+
+    /// Returns this node's role, its term and the leader that it knows. See [the details](quorate_handle::Handle::role).
+    pub fn role(&self) -> RoleChange {
+        self.0.role()
+    }
+
+    blocking! {
+        /// Makes a call whose command or query is bytes.
+        fn call(call: Call) -> Result<Outcome, CallError>;
+        /// Calls `look` with a state that has every acknowledged write.
+        fn inspect[T: Send + 'static](look: impl FnOnce(&S) -> T + Send + 'static) -> Result<T, CallError>;
+        /// Calls `look` with this node's state, however stale that is.
+        fn inspect_local[T: Send + 'static](look: impl FnOnce(&S) -> T + Send + 'static) -> Result<T, CallError>;
+        /// Writes a backup that has every acknowledged write.
+        fn backup[W: Write + Send + 'static](out: W) -> io::Result<W>;
+        /// Writes a backup of this node's state, even without a majority.
+        fn backup_local[W: Write + Send + 'static](out: W) -> io::Result<W>;
+        /// Opens a session for `write_once`.
+        fn open_session() -> Result<SessionId, CallError>;
+        /// Closes a session.
+        fn close_session(session: SessionId) -> Result<(), CallError>;
+        /// Waits for a role other than `seen`, and returns `None` once the node has stopped.
+        fn next_role(seen: RoleChange) -> Option<RoleChange>;
+        /// Returns the members, the positions of their logs, and counters.
+        fn status() -> Result<Status, CallError>;
+        /// Returns a sentence for each lasting problem that needs an operator.
+        fn warnings() -> Result<Vec<String>, CallError>;
+        /// Waits until the node has stopped or failed.
+        fn ended() -> Result<(), Failure>;
+        /// Stops the node, and waits until its port and its data directory are released.
+        fn shutdown() -> Result<(), Failure>;
+        /// Adds a member that receives the log but does not vote.
+        fn add_learner(id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError>;
+        /// Makes a learner a voter.
+        fn promote(id: impl Into<NodeId>) -> Result<(), CallError>;
+        /// Removes a member.
+        fn remove(id: impl Into<NodeId>) -> Result<(), CallError>;
+        /// Makes any change of the membership.
+        fn change_members(change: Change) -> Result<(), CallError>;
+        /// Makes another voter the leader.
+        fn transfer_leadership(to: Option<NodeId>) -> Result<(), CallError>;
+        /// Raises the cluster to the feature level and the formats of this build.
+        fn upgrade() -> Result<(), CallError>;
+    }
+}

@@ -1,0 +1,57 @@
+//! Replicated state without an async runtime: a complete Raft node on a thread of its own, with typed commands, a
+//! durable log and TCP.
+//!
+//! You implement a [`Model`]: your state, and the commands and queries on it. [`spawn`] runs one node of a cluster that
+//! replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced on a majority of the
+//! nodes before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are linearizable.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/three_threads.rs")]
+//! ```
+//!
+//! A real cluster has one process for each node.
+//!
+//! | you want to | use |
+//! | --- | --- |
+//! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
+//! | await calls on any executor, or have many in flight | [`Handle::as_async`] |
+//! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
+//! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
+//! | do something only on the leader | [`Handle::role`], [`Handle::next_role`] |
+//! | add or remove a node | [`Handle::add_learner`], [`Handle::promote`], [`Handle::remove`] |
+//! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
+//! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no threads |
+//!
+//! The node logs through [`tracing`]. Nodes of this crate and of `quorate-tokio` can share a cluster, and can take over
+//! each other's directories.
+//!
+//! # The source
+//!
+//! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the logic of the
+//! handle. Here, `event_loop` is the node's thread, `sockets` and `tcp` have its connections, and `handle` makes calls
+//! block.
+#![forbid(unsafe_code)]
+
+mod event_loop;
+mod handle;
+mod sockets;
+mod tcp;
+
+pub use event_loop::{spawn, spawn_on_disk};
+pub use handle::{AsyncHandle, Handle, Mio};
+/// The sans-IO library that this crate drives, re-exported for access to its other types.
+pub use quorate_core;
+#[doc(no_inline)]
+pub use quorate_core::clerk::CallError;
+#[doc(no_inline)]
+pub use quorate_core::raft::{NodeId, Role, RoleChange};
+#[doc(no_inline)]
+pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
+#[doc(no_inline)]
+pub use quorate_core::typed::{Database, OnDisk};
+#[doc(no_inline)]
+pub use quorate_core::{Context, Model, Typed};
+#[doc(no_inline)]
+pub use quorate_files::Files;
+pub use quorate_handle::{Config, Failure, MemoryDisk, StartError, Storage, restore};
+pub use tcp::Tcp;

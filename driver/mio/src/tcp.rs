@@ -1,0 +1,54 @@
+//! The port of a node, and the blocking part of connecting to a peer.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use quorate_handle::streams::Rotation;
+
+/// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The port at which the other nodes reach a node. It neither encrypts nor authenticates, so anyone who can connect can
+/// read and change the state. Use it in trusted networks only.
+///
+/// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
+#[derive(Debug)]
+pub struct Tcp(pub(crate) TcpListener);
+
+impl Tcp {
+    /// Binds a listener at `address`.
+    ///
+    /// # Errors
+    ///
+    /// The address is already in use, or does not belong to this machine.
+    pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
+        TcpListener::bind(address).map(Self)
+    }
+
+    /// Returns the address that the listener is bound to, which tells the port after binding to port 0.
+    ///
+    /// # Errors
+    ///
+    /// Returns the operating system's error.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+}
+
+impl From<TcpListener> for Tcp {
+    fn from(listener: TcpListener) -> Self {
+        Self(listener)
+    }
+}
+
+/// Resolves `address`, and tries its IP addresses in turn. This blocks.
+pub(crate) fn dial(address: &str, rotation: &Rotation) -> io::Result<mio::net::TcpStream> {
+    let none = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    let all = rotation.order(address, address.to_socket_addrs()?);
+    let stream = all
+        .iter()
+        .fold(none, |found, at| found.or_else(|_| TcpStream::connect_timeout(at, CONNECT_TIMEOUT)))?;
+    stream.set_nonblocking(true)?;
+    Ok(mio::net::TcpStream::from_std(stream))
+}

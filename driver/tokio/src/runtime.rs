@@ -1,0 +1,37 @@
+//! Where a handle and the user's slow code meet tokio.
+
+use quorate_core::raft::RoleChange;
+use quorate_handle::driver::{Driver, Work};
+use tokio::sync::watch;
+
+/// Marks the [`Handle`](crate::Handle) of a node that runs on tokio.
+#[derive(Debug)]
+pub struct Tokio(pub(crate) watch::Receiver<RoleChange>);
+
+impl Driver for Tokio {
+    type Role = watch::Receiver<RoleChange>;
+
+    fn role(&self, _: RoleChange) -> Self::Role {
+        let mut roles = self.0.clone();
+        roles.mark_unchanged();
+        roles
+    }
+
+    fn spawn_blocking(work: Work) {
+        tokio::task::spawn_blocking(work);
+    }
+
+    /// Under a paused clock, another thread would let the time run away, and make the test unrepeatable. Otherwise the
+    /// code finds its runtime on the worker thread too, so that it can spawn a task wherever it runs.
+    fn offload(work: Work) -> Option<Work> {
+        if crate::clock::is_paused() {
+            work();
+            return None;
+        }
+        let runtime = tokio::runtime::Handle::current();
+        Some(Box::new(move || {
+            let _entered = runtime.enter();
+            work();
+        }))
+    }
+}

@@ -1,0 +1,115 @@
+"""Kills the nodes of a mixed cluster under writes: kills.py NEW_NODE RELEASED_NODE KILLS
+
+One node runs on mio, one on tokio, and one is the released build. No write may be lost or doubled.
+"""
+
+import itertools
+import json
+import queue
+import random
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+numbers = itertools.count()
+done, refused, states = {}, set(), queue.Queue()
+
+
+class Node:
+    """A process that has 8 writes in progress until it is told to stop."""
+
+    def __init__(self, command):
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        self.writes, self.open, self.serves = True, 8, threading.Event()
+        for _ in range(self.open):
+            self.say(next(numbers))
+        self.reader = threading.Thread(target=self.read, daemon=True)
+        self.reader.start()
+
+    def say(self, line):
+        try:
+            self.process.stdin.write(f"{line}\n".encode())
+        except BrokenPipeError:
+            pass
+
+    def read(self):
+        with open(self.process.stdout.fileno(), closefd=False) as lines:
+            for line in lines:
+                if line.endswith("\n"):
+                    self.take(*line.split(" ", 1))
+
+    def take(self, kind, rest):
+        if kind == "all":
+            return states.put(json.loads(rest))
+        if kind == "done":
+            number, position = map(int, rest.split())
+            done[number] = position
+            self.serves.set()
+        elif kind == "refused":
+            refused.add(int(rest))
+        if self.writes:
+            time.sleep(0.002)
+            self.say(next(numbers))
+        else:
+            self.open -= 1
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        self.reader.join()
+
+
+def free_addresses():
+    ports = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
+    addresses = [f"127.0.0.1:{port.getsockname()[1]}" for port in ports]
+    for port in ports:
+        port.close()
+    return addresses
+
+
+def run(nodes, commands, kills):
+    rng, killed = random.Random(1), 0
+    while killed < kills:
+        assert all(node.serves.wait(60) for node in nodes), f"a node does not serve after {killed} kills"
+        time.sleep(rng.random() * 0.2)
+        victims = rng.sample(range(3), rng.choice([1, 1, 1, 1, 2, 3]))
+        for at in victims:
+            nodes[at].kill()
+        time.sleep(rng.random() * 0.7)
+        for at in victims:
+            nodes[at] = Node(commands[at])
+        killed += len(victims)
+    for node in nodes:
+        assert node.serves.wait(60)
+        node.writes = False
+    deadline = time.monotonic() + 60
+    while any(node.open for node in nodes):
+        assert time.monotonic() < deadline, "writes do not end"
+        time.sleep(0.05)
+    for node in nodes:
+        node.say("all")
+    state, *others = (states.get(timeout=60) for _ in nodes)
+    assert others == [state, state], "the nodes differ"
+    assert len(set(state)) == len(state), "a write has run twice"
+    assert all(state[position] == number for number, position in done.items()), "a write is lost"
+    assert refused.isdisjoint(state), "a refused write has run"
+    print(f"{killed} kills, {len(done)} acknowledged writes, {len(state)} in the state: none lost or doubled")
+
+
+def main(new, released, kills):
+    with tempfile.TemporaryDirectory() as root:
+        builds, addresses = [(new, "mio"), (new, "tokio"), (released, "tokio")], free_addresses()
+        commands = [[*build, str(at), f"{root}/{at}", *addresses] for at, build in enumerate(builds, 1)]
+        nodes = [Node(command) for command in commands]
+        try:
+            run(nodes, commands, int(kills))
+        finally:
+            for node in nodes:
+                node.kill()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

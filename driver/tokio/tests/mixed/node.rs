@@ -1,0 +1,60 @@
+//! One node for `kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
+//!
+//! Each line of the input is a number to write, or `all` to print every number that has been written. The released
+//! build compiles this file too, without the line that names the other driver.
+
+use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Numbers(Vec<u64>);
+
+impl Model for Numbers {
+    type Command = u64;
+    type Query = ();
+    type Reply = usize;
+
+    fn apply(&mut self, _: Context, number: u64) -> usize {
+        self.0.push(number);
+        self.0.len() - 1
+    }
+
+    fn query(&self, _: Context, (): ()) -> usize {
+        self.0.len()
+    }
+}
+
+macro_rules! serve {
+    ($node:expr) => {{
+        let node = $node.clone();
+        for line in std::io::stdin().lines() {
+            let (node, number) = (node.clone(), line?.parse::<u64>());
+            tokio::spawn(async move {
+                let Ok(number) = number else {
+                    let all = node.inspect(|it: &Typed<Numbers>| it.0.clone()).await;
+                    return println!("all {:?}", all.unwrap_or_default());
+                };
+                match node.write(number).await {
+                    Ok(position) => println!("done {number} {position}"),
+                    Err(error) if error.may_have_run() => println!("unknown {number}"),
+                    Err(_) => println!("refused {number}"),
+                }
+            });
+        }
+    }};
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let arguments: Vec<String> = std::env::args().collect();
+    let [_, driver, id, directory, addresses @ ..] = &arguments[..] else {
+        return Err("too few arguments".into());
+    };
+    let (id, files): (u64, _) = (id.parse()?, Files::open(directory.as_ref())?);
+    let (mut config, own) = (Config::new(id, (1..).zip(addresses)), &addresses[id as usize - 1]);
+    (config.node.segment_bytes, config.node.snapshot_log_bytes) = (256 << 10, Some(64 << 10));
+    match driver.as_str() {
+        "mio" => serve!(quorate_mio::spawn(config, files, quorate_mio::Tcp::bind(own)?)?.as_async()),
+        _ => serve!(quorate_tokio::spawn(config, files, Tcp::bind(own).await?)?),
+    }
+    Ok(())
+}

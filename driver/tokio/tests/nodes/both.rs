@@ -1,0 +1,206 @@
+//! The tests that run on both drivers, with real files, sockets and threads. `on_mio` and `on_tokio` include this file.
+//!
+//! No test here depends on who leads or on how long anything takes. The simulator covers the decisions of a node.
+
+use std::io::{Cursor, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, mpsc};
+
+use quorate_core::node::Fault;
+use quorate_tokio::{
+    CallError, Config, Failure, Files, Refused, Role, RoleChange, StartError, Typed, restore,
+};
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use super::{Handle, spawn, spawn_on_disk, tcp};
+use crate::database::Text;
+use crate::store::{Command, Reply, Store, append, config};
+
+type Node = Handle<Typed<Store>>;
+
+/// The directories and the ports of nodes 1 to 4. A port stays bound while its node is down, so no other test takes it.
+struct Site {
+    founders: u64,
+    root: TempDir,
+    ports: [TcpListener; 4],
+}
+
+impl Site {
+    fn of(founders: u64) -> Self {
+        let ports = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        Self { founders, root: tempfile::tempdir().unwrap(), ports }
+    }
+
+    fn port(&self, id: u64) -> TcpListener {
+        self.ports[id as usize - 1].try_clone().unwrap()
+    }
+
+    fn address(&self, id: u64) -> SocketAddr {
+        self.port(id).local_addr().unwrap()
+    }
+
+    fn files(&self, id: u64) -> Files {
+        Files::open(&self.root.path().join(id.to_string())).unwrap()
+    }
+
+    fn config(&self, id: u64) -> Config {
+        config(id, (1..=self.founders).map(|id| (id, self.address(id))))
+    }
+
+    fn start(&self, id: u64) -> Node {
+        spawn(self.config(id), self.files(id), tcp(self.port(id))).unwrap()
+    }
+}
+
+async fn value(node: &Node) -> String {
+    node.inspect(|store| store.values["k"].clone()).await.unwrap()
+}
+
+#[tokio::test]
+async fn concurrent_writes_run_exactly_once_while_nodes_restart() {
+    let (site, mut calls) = (Site::of(3), JoinSet::new());
+    let mut nodes = [1, 2, 3].map(|id| site.start(id));
+    nodes[2].read("k".into()).await.unwrap();
+    for id in [1, 2] {
+        for node in std::iter::repeat_n(nodes[2].clone(), 200) {
+            calls.spawn(async move { node.write_until_known(append("x")).await.unwrap() });
+        }
+        nodes[id - 1].shutdown().await.unwrap();
+        nodes[id - 1] = site.start(id as u64);
+    }
+    let replies = calls.join_all().await;
+    assert!((1..=400).all(|length| replies.contains(&Reply::Length(length))));
+    for node in &nodes {
+        assert_eq!(value(node).await.len(), 400);
+    }
+}
+
+#[tokio::test]
+async fn new_member_catches_up_on_more_than_its_socket_takes_at_once() {
+    let site = Site::of(1);
+    let first = site.start(1);
+    first.write(append(&"a".repeat(8 << 20))).await.unwrap();
+    let second = site.start(2);
+    first.add_learner(2, site.address(2)).await.unwrap();
+    assert_eq!(value(&second).await.len(), 8 << 20);
+    first.remove(2).await.unwrap();
+    assert!(matches!(second.ended().await, Err(Failure::Halted(Fault::Fenced(_)))));
+}
+
+#[tokio::test]
+async fn directory_serves_one_node_at_a_time() {
+    let site = Site::of(1);
+    let files = site.files(1);
+    let start =
+        |id| spawn::<Typed<Store>>(config(id, [(id, site.address(id))]), files.clone(), tcp(site.port(id)));
+    let first = start(1).unwrap();
+    first.write(append("a")).await.unwrap();
+    assert!(matches!(start(1), Err(StartError::InUse(_))));
+    first.shutdown().await.unwrap();
+    assert_eq!(first.write(append("b")).await, Err(CallError::Refused(Refused::Stopping)));
+
+    let other = start(2).unwrap();
+    assert!(!other.write(append("b")).await.unwrap_err().may_have_run());
+    assert!(matches!(other.shutdown().await, Err(Failure::Halted(Fault::Directory(_)))));
+    assert_eq!(value(&start(1).unwrap()).await, "a");
+}
+
+/// The first call of each kind runs on the worker thread, and later calls usually run in the node's step.
+#[tokio::test]
+async fn panic_of_a_query_or_an_inspection_fails_only_that_call() {
+    let site = Site::of(1);
+    let node = site.start(1);
+    for length in 1..=3 {
+        assert_eq!(node.read("panic".into()).await, Err(CallError::Panicked("the query has a bug".into())));
+        let copy = node.clone();
+        assert!(
+            tokio::spawn(async move { copy.inspect(|it| it.values["no"].len()).await })
+                .await
+                .unwrap_err()
+                .is_panic()
+        );
+        assert_eq!(node.write(append("a")).await, Ok(Reply::Length(length)));
+    }
+}
+
+#[tokio::test]
+async fn panic_of_a_command_ends_the_node_and_its_leadership() {
+    let site = Site::of(1);
+    let (node, mut role) = (site.start(1), RoleChange { role: Role::Follower, term: 0, leader: None });
+    while role.role != Role::Leader {
+        role = node.next_role(role).await.unwrap();
+    }
+    assert_eq!(node.write(Command::Panic).await, Err(CallError::Undetermined));
+    assert_eq!(node.ended().await, Err(Failure::Panicked("the model has a bug".into())));
+    let last = node.next_role(role).await.unwrap();
+    assert_eq!((last.role, last.leader, node.next_role(last).await), (Role::Follower, None, None));
+}
+
+#[tokio::test]
+async fn panic_while_a_snapshot_is_written_is_reported_with_its_message() {
+    let site = Site::of(1);
+    let node = site.start(1);
+    node.write(Command::Spoil).await.unwrap();
+    // This write causes the snapshot, so the node may end before it replies.
+    let _ = node.write(append(&"a".repeat(20_000))).await;
+    assert!(
+        matches!(node.ended().await, Err(Failure::Panicked(message)) if message.contains("it is spoiled"))
+    );
+}
+
+#[tokio::test]
+async fn node_goes_on_while_an_inspection_blocks() {
+    let site = Site::of(1);
+    let (node, (release, released)) = (site.start(1), mpsc::channel());
+    let (begin, begun) = tokio::sync::oneshot::channel();
+    let inspection = node
+        .inspect(move |_| begin.send(()).map(|()| released.recv_timeout(std::time::Duration::from_secs(60))));
+    let meanwhile = async {
+        begun.await.unwrap();
+        release.send(node.status().await.is_ok()).unwrap();
+    };
+    assert_eq!(tokio::join!(inspection, meanwhile).0, Ok(Ok(Ok(true))));
+}
+
+#[tokio::test]
+async fn calls_beyond_the_limit_on_bytes_are_refused_at_once() {
+    let (site, mut calls) = (Site::of(3), JoinSet::new());
+    let (node, call) = (site.start(1), quorate_core::clerk::Call::Write(vec![0; 8 << 20].into()));
+    for (node, call) in std::iter::repeat_n((node.clone(), call), 33) {
+        calls.spawn(async move { node.call(call).await });
+    }
+    assert_eq!(calls.join_next().await.unwrap().unwrap(), Err(CallError::Refused(Refused::Busy)));
+    node.shutdown().await.unwrap();
+    assert_eq!(calls.join_all().await, vec![Err(CallError::Refused(Refused::Stopping)); 32]);
+}
+
+#[tokio::test]
+async fn stranger_is_disconnected() {
+    let site = Site::of(1);
+    let (node, mut stranger) = (site.start(1), TcpStream::connect(site.address(1)).unwrap());
+    stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+    let _ = tokio::task::spawn_blocking(move || stranger.read_to_end(&mut Vec::new())).await.unwrap();
+    assert_eq!(node.write(append("a")).await, Ok(Reply::Length(1)));
+}
+
+#[tokio::test]
+async fn backup_founds_a_cluster() {
+    let (old, new) = (Site::of(1), Site::of(1));
+    let node = old.start(1);
+    node.write(append("a")).await.unwrap();
+    restore(Cursor::new(node.backup(Vec::new()).await.unwrap()), &new.files(1), 1, new.address(1)).unwrap();
+    assert_eq!(value(&new.start(1)).await, "a");
+}
+
+#[tokio::test]
+async fn database_is_synced_and_dropped_at_a_shutdown() {
+    let (site, synced) = (Site::of(1), Arc::default());
+    for text in ["a", "aa"] {
+        let node =
+            spawn_on_disk(site.config(1), Text::open(&synced), site.files(1), tcp(site.port(1))).unwrap();
+        assert_eq!(node.write("a".into()).await.unwrap(), text);
+        node.shutdown().await.unwrap();
+        assert_eq!(Arc::strong_count(&synced), 1);
+    }
+}

@@ -1,0 +1,44 @@
+"""Runs three nodes of the manual's own driver, kills one, and starts it again: test_own_driver.py PROGRAM"""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from mixed.kills import free_addresses
+
+root = Path(__file__).parents[3]
+source = (root / "driver/mio/examples/own_driver.rs").read_text().split("\n\n", 1)[1]
+assert source in (root / "src/docs/library/runtime.md").read_text(), "the manual shows another program"
+
+with tempfile.TemporaryDirectory() as directory:
+    addresses = free_addresses()
+
+    def start(number):
+        command = [os.path.abspath(sys.argv[1]), str(number), *addresses]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
+        return subprocess.Popen(command, cwd=directory, text=True, **pipes)
+
+    def write(node, position):
+        """A busy machine may take longer than the call's timeout to start a node."""
+        for _ in range(10):
+            print("line", file=node.stdin, flush=True)
+            reply = node.stdout.readline().strip()
+            if "Refused" not in reply and "TimedOut" not in reply:
+                break
+        assert reply == f'line: Ok(Reply(b"{position}"))', reply
+
+    nodes = [start(number) for number in (1, 2, 3)]
+    try:
+        for position, node in enumerate(nodes, 1):
+            write(node, position)
+        nodes[0].kill()
+        nodes[0].wait()
+        write(nodes[1], 4)
+        nodes[0] = start(1)
+        write(nodes[0], 5)
+    finally:
+        for node in nodes:
+            node.kill()
+            node.wait()
