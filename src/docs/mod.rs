@@ -1,7 +1,7 @@
 //! The manual, with one module for each page.
 //!
 //! * **Start here:** [Tutorial](tutorial), [Guarantees](guarantees), [Glossary](glossary).
-//! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [A state on
+//! * **The library:** [Which layer to take](layers), [A node in your program](tokio), [A state on
 //!   disk](database), [Test a transition](transitions), [Fuzz your messages](fuzzing), [Your own
 //!   runtime](runtime), [The I/O contract](io_contract), [Many groups in one process](groups), [Your
 //!   own service](service).
