@@ -22,6 +22,9 @@ pub(super) const USUAL_WINDOW: usize = 256;
 /// The bytes of commands or queries in flight from which no further call is sent.
 const WINDOW_BYTES: usize = 16 << 20;
 
+/// The latency that a backlog may add to two round trips, in microseconds. It lets batches grow on a fast network.
+const BATCHING: Micros = 20_000;
+
 /// What the lane knew when it let a call go.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Departure {
@@ -127,8 +130,11 @@ impl<T> Lane<T> {
         let was_alone = among == 1 && self.flying == 0;
         self.round_trip = if was_alone { latency } else { self.round_trip.min(latency) };
         let fitting = |time: Micros| count((among as u64).saturating_mul(time) / latency);
-        let (busy, tolerable) = (self.round_trip.saturating_mul(2).min(self.timeout / 2), self.timeout / 8);
-        let aim = fitting(busy).max(fitting(tolerable).min(USUAL_WINDOW));
+        let (busy, tolerable) = (
+            self.round_trip.saturating_mul(2).saturating_add(BATCHING).min(self.timeout / 2),
+            self.timeout / 8,
+        );
+        let aim = fitting(busy).min(2 * among).max(fitting(tolerable).min(USUAL_WINDOW));
         // A call that was quick enough is no reason to shrink, because it may have had few companions.
         let kept = match () {
             () if latency <= busy => self.window,

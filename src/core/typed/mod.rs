@@ -138,8 +138,8 @@ use crate::time::Millis;
 
 /// A state that a cluster replicates, with the types of its commands, queries and replies.
 ///
-/// The [`Default`] value is the state of a new cluster. To take a snapshot, the node clones the state on its
-/// own thread, and serializes the clone on another thread. Heartbeats are delayed during the clone, so keep
+/// The [`Default`] value is the state of a new cluster. To take a snapshot, the node clones the state, and serializes
+/// the clone. The drivers do both on other threads, but calls wait during the clone, so keep
 /// large parts behind an `Arc` or in a persistent collection. For a state of more than a few hundred megabytes,
 /// implement [`StateMachine`] instead, which writes a snapshot in chunks, or keep the state in a [`Database`].
 ///
@@ -148,7 +148,7 @@ use crate::time::Millis;
 /// * **Be deterministic.** The same commands must lead to the same state and the same replies on every node. Do
 ///   not read a clock: [`Context`] has the time. Do not generate random numbers: put them into the command. Do
 ///   not depend on the iteration order of a `HashMap` or `HashSet`, and do not put either into a reply.
-/// * **Do not panic.** The command is already in the log, so a panic would crash every node, and crash it again
+/// * **Do not panic in `apply`.** The command is already in the log, so a panic would crash every node, and crash it again
 ///   at each restart. Return an error as the reply instead.
 ///   A recursive type counts too: limit its depth, because its derived `Clone` and `Drop` can overflow the stack.
 /// * **Use [values that come back](self#which-values-work) from CBOR.** `Some(None)`, for example, does not. In a
@@ -208,7 +208,7 @@ pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static
 
 /// A [`StateMachine`] whose commands, queries and replies are the CBOR encodings of the associated types.
 ///
-/// The typed methods of the [test cluster](crate::node::testing::Cluster) and of `quorate-tokio` work with any
+/// The typed methods of the [test cluster](crate::node::testing::Cluster) and of the drivers work with any
 /// such machine, including [`Typed`]. Implement this trait yourself if your state writes its own snapshots, and
 /// use [`decode_checked`] and [`encode`] in its methods.
 pub trait TypedMachine: StateMachine {

@@ -1,17 +1,17 @@
 //! `Handle`, through which any task or thread calls a running node.
 //!
-//! This file has the writes and the reads. `state.rs` has inspections and backups, `life.rs` the role and the end of the
+//! This file has the writes and the reads, and `pending.rs` their future.
+//! `state.rs` has inspections and backups, `life.rs` the role and the end of the
 //! node, and `members.rs` the changes of the cluster.
 
 mod life;
 mod members;
+mod pending;
 mod state;
 
-use std::future::poll_fn;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
-use std::{fmt, mem};
 
 use futures_channel::oneshot;
 use quorate_core::bytes::Bytes;
@@ -19,8 +19,9 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::replica::{Outcome, Refused, Request, SessionId, StateMachine};
 use quorate_core::typed::{self, TypedMachine};
 
+use self::pending::{Pending, refuse};
 use crate::driver::{Driver, Machine};
-use crate::mailbox::{self, Lane, Mailbox};
+use crate::mailbox::{self, Lane};
 use crate::random::random;
 use crate::shared::Shared;
 
@@ -47,29 +48,6 @@ impl<S: StateMachine, D> Drop for Owner<S, D> {
     fn drop(&mut self) {
         self.node.mailbox.tell(Machine::stop);
     }
-}
-
-/// Tells the node if the future of a write is dropped before its result has come.
-struct Awaited<'a, S: StateMachine>(&'a Mailbox<S>);
-
-impl<S: StateMachine> Drop for Awaited<'_, S> {
-    fn drop(&mut self) {
-        self.0.tell(Machine::abandon_write);
-    }
-}
-
-/// Returns a refusal after yielding once. A caller that retries at once would otherwise keep its executor from running
-/// the node.
-async fn refuse<T>(why: Refused) -> Result<T, CallError> {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(Err(CallError::Refused(why)));
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await
 }
 
 impl<S: StateMachine, D> Clone for Handle<S, D> {
@@ -121,7 +99,7 @@ impl<S: TypedMachine, D: Driver> Handle<S, D> {
         let (level, bytes) = (S::level(&command), typed::encode_checked(&command)?);
         drop(command);
         self.require(level).await?;
-        typed::decode_reply(self.call(call(bytes)).await?)
+        typed::decode_reply(self.begin(call(bytes)).await?)
     }
 
     /// Runs a linearizable query: the result reflects every write that any node acknowledged before this call.
@@ -135,7 +113,7 @@ impl<S: TypedMachine, D: Driver> Handle<S, D> {
             return refuse(Refused::Busy).await;
         }
         let query = typed::encode_checked(&query)?;
-        typed::decode_reply(self.call(Call::Read(query)).await?)
+        typed::decode_reply(self.begin(Call::Read(query)).await?)
     }
 
     /// Runs a command exactly once on behalf of a remote client, even if the client retries it, and even
@@ -169,7 +147,7 @@ impl<S: TypedMachine, D: Driver> Handle<S, D> {
         if needed > level() {
             // This node may lag behind and not have applied the upgrade entry yet. Catch up with a read barrier
             // before rejecting the command.
-            self.call(Call::Other(Request::Barrier)).await?;
+            self.begin(Call::Other(Request::Barrier)).await?;
         }
         match level() {
             cluster if needed > cluster => Err(CallError::NotUpgraded { needed, cluster }),
@@ -192,15 +170,18 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// The call was not executed, or its outcome is unknown.
     pub async fn call(&self, call: Call) -> Result<Outcome, CallError> {
-        let (caller, result) = oneshot::channel();
-        let (mailbox, is_command) = (&self.0.node.mailbox, call.is_command());
-        if let Err(why) = mailbox.offer(mailbox::Request::Call(call, caller)) {
-            return refuse(why).await;
+        self.begin(call).await
+    }
+
+    /// Passes `call` on at once, so that the future need not hold it.
+    fn begin(&self, call: Call) -> impl Future<Output = Result<Outcome, CallError>> {
+        let begun = Pending::begin(&self.0.node.mailbox, call);
+        async move {
+            match begun {
+                Ok(pending) => pending.await,
+                Err(why) => refuse(why).await,
+            }
         }
-        let awaited = is_command.then(|| Awaited(mailbox));
-        let result = result.await;
-        mem::forget(awaited);
-        result.unwrap_or(Err(CallError::Undetermined))
     }
 
     /// Calls `begin` on the node's thread, and waits for the answer on the channel that it gets.

@@ -86,7 +86,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Returns the options of a node within a program, as `quorate-tokio` runs it.
+    /// Returns the options of a node within a program, as `quorate-mio` and `quorate-tokio` run it.
     pub fn embedded() -> Self {
         let options = Self { advice: Advice::Methods, ..Self::default() };
         options.gathering(GATHERING).scrub_interval(Some(DAY)).keep_alive(true)
