@@ -12,7 +12,9 @@
 //! | `operators` | does what `quorate shard` does, and restores or destroys groups |
 //! | `clients` | workloads for registers, jobs, TTLs and WATCH, each with its checks |
 //! | `disasters` | a second, faster run for each seed, with many disasters and an operator who makes mistakes |
+//! | `backlog` | a short third run, in which a slot migrates before its expired keys are removed |
 
+mod backlog;
 mod clients;
 mod disasters;
 mod operators;
@@ -41,8 +43,9 @@ const STORM: Micros = 25 * SECOND;
 /// Returns a violation if the cluster broke one of its guarantees.
 pub fn run(seed: u64) -> Checked<Tally> {
     let world = World::new(seed)?;
-    let disasters =
-        disasters::run(seed).map_err(|what| super::Violation { seed, ..world.get().violation(what) })?;
+    let disasters = backlog::run(seed)
+        .and_then(|()| disasters::run(seed))
+        .map_err(|what| super::Violation { seed, ..world.get().violation(what) })?;
     world.get().tally.merge(&disasters);
     let ended = play(&world);
     let mut world = world.end();
