@@ -260,7 +260,7 @@ impl<S: StateMachine> Cluster<S> {
                     self.deliver(node, life, Event::Listen { connection, topic, listens });
                 }
                 gateway::Action::Order { id, order } => {
-                    let outcome = Outcome::Reply(self.perform_order(node, &order).into());
+                    let outcome = self.perform_order(node, *order);
                     self.step_gateway(connection, gateway::Event::Reply { number: id.number, outcome });
                 }
                 gateway::Action::Observe(interest) => {
@@ -282,11 +282,15 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// Executes a driver request, of which the simulator supports only SNAPSHOT OPEN. The reply contains the
-    /// whole backup, because sending it in chunks is the job of the real driver.
-    fn perform_order(&self, node: NodeId, order: &Order) -> Vec<u8> {
+    /// Executes a driver request, of which the simulator supports only the encoding of a long command and
+    /// SNAPSHOT OPEN. The reply to SNAPSHOT OPEN contains the whole backup, because sending it in chunks is the
+    /// job of the real driver.
+    fn perform_order(&self, node: NodeId, order: Order) -> Outcome {
+        if let Order::Encode(encoding) = order {
+            return encoding.run();
+        }
         let (mut reply, mut bytes) = (Vec::new(), Vec::new());
-        let running = self.machines[&node].node().filter(|_| *order == Order::OpenBackup);
+        let running = self.machines[&node].node().filter(|_| order == Order::OpenBackup);
         match running.and_then(Node::backup) {
             Some(mut backup) => {
                 while backup.read(64 << 10, &mut bytes) {}
@@ -294,7 +298,7 @@ impl<S: StateMachine> Cluster<S> {
             }
             None => write::error(&mut reply, "ERR the simulated driver cannot do that"),
         }
-        reply
+        Outcome::Reply(reply.into())
     }
 
     /// Sends as much of a connection's output as the client can read now. Then closes the connection or resumes

@@ -259,6 +259,7 @@ impl Client {
                 (self.key("crowd"), String::from_iter((0..CROWD).map(|it| format!(" {it} 1"))));
             self.run(&format!("HSETEX {name} PXAT {} FIELDS {CROWD}{crowd}", date - 1)).await.ok()?;
             self.run(&format!("HSET {name} stays 1")).await.ok()?;
+            self.world.count("lifetimes: crowds of fields");
             let time = began + lasts * MS;
             self.world.spawn(super::operators::move_at(self.world.clone(), self.tag, time));
         }

@@ -150,6 +150,12 @@ mod tests {
         assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
     }
 
+    /// Regression test: the simulated driver refused to encode long commands, so each write of a crowd failed.
+    #[test]
+    fn busy_run_writes_crowds_of_expiring_fields() {
+        assert!(super::run(6).unwrap().of("lifetimes: crowds of fields") > 0);
+    }
+
     /// Regression test: a new leader migrated keys with the log time from before an outage, so their TTLs grew
     /// by the length of the outage.
     #[test]
