@@ -4,6 +4,9 @@
 //! there. Whole clusters rarely show that: the migration must overtake the leader's removal of the keys, and
 //! must end before the target's clock catches up. Each group is only a store here, and the clocks stand still
 //! during the migration, so every seed reaches the situation.
+//!
+//! At the end, a client deletes the remaining keys, and the target receives each message again. Those late
+//! duplicates must not bring a key back either.
 
 use bytes::Bytes;
 
@@ -75,6 +78,18 @@ impl Shard {
         }
         Ok(())
     }
+
+    /// Empties the slot, and checks that it stays empty when the `messages` of its migration arrive again.
+    fn check_duplicates(&mut self, messages: Vec<Call>) -> Result<(), String> {
+        let keys = String::from_iter((0..ITEMS).map(|item| format!(" {{b}}{item}")));
+        self.say(&format!("DEL {{b}}hash{keys}"))?;
+        // The target may refuse a duplicate.
+        messages.into_iter().for_each(|message| _ = self.run(message));
+        match self.store.len() {
+            0 => Ok(()),
+            count => Err(format!("keys: late chunks of a migration have brought back {count} deleted keys")),
+        }
+    }
 }
 
 fn expires(item: u64) -> bool {
@@ -100,15 +115,19 @@ pub(super) fn run(seed: u64) -> Result<(), String> {
     source.run(source.table().replan(vec![(Slots(slot, slot), 1)]).call())?;
     source.check("source")?;
 
-    let mut mover = Mover::new(300 << rng.below(8));
+    let (mut mover, mut messages) = (Mover::new(300 << rng.below(8)), Vec::new());
     for now in (0..10_000).map(|step| step * MS) {
         match mover.step(now, &source.store) {
             Some(MigrationStep::Call(call)) => _ = source.run(call)?,
-            Some(MigrationStep::Letter(letter)) => mover.answered(now, Ok(target.run(letter.call())?)),
+            Some(MigrationStep::Letter(letter)) => {
+                mover.answered(now, Ok(target.run(letter.call())?));
+                messages.push(letter.call());
+            }
             None => {}
         }
         if target.table().serves(slot) {
-            return target.check("target");
+            target.check("target")?;
+            return target.check_duplicates(messages);
         }
     }
     Err("liveness: a slot with expired keys does not arrive at its target".into())
@@ -119,12 +138,15 @@ mod tests {
     use crate::sim::planted;
 
     #[test]
-    fn every_seed_detects_expired_keys_that_come_back_at_the_target() {
-        let bug = planted::find("dead-keys-move-along").unwrap();
+    fn every_seed_detects_keys_that_come_back_at_the_target() {
         for seed in 0..20 {
             assert_eq!(super::run(seed), Ok(()), "seed {seed}");
-            let (result, _) = planted::with(bug, || super::run(seed));
-            assert!(result.is_err_and(|it| it.starts_with("lifetimes")), "seed {seed}");
+            for (name, checker) in
+                [("dead-keys-move-along", "lifetimes"), ("late-piece-begins-a-move-again", "keys")]
+            {
+                let (result, _) = planted::with(planted::find(name).unwrap(), || super::run(seed));
+                assert!(result.is_err_and(|it| it.starts_with(checker)), "{name}, seed {seed}");
+            }
         }
     }
 }
