@@ -152,11 +152,12 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns whether [`release`](Self::release) may block.
     pub const fn has_threads(&self) -> bool {
-        matches!(self.disk, Disk::Threads(_))
+        matches!(self.disk, Disk::Threads(_)) || self.worker.has_thread()
     }
 
-    /// Waits for the disk's threads, drops the state, and lets `Handle::shutdown` return. Drop the sockets first.
+    /// Waits for the other threads, drops the state, and lets `Handle::shutdown` return. Drop the sockets first.
     pub fn release(self) {
         self.disk.join();
+        self.worker.join();
     }
 }

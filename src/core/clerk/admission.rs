@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::lane::Lane;
 use super::{Action, Call, CallError, Clerk, Pending};
-use crate::replica::Refused;
+use crate::replica::{Kind, Refused};
 
 /// How much more a clerk would take at the moment. See [`Clerk::room`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,9 +59,11 @@ impl<T> Clerk<T> {
         let mut pending = Pending::new(Some(tag), call, self.now.saturating_add(self.config.call_timeout));
         let is_read = pending.call.is_read();
         pending.ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
+        pending.kind = (self.config.starts_slowly && pending.call.is_command())
+            .then(|| Kind::of_command(pending.call.payload()));
         let is_held = is_read && pending.ordinal > self.doubts.settled;
         match self.lane(&pending.call) {
-            Some(lane) if is_held || !lane.queue.is_empty() || !lane.may_send() => {
+            Some(lane) if is_held || !lane.queue.is_empty() || !lane.may_send(pending.kind) => {
                 lane.queue.push_back(pending)
             }
             _ => self.depart(pending, out),
@@ -70,7 +72,8 @@ impl<T> Clerk<T> {
 
     fn depart(&mut self, mut pending: Pending<T>, out: &mut Vec<Action<T>>) {
         let now = self.now;
-        pending.departure = self.lane(&pending.call).map(|lane| lane.depart(now, pending.call.len()));
+        pending.departure =
+            self.lane(&pending.call).map(|lane| lane.depart(now, pending.kind, pending.call.len()));
         self.send(pending, out);
     }
 
@@ -85,7 +88,8 @@ impl<T> Clerk<T> {
         let mut error = None;
         while let Some(first) = lane(self).queue.front() {
             let (deadline, awaited) = (first.deadline, if first.call.is_read() { first.ordinal } else { 0 });
-            let may_send = lane(self).may_send() && self.is_settled(awaited);
+            let kind = first.kind;
+            let may_send = lane(self).may_send(kind) && self.is_settled(awaited);
             let margin = if may_send { lane(self).margin() } else { 0 };
             let is_late = deadline <= self.now.saturating_add(margin);
             if !is_late && !may_send {
@@ -95,7 +99,7 @@ impl<T> Clerk<T> {
             let Some(call) = lane(self).queue.pop_front() else { break };
             if !is_late {
                 self.depart(call, out);
-            } else if lane(self).is_overloaded() {
+            } else if lane(self).has_moved_before(deadline) {
                 self.finish(call, Err(CallError::Refused(Refused::Busy)), out);
             } else {
                 let error = error.get_or_insert_with(|| self.own_error().unwrap_or(CallError::TimedOut));

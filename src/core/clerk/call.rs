@@ -31,9 +31,13 @@ impl Call {
     #[doc(hidden)]
     #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> usize {
+        self.payload().len()
+    }
+
+    pub(super) fn payload(&self) -> &[u8] {
         match self {
-            Self::Write(bytes) | Self::WriteUntilKnown(bytes) | Self::Read(bytes) => bytes.len(),
-            Self::Other(request) => request.payload().len(),
+            Self::Write(bytes) | Self::WriteUntilKnown(bytes) | Self::Read(bytes) => bytes,
+            Self::Other(request) => request.payload(),
         }
     }
 
@@ -84,7 +88,7 @@ pub enum CallError {
     /// as a missing leader, it has lasted for the whole call timeout. But [`Refused::Busy`] usually comes at
     /// once, when more calls wait than the cluster can run in time.
     Refused(Refused),
-    /// The call did not run: no node answered within the timeout.
+    /// The call did not run: no node answered within the timeout, or until too little of it was left for a write.
     TimedOut,
     /// The call did not run: its command or query cannot be serialized and deserialized again. Holds serde's
     /// error message.

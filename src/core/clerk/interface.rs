@@ -36,8 +36,8 @@ pub struct Config {
     /// The most writes in flight, 256 by default. Use the cluster's
     /// [`session_window`](crate::node::Config::session_window). This is also the most writes for each round trip.
     pub max_window: usize,
-    /// The most writes in flight until replies have shown how long writes take, 256 by default.
-    pub first_window: usize,
+    /// Whether few writes are sent until replies have shown how long they take (`lane.rs`).
+    pub(crate) starts_slowly: bool,
 }
 
 impl Config {
@@ -52,7 +52,7 @@ impl Config {
             max_calls: 1 << 16,
             max_bytes: 256 << 20,
             max_window: USUAL_WINDOW,
-            first_window: USUAL_WINDOW,
+            starts_slowly: false,
         }
     }
 }

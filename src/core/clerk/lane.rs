@@ -9,15 +9,27 @@
 //!    it would wait for more than half of its timeout.
 //! 3. A call that has waited too long all the same is refused instead of being sent.
 //!
+//! A write that is in the log cannot be taken back, however slow it turns out to be. A lane that *starts slowly* therefore
+//! begins each burst with a small window, and has a further window for each kind of command.
+//!
 //! Only calls that succeed are evidence of a rate. During a failover none does, so calls wait and are not refused.
 
 use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
 
 use super::Pending;
+use crate::replica::Kind;
 use crate::time::Micros;
 
 /// The window of a busy lane, unless that many calls take too long or do not fill a round trip.
 pub(super) const USUAL_WINDOW: usize = 256;
+
+/// The window at the beginning of a burst. Three nodes with this many commands of 100 ms stay within 10 s.
+const BURST_WINDOW: usize = 32;
+
+/// The window for a kind of command that has not succeeded yet.
+const TRIAL_WINDOW: u32 = 2;
 
 /// The bytes of commands or queries in flight from which no further call is sent.
 const WINDOW_BYTES: usize = 16 << 20;
@@ -31,6 +43,14 @@ pub(super) struct Departure {
     at: Micros,
     /// The number of calls in flight, including this call.
     among: usize,
+    /// The call's kind, and the number of calls of that kind in flight.
+    alike: Option<(Kind, u32)>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct KindWindow {
+    flying: u32,
+    most: u32,
 }
 
 /// The calls of one kind that wait to be sent, and the limits on them.
@@ -45,6 +65,9 @@ pub(super) struct Lane<T> {
     max_window: usize,
     flying: usize,
     flying_bytes: usize,
+    /// Empty unless the lane starts slowly.
+    kinds: Vec<KindWindow>,
+    succeeded_at: Option<Micros>,
     /// The latency of a call that waits behind no other, as far as it is known.
     round_trip: Micros,
     /// The latency of the call that has ended last, and whether its outcome has stayed unknown.
@@ -62,11 +85,13 @@ struct Drain {
     /// The latest samples, each as the number of calls in half a timeout. The highest counts, so that one stall causes
     /// no refusal.
     samples: [Option<usize>; 3],
+    /// Whether the rate has stopped growing with the window.
+    has_levelled: bool,
 }
 
 impl<T> Lane<T> {
-    pub(super) fn new(timeout: Micros, first_window: usize, max_window: usize) -> Self {
-        let first_window = first_window.clamp(1, max_window);
+    pub(super) fn new(timeout: Micros, starts_slowly: bool, max_window: usize) -> Self {
+        let first_window = max_window.min(if starts_slowly { BURST_WINDOW } else { USUAL_WINDOW });
         Self {
             queue: VecDeque::new(),
             timeout,
@@ -75,6 +100,11 @@ impl<T> Lane<T> {
             max_window,
             flying: 0,
             flying_bytes: 0,
+            kinds: vec![
+                KindWindow { flying: 0, most: TRIAL_WINDOW };
+                if starts_slowly { Kind::OF_CALLS } else { 0 }
+            ],
+            succeeded_at: None,
             round_trip: Micros::MAX,
             last: (0, false),
             drain: Drain::default(),
@@ -82,8 +112,8 @@ impl<T> Lane<T> {
     }
 
     /// Returns whether the lane knows that calls come faster than they succeed.
-    pub(super) const fn is_overloaded(&self) -> bool {
-        self.drain.samples[1].is_some()
+    const fn is_overloaded(&self) -> bool {
+        self.drain.has_levelled
     }
 
     /// Returns how many further calls the queue takes.
@@ -93,31 +123,48 @@ impl<T> Lane<T> {
         most.map_or(usize::MAX, |most| most.saturating_sub(self.queue.len()))
     }
 
-    pub(super) const fn may_send(&self) -> bool {
-        self.flying < self.window && self.flying_bytes < WINDOW_BYTES
+    /// Returns whether a call has succeeded after the first quarter of the timeout that ends at `deadline`. A call that is too
+    /// late has then met overload, and not an outage.
+    pub(super) fn has_moved_before(&self, deadline: Micros) -> bool {
+        self.succeeded_at.is_some_and(|at| deadline.saturating_sub(at) <= self.timeout / 4 * 3)
+    }
+
+    pub(super) fn may_send(&self, kind: Option<Kind>) -> bool {
+        let own =
+            kind.map(|kind| self.kinds[kind.index()]).filter(|_| !planted!("new-kind-gets-the-whole-window"));
+        self.flying < self.window
+            && self.flying_bytes < WINDOW_BYTES
+            && own.is_none_or(|it| it.flying < it.most)
     }
 
     /// Returns the time that a call must have left to be worth sending.
     pub(super) fn margin(&self) -> Micros {
-        let (latency, was_lost) = self.last;
-        let margin = latency.saturating_mul(2).clamp(self.timeout / 8, self.timeout / 2);
-        if (was_lost || self.is_overloaded()) && !planted!("clerk-sends-a-hopeless-call") {
-            margin
-        } else {
-            0
+        planted!("clerk-sends-a-hopeless-call" => return 0);
+        match self.last {
+            (_, true) => self.timeout / 8,
+            (latency, false) if self.is_overloaded() => {
+                latency.saturating_mul(2).clamp(self.timeout / 8, self.timeout / 2)
+            }
+            _ => 0,
         }
     }
 
-    pub(super) const fn depart(&mut self, now: Micros, len: usize) -> Departure {
+    pub(super) fn depart(&mut self, now: Micros, kind: Option<Kind>, len: usize) -> Departure {
         self.flying += 1;
         self.flying_bytes += len;
-        Departure { at: now, among: self.flying }
+        kind.into_iter().for_each(|kind| self.kinds[kind.index()].flying += 1);
+        Departure {
+            at: now,
+            among: self.flying,
+            alike: kind.map(|kind| (kind, self.kinds[kind.index()].flying)),
+        }
     }
 
-    /// Takes a call of `len` bytes out of the window, whatever its result.
-    pub(super) const fn arrive(&mut self, len: usize) {
+    /// Takes a call of `len` bytes out of the windows, whatever its result.
+    pub(super) fn arrive(&mut self, departure: Departure, len: usize) {
         self.flying -= 1;
         self.flying_bytes -= len;
+        departure.alike.into_iter().for_each(|(kind, _)| self.kinds[kind.index()].flying -= 1);
     }
 
     /// Adapts the window to a call that has succeeded.
@@ -125,7 +172,7 @@ impl<T> Lane<T> {
     /// If the last of 256 calls has taken 5 s, then 64 calls fit into 1.25 s (Little's law). The window aims at the calls
     /// that fit into two round trips, which keeps the cluster busy. It is at least the usual window, provided that
     /// this fits into an eighth of the timeout.
-    pub(super) fn succeeded(&mut self, now: Micros, Departure { at, among }: Departure) {
+    pub(super) fn succeeded(&mut self, now: Micros, Departure { at, among, alike }: Departure) {
         let latency = (now - at).max(1);
         let was_alone = among == 1 && self.flying == 0;
         self.round_trip = if was_alone { latency } else { self.round_trip.min(latency) };
@@ -145,7 +192,12 @@ impl<T> Lane<T> {
             let is_idle = was_alone && self.queue.is_empty();
             self.window = aim.max(kept).min(if is_idle { self.first_window } else { self.max_window });
         }
-        self.last = (latency, false);
+        if let Some((kind, alike)) = alike {
+            let (own, time) = (&mut self.kinds[kind.index()], busy.max(tolerable));
+            let fitting = u32::try_from(u64::from(alike).saturating_mul(time) / latency).unwrap_or(u32::MAX);
+            own.most = fitting.max(if latency <= time { own.most } else { 1 });
+        }
+        (self.last, self.succeeded_at) = ((latency, false), Some(now));
         (self.drain.done, self.drain.done_at) = (self.drain.done + 1, Some(now));
     }
 
@@ -172,8 +224,10 @@ impl<T> Lane<T> {
             None => {}
             Some(time) if time < latency.max(self.round_trip).max(self.timeout / 80) => return,
             Some(time) => {
-                drain.samples.rotate_right(1);
-                drain.samples[0] = Some(count(drain.done.saturating_mul(self.timeout / 2) / time));
+                let sample = count(drain.done.saturating_mul(self.timeout / 2) / time);
+                drain.has_levelled |=
+                    drain.samples[0].is_some_and(|last| sample.saturating_sub(last) <= last / 2);
+                drain.samples = [Some(sample), drain.samples[0], drain.samples[1]];
             }
         }
         (drain.since, drain.done) = (Some(now), 0);

@@ -81,7 +81,7 @@ use self::doubt::Doubts;
 use self::lane::{Departure, Lane};
 use self::session::{Number, Session};
 use crate::raft::NodeId;
-use crate::replica::{Outcome, Refused, Request};
+use crate::replica::{Kind, Outcome, Refused, Request};
 use crate::time::Micros;
 
 /// How long the clerk keeps waiting for an answer after an attempt's timeout, in microseconds. This leaves time
@@ -116,6 +116,7 @@ struct Pending<T> {
     error: CallError,
     /// The position of a write among all calls. A read has that of the last write for which it waits (`doubt.rs`).
     ordinal: u64,
+    kind: Option<Kind>,
     /// `Some` while the call counts against the window of its lane.
     departure: Option<Departure>,
 }
@@ -134,6 +135,7 @@ impl<T> Pending<T> {
             is_in_doubt: false,
             error: CallError::TimedOut,
             ordinal: 0,
+            kind: None,
             departure: None,
         }
     }
@@ -185,8 +187,8 @@ impl<T> Clerk<T> {
         let max_window = config.max_window.clamp(1, 1 << 24);
         Self {
             session: Session::new(config.nonce, max_window),
-            writes: Lane::new(config.call_timeout, config.first_window, max_window),
-            reads: Lane::new(config.call_timeout, lane::USUAL_WINDOW, MAX_READ_WINDOW),
+            writes: Lane::new(config.call_timeout, config.starts_slowly, max_window),
+            reads: Lane::new(config.call_timeout, false, MAX_READ_WINDOW),
             doubts: Doubts::default(),
             last_ordinal: 0,
             config,
@@ -333,7 +335,7 @@ impl<T> Clerk<T> {
         }
         let (now, len) = (self.now, pending.call.len());
         if let Some((departure, lane)) = pending.departure.zip(self.lane(&pending.call)) {
-            lane.arrive(len);
+            lane.arrive(departure, len);
             if result.is_ok() {
                 lane.succeeded(now, departure);
             } else if matches!(result, Err(CallError::Undetermined)) {

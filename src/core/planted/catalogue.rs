@@ -203,6 +203,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("overloaded-clerk-takes-all", Clerk, "the excess of calls waits for most of its timeout before it is refused", "embedded"),
     bug("clerk-sends-a-hopeless-call", Clerk, "a write is sent just before its deadline, and ends as undetermined", "embedded"),
     bug("clerk-window-is-constant", Clerk, "equally many calls are in flight, however long a round trip or a command takes", "embedded"),
+    bug("new-kind-gets-the-whole-window", Clerk, "a burst of slow commands among quick ones outlasts its timeout in the log", "embedded"),
     bug("measured-time-is-not-counted", Replica, "many short queries or commands run in one step, and cause an election", "embedded"),
     bug("slow-work-stays-in-the-step", Replica, "a slow command, query or clone of the state causes an election", "embedded"),
     bug("slow-connection-is-given-up", Node, "no connection ever opens if a lookup of the name takes 5 s", "embedded"),

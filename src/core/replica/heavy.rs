@@ -178,7 +178,8 @@ impl<S: StateMachine> Replica<S> {
         let (task, since) = (self.heavy.last_task + 1, self.mono);
         self.heavy.loan =
             Some(Box::new(Loan { task, since, command, work, kind: None, digest, size, usage, done: None }));
-        let stand_in = self.machine.with_state(S::empty(0));
+        let kept = self.supervised.as_mut().and_then(|it| it.stand_in.take());
+        let stand_in = self.machine.with_state(kept.unwrap_or_else(|| S::empty(0)));
         mem::replace(&mut self.machine, stand_in)
     }
 
@@ -267,6 +268,9 @@ impl<S: StateMachine> Replica<S> {
             Input::Query { .. } | Input::Errand(_) => {}
         }
         self.repeat_settings(&stand_in);
+        if let Some(supervised) = &mut self.supervised {
+            supervised.stand_in = Some(stand_in.state);
+        }
         Ok(())
     }
 

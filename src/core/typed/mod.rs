@@ -118,7 +118,7 @@ mod watch;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::cell::Cell;
+use core::cell::{Cell, OnceCell};
 use core::fmt;
 use core::marker::PhantomData;
 use core::ops::Deref;
@@ -307,13 +307,21 @@ impl<C: Serialize + DeserializeOwned> Decoded<C> {
 
 /// An adapter that implements [`StateMachine`] for a [`Model`]. It dereferences to the model.
 pub struct Typed<M: Model> {
-    model: M,
+    /// A default model is made at its first use. It may be large, and the stand-in for a lent state never needs it.
+    model: OnceCell<M>,
     decoded: Decoded<M::Command>,
+}
+
+impl<M: Model> Typed<M> {
+    fn model_mut(&mut self) -> &mut M {
+        self.model.get_or_init(M::default);
+        self.model.get_mut().expect("it has just been set")
+    }
 }
 
 impl<M: Model> From<M> for Typed<M> {
     fn from(model: M) -> Self {
-        Self { model, decoded: Decoded::default() }
+        Self { model: model.into(), decoded: Decoded::default() }
     }
 }
 
@@ -321,13 +329,13 @@ impl<M: Model> Deref for Typed<M> {
     type Target = M;
 
     fn deref(&self) -> &M {
-        &self.model
+        self.model.get_or_init(M::default)
     }
 }
 
 impl<M: Model + fmt::Debug> fmt::Debug for Typed<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Typed").field(&self.model).finish()
+        f.debug_tuple("Typed").field(&**self).finish()
     }
 }
 
@@ -352,7 +360,7 @@ impl<M: Model> StateMachine for Typed<M> {
     const WRITES_EVERY_REPLY: bool = true;
 
     fn empty(_seed: u128) -> Self {
-        M::default().into()
+        Self { model: OnceCell::new(), decoded: Decoded::default() }
     }
 
     fn understands(&self, command: &[u8]) -> bool {
@@ -365,28 +373,28 @@ impl<M: Model> StateMachine for Typed<M> {
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         if let Some(command) = self.decoded.take(command) {
-            write_reply(&self.model.apply(context, command), out);
+            write_reply(&self.model_mut().apply(context, command), out);
         }
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         if let Some(query) = read_query(query, out) {
-            write_reply(&self.model.query(context, query), out);
+            write_reply(&M::query(self, context, query), out);
         }
     }
 
     fn next_deadline(&self) -> Option<Millis> {
-        self.model.next_deadline()
+        M::next_deadline(self)
     }
 
     fn expire(&mut self, context: Context, most: usize) {
-        if most > 0 && self.model.next_deadline().is_some_and(|at| at <= context.unix_ms) {
-            self.model.expire(context);
+        if most > 0 && M::next_deadline(self).is_some_and(|at| at <= context.unix_ms) {
+            self.model_mut().expire(context);
         }
     }
 
     fn view(&self) -> TypedView<M> {
-        TypedView(snapshot::Writer::new((SNAPSHOT_FORMAT, self.model.clone()), Rules::Strict))
+        TypedView(snapshot::Writer::new((SNAPSHOT_FORMAT, M::clone(self)), Rules::Strict))
     }
 
     fn restorer() -> TypedRestorer<M> {
@@ -394,7 +402,7 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn digest(&self) -> u128 {
-        self.model.digest()
+        M::digest(self)
     }
 }
 

@@ -131,9 +131,10 @@ fn burst_that_outlasts_the_timeout_leaves_no_write_undetermined() {
 fn window_grows_to_fit_a_long_round_trip() {
     check(&["clerk-window-is-constant"], || {
         let (mut world, [_, follower, _]) = ready(50 * MS);
-        offer(&mut world, &[follower], Op::Write(0), 100, 2);
+        offer(&mut world, &[follower], Op::Write(0), 100, 3);
         world.finish_calls();
-        assert!(world.calls.all.iter().all(|it| is_done(it) && it.took < SECOND));
+        assert!(world.calls.all.iter().all(is_done));
+        assert!(world.calls.all.iter().rev().take(2_000).all(|it| it.took < 250 * MS), "two round trips");
     });
 }
 
@@ -199,4 +200,29 @@ fn calls_in_progress_finish_at_a_shutdown() {
         world.run_until(|it| it.nodes().count() == 2);
         assert!(world.calls.all.iter().all(is_done));
     });
+}
+
+#[test]
+fn burst_of_slow_writes_among_quick_ones_leaves_none_undetermined() {
+    check(&["new-kind-gets-the-whole-window"], || {
+        for cost in [40 * MS, 200 * MS] {
+            let (mut world, hosts) = ready(100);
+            offer(&mut world, &hosts, Op::Write(0), 10, 1);
+            hosts.repeat(300).into_iter().for_each(|host| _ = world.call(host, Op::Write(cost)));
+            assert_eq!(world.judge(), [0, 0], "commands of {cost} µs");
+            assert!(world.calls.all.iter().all(|it| it.result != Some(Err(CallError::TimedOut))));
+        }
+    });
+}
+
+#[test]
+fn excess_of_inspections_is_refused_before_it_waits() {
+    let (mut world, [leader, ..]) = ready(100);
+    for _ in 0..2_000 {
+        world.inspect(leader, 20 * MS);
+        world.run_for(2 * MS);
+    }
+    let stopped_at = world.now;
+    world.finish_calls();
+    assert!((4 * SECOND..6 * SECOND).contains(&(world.now - stopped_at)));
 }

@@ -29,8 +29,16 @@ pub(super) fn timed<T>(work: impl FnOnce() -> T) -> (T, Micros) {
 }
 
 /// The position of each write that has run, counted from 1, by the write's id.
-#[derive(Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Ledger(pub(super) BTreeMap<usize, usize>);
+
+/// A model with a table of fixed size takes as long to make as to clone.
+impl Default for Ledger {
+    fn default() -> Self {
+        spend(CLONE_COST.get());
+        Self(BTreeMap::new())
+    }
+}
 
 impl Clone for Ledger {
     fn clone(&self) -> Self {

@@ -83,7 +83,8 @@ impl<S: TypedMachine, D: Driver> Handle<S, D> {
     /// # Errors
     ///
     /// A command that has certainly not run fails after the usual timeout. The outcome stays unknown only if this node
-    /// stops, or if its session is lost, which takes an hour of isolation by default.
+    /// stops, if it is cut off until its session expires (an hour by default), or if the replies to later writes have
+    /// filled that session (4 MiB by default).
     pub async fn write_until_known(&self, command: S::Command) -> Result<S::Reply, CallError> {
         self.write_as(command, Call::WriteUntilKnown).await
     }

@@ -17,8 +17,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// call. This is a linearizable read that needs neither a query type nor serialization.
     ///
     /// The node applies nothing while `look` runs, so keep it short. If it panics, the panic is propagated to the
-    /// caller, and the node keeps running. A state on disk is shown between two of its batches. Use
-    /// [`read`](Self::read) for anything that waits for the disk.
+    /// caller, and the node keeps running. A state on disk is shown between two of its batches.
     ///
     /// # Errors
     ///

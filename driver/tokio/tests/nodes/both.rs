@@ -152,7 +152,14 @@ async fn panic_while_a_snapshot_is_written_is_reported_with_its_message() {
 #[tokio::test]
 async fn node_goes_on_while_an_inspection_blocks() {
     let site = Site::of(1);
-    let (node, (release, released)) = (site.start(1), mpsc::channel());
+    block_in_an_inspection(site.start(1)).await;
+    let (site, state) = (Site::of(1), Text::open(&Arc::default()));
+    block_in_an_inspection(spawn_on_disk(site.config(1), state, site.files(1), tcp(site.port(1))).unwrap())
+        .await;
+}
+
+async fn block_in_an_inspection(node: Handle<impl quorate_core::replica::StateMachine>) {
+    let (release, released) = mpsc::channel();
     let (begin, begun) = tokio::sync::oneshot::channel();
     let inspection = node
         .inspect(move |_| begin.send(()).map(|()| released.recv_timeout(std::time::Duration::from_secs(60))));

@@ -16,9 +16,6 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SESSION_WINDOW: u64 = 8 << 10;
 const SESSION_REPLY_BYTES: usize = 4 << 20;
 
-/// The writes in flight at the beginning of a burst. Three nodes with this many commands of 100 ms stay within 10 s.
-const FIRST_WINDOW: usize = 32;
-
 /// The settings for one start of an [`Embedded`](super::Embedded) node. They cannot be cloned, because each start needs
 /// another random number.
 #[derive(Debug)]
@@ -79,7 +76,7 @@ impl Config {
             call_timeout: self.call_timeout,
             attempt_timeout: self.call_timeout,
             max_window: usize::try_from(self.node.session_window).unwrap_or(usize::MAX),
-            first_window: FIRST_WINDOW,
+            starts_slowly: true,
             ..default
         }
     }

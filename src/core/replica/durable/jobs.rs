@@ -120,7 +120,8 @@ impl<S: StateMachine> Replica<S> {
         let queries: Vec<_> =
             self.pending.tagged_queries(self.machine.applied.index).take(query_limit).collect();
         let ending = self.ending(may_export, entries.iter().map(Entry::packed_len).sum());
-        if entries.is_empty() && queries.is_empty() && ending == Ending::Nothing {
+        let errand = self.take_slow_visit();
+        if entries.is_empty() && queries.is_empty() && errand.is_none() && ending == Ending::Nothing {
             return None;
         }
         self.snapshot_asked = false;
@@ -141,6 +142,7 @@ impl<S: StateMachine> Replica<S> {
             wall,
             in_chunks,
             supervisor,
+            errand,
             entries,
             ending,
             results,
@@ -208,6 +210,14 @@ impl<S: StateMachine> Replica<S> {
         Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
     }
 
+    /// Returns the function that exports the database on any thread, or `None` for a state in memory.
+    pub(in crate::replica) fn exporter(
+        &self,
+    ) -> Option<impl FnOnce(&Machine<S>) -> Exported + Send + use<S>> {
+        let casts = self.on_disk.as_ref()?.casts;
+        Some(move |machine: &Machine<S>| Exported::of(machine, casts))
+    }
+
     /// Returns whether the node must take no further entries, because too many wait for the database. They would
     /// otherwise fill the memory of a node whose database is slower than the leader's, or imports a snapshot.
     #[inline]
@@ -249,7 +259,9 @@ impl<S: StateMachine> Replica<S> {
     pub(in crate::replica) fn gathers_until(&self) -> Option<Micros> {
         let until = self.on_disk.as_ref()?.gathers_until;
         let follows = self.phase == Phase::Running && self.leader.is_some_and(|it| it != self.config.raft.id);
-        let is_awaited = self.pending.len() > 0 || !(1..BATCH_LEN).contains(&self.backlog.len());
+        let is_awaited = self.pending.len() > 0
+            || self.wake_for_visits().is_some()
+            || !(1..BATCH_LEN).contains(&self.backlog.len());
         (self.mono < until && follows && !is_awaited).then_some(until)
     }
 
@@ -314,6 +326,7 @@ impl<S: StateMachine> Replica<S> {
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
         let Batch { machine, queries, entries, ending, results, .. } = batch;
         let stand_in = self.regain(machine);
+        results.errand.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
         if let Some(on_disk) = &mut self.on_disk
             && let Some(since) = on_disk.queries_since.take()
         {

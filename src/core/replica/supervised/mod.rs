@@ -13,9 +13,10 @@
 //! Nothing can interrupt the user's code. So the first slow command of a kind that has always been quick still stalls
 //! one step. Measurements decide only where and when code runs, and never what it does.
 //!
-//! `costs.rs` remembers which kinds are slow, and `supervisor.rs` has what the driver provides.
+//! `kind.rs` tells kinds apart, `costs.rs` remembers which are slow, and `supervisor.rs` has what the driver provides.
 
 mod costs;
+mod kind;
 mod supervisor;
 
 use alloc::boxed::Box;
@@ -23,7 +24,7 @@ use alloc::collections::VecDeque;
 use core::fmt;
 
 use self::costs::Costs;
-pub(crate) use self::costs::Kind;
+pub(crate) use self::kind::Kind;
 pub use self::supervisor::Supervisor;
 pub(crate) use self::supervisor::panic_in;
 use super::apply::Machine;
@@ -80,6 +81,10 @@ pub(super) struct Supervised<S: StateMachine> {
     visits: VecDeque<(Micros, Visit<S>)>,
     /// Counts the offers of a task, which go to entries, queries and visits in turn.
     turn: usize,
+    /// The average nanoseconds of the recent looks, since none was waiting.
+    look_cost: u64,
+    /// The empty state that stands in during a task. It is kept for the next task, because it may be costly to make.
+    pub(super) stand_in: Option<S>,
 }
 
 impl<S: StateMachine> fmt::Debug for Supervised<S> {
@@ -91,7 +96,14 @@ impl<S: StateMachine> fmt::Debug for Supervised<S> {
 impl<S: StateMachine> Replica<S> {
     pub(crate) fn supervise(&mut self, supervisor: Supervisor) {
         let costs = Costs::new(self.config.raft.election_timeout.saturating_mul(1_000) / SLOW_FRACTION);
-        self.supervised = Some(Box::new(Supervised { supervisor, costs, visits: VecDeque::new(), turn: 0 }));
+        self.supervised = Some(Box::new(Supervised {
+            supervisor,
+            costs,
+            visits: VecDeque::new(),
+            turn: 0,
+            look_cost: 0,
+            stand_in: None,
+        }));
     }
 
     #[inline]
@@ -99,17 +111,19 @@ impl<S: StateMachine> Replica<S> {
         self.supervised.as_ref().map(|it| it.supervisor)
     }
 
-    /// Returns whether work of this `kind` belongs on another thread. `estimate` is the state's own, in nanoseconds. A
-    /// state on disk is lent only to its jobs.
+    /// Returns whether work of this `kind` belongs on another thread. `estimate` is the state's own, in nanoseconds.
     fn is_slow(&self, kind: Kind, estimate: u64) -> bool {
-        self.on_disk.is_none()
-            && self.supervised.as_ref().is_some_and(|it| it.costs.is_slow(kind, estimate))
+        self.supervised.as_ref().is_some_and(|it| it.costs.is_slow(kind, estimate))
             && !planted!("slow-work-stays-in-the-step")
     }
 
     /// Records that work of this `kind` has taken `nanos`.
     pub(super) fn note_cost(&mut self, kind: Kind, nanos: u64) {
-        self.supervised.iter_mut().for_each(|it| it.costs.note(kind, nanos));
+        let Some(it) = &mut self.supervised else { return };
+        it.costs.note(kind, nanos);
+        if kind.is_look() {
+            it.look_cost = if it.visits.is_empty() { 0 } else { it.look_cost - it.look_cost / 8 + nanos / 8 };
+        }
     }
 
     /// Runs `work`, and returns its result and its duration in nanoseconds.
@@ -162,10 +176,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Queues `visit`. It is refused if it has not had its turn by `deadline`.
+    /// Queues `visit`. It is refused at once if it would wait for half of its time, and else at its `deadline`.
     pub(crate) fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
+        let has_room = |it: &Supervised<S>| {
+            let wait = it.look_cost.saturating_mul(it.visits.len() as u64) / 1_000;
+            it.visits.len() < self.config.max_pending && wait <= deadline.saturating_sub(self.mono) / 2
+        };
         match &mut self.supervised {
-            Some(it) if it.visits.len() < self.config.max_pending => it.visits.push_back((deadline, visit)),
+            Some(it) if has_room(it) => it.visits.push_back((deadline, visit)),
             _ => visit.refuse(Refused::Busy),
         }
     }
@@ -181,7 +199,12 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn tend_supervised(&mut self, out: &mut Actions<S>) {
         self.run_visits();
         // A state that has just come back stays for one step, in which the waiting writes enter the log.
-        if self.is_state_lent() || self.done.has_regained_state || self.phase != Phase::Running {
+        // A state on disk takes slow visits along in its batches.
+        if self.on_disk.is_some()
+            || self.is_state_lent()
+            || self.done.has_regained_state
+            || self.phase != Phase::Running
+        {
             return;
         }
         for _ in 0..3 {
@@ -190,7 +213,7 @@ impl<S: StateMachine> Replica<S> {
             let slow = match supervised.turn % 3 {
                 0 => self.take_slow_entry(),
                 1 => self.take_slow_query(),
-                _ => self.take_slow_visit(),
+                _ => self.take_slow_visit().map(|(kind, errand)| (kind, Input::Errand(Some(errand)))),
             };
             if let Some((kind, input)) = slow {
                 return self.start_measured(kind, input, out);
@@ -224,16 +247,18 @@ impl<S: StateMachine> Replica<S> {
 
     /// Prepares `visit` for the current state. Returns `None` if nothing is left to do.
     fn errand(&self, visit: Visit<S>) -> Option<Errand<S>> {
-        match (visit, self.applied_point()) {
-            (Visit::Look(_, look), _) => return Some(Box::new(|it| look(Ok(&it.state)))),
-            (Visit::Freeze(freeze), Some(point)) if self.on_disk.is_none() => {
-                return Some(Box::new(|it| freeze(Ok((point, Frozen::View(it.view()))))));
-            }
-            (Visit::Freeze(freeze), _) => {
-                freeze(self.export().map(|(point, it)| (point, Frozen::Export(it))).ok_or(Refused::NoLeader));
-            }
-        }
-        None
+        let freeze = match visit {
+            Visit::Look(_, look) => return Some(Box::new(|it| look(Ok(&it.state)))),
+            Visit::Freeze(freeze) => freeze,
+        };
+        let Some(point) = self.applied_point() else {
+            freeze(Err(Refused::NoLeader));
+            return None;
+        };
+        Some(match self.exporter() {
+            Some(export) => Box::new(|it| freeze(Ok((point, Frozen::Export(export(it)))))),
+            None => Box::new(|it| freeze(Ok((point, Frozen::View(it.view()))))),
+        })
     }
 
     fn take_slow_entry(&mut self) -> Option<(Kind, Input<S>)> {
@@ -252,10 +277,10 @@ impl<S: StateMachine> Replica<S> {
             .then_some((kind, Input::Query { tag: Some(tag), query, wall: self.wall, in_chunks: false }))
     }
 
-    fn take_slow_visit(&mut self) -> Option<(Kind, Input<S>)> {
+    pub(super) fn take_slow_visit(&mut self) -> Option<(Kind, Errand<S>)> {
         let kind = self.supervised.as_ref()?.visits.front()?.1.kind();
         let visit = self.is_slow(kind, 0).then(|| self.next_visit())??;
-        Some((kind, Input::Errand(Some(self.errand(visit)?))))
+        Some((kind, self.errand(visit)?))
     }
 
     /// Starts the task that takes the view for a snapshot. Returns `false` if the caller must take the view itself.

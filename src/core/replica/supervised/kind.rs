@@ -1,0 +1,168 @@
+//! Sorts commands and queries into *kinds*, whose members are expected to take about equally long.
+//!
+//! A kind is a hash of the names in a command, and of the magnitude of its length. For typed commands, the names are
+//! those of the variants and fields in the first items of the CBOR. For other commands, the name is the first byte, which
+//! is usually an opcode. The callers' own strings can look like names, so they are confined to a part of the kinds.
+
+use core::any::TypeId;
+use core::hash::{Hash, Hasher};
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::raft::{Entry, EntryKind};
+use crate::replica::envelope::Envelope;
+
+/// The number of kinds among the commands that begin with the same variant, or with none.
+const INNER: u64 = 256;
+
+/// The number of CBOR items that are examined.
+const ITEMS: u8 = 12;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Kind(u16);
+
+impl Kind {
+    /// The number of kinds of commands and queries. Those of visits follow.
+    pub(crate) const OF_CALLS: usize = 4096;
+    pub(super) const COUNT: usize = Self::OF_CALLS + 1024;
+
+    /// Taking a view of the state. That always counts as slow, because it is rare, and the state may have grown a lot.
+    pub(super) const VIEW: Self = Self(Self::COUNT as u16);
+
+    pub(crate) const fn index(self) -> usize {
+        self.0 as usize
+    }
+
+    pub(super) fn is_look(self) -> bool {
+        (Self::OF_CALLS..Self::COUNT).contains(&self.index())
+    }
+
+    /// Returns the kind of the visits whose closure has the type `T`.
+    pub(crate) fn of_type<T: 'static>() -> Self {
+        let mut hasher = siphasher::sip::SipHasher13::new();
+        TypeId::of::<T>().hash(&mut hasher);
+        Self((Self::OF_CALLS + hasher.finish() as usize % (Self::COUNT - Self::OF_CALLS)) as u16)
+    }
+
+    pub(super) fn of_query(query: &[u8]) -> Self {
+        Self::of_bytes(query, 0)
+    }
+
+    pub(crate) fn of_command(command: &[u8]) -> Self {
+        Self::of_bytes(command, 1)
+    }
+
+    /// Returns `None` for an entry that neither has a command nor is meant to expire anything.
+    pub(super) fn of_entry(entry: &Entry) -> Option<Self> {
+        match Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command)? {
+            Envelope::Write(command) | Envelope::Once { command, .. } => Some(Self::of_command(command)),
+            Envelope::Tick => Some(Self::of_bytes(&[], 2)),
+            _ => None,
+        }
+    }
+
+    fn of_bytes(bytes: &[u8], family: u64) -> Self {
+        let mut names = Names { rest: bytes, left: ITEMS, hash: 0 };
+        let variant = bytes.strip_prefix(&[0xa1]).and_then(|rest| {
+            names.rest = rest;
+            names.item(false)
+        });
+        let first = names.rest.first().copied().filter(|_| variant.is_none());
+        names.item(variant.is_none());
+        let inner = names.hash.wrapping_add(first.unwrap_or(0).into()) % INNER;
+        let magnitude = u64::from((bytes.len() | 0xfff).ilog2() / 2);
+        let outer = xxh3_64_with_seed(variant.unwrap_or_default(), magnitude << 2 | family);
+        Self((outer.wrapping_add(inner) % Self::OF_CALLS as u64) as u16)
+    }
+}
+
+/// Hashes the names in CBOR. It stops at anything that it cannot read.
+struct Names<'a> {
+    rest: &'a [u8],
+    left: u8,
+    hash: u64,
+}
+
+impl<'a> Names<'a> {
+    /// Passes over one item, and returns its bytes if it is a short text. Such a text is hashed if it `is_name`.
+    fn item(&mut self, is_name: bool) -> Option<&'a [u8]> {
+        self.left = self.left.checked_sub(1)?;
+        let head = *self.rest.split_off_first()?;
+        let len = match head & 31 {
+            small @ ..24 => small.into(),
+            width @ 24..28 => self
+                .rest
+                .split_off(..1 << (width - 24))?
+                .iter()
+                .fold(0, |all, &it| all << 8 | usize::from(it)),
+            _ => usize::MAX,
+        };
+        match head >> 5 {
+            3 if len <= 64 => {
+                let text = self.rest.split_off(..len)?;
+                self.hash = if is_name { xxh3_64_with_seed(text, self.hash) } else { self.hash };
+                return Some(text);
+            }
+            2 | 3 => _ = self.rest.split_off(..len)?,
+            4 => (0..len).try_for_each(|_| self.item(false).map(drop))?,
+            5 => {
+                for _ in 0..len {
+                    // These are the usual fields for the name of a variant, as with `#[serde(tag = "type")]`.
+                    let is_tag =
+                        matches!(self.item(true)?, b"type" | b"t" | b"tag" | b"kind" | b"op" | b"cmd");
+                    self.item(is_tag)?;
+                }
+            }
+            _ => {}
+        }
+        Some(&[])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Serialize;
+
+    use super::*;
+
+    #[derive(Serialize)]
+    enum Plain<T> {
+        Get(T),
+        Sum(T),
+    }
+
+    #[derive(Serialize)]
+    #[serde(tag = "type")]
+    enum Tagged<T> {
+        Get { key: T },
+        Sum { key: T },
+    }
+
+    fn kind(value: impl Serialize) -> Kind {
+        let mut bytes = Vec::new();
+        ciborium::into_writer(&value, &mut bytes).unwrap();
+        Kind::of_query(&bytes)
+    }
+
+    #[test]
+    fn kind_depends_on_the_variant_wherever_it_is_but_not_on_the_arguments() {
+        let check = |[get, same, sum]: [Kind; 3]| assert!(get == same && get != sum);
+        let plain = || [Plain::Get("a"), Plain::Get("bc"), Plain::Sum("a")];
+        check(plain().map(kind));
+        check(plain().map(Plain::Get).map(kind));
+        check(plain().map(|it| kind(("user", it))));
+        check([Tagged::Get { key: "a" }, Tagged::Get { key: "bc" }, Tagged::Sum { key: "a" }].map(kind));
+        check([1, 100, 1 << 20].map(|len| kind(Plain::Get("a".repeat(len)))));
+    }
+
+    #[test]
+    fn any_bytes_have_a_kind() {
+        let mut rng = crate::rng::Rng::new(1);
+        for len in (0..40).cycle().take(20_000) {
+            assert!(
+                Kind::of_command(&Vec::from_iter((0..len).map(|_| rng.below(256) as u8))).index()
+                    < Kind::OF_CALLS
+            );
+        }
+    }
+}
