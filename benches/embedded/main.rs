@@ -4,9 +4,10 @@
 //! cargo run --release -p quorate-embedded-bench -- mio|tokio short|long|slow|large
 //! ```
 //!
-//! `short`, `long` and `slow` write values of 100 bytes, values of 64 KiB, and commands that sleep for 5 ms. Each finds the
-//! highest rate with a fixed number of calls in progress, and then offers ten times that rate. `large` fills a model with
-//! 500 MB, and writes until every node has saved two more snapshots. The memory is that of the whole process, on Linux.
+//! `short`, `long` and `slow` write values of 100 bytes, values of 64 KiB, and commands that sleep for 5 ms. Each
+//! finds the highest rate with a fixed number of calls in progress, and then offers ten times that rate. `large`
+//! fills a model with 500 MB, and writes until every node has saved two more snapshots. The memory is that of the
+//! whole process, on Linux.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::TcpListener;

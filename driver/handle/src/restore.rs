@@ -14,11 +14,13 @@ use crate::random::random;
 /// The number of bytes that are read or written at once.
 pub(crate) const CHUNK: usize = 256 << 10;
 
-/// Founds a new cluster from a [`backup`](crate::Handle::backup), in the empty directory `files`. Its only member is the
-/// node `id`, which the others will reach at `address`. This function blocks, and reads `backup` twice from its start.
+/// Founds a new cluster from a [`backup`](crate::Handle::backup), in the empty directory `files`. Its only member
+/// is the node `id`, which the others will reach at `address`. This function blocks, and reads `backup` twice from
+/// its start.
 ///
 /// Then start that node with itself as the only founder, with [`Config::may_found`] turned off, and with a new
-/// database if its state is on disk. Add further nodes with [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
+/// database if its state is on disk. Add further nodes with [`add_learner`](crate::Handle::add_learner). The new
+/// cluster has a new id, so the old nodes cannot join it.
 ///
 /// # Errors
 ///

@@ -1,6 +1,6 @@
 //! What the sockets of both drivers have in common.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -56,7 +56,7 @@ pub fn write<S: StateMachine>(
 
 /// Counts the lookups of each name that has several addresses, so that each attempt to connect begins at the next.
 #[derive(Debug, Default)]
-pub struct Rotation(Mutex<HashMap<String, usize>>);
+pub struct Rotation(Mutex<BTreeMap<String, usize>>);
 
 impl Rotation {
     /// Returns the addresses that were `found` for `name`, in the order in which to try them.

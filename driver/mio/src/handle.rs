@@ -120,7 +120,8 @@ impl<S: StateMachine> Handle<S> {
         self.0.id()
     }
 
-    /// Returns this node's role, its term and the leader that it knows. See [the details](quorate_handle::Handle::role).
+    /// Returns this node's role, its term and the leader that it knows. See [the
+    /// details](quorate_handle::Handle::role).
     pub fn role(&self) -> RoleChange {
         self.0.role()
     }

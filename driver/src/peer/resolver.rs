@@ -1,7 +1,7 @@
 //! Resolves the addresses of other nodes. Host names are resolved on a separate thread, because a DNS lookup
 //! can block for a long time.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -64,8 +64,9 @@ impl Resolver {
 
 fn look_up(asked: &Receiver<(NodeId, String)>, answer: &Sender<Answer>, wakeup: &Wakeup) {
     // Successive lookups rotate through a name's addresses, so that one dead address does not keep the others
-    // from being tried. Each name has its own count: with a shared count, two peers would each keep one of two addresses.
-    let mut lookups = HashMap::<String, usize>::new();
+    // from being tried. Each name has its own count: with a shared count, two peers would each keep one of two
+    // addresses.
+    let mut lookups = BTreeMap::<String, usize>::new();
     for (peer, name) in asked {
         let tries = *lookups.entry(name.clone()).and_modify(|count| *count += 1).or_default();
         let found = name.to_socket_addrs().and_then(|all| {

@@ -95,7 +95,8 @@ fn start<S: StateMachine>(
     Ok(handle)
 }
 
-/// Wakes the node's task, once that exists. An earlier wake-up is not needed, because the first turn collects all input.
+/// Wakes the node's task, once that exists. An earlier wake-up is not needed, because the first turn collects all
+/// input.
 #[derive(Debug, Default)]
 struct TaskWaker(OnceLock<Waker>);
 

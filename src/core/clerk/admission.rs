@@ -27,7 +27,7 @@ impl<T> Clerk<T> {
         Room { writes: self.writes.room().min(calls), reads: self.reads.room().min(calls), bytes }
     }
 
-    /// Makes the clerk measure its round trips anew, because another node has become the leader.
+    /// Makes the clerk measure its round trips again, because another node has become the leader.
     pub(crate) const fn forget_round_trips(&mut self) {
         self.writes.forget_round_trip();
         self.reads.forget_round_trip();

@@ -9,8 +9,8 @@
 //!    it would wait for more than half of its timeout.
 //! 3. A call that has waited too long all the same is refused instead of being sent.
 //!
-//! A write that is in the log cannot be taken back, however slow it turns out to be. A lane that *starts slowly* therefore
-//! begins each burst with a small window, and has a further window for each kind of command.
+//! A write that is in the log cannot be taken back, however slow it turns out to be. A lane that *starts slowly*
+//! therefore begins each burst with a small window, and has a further window for each kind of command.
 //!
 //! Only calls that succeed are evidence of a rate. During a failover none does, so calls wait and are not refused.
 
@@ -75,7 +75,7 @@ pub(super) struct Lane<T> {
     drain: Drain,
 }
 
-/// Measures the rate at which calls succeed while others wait. It starts anew whenever the queue is empty.
+/// Measures the rate at which calls succeed while others wait. It starts again whenever the queue is empty.
 #[derive(Debug, Default)]
 struct Drain {
     /// The beginning of the current sample, which is the time of a success.
@@ -123,8 +123,8 @@ impl<T> Lane<T> {
         most.map_or(usize::MAX, |most| most.saturating_sub(self.queue.len()))
     }
 
-    /// Returns whether a call has succeeded after the first quarter of the timeout that ends at `deadline`. A call that is too
-    /// late has then met overload, and not an outage.
+    /// Returns whether a call has succeeded after the first quarter of the timeout that ends at `deadline`. A call
+    /// that is too late has then met overload, and not an outage.
     pub(super) fn has_moved_before(&self, deadline: Micros) -> bool {
         self.succeeded_at.is_some_and(|at| deadline.saturating_sub(at) <= self.timeout / 4 * 3)
     }
@@ -169,9 +169,9 @@ impl<T> Lane<T> {
 
     /// Adapts the window to a call that has succeeded.
     ///
-    /// If the last of 256 calls has taken 5 s, then 64 calls fit into 1.25 s (Little's law). The window aims at the calls
-    /// that fit into two round trips, which keeps the cluster busy. It is at least the usual window, provided that
-    /// this fits into an eighth of the timeout.
+    /// If the last of 256 calls has taken 5 s, then 64 calls fit into 1.25 s (Little's law). The window aims at the
+    /// calls that fit into two round trips, which keeps the cluster busy. It is at least the usual window, provided
+    /// that this fits into an eighth of the timeout.
     pub(super) fn succeeded(&mut self, now: Micros, Departure { at, among, alike }: Departure) {
         let latency = (now - at).max(1);
         let was_alone = among == 1 && self.flying == 0;
@@ -212,7 +212,8 @@ impl<T> Lane<T> {
     }
 
     /// Ends a sample of the rate if it is long enough. Samples begin and end after whole steps with successes, because
-    /// replies come in batches. The first samples are short so that refusals begin early, and later ones span a latency.
+    /// replies come in batches. The first samples are short so that refusals begin early, and later ones span a
+    /// latency.
     pub(super) fn end_step(&mut self) {
         let latency = if self.is_overloaded() { self.last.0.min(self.timeout / 4) } else { 0 };
         let drain = &mut self.drain;

@@ -215,3 +215,48 @@ fn client_tests_detect_planted_bugs_in_the_retry_logic() {
         after_session_expiry_only_writes_that_never_ran_are_retried,
     );
 }
+
+/// Returns a clerk whose write with the number 2 has ended as undetermined. Its next attempt has id 5.
+fn in_doubt() -> Clerk {
+    let mut clerk = opened();
+    write(&mut clerk, 1);
+    clerk.step(0, Event::Lost { attempt: 3 });
+    assert_eq!(
+        answer(&mut clerk, 4, Outcome::Refused(Refused::DiskFull)),
+        [failed(1, CallError::Undetermined)]
+    );
+    clerk
+}
+
+fn requests(actions: Vec<Action<u64>>) -> Vec<Request> {
+    actions
+        .into_iter()
+        .filter_map(|it| if let Action::Send { request, .. } = it { Some(request) } else { None })
+        .collect()
+}
+
+fn read(clerk: &mut Clerk) -> Vec<Request> {
+    requests(clerk.step(0, Event::Call { tag: 9, call: Call::Read("r".into()) }))
+}
+
+#[test]
+fn read_waits_until_a_later_write_has_acknowledged_an_undetermined_one() {
+    let mut clerk = in_doubt();
+    write(&mut clerk, 2);
+    assert_eq!(read(&mut clerk), []);
+    assert_eq!(requests(answer(&mut clerk, 5, reply())), [Request::Read("r".into())]);
+}
+
+#[test]
+fn session_that_a_fence_may_have_closed_gets_no_further_write() {
+    let (mut clerk, fence) = (in_doubt(), [Request::CloseSession { session: SESSION }]);
+    assert_eq!(read(&mut clerk), fence);
+    clerk.step(0, Event::Lost { attempt: 5 });
+    assert_eq!(answer(&mut clerk, 6, Outcome::Refused(Refused::DiskFull)), [failed(9, CallError::TimedOut)]);
+    assert_eq!(requests(write(&mut clerk, 2)), fence);
+    assert!(matches!(
+        requests(answer(&mut clerk, 7, Outcome::SessionClosed))[..],
+        [Request::OpenSession { .. }]
+    ));
+    assert_eq!(read(&mut clerk), [Request::Read("r".into())]);
+}

@@ -469,8 +469,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, if
-    /// the state has diverged, or if it [is lent](Replica::is_state_lent) to another thread. A state [on disk](Self::open) is back
-    /// after each step that ends one of its jobs.
+    /// the state has diverged, or if it [is lent](Replica::is_state_lent) to another thread. A state [on
+    /// disk](Self::open) is back after each step that ends one of its jobs.
     ///
     /// A backup taken after a [`Barrier`](replica::Request::Barrier) contains every write that was acknowledged
     /// before that barrier.

@@ -167,7 +167,7 @@ fn snapshot_of<M: Model>(model: M, chunk: usize) -> Vec<u8> {
 fn restored(bytes: &[u8]) -> Result<Store, RestoreError> {
     let mut restorer = Typed::<Store>::restorer();
     restorer.push(bytes)?;
-    restorer.finish().map(|typed| typed.model)
+    restorer.finish().map(|typed| Store::clone(&typed))
 }
 
 #[test]

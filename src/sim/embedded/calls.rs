@@ -1,4 +1,5 @@
-//! Makes calls at the nodes, and checks each result: at once for linearizability, and in the end against the final state.
+//! Makes calls at the nodes, and checks each result: at once for linearizability, and in the end against the final
+//! state.
 
 use std::sync::Arc;
 

@@ -89,7 +89,8 @@ fn offer(world: &mut World, hosts: &[usize], op: Op, count: usize, seconds: u64)
     }
 }
 
-/// Offers at least ten times the calls of 20 ms that can run, at the hosts that `choose` takes from leader and followers.
+/// Offers at least ten times the calls of 20 ms that can run, at the hosts that `choose` takes from leader and
+/// followers.
 fn overload(op: Op, choose: std::ops::Range<usize>) {
     let (mut world, hosts) = ready(100);
     let (before, began) = (term(&world), world.now);

@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    /// Writes the output of a link in pieces of random lengths.
+    /// Writes the output of a link in chunks of random lengths.
     fn write(&mut self, host: usize, link: LinkId) {
         while let Some(machine) = &mut self.hosts[host].machine
             && let Some(mut bytes) = { machine.output(link).next().cloned() }

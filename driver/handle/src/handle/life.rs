@@ -17,8 +17,9 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.0.node.id
     }
 
-    /// Returns this node's role, its term and the leader that it knows of. On mio that is a [`RoleChange`], and on tokio
-    /// a `watch::Receiver<RoleChange>`. A node that has stopped is a follower without a leader, and the channel closes.
+    /// Returns this node's role, its term and the leader that it knows of. On mio that is a [`RoleChange`], and on
+    /// tokio a `watch::Receiver<RoleChange>`. A node that has stopped is a follower without a leader, and the
+    /// channel closes.
     ///
     /// A partitioned leader only steps down after an election timeout, so two nodes may briefly both believe
     /// that they are the leader. Pass the term to external systems as a fencing token.
@@ -26,8 +27,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.0.driver.role(self.0.node.board.role())
     }
 
-    /// Waits until the [role](Self::role) differs from `seen`, and returns it. A short-lived role may be skipped. Returns
-    /// `None` if the node has stopped, and `seen` is its last role.
+    /// Waits until the [role](Self::role) differs from `seen`, and returns it. A short-lived role may be skipped.
+    /// Returns `None` if the node has stopped, and `seen` is its last role.
     pub async fn next_role(&self, seen: RoleChange) -> Option<RoleChange> {
         let find = |it: &Notices| {
             if it.role == seen { it.end.is_some().then_some(None) } else { Some(Some(it.role)) }

@@ -33,8 +33,9 @@ use crate::shared::Shared;
 /// most once, and later reads through this node wait for it.
 ///
 /// A node accepts up to 65,536 concurrent calls with a total size of 256 MiB, and rejects further calls with
-/// [`Refused::Busy`]. It also rejects a call that would wait for more than half of its timeout behind others. A single command may be as large as
-/// [`max_entry_bytes`](quorate_core::raft::Config::max_entry_bytes), which is 16 MiB by default.
+/// [`Refused::Busy`]. It also rejects a call that would wait for more than half of its timeout behind others. A
+/// single command may be as large as [`max_entry_bytes`](quorate_core::raft::Config::max_entry_bytes), which is 16
+/// MiB by default.
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct Handle<S: StateMachine, D>(Arc<Owner<S, D>>);
 
@@ -76,9 +77,9 @@ impl<S: TypedMachine, D: Driver> Handle<S, D> {
         self.write_as(command, Call::Write).await
     }
 
-    /// Like [`write`](Self::write), but where that would fail as [undetermined](CallError::Undetermined), this call goes
-    /// on until a majority is back, and returns the reply. To show progress meanwhile, put your own timeout on a
-    /// reference to the future.
+    /// Like [`write`](Self::write), but where that would fail as [undetermined](CallError::Undetermined), this call
+    /// goes on until a majority is back, and returns the reply. To show progress meanwhile, put your own timeout on
+    /// a reference to the future.
     ///
     /// # Errors
     ///

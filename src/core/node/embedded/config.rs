@@ -69,7 +69,8 @@ impl Config {
     }
 
     pub(super) fn clerk(&self) -> clerk::Config {
-        // One attempt gets the whole timeout. The clerk has no other node to try, and the node handles a failover itself.
+        // One attempt gets the whole timeout. The clerk has no other node to try, and the node handles a failover
+        // itself.
         let default = clerk::Config::new([self.node.raft.id], self.nonce);
         clerk::Config {
             max_bytes: default.max_bytes.saturating_add(self.node.raft.max_entry_bytes),

@@ -38,7 +38,8 @@ impl<T> Learner<T> {
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Starts a call that adds the node `id` as a learner, and ends with an [`Action::Done`] that returns `tag`.
     ///
-    /// The call fails unless this node leads, the new node connects to it within the call timeout, and `address` answers.
+    /// The call fails unless this node leads, the new node connects to it within the call timeout, and `address`
+    /// answers.
     pub fn add_learner(&mut self, tag: T, id: NodeId, address: String) {
         if self.stage != Stage::Serving {
             return self.early.push(refusal(tag, Refused::Stopping));

@@ -1,5 +1,5 @@
-//! The connections ("links") to peers: decodes their bytes into frames, and keeps outgoing frames until a socket has taken
-//! them. No peer or stranger can hold a link or its memory for ever.
+//! The connections ("links") to peers: decodes their bytes into frames, and keeps outgoing frames until a socket
+//! has taken them. No peer or stranger can hold a link or its memory for ever.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
@@ -158,8 +158,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
         })
     }
 
-    /// Reports that an [accepted](Self::accept) connection, or that of an [`Action::Connect`], is ready for bytes. If it
-    /// is no longer wanted, an [`Action::Close`] follows.
+    /// Reports that an [accepted](Self::accept) connection, or that of an [`Action::Connect`], is ready for bytes.
+    /// If it is no longer wanted, an [`Action::Close`] follows.
     pub fn connected(&mut self, link: LinkId) {
         match self.links.all.get(&link).map(|it| it.stage) {
             Some(Stage::Accepted(_)) => self.events.push(self.links.open(link, None)),
@@ -180,11 +180,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.early.extend(self.links.end(link, None, &mut self.events));
     }
 
-    /// Returns the buffer into which to read from a link's socket. Then call [`received`](Self::received), and repeat both
-    /// until the socket has no more.
+    /// Returns the buffer into which to read from a link's socket. Then call [`received`](Self::received), and
+    /// repeat both until the socket has no more.
     ///
-    /// Returns `None` if the link takes no input before the next step. The [`deadline`](Self::deadline) allows for that,
-    /// so try again before each step.
+    /// Returns `None` if the link takes no input before the next step. The [`deadline`](Self::deadline) allows for
+    /// that, so try again before each step.
     pub fn input(&mut self, link: LinkId) -> Option<&mut [u8]> {
         self.links
             .find_open(link)

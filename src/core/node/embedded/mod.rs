@@ -1,9 +1,10 @@
 //! A node within a program, as one pure machine. It takes calls, bytes from peers, results of the disk and the time. It
 //! returns replies, bytes, disk work and one deadline.
 //!
-//! A [`Node`] leaves several decisions to its driver: how a call is retried and when it is refused, when a connection is
-//! given up, and which of the user's code may run in a step. [`Embedded`] makes them all, so that a driver only
-//! performs. `quorate-mio`, `quorate-tokio`, the [test cluster](crate::node::testing) and the simulator run this machine.
+//! A [`Node`] leaves several decisions to its driver: how a call is retried and when it is refused, when a
+//! connection is given up, and which of the user's code may run in a step. [`Embedded`] makes them all, so that a
+//! driver only performs. `quorate-mio`, `quorate-tokio`, the [test cluster](crate::node::testing) and the simulator
+//! run this machine.
 //!
 //! ```text
 //!  call ──► clerk ── attempts ──► node ◄── frames ──► links ◄──► input, output
@@ -71,6 +72,8 @@ mod dialling;
 mod learners;
 mod links;
 mod step;
+#[cfg(test)]
+mod tests;
 mod visits;
 
 use alloc::vec::Vec;
@@ -245,8 +248,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.is_woken = true;
     }
 
-    /// Begins a shutdown, which ends with [`Action::Ended`]. New calls are refused, and calls in progress get two election
-    /// timeouts to finish. A leader then transfers its leadership.
+    /// Begins a shutdown, which ends with [`Action::Ended`]. New calls are refused, and calls in progress get two
+    /// election timeouts to finish. A leader then transfers its leadership.
     pub fn stop(&mut self) {
         if self.stage == Stage::Serving {
             self.stage = Stage::Finishing(None);

@@ -11,8 +11,8 @@ use crate::time::Micros;
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Calls `look` with the state that this node has applied, within a later step or [task](super::Action::Run).
     ///
-    /// `look` gets an error if the node has no state yet, or if the state stays busy for the call timeout. It is dropped
-    /// without a call if the node ends first. A panic of `look` is not caught.
+    /// `look` gets an error if the node has no state yet, or if the state stays busy for the call timeout. It is
+    /// dropped without a call if the node ends first. A panic of `look` is not caught.
     pub fn inspect<F: FnOnce(Result<&S, Refused>) + Send + 'static>(&mut self, look: F) {
         self.visits.push(Visit::Look(Kind::of_type::<F>(), Box::new(look)));
     }

@@ -329,8 +329,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Turns a founder with an empty directory into a node that waits to be added, whatever its settings say.
     ///
-    /// Called when a member of an existing cluster does not know this node, knows it with another disk, or has added it.
-    /// Either this node's directory was wiped, or the cluster was founded again from another node's data.
+    /// Called when a member of an existing cluster does not know this node, knows it with another disk, or has
+    /// added it. Either this node's directory was wiped, or the cluster was founded again from another node's data.
     ///
     /// Only a message from such a member may trigger this. As long as no cluster exists, formation needs every
     /// founder.

@@ -124,8 +124,8 @@ impl<S: StateMachine> Cluster<S> {
         self
     }
 
-    /// Makes later calls within the process of node `id`, as a driver's `Handle` does, until the next [`via`](Self::via).
-    /// Such a call tries no other node, and ends if its node crashes.
+    /// Makes later calls within the process of node `id`, as a driver's `Handle` does, until the next
+    /// [`via`](Self::via). Such a call tries no other node, and ends if its node crashes.
     pub fn at(&mut self, id: NodeId) -> &mut Self {
         self.via(id).callers.is_within = true;
         self

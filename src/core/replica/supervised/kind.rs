@@ -1,8 +1,9 @@
 //! Sorts commands and queries into *kinds*, whose members are expected to take about equally long.
 //!
 //! A kind is a hash of the names in a command, and of the magnitude of its length. For typed commands, the names are
-//! those of the variants and fields in the first items of the CBOR. For other commands, the name is the first byte, which
-//! is usually an opcode. The callers' own strings can look like names, so they are confined to a part of the kinds.
+//! those of the variants and fields in the first items of the CBOR. For other commands, the name is the first byte,
+//! which is usually an opcode. The callers' own strings can look like names, so they are confined to a part of the
+//! kinds.
 
 use core::any::TypeId;
 use core::hash::{Hash, Hasher};
