@@ -219,8 +219,9 @@ impl Run {
         let mut cluster = Cluster::new(settings(&mut rng));
         // Operators can turn thrifty replication on.
         cluster.preset = cluster.preset.clone().thrifty(seed % 7 == 6);
-        cluster.serve_all(|node| {
-            node.run_scripts(Box::new(Engine::new(ops::Toy::InStep, Default::default()).deferring()))
+        cluster.serve_all(match seed % 20 {
+            17 => |node| node.run_scripts(ops::Toy::Limited.deferring()),
+            _ => |node| node.run_scripts(ops::Toy::InStep.deferring()),
         });
         cluster.long_scripts = Some(|script| {
             let stop = script.stop_flag();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::collections;
 use crate::codec::resp::write;
 use crate::rng::Rng;
-use crate::script::{Abort, Host, Interpreter, Script};
+use crate::script::{Abort, Engine, Host, Interpreter, Script};
 
 /// The prefix that marks an operation number in a command, as in `#op#17#`.
 const MARK: &str = "#op#";
@@ -18,7 +18,7 @@ pub(super) const CHANNEL: &str = "news";
 /// The keys that hold strings. No two of them can have the same expiry time, so the model can predict the order
 /// of evictions.
 pub(super) const KEYS: [&str; 5] = ["count", "short", "hits", "long", "cache"];
-/// A special script line that makes the script abort as if it had run out of time.
+/// A special script line that makes the script abort as if it had run out of time, or had hit a limit.
 pub(super) const ABORT: &str = "ABORT";
 
 /// A write operation of a client: a single command or script, or a MULTI transaction.
@@ -158,8 +158,18 @@ impl Part {
 pub(super) enum Toy {
     /// Runs within a step. Every tenth operation runs out of time there, after all of its commands.
     InStep,
+    /// Runs within a step, where [`ABORT`] hits a limit. That abort is final, whereas a script that runs out of
+    /// time gets a second try as a long script.
+    Limited,
     /// Runs long scripts.
     Patient,
+}
+
+impl Toy {
+    /// Returns an engine that hands slow scripts over to the long-script thread, as the server's engine does.
+    pub(super) fn deferring(self) -> Box<Engine<Self>> {
+        Box::new(Engine::new(self, Default::default()).deferring())
+    }
 }
 
 impl Interpreter for Toy {
@@ -185,6 +195,7 @@ impl Interpreter for Toy {
         write::array(out, lines.iter().filter(|line| !line.starts_with(b"PUBLISH")).count());
         for line in lines {
             match &*String::from_utf8_lossy(line) {
+                ABORT if matches!(self, Self::Limited) => return Err(Abort::Limit),
                 ABORT => return Err(Abort::Time),
                 line if line.starts_with("PUBLISH") => host.call(&words(line), &mut Vec::new())?,
                 line => host.call(&words(line), out)?,

@@ -44,8 +44,8 @@ fn simulator_detects_planted_bugs_in_scripts() {
     are_found(&[
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
-        ("fork-keeps-an-aborted-script", "model", 0),
-        ("fork-outlives-its-log", "model", 50),
+        ("fork-keeps-an-aborted-script", "model", 17),
+        ("fork-outlives-its-log", "model", 61),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
         ("effects-need-no-space", "space", 74),
