@@ -99,14 +99,13 @@ impl<S: StateMachine> Replica<S> {
     /// Returns `None` if nothing is due to expire, this node is not the leader, or the disk is full. Also
     /// returns `None` while a tick, a long write or a background task is in progress.
     fn tick_at(&self, now: Now) -> Option<Micros> {
-        let deadline = self.machine.state.next_deadline()?;
+        let deadline = (!self.is_state_lent()).then(|| self.machine.state.next_deadline())??;
         let (term, stamp) =
             self.raft.reading(now).filter(|_| self.phase == Phase::Running && self.disk_room)?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
         if self.tick.proposal.is_some()
             || self.tick.appended.is_some_and(is_in_progress)
             || self.has_long_write()
-            || self.is_state_lent()
         {
             return None;
         }

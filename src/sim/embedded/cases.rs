@@ -227,3 +227,15 @@ fn excess_of_inspections_is_refused_before_it_waits() {
     world.finish_calls();
     assert!((4 * SECOND..6 * SECOND).contains(&(world.now - stopped_at)));
 }
+
+#[test]
+fn stand_in_for_a_lent_state_makes_no_default_model() {
+    let mut world = World::new(1, |_| {});
+    CLONE_COST.set(SECOND);
+    world.call(0, Op::Write(0));
+    assert_eq!(
+        super::ledger::timed(|| world.run_for(SECOND)).1,
+        3,
+        "a microsecond for the command at each node"
+    );
+}

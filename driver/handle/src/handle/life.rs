@@ -70,7 +70,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// New calls are rejected, and calls in progress get two election timeouts to finish. A leader then transfers its
     /// leadership, so the cluster does not have to wait for an election. A snapshot that is being written is completed,
-    /// and a state on disk is synced and dropped. If the disk hangs, this method waits for as long as it hangs.
+    /// and a state on disk is synced and dropped. This method also waits for a hung disk, and for a command,
+    /// a query or an inspection that is running.
     ///
     /// # Errors
     ///
