@@ -6,7 +6,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from mixed.kills import free_addresses
+from mixed.test_kills import free_addresses
 
 root = Path(__file__).parents[3]
 source = (root / "driver/mio/examples/own_driver.rs").read_text().split("\n\n", 1)[1]

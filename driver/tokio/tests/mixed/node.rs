@@ -1,4 +1,4 @@
-//! One node for `kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
+//! One node for `test_kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
 //!
 //! Each line of the input is a number to write, or `all` to print every number that has been written. The released
 //! build compiles this file too, without the line that names the other driver.

@@ -1,8 +1,9 @@
-"""Kills the nodes of a mixed cluster under writes: kills.py NEW_NODE RELEASED_NODE KILLS
+"""Kills the nodes of a mixed cluster under writes: test_kills.py NEW_NODE RELEASED_NODE KILLS
 
 One node runs on mio, one on tokio, and one is the released build. No write may be lost or doubled.
 """
 
+import contextlib
 import itertools
 import json
 import queue
@@ -30,10 +31,8 @@ class Node:
         self.reader.start()
 
     def say(self, line):
-        try:
+        with contextlib.suppress(BrokenPipeError):
             self.process.stdin.write(f"{line}\n".encode())
-        except BrokenPipeError:
-            pass
 
     def read(self):
         with open(self.process.stdout.fileno(), closefd=False) as lines:
