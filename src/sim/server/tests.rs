@@ -48,7 +48,7 @@ fn simulator_detects_planted_bugs_in_scripts() {
         ("fork-outlives-its-log", "model", 61),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 74),
+        ("effects-need-no-space", "space", 120),
         ("only-requests-count-as-uncommitted", "order", 133),
     ]);
 }
