@@ -2,7 +2,7 @@
 
 use std::io::{ErrorKind::WouldBlock, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::{collections::HashMap, env, io, panic, sync::mpsc, task::Waker, thread, time::Duration};
+use std::{collections::BTreeMap, env, io, panic, sync::mpsc, task::Waker, thread, time::Duration};
 
 use quorate_core::node::embedded::{Action, Config, Embedded};
 use quorate_core::{clerk::Call, node::Event, replica::testing::Tape};
@@ -16,7 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (config, clock) = (Config::new(id, (1..).zip(env::args().skip(2)), random), Clock::start());
     let mut node = Embedded::<Tape, String>::new(config, SUPERVISOR, clock.now())?;
     let mut disk = Lanes::start(&Files::open(format!("data/{id}").as_ref())?, Waker::noop())?;
-    let (mut sockets, mut events, mut task) = (HashMap::new(), Vec::new(), None);
+    let (mut sockets, mut events, mut task) = (BTreeMap::new(), Vec::new(), None);
     let ((typed, lines), (dialled, connections)) = (mpsc::sync_channel(1024), mpsc::channel());
     thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|it| typed.send(it)));
 

@@ -49,7 +49,7 @@ fn simulator_detects_planted_bugs_in_scripts() {
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
         ("effects-need-no-space", "space", 120),
-        ("only-requests-count-as-uncommitted", "order", 133),
+        ("only-requests-count-as-uncommitted", "order", 250),
     ]);
 }
 

@@ -159,6 +159,28 @@ fn writes_beyond_max_uncommitted_bytes_are_queued_and_run_in_order() {
     assert_eq!(world.write_through(1, b"last"), reply("61"));
 }
 
+/// A write that has timed out is no request any more, but its entry still counts against the limit.
+#[test]
+fn short_write_does_not_overtake_a_long_one_behind_an_abandoned_entry() {
+    fn test() {
+        let mut world = World::new(3);
+        (1..=3).for_each(|id| world.machine(id).config.raft.max_uncommitted_bytes = 8 << 10);
+        (1..=3).for_each(|id| world.start(id));
+        world.settle();
+        world.run_for(100_000);
+        let (leader, write) = (world.leader(), |len| Request::Write(vec![b'x'; len].into()));
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = id != leader);
+        let abandoned = world.ask_in(leader, 9, 0, write(6_000));
+        assert_eq!(world.answer(leader, abandoned), Outcome::Undetermined);
+        let pipeline = [3_000, 1].map(|len| world.ask(leader, write(len)));
+        world.run_for(10_000);
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
+        assert_eq!(pipeline.map(|write| world.answer(leader, write)), [reply("2"), reply("3")]);
+    }
+    test();
+    crate::planted::assert_fails("only-requests-count-as-uncommitted", test);
+}
+
 #[test]
 fn requests_survive_a_slow_election_but_are_refused_without_a_majority() {
     let (mut world, leader, follower) = cluster();
