@@ -29,6 +29,7 @@
 //!   little later. A short measurement may end before the first snapshot.
 //! * With SQLite, both insert a batch of rows and their position in one unsynced transaction, on a blocking thread.
 //!   Quorate also stores its sessions there, and syncs the database after each 8 MiB of log. openraft never does.
+//! * A read of openraft is only its `ensure_linearizable`. Quorate also runs a query, and encodes it and its reply.
 //! * Quorate has its default settings. `with_openraft::config` gives the reasons for openraft's.
 //! * Quorate pipelines its appends. openraft can too, with `--appends pipelined`. The default is one request at
 //!   a time, because the larger batches make openraft faster on two cores. Try both on another machine.
@@ -41,12 +42,14 @@
 //! | files | purpose |
 //! | --- | --- |
 //! | `options`, `report` | the command line; the table |
+//! | `delay` | a long round trip between the nodes |
 //! | `store` | the replicated state |
 //! | `sqlite` | the statements of the mode `sqlite`, and one plain database that syncs each insert |
 //! | `measure` | the callers, the clocks, and the check of one measurement |
 //! | `with_quorate`, `with_openraft` | a cluster of each library |
 #![forbid(unsafe_code)]
 
+mod delay;
 mod measure;
 mod options;
 mod report;
@@ -56,6 +59,9 @@ mod with_openraft;
 mod with_quorate;
 
 use std::process::ExitCode;
+
+use quorate_mio::Mio;
+use quorate_tokio::Tokio;
 
 use crate::measure::measure;
 use crate::options::{Library, Mode, Options, USAGE};
@@ -90,16 +96,18 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure_row(options: &Options, mode: Mode, callers: usize) -> Result<Row> {
-    let mut row = Row { mode, callers, quorate: Vec::new(), openraft: Vec::new(), plain: Vec::new() };
+    let mut row =
+        Row { mode, callers, quorate: Vec::new(), openraft: Vec::new(), plain: Vec::new(), mio: Vec::new() };
     let mut order = options.libraries.clone();
     for _ in 0..options.rounds {
         for &library in &order {
             let (samples, measure): (_, fn(&Options, Mode, usize) -> _) = match (library, mode) {
                 (Library::Quorate, Mode::Sqlite) => (&mut row.quorate, measure::<with_quorate::Databases>),
-                (Library::Quorate, _) => (&mut row.quorate, measure::<with_quorate::Nodes>),
+                (Library::Quorate, _) => (&mut row.quorate, measure::<with_quorate::Nodes<Tokio>>),
+                (Library::Mio, Mode::Files) => (&mut row.mio, measure::<with_quorate::Nodes<Mio>>),
                 (Library::Openraft, _) => (&mut row.openraft, measure::<with_openraft::Nodes>),
                 (Library::Plain, Mode::Sqlite) => (&mut row.plain, measure::<sqlite::Plain>),
-                (Library::Plain, _) => continue,
+                (Library::Plain | Library::Mio, _) => continue,
             };
             let sample = measure(options, mode, callers);
             samples.push(sample.map_err(|error| format!("{library:?}, {mode}, {callers} callers: {error}"))?);

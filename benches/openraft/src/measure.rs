@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::Result;
-use crate::options::{Mode, Options};
+use crate::options::{Mode, Options, Work};
 use crate::store::Command;
 
 /// The ids of the nodes.
@@ -20,9 +20,10 @@ pub const NODES: [u64; 3] = [1, 2, 3];
 /// The address on which each node listens. Port 0 lets the operating system choose a free port.
 pub const LOOPBACK: &str = "127.0.0.1:0";
 pub const KEY_BYTES: usize = 16;
-pub const VALUE_BYTES: usize = 100;
 
 const KEYS: usize = 10_000;
+/// One call in this many is timed, so that the clock costs next to nothing. The number is odd to reach reads and writes.
+const TIMED: usize = 7;
 const WORKERS: usize = 2;
 const WARM_UP: Duration = Duration::from_millis(300);
 /// The timeout of a run, in addition to the configured duration. A cluster that exceeds it is considered stuck.
@@ -41,6 +42,11 @@ pub trait Cluster: Sized + Send + Sync + 'static {
     /// Sends a command to the leader, and returns its reply.
     fn write(&self, command: Command) -> impl Future<Output = Result<u64>> + Send;
 
+    /// Makes a linearizable read at the leader.
+    fn read(&self) -> impl Future<Output = Result<()>> + Send {
+        async { Err("this mode has no reads".into()) }
+    }
+
     /// Returns the number of commands that the leader has applied.
     async fn applied(&self) -> Result<u64>;
 
@@ -53,6 +59,7 @@ pub trait Cluster: Sized + Send + Sync + 'static {
 pub struct Sample {
     pub writes_per_second: f64,
     pub cpu_micros_per_write: f64,
+    pub p99: Duration,
 }
 
 /// Starts a new cluster on a new tokio runtime, and measures it with `callers` concurrent writers.
@@ -60,10 +67,14 @@ pub fn measure<C: Cluster>(options: &Options, mode: Mode, callers: usize) -> Res
     let directory = tempfile::Builder::new().prefix("quorate-openraft-").tempdir_in(&options.directory)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build()?;
     // A `Put` returns the length of its value, and an insert returns no row.
-    let reply = if matches!(mode, Mode::Sqlite) { 0 } else { VALUE_BYTES as u64 };
+    let reply = if matches!(mode, Mode::Sqlite) || options.work == Work::Empty {
+        0
+    } else {
+        options.value_bytes as u64
+    };
     let whole = async {
         let cluster = Arc::new(C::start(options, mode, directory.path()).await?);
-        let sample = load(&cluster, callers, options.duration, reply).await;
+        let sample = load(&cluster, callers, options, reply).await;
         let stopped = cluster.stop().await;
         sample.and_then(|sample| stopped.map(|()| sample))
     };
@@ -75,37 +86,32 @@ pub fn measure<C: Cluster>(options: &Options, mode: Mode, callers: usize) -> Res
     Ok(sample)
 }
 
-async fn load<C: Cluster>(
-    cluster: &Arc<C>,
-    callers: usize,
-    duration: Duration,
-    reply: u64,
-) -> Result<Sample> {
+async fn load<C: Cluster>(cluster: &Arc<C>, callers: usize, options: &Options, reply: u64) -> Result<Sample> {
     let keys: Arc<[String]> = (0..KEYS).map(|number| format!("{number:0KEY_BYTES$}")).collect();
     let phase = Arc::new(AtomicU8::new(WARMING_UP));
     let mut tasks = JoinSet::new();
-    for caller in 0..callers {
-        tasks.spawn(call(
-            Arc::clone(cluster),
-            Arc::clone(&keys),
-            caller * KEYS / callers,
-            Arc::clone(&phase),
-            reply,
-        ));
+    let gap = options.rate.map(|rate| Duration::from_secs(1) / rate as u32);
+    for number in 0..callers {
+        let pace = gap.map(|gap| (Instant::now() + gap * number as u32, gap * callers as u32));
+        let (keys, phase, value) = (Arc::clone(&keys), Arc::clone(&phase), "v".repeat(options.value_bytes));
+        let caller =
+            Caller { keys, next: number * KEYS / callers, value, work: options.work, reply, pace, phase };
+        tasks.spawn(caller.run(Arc::clone(cluster)));
     }
 
     sleep(WARM_UP).await;
     let (began, cpu_before) = (Instant::now(), cpu_seconds());
     phase.store(MEASURING, Relaxed);
-    sleep(duration).await;
+    sleep(options.duration).await;
     phase.store(DONE, Relaxed);
     let (seconds, cpu) = (began.elapsed().as_secs_f64(), cpu_seconds() - cpu_before);
 
-    let (mut acknowledged, mut measured) = (0, 0);
+    let (mut acknowledged, mut measured, mut latencies) = (0, 0, Vec::new());
     while let Some(counts) = tasks.join_next().await {
         let counts = counts??;
         acknowledged += counts.acknowledged;
         measured += counts.measured;
+        latencies.extend(counts.latencies);
     }
     let applied = cluster.applied().await?;
     if applied != acknowledged {
@@ -114,8 +120,10 @@ async fn load<C: Cluster>(
     if measured == 0 {
         return Err("no write was acknowledged during the measurement".into());
     }
-    let writes = measured as f64;
-    Ok(Sample { writes_per_second: writes / seconds, cpu_micros_per_write: cpu * 1e6 / writes })
+    latencies.sort_unstable();
+    let (writes, p99) =
+        (measured as f64, latencies.get(latencies.len() * 99 / 100).copied().unwrap_or_default());
+    Ok(Sample { writes_per_second: writes / seconds, cpu_micros_per_write: cpu * 1e6 / writes, p99 })
 }
 
 /// The numbers of writes that one caller task has completed.
@@ -123,31 +131,64 @@ async fn load<C: Cluster>(
 struct Counts {
     /// The number of acknowledged writes, including those of the warm-up.
     acknowledged: u64,
-    /// The number of writes that were acknowledged during the measured period.
+    /// The number of calls that have ended during the measured period.
     measured: u64,
+    latencies: Vec<Duration>,
 }
 
-/// Runs one caller: writes consecutive keys, starting at `first_key`, until the measurement ends.
-async fn call<C: Cluster>(
-    cluster: Arc<C>,
+/// A task that makes one call after the other, with consecutive keys, until the measurement ends.
+struct Caller {
     keys: Arc<[String]>,
-    first_key: usize,
-    phase: Arc<AtomicU8>,
+    next: usize,
+    value: String,
+    work: Work,
+    /// The reply that each write must get.
     reply: u64,
-) -> Result<Counts> {
-    let value = "v".repeat(VALUE_BYTES);
-    let mut counts = Counts::default();
-    loop {
-        let key = keys[(first_key + counts.acknowledged as usize) % KEYS].clone();
-        let length = cluster.write(Command::Put { key, value: value.clone() }).await?;
-        if length != reply {
-            return Err(format!("a write was answered with {length} instead of {reply}").into());
+    /// At a fixed rate, the time of the next call and the interval. Latency counts from that time, even if the caller is
+    /// late, so that a stall counts for all the calls that it has delayed.
+    pace: Option<(Instant, Duration)>,
+    phase: Arc<AtomicU8>,
+}
+
+impl Caller {
+    async fn run<C: Cluster>(mut self, cluster: Arc<C>) -> Result<Counts> {
+        let mut counts = Counts::default();
+        loop {
+            let mut began = self.next.is_multiple_of(TIMED).then(Instant::now);
+            if let Some((due, interval)) = &mut self.pace {
+                if Instant::now() < *due {
+                    sleep_until((*due).into()).await;
+                }
+                (began, *due) = (Some(*due), *due + *interval);
+            }
+            if let Some(command) = self.next_command() {
+                let reply = cluster.write(command).await?;
+                if reply != self.reply {
+                    return Err(format!("a write was answered with {reply} instead of {}", self.reply).into());
+                }
+                counts.acknowledged += 1;
+            } else {
+                cluster.read().await?;
+            }
+            match self.phase.load(Relaxed) {
+                WARMING_UP => continue,
+                MEASURING => counts.measured += 1,
+                _ => return Ok(counts),
+            }
+            counts.latencies.extend(began.map(|at| at.elapsed()));
         }
-        counts.acknowledged += 1;
-        match phase.load(Relaxed) {
-            WARMING_UP => {}
-            MEASURING => counts.measured += 1,
-            _ => return Ok(counts),
+    }
+
+    /// Returns `None` for a read.
+    fn next_command(&mut self) -> Option<Command> {
+        self.next += 1;
+        match self.work {
+            Work::Read => None,
+            Work::Mixed if self.next.is_multiple_of(2) => None,
+            Work::Empty => Some(Command::Empty),
+            Work::Put | Work::Mixed => {
+                Some(Command::Put { key: self.keys[self.next % KEYS].clone(), value: self.value.clone() })
+            }
         }
     }
 }

@@ -14,9 +14,24 @@ Compares quorate-tokio with openraft, and prints a Markdown table.
   --seconds S         the length of a measurement, after a warm-up of 0.3 s (default: 2)
   --mode MODE         `memory`, `files` or `sqlite` (default: the first two)
   --callers N,N,...   the numbers of concurrent callers (default: 1,64,256)
-  --only LIBRARY      only `quorate` or only `openraft`, for profiling (default: all)
+  --only LIBRARY      only `quorate`, `mio` or `openraft`, for profiling (default: all)
   --dir PATH          an existing directory for the data, on a real disk (default: the temporary directory)
-  --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)";
+  --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)
+  --work WORK         `put`, `empty` (a command that does nothing), `read` or `mixed` (half reads) (default: put)
+  --value-bytes N     the length of a value (default: 100)
+  --round-trip-ms N   delays the TCP connections between the nodes (default: 0)
+  --rate N            all callers together make N calls a second, to compare latencies (default: no limit)";
+
+/// What the callers ask for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Work {
+    Put,
+    Empty,
+    /// Linearizable reads of the store's counter.
+    Read,
+    /// Each caller alternates between `Put` and `Read`.
+    Mixed,
+}
 
 /// Where the nodes keep their logs, and how they reach each other.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +58,8 @@ impl fmt::Display for Mode {
 #[derive(Debug, Clone, Copy)]
 pub enum Library {
     Quorate,
+    /// Quorate with a thread for each node. It needs sockets, so only the mode `files` measures this.
+    Mio,
     Openraft,
     /// One SQLite database without replication. Only the mode `sqlite` measures this.
     Plain,
@@ -68,6 +85,10 @@ pub struct Options {
     pub libraries: Vec<Library>,
     pub directory: PathBuf,
     pub appends: Appends,
+    pub work: Work,
+    pub value_bytes: usize,
+    pub round_trip: Duration,
+    pub rate: Option<usize>,
 }
 
 impl Options {
@@ -78,12 +99,21 @@ impl Options {
             duration: Duration::from_secs(2),
             modes: vec![Mode::Memory, Mode::Files],
             callers: vec![1, 64, 256],
-            libraries: vec![Library::Quorate, Library::Openraft, Library::Plain],
+            libraries: vec![Library::Quorate, Library::Openraft, Library::Mio, Library::Plain],
             directory: std::env::temp_dir(),
             appends: Appends::Sequential,
+            work: Work::Put,
+            value_bytes: 100,
+            round_trip: Duration::ZERO,
+            rate: None,
         };
         for pair in arguments.chunks(2) {
             options.set(pair).map_err(|error| format!("`{}`: {error}. See --help.", pair.join(" ")))?;
+        }
+        if options.work != Work::Put && matches!(options.modes[..], [Mode::Sqlite]) {
+            return Err("the mode `sqlite` has only the work `put`".into());
+        } else if !options.round_trip.is_zero() && matches!(options.modes[..], [Mode::Memory, ..]) {
+            return Err("--round-trip-ms needs the mode `files` or `sqlite`".into());
         }
         Ok(options)
     }
@@ -99,6 +129,14 @@ impl Options {
             ("--callers", list) => self.callers = list.split(',').map(positive).collect::<Result<_>>()?,
             ("--only", "quorate") => self.libraries = vec![Library::Quorate],
             ("--only", "openraft") => self.libraries = vec![Library::Openraft],
+            ("--only", "mio") => self.libraries = vec![Library::Mio],
+            ("--work", "put") => self.work = Work::Put,
+            ("--work", "empty") => self.work = Work::Empty,
+            ("--work", "read") => self.work = Work::Read,
+            ("--work", "mixed") => self.work = Work::Mixed,
+            ("--value-bytes", len) => self.value_bytes = len.parse()?,
+            ("--round-trip-ms", time) => self.round_trip = Duration::from_millis(time.parse()?),
+            ("--rate", rate) => self.rate = Some(positive(rate)?),
             ("--dir", path) => self.directory = path.into(),
             ("--appends", "pipelined") => self.appends = Appends::Pipelined,
             ("--appends", "sequential") => self.appends = Appends::Sequential,

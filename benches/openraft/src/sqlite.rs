@@ -23,6 +23,7 @@ pub fn sql_of(command: Command) -> (String, Vec<String>) {
     match command {
         Command::Put { key, value } | Command::Append { key, value } => (INSERT.into(), vec![key, value]),
         Command::Sql { sql, params } => (sql, params),
+        Command::Empty => unreachable!("the mode `sqlite` has only the work `put`"),
     }
 }
 

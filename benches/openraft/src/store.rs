@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A write command. The benchmark sends only `Put`. `Append` exists so that the type is serialized as an enum,
+/// A write command. The benchmark never sends `Append`, which exists so that the type is serialized as an enum,
 /// like the commands of a real application.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Command {
@@ -22,6 +22,7 @@ pub enum Command {
         sql: String,
         params: Vec<String>,
     },
+    Empty,
 }
 
 // openraft requires its command type to implement `Display`.
@@ -54,7 +55,7 @@ impl Store {
                 stored.push_str(&value);
                 stored.len() as u64
             }
-            Command::Sql { .. } => 0,
+            Command::Sql { .. } | Command::Empty => 0,
         }
     }
 

@@ -1,21 +1,24 @@
-//! The Quorate side of the comparison: a three-node `quorate-tokio` cluster with default settings.
+//! The Quorate side of the comparison: a three-node cluster with default settings.
 
 use std::path::Path;
 use std::time::Duration;
 
 use quorate_databases::sqlite::Sqlite;
+use quorate_handle::{Handle, driver::Driver};
+use quorate_mio::Mio;
 use quorate_tokio::quorate_core::replica::StateMachine;
 use quorate_tokio::{
-    Config, Context, Files, Handle, Model, OnDisk, Role, Tcp, Typed, memory, spawn, spawn_on_disk,
+    Config, Context, Files, Model, OnDisk, Role, Tcp, Tokio, Typed, memory, spawn, spawn_on_disk,
 };
+use tokio::net::TcpListener;
 
 use crate::Result;
-use crate::measure::{Cluster, LOOPBACK, NODES};
+use crate::measure::{Cluster, NODES};
 use crate::options::{Mode, Options};
 use crate::sqlite::{COUNT, CREATE, number, sql_of, statement};
 use crate::store::{Command, Store};
 
-type Node = Handle<Typed<Store>>;
+type Node<D> = Handle<Typed<Store>, D>;
 
 impl Model for Store {
     type Command = Command;
@@ -32,22 +35,40 @@ impl Model for Store {
 }
 
 /// The handles of the three Quorate nodes, and of the node that was elected leader.
-pub struct Nodes {
-    all: Vec<Node>,
-    leader: Node,
+pub struct Nodes<D> {
+    all: Vec<Node<D>>,
+    leader: Node<D>,
 }
 
-impl Cluster for Nodes {
-    async fn start(_: &Options, mode: Mode, directory: &Path) -> Result<Self> {
-        let all = match mode {
-            Mode::Memory => start_in_memory()?,
-            _ => {
-                start_with_files(directory, |config, files, transport, _| {
-                    Ok(spawn(config, files, transport)?)
-                })
-                .await?
-            }
-        };
+/// A driver that can start the three nodes.
+trait Start: Driver + Sized {
+    async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Vec<Node<Self>>>;
+}
+
+impl Start for Tokio {
+    async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Vec<Node<Self>>> {
+        if let Mode::Memory = mode {
+            return start_in_memory();
+        }
+        start_with_files(options, directory, |config, files, port, _| {
+            Ok(spawn(config, files, Tcp::from(port))?)
+        })
+        .await
+    }
+}
+
+impl Start for Mio {
+    async fn start(options: &Options, _: Mode, directory: &Path) -> Result<Vec<Node<Self>>> {
+        start_with_files(options, directory, |config, files, port, _| {
+            Ok(quorate_mio::spawn(config, files, port.into_std()?.into())?.as_async().clone())
+        })
+        .await
+    }
+}
+
+impl<D: Start> Cluster for Nodes<D> {
+    async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self> {
+        let all = D::start(options, mode, directory).await?;
         let leader = find_leader(&all).await;
         // Wait until the leader is ready: a read returns only after it has committed an entry of its own term.
         leader.read(()).await?;
@@ -58,8 +79,12 @@ impl Cluster for Nodes {
         Ok(self.leader.write(command).await?)
     }
 
+    async fn read(&self) -> Result<()> {
+        Ok(self.leader.read(()).await.map(drop)?)
+    }
+
     async fn applied(&self) -> Result<u64> {
-        warn_unless_leader(&self.leader);
+        warn_unless_leader(&self.leader).await;
         Ok(self.leader.inspect(|store| store.applied()).await?)
     }
 
@@ -70,18 +95,18 @@ impl Cluster for Nodes {
 
 /// Like [`Nodes`], but each node has an SQLite database as its state.
 pub struct Databases {
-    all: Vec<Handle<OnDisk<Sqlite>>>,
-    leader: Handle<OnDisk<Sqlite>>,
+    all: Vec<Handle<OnDisk<Sqlite>, Tokio>>,
+    leader: Handle<OnDisk<Sqlite>, Tokio>,
 }
 
 impl Cluster for Databases {
-    async fn start(_: &Options, _: Mode, directory: &Path) -> Result<Self> {
-        let all = start_with_files(directory, |config, files, transport, directory| {
+    async fn start(options: &Options, _: Mode, directory: &Path) -> Result<Self> {
+        let all = start_with_files(options, directory, |config, files, port, directory| {
             Ok(spawn_on_disk(
                 config,
                 Sqlite::open(&directory.with_extension("database"))?.into(),
                 files,
-                transport,
+                Tcp::from(port),
             )?)
         });
         let all = all.await?;
@@ -95,7 +120,7 @@ impl Cluster for Databases {
     }
 
     async fn applied(&self) -> Result<u64> {
-        warn_unless_leader(&self.leader);
+        warn_unless_leader(&self.leader).await;
         number(self.leader.read(statement((COUNT.into(), Vec::new()))).await?)
     }
 
@@ -104,34 +129,36 @@ impl Cluster for Databases {
     }
 }
 
-fn leads<S: StateMachine>(node: &Handle<S>) -> bool {
-    node.role().borrow().role == Role::Leader
+async fn leads<S: StateMachine, D: Driver>(node: &Handle<S, D>) -> bool {
+    node.status().await.is_ok_and(|it| it.raft.is_some_and(|raft| raft.role == Role::Leader))
 }
 
-async fn find_leader<S: StateMachine>(all: &[Handle<S>]) -> Handle<S> {
+async fn find_leader<S: StateMachine, D: Driver>(all: &[Handle<S, D>]) -> Handle<S, D> {
     loop {
-        if let Some(leader) = all.iter().find(|node| leads(node)) {
-            return leader.clone();
+        for node in all {
+            if leads(node).await {
+                return node.clone();
+            }
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Reports a failover. The callers would not notice it, because a former leader forwards their writes.
-fn warn_unless_leader<S: StateMachine>(node: &Handle<S>) {
-    if !leads(node) {
+async fn warn_unless_leader<S: StateMachine, D: Driver>(node: &Handle<S, D>) {
+    if !leads(node).await {
         eprintln!("warning: Quorate's leader changed during a measurement, whose figure is thus too low");
     }
 }
 
-async fn shut_down<S: StateMachine>(all: &[Handle<S>]) -> Result<()> {
+async fn shut_down<S: StateMachine, D: Driver>(all: &[Handle<S, D>]) -> Result<()> {
     for node in all {
         node.shutdown().await?;
     }
     Ok(())
 }
 
-fn start_in_memory() -> Result<Vec<Node>> {
+fn start_in_memory() -> Result<Vec<Node<Tokio>>> {
     let network = memory::Network::default();
     // The in-memory network accepts any string as an address, so each node uses its id.
     let founders = NODES.map(|id| (id, id));
@@ -141,16 +168,17 @@ fn start_in_memory() -> Result<Vec<Node>> {
 
 /// Starts three nodes with `spawn`, whose last argument is the path of the node's directory.
 async fn start_with_files<T>(
+    options: &Options,
     directory: &Path,
-    spawn: fn(Config, Files, Tcp, &Path) -> Result<T>,
+    spawn: fn(Config, Files, TcpListener, &Path) -> Result<T>,
 ) -> Result<Vec<T>> {
     let (mut founders, mut transports) = (Vec::new(), Vec::new());
     for id in NODES {
-        let transport = Tcp::bind(LOOPBACK).await?;
-        founders.push((id, transport.local_addr()?));
+        let (transport, address) = crate::delay::bind(options.round_trip).await?;
+        founders.push((id, address));
         transports.push(transport);
     }
-    let start = |(id, transport): (u64, Tcp)| {
+    let start = |(id, transport): (u64, TcpListener)| {
         let directory = directory.join(id.to_string());
         spawn(Config::new(id, founders.clone()), Files::open(&directory)?, transport, &directory)
     };

@@ -22,14 +22,13 @@ use std::sync::Arc;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::{BasicNode, Config, SnapshotPolicy};
 use quorate_databases::sqlite::Sqlite;
-use tokio::net::TcpListener;
 
 use self::log::Log;
 use self::log_file::LogFile;
 use self::machine::Machine;
 use crate::Result;
-use crate::measure::{Cluster, KEY_BYTES, LOOPBACK, NODES, VALUE_BYTES};
-use crate::options::{Appends, Mode, Options};
+use crate::measure::{Cluster, KEY_BYTES, NODES};
+use crate::options::{Mode, Options};
 use crate::sqlite::{CREATE, sql_of};
 use crate::store::Command;
 
@@ -55,8 +54,8 @@ pub struct Nodes(Vec<Raft>, Mode);
 impl Cluster for Nodes {
     async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self> {
         let (nodes, members) = match mode {
-            Mode::Memory => start_in_memory(options.appends).await?,
-            Mode::Files | Mode::Sqlite => start_with_files(options.appends, mode, directory).await?,
+            Mode::Memory => start_in_memory(options).await?,
+            Mode::Files | Mode::Sqlite => start_with_files(options, mode, directory).await?,
         };
         nodes[0].initialize(members).await?;
         for node in &nodes {
@@ -78,6 +77,10 @@ impl Cluster for Nodes {
         Ok(self.0[0].client_write(command).await?.data)
     }
 
+    async fn read(&self) -> Result<()> {
+        Ok(self.0[0].ensure_linearizable(openraft::ReadPolicy::ReadIndex).await.map(drop)?)
+    }
+
     async fn applied(&self) -> Result<u64> {
         self.0[0].with_state_machine(|machine| Box::pin(std::future::ready(machine.applied()))).await?
     }
@@ -92,7 +95,7 @@ impl Cluster for Nodes {
 
 /// Returns openraft's settings for the benchmark. Write batching needs no setting: by default, up to 4,096
 /// concurrent writes share one append to the log.
-fn config() -> Result<Arc<Config>> {
+fn config(options: &Options) -> Result<Arc<Config>> {
     let config = Config {
         // Use long timeouts to avoid spurious elections on a busy machine. openraft does not forward writes, so
         // a change of leader would abort the benchmark.
@@ -100,7 +103,7 @@ fn config() -> Result<Arc<Config>> {
         election_timeout_max: 2_000,
         // 2,048 entries are about 256 KiB, which is what Quorate puts into one append message.
         max_payload_entries: 2_048,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast((64 << 20) / (KEY_BYTES + VALUE_BYTES) as u64),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast((64 << 20) / (KEY_BYTES + options.value_bytes) as u64),
         // Keep some log after a snapshot, so that a slightly lagging follower gets entries instead of the whole
         // snapshot.
         max_in_snapshot_log_to_keep: 50_000,
@@ -110,18 +113,19 @@ fn config() -> Result<Arc<Config>> {
     Ok(Arc::new(config.validate()?))
 }
 
-async fn start_in_memory(appends: Appends) -> Result<Started> {
-    let network = direct::Network::new(appends);
+async fn start_in_memory(options: &Options) -> Result<Started> {
+    let network = direct::Network::new(options.appends);
     let mut nodes = Vec::new();
     for id in NODES {
-        let node = Raft::new(id, config()?, network.clone(), Log::new(None), Machine::new(None)).await?;
+        let node =
+            Raft::new(id, config(options)?, network.clone(), Log::new(None), Machine::new(None)).await?;
         network.add(id, node.clone());
         nodes.push(node);
     }
     Ok((nodes, NODES.map(|id| (id, BasicNode::default())).into()))
 }
 
-async fn start_with_files(appends: Appends, mode: Mode, directory: &Path) -> Result<Started> {
+async fn start_with_files(options: &Options, mode: Mode, directory: &Path) -> Result<Started> {
     let (mut nodes, mut members) = (Vec::new(), BTreeMap::new());
     for id in NODES {
         let log = Log::new(Some(LogFile::create(&directory.join(format!("{id}.log")))?));
@@ -129,9 +133,9 @@ async fn start_with_files(appends: Appends, mode: Mode, directory: &Path) -> Res
         if let Mode::Sqlite = mode {
             machine.use_database(Sqlite::open(&directory.join(format!("{id}.database")))?);
         }
-        let node = Raft::new(id, config()?, tcp::Network(appends), log, machine).await?;
-        let listener = TcpListener::bind(LOOPBACK).await?;
-        members.insert(id, BasicNode::new(listener.local_addr()?));
+        let node = Raft::new(id, config(options)?, tcp::Network(options.appends), log, machine).await?;
+        let (listener, address) = crate::delay::bind(options.round_trip).await?;
+        members.insert(id, BasicNode::new(address));
         tokio::spawn(tcp::serve(listener, node.clone()));
         nodes.push(node);
     }
