@@ -265,7 +265,7 @@ impl<S: StateMachine> Replica<S> {
             Input::View(view) => {
                 view.and_then(|it| it.downcast().ok()).into_iter().for_each(|it| self.save_snapshot(it, out));
             }
-            Input::Query { .. } | Input::Errand(_) => {}
+            Input::Query { .. } | Input::Visit(_) => {}
         }
         self.repeat_settings(&stand_in);
         if let Some(supervised) = &mut self.supervised {

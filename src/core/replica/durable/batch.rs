@@ -9,7 +9,7 @@ use super::records::{self, Home};
 use super::{Casts, Durable, StateError};
 use crate::raft::{Entry, Fault};
 use crate::replica::apply::{Effect, Machine};
-use crate::replica::supervised::{Errand, Kind};
+use crate::replica::supervised::{Kind, PreparedVisit};
 use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
 
@@ -54,7 +54,7 @@ pub(crate) struct Batch<S> {
     pub(super) in_chunks: bool,
     pub(super) supervisor: Option<Supervisor>,
     /// A slow visit, which runs first.
-    pub(super) errand: Option<(Kind, Errand<S>)>,
+    pub(super) visit: Option<(Kind, PreparedVisit<S>)>,
     pub(super) entries: Vec<Entry>,
     pub(super) ending: Ending,
     pub(super) results: Results,
@@ -64,7 +64,7 @@ pub(crate) struct Batch<S> {
 #[derive(Default)]
 pub(super) struct Results {
     /// The nanoseconds that the visit has taken.
-    pub(super) errand: Option<(Kind, u64)>,
+    pub(super) visit_cost: Option<(Kind, u64)>,
     pub(super) answers: Vec<Effect>,
     pub(super) effects: Vec<Effect>,
     pub(super) exported: Option<Exported>,
@@ -74,9 +74,10 @@ pub(super) struct Results {
 impl<S: StateMachine> Batch<S> {
     /// Does all the work. This blocks for as long as the database does.
     pub(crate) fn run(&mut self) {
-        let timed =
-            |(kind, run): (_, Errand<S>)| (kind, Supervisor::time(self.supervisor, || run(&self.machine)).1);
-        self.results.errand = self.errand.take().map(timed);
+        let timed = |(kind, run): (_, PreparedVisit<S>)| {
+            (kind, Supervisor::time(self.supervisor, || run(&self.machine)).1)
+        };
+        self.results.visit_cost = self.visit.take().map(timed);
         self.results.failure = self.run_queries().and_then(|()| self.apply()).and_then(|()| self.end()).err();
     }
 

@@ -120,8 +120,8 @@ impl<S: StateMachine> Replica<S> {
         let queries: Vec<_> =
             self.pending.tagged_queries(self.machine.applied.index).take(query_limit).collect();
         let ending = self.ending(may_export, entries.iter().map(Entry::packed_len).sum());
-        let errand = self.take_slow_visit();
-        if entries.is_empty() && queries.is_empty() && errand.is_none() && ending == Ending::Nothing {
+        let visit = self.take_slow_visit();
+        if entries.is_empty() && queries.is_empty() && visit.is_none() && ending == Ending::Nothing {
             return None;
         }
         self.snapshot_asked = false;
@@ -142,7 +142,7 @@ impl<S: StateMachine> Replica<S> {
             wall,
             in_chunks,
             supervisor,
-            errand,
+            visit,
             entries,
             ending,
             results,
@@ -326,7 +326,7 @@ impl<S: StateMachine> Replica<S> {
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
         let Batch { machine, queries, entries, ending, results, .. } = batch;
         let stand_in = self.regain(machine);
-        results.errand.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
+        results.visit_cost.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
         if let Some(on_disk) = &mut self.on_disk
             && let Some(since) = on_disk.queries_since.take()
         {

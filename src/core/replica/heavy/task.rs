@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::raft::{Entry, Fault};
 use crate::replica::apply::{Effect, Machine};
-use crate::replica::supervised::Errand;
+use crate::replica::supervised::PreparedVisit;
 use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
 
@@ -39,7 +39,7 @@ pub(in crate::replica) enum Input<S> {
         in_chunks: bool,
     },
     /// A closure, until it has run.
-    Errand(Option<Errand<S>>),
+    Visit(Option<PreparedVisit<S>>),
     /// The `ReplicaView` for a snapshot, once it is taken. Its type needs a bound that `Task` does not have.
     View(Option<Box<dyn Any + Send>>),
 }
@@ -64,8 +64,8 @@ impl<S: StateMachine> Task<S> {
             Input::Query { query, wall, in_chunks, .. } => {
                 Ok(self.machine.query(query, *wall, *in_chunks, self.supervisor, &mut reply).into())
             }
-            Input::Errand(errand) => {
-                errand.take().into_iter().for_each(|run| run(&self.machine));
+            Input::Visit(visit) => {
+                visit.take().into_iter().for_each(|run| run(&self.machine));
                 Ok(Effect::Nothing)
             }
             Input::View(view) => {

@@ -71,7 +71,7 @@ impl<S: StateMachine> Visit<S> {
 }
 
 /// A visit that needs nothing but the machine, and can therefore run on any thread.
-pub(super) type Errand<S> = Box<dyn FnOnce(&Machine<S>) + Send>;
+pub(super) type PreparedVisit<S> = Box<dyn FnOnce(&Machine<S>) + Send>;
 
 /// The bookkeeping of a replica that has a supervisor.
 pub(super) struct Supervised<S: StateMachine> {
@@ -213,7 +213,7 @@ impl<S: StateMachine> Replica<S> {
             let slow = match supervised.turn % 3 {
                 0 => self.take_slow_entry(),
                 1 => self.take_slow_query(),
-                _ => self.take_slow_visit().map(|(kind, errand)| (kind, Input::Errand(Some(errand)))),
+                _ => self.take_slow_visit().map(|(kind, visit)| (kind, Input::Visit(Some(visit)))),
             };
             if let Some((kind, input)) = slow {
                 return self.start_measured(kind, input, out);
@@ -235,7 +235,8 @@ impl<S: StateMachine> Replica<S> {
             if let Some(why) = refusal {
                 visit.refuse(why);
             } else {
-                let (_, nanos) = self.measure(Some(kind), |it| it.errand(visit).map(|run| run(&it.machine)));
+                let (_, nanos) =
+                    self.measure(Some(kind), |it| it.prepare_visit(visit).map(|run| run(&it.machine)));
                 self.done.visiting = self.done.visiting.saturating_add(nanos);
             }
         }
@@ -246,7 +247,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Prepares `visit` for the current state. Returns `None` if nothing is left to do.
-    fn errand(&self, visit: Visit<S>) -> Option<Errand<S>> {
+    fn prepare_visit(&self, visit: Visit<S>) -> Option<PreparedVisit<S>> {
         let freeze = match visit {
             Visit::Look(_, look) => return Some(Box::new(|it| look(Ok(&it.state)))),
             Visit::Freeze(freeze) => freeze,
@@ -277,10 +278,10 @@ impl<S: StateMachine> Replica<S> {
             .then_some((kind, Input::Query { tag: Some(tag), query, wall: self.wall, in_chunks: false }))
     }
 
-    pub(super) fn take_slow_visit(&mut self) -> Option<(Kind, Errand<S>)> {
+    pub(super) fn take_slow_visit(&mut self) -> Option<(Kind, PreparedVisit<S>)> {
         let kind = self.supervised.as_ref()?.visits.front()?.1.kind();
         let visit = self.is_slow(kind, 0).then(|| self.next_visit())??;
-        Some((kind, self.errand(visit)?))
+        Some((kind, self.prepare_visit(visit)?))
     }
 
     /// Starts the task that takes the view for a snapshot. Returns `false` if the caller must take the view itself.
