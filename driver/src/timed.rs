@@ -112,6 +112,11 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.understands(command)
     }
 
+    fn try_apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) -> bool {
+        let start = self.start();
+        self.state.try_apply(context, command, out).then(|| self.note(command, start)).is_some()
+    }
+
     fn tolerates(&self, command: &[u8]) -> bool {
         self.state.tolerates(command)
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use quorate_core::replica::Supervisor;
 
 /// The [`Supervisor`] for a real program. With `panic = "abort"`, a query that panics still ends the process.
-pub const SUPERVISOR: Supervisor = Supervisor::new(catch).stopwatch(nanos);
+pub const SUPERVISOR: Supervisor = Supervisor::new(catch).stopwatch(nanos).pulse(crate::sys::pulse);
 
 /// A query has only a shared reference to the state, so a panic leaves nothing half changed.
 fn catch(query: &mut dyn FnMut()) -> Option<String> {

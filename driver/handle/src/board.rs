@@ -3,7 +3,6 @@
 use std::mem;
 use std::sync::Mutex;
 
-use futures_channel::oneshot;
 use quorate_core::raft::RoleChange;
 
 use crate::{Failure, lock};
@@ -40,14 +39,14 @@ impl Board {
     /// Waits until `find` returns a value.
     pub(crate) async fn wait_for<T>(&self, find: impl Fn(&Notices) -> Option<T>) -> T {
         loop {
-            let (sender, changed) = oneshot::channel();
+            let (sender, changed) = crate::channel();
             {
                 let (notices, waiting) = &mut *lock(&self.0);
                 if let Some(found) = find(notices) {
                     return found;
                 }
                 if waiting.len() == waiting.capacity() {
-                    waiting.retain(|it| !it.is_canceled());
+                    waiting.retain(|it| !it.is_closed());
                 }
                 waiting.push(sender);
             }

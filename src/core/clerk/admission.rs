@@ -56,21 +56,24 @@ impl<T> Clerk<T> {
     fn accept(&mut self, tag: T, call: Call, out: &mut Vec<Action<T>>) {
         self.bytes += call.len();
         self.last_ordinal += 1;
-        let mut pending = Pending::new(Some(tag), call, self.now.saturating_add(self.config.call_timeout));
-        let is_read = pending.call.is_read();
-        pending.ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
-        pending.kind = (self.config.starts_slowly && pending.call.is_command())
-            .then(|| Kind::of_command(pending.call.payload()));
-        let is_held = is_read && pending.ordinal > self.doubts.settled;
-        match self.lane(&pending.call) {
-            Some(lane) if is_held || !lane.queue.is_empty() || !lane.may_send(pending.kind) => {
-                lane.queue.push_back(pending)
+        let (deadline, is_read) = (self.now.saturating_add(self.config.call_timeout), call.is_read());
+        let ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
+        let kind = (self.config.starts_slowly && call.is_command()).then(|| Kind::of_command(call.payload()));
+        let (is_held, may_batch) = (is_read && ordinal > self.doubts.settled, self.may_batch(&call));
+        let pending = |tag, call| Pending { ordinal, kind, ..Pending::new(Some(tag), call, deadline) };
+        match self.lane(&call) {
+            Some(lane) if is_held || !lane.queue.is_empty() || !lane.may_send(kind) => {
+                lane.queue.push_back(pending(tag, call))
             }
-            _ => self.depart(pending, out),
+            _ if may_batch => self.batch((tag, call), (deadline, ordinal, kind), out),
+            _ => self.depart(pending(tag, call), out),
         }
     }
 
     fn depart(&mut self, mut pending: Pending<T>, out: &mut Vec<Action<T>>) {
+        if let Some(tag) = pending.tag.take_if(|_| self.may_batch(&pending.call)) {
+            return self.batch((tag, pending.call), (pending.deadline, pending.ordinal, pending.kind), out);
+        }
         let now = self.now;
         pending.departure =
             self.lane(&pending.call).map(|lane| lane.depart(now, pending.kind, pending.call.len()));

@@ -30,10 +30,12 @@ impl Call {
     /// Returns the length of the call's command or query, in bytes.
     #[doc(hidden)]
     #[allow(clippy::len_without_is_empty)]
+    #[inline]
     pub fn len(&self) -> usize {
         self.payload().len()
     }
 
+    #[inline]
     pub(super) fn payload(&self) -> &[u8] {
         match self {
             Self::Write(bytes) | Self::WriteUntilKnown(bytes) | Self::Read(bytes) => bytes,

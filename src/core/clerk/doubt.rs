@@ -29,6 +29,12 @@ pub(super) struct Doubts {
     pub(super) is_session_doomed: bool,
 }
 
+impl Doubts {
+    pub(super) const fn is_any_open(&self) -> bool {
+        self.open.is_some()
+    }
+}
+
 /// The undetermined writes that are not settled.
 #[derive(Debug, Clone, Copy)]
 struct Doubt {
@@ -68,7 +74,13 @@ impl<T> Clerk<T> {
         if awaited > self.doubts.settled {
             let begun = self.sent.values().chain(&self.backing_off).chain(&self.unnumbered).chain(&self.held);
             let writes = begun.filter(|it| it.call.is_command()).chain(self.writes.queue.front());
-            let first = writes.map(|it| it.ordinal).chain(self.doubts.open.map(|it| it.lowest_ordinal)).min();
+            let batched =
+                self.batches.write_ordinals().filter(|_| !planted!("read-overtakes-a-batch")).take(1);
+            let first = writes
+                .map(|it| it.ordinal)
+                .chain(batched)
+                .chain(self.doubts.open.map(|it| it.lowest_ordinal))
+                .min();
             self.doubts.settled = first.map_or(self.last_ordinal, |first| first - 1);
         }
         awaited <= self.doubts.settled

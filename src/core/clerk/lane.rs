@@ -47,6 +47,14 @@ pub(super) struct Departure {
     alike: Option<(Kind, u32)>,
 }
 
+impl Departure {
+    /// Returns whether the two calls left together and are of one kind, so that the later one tells all about both.
+    #[inline]
+    pub(super) fn is_like(self, other: Self) -> bool {
+        self.at == other.at && self.alike.map(|it| it.0) == other.alike.map(|it| it.0)
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct KindWindow {
     flying: u32,
@@ -63,13 +71,13 @@ pub(super) struct Lane<T> {
     /// The window for the beginning of a burst, whose calls may be much slower than earlier calls.
     first_window: usize,
     max_window: usize,
-    flying: usize,
+    pub(super) flying: usize,
     flying_bytes: usize,
     /// Empty unless the lane starts slowly.
     kinds: Vec<KindWindow>,
     succeeded_at: Option<Micros>,
     /// The latency of a call that waits behind no other, as far as it is known.
-    round_trip: Micros,
+    pub(super) round_trip: Micros,
     /// The latency of the call that has ended last, and whether its outcome has stayed unknown.
     last: (Micros, bool),
     drain: Drain,
@@ -118,8 +126,10 @@ impl<T> Lane<T> {
 
     /// Returns how many further calls the queue takes.
     pub(super) fn room(&self) -> usize {
+        if !self.is_overloaded() || planted!("overloaded-clerk-takes-all") {
+            return usize::MAX;
+        }
         let most = self.drain.samples.into_iter().flatten().max();
-        let most = most.filter(|_| self.is_overloaded() && !planted!("overloaded-clerk-takes-all"));
         most.map_or(usize::MAX, |most| most.saturating_sub(self.queue.len()))
     }
 
@@ -172,7 +182,7 @@ impl<T> Lane<T> {
     /// If the last of 256 calls has taken 5 s, then 64 calls fit into 1.25 s (Little's law). The window aims at the
     /// calls that fit into two round trips, which keeps the cluster busy. It is at least the usual window, provided
     /// that this fits into an eighth of the timeout.
-    pub(super) fn succeeded(&mut self, now: Micros, Departure { at, among, alike }: Departure) {
+    pub(super) fn adapt(&mut self, now: Micros, Departure { at, among, alike }: Departure) {
         let latency = (now - at).max(1);
         let was_alone = among == 1 && self.flying == 0;
         self.round_trip = if was_alone { latency } else { self.round_trip.min(latency) };
@@ -198,7 +208,12 @@ impl<T> Lane<T> {
             own.most = fitting.max(if latency <= time { own.most } else { 1 });
         }
         (self.last, self.succeeded_at) = ((latency, false), Some(now));
-        (self.drain.done, self.drain.done_at) = (self.drain.done + 1, Some(now));
+    }
+
+    /// Records that `count` calls have succeeded, and adapts the window to the `last`.
+    pub(super) fn succeeded(&mut self, now: Micros, last: Departure, count: usize) {
+        self.adapt(now, last);
+        (self.drain.done, self.drain.done_at) = (self.drain.done + count as u64, Some(now));
     }
 
     /// Shrinks the window after a write whose outcome has stayed unknown, because the cluster may still have to run it.

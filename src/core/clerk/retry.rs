@@ -24,7 +24,14 @@ impl<T> Clerk<T> {
     /// Handles the end of attempt `id`: finishes its call, or schedules a retry. `outcome` is `None` if the
     /// attempt never reached its node.
     pub(super) fn end_attempt(&mut self, id: AttemptId, outcome: Option<Outcome>, out: &mut Vec<Action<T>>) {
-        let Some(mut pending) = self.sent.remove(&id) else { return };
+        let (mut pending, outcome) = match (self.sent.remove(id), self.unbatch(id), outcome) {
+            // The node has lost its leadership under a batch, and will forward the next attempt.
+            (_, Some(call), Some(Outcome::Refused(Refused::NotLeader(_)))) => {
+                (call, Some(Outcome::Refused(Refused::NoLeader)))
+            }
+            (Some(call), _, outcome) | (_, Some(call), outcome) => (call, outcome),
+            (None, None, outcome) => return self.end_batch(id, outcome, out),
+        };
         let may_help = match outcome {
             None => {
                 self.avoid(pending.node);

@@ -90,6 +90,7 @@ impl Forwarded {
             | Request::Barrier
             | Request::ReadIndex
             | Request::Signed(_)
+            | Request::Batch(_)
             | Request::Wrapped(_) => (5, 0, 0, 0),
         };
         let (owner, len) = (self.request.owner(), self.packed_len());

@@ -19,7 +19,6 @@
 //! | `uploads.rs` | uploads a command that is too large for one frame to the leader |
 //! | `pauses.rs` | extends deadlines while a slow command blocks other commands |
 //! | `chunks.rs` | streams replies that are too large for one step |
-//! | `tags.rs` | a fast map from tags to requests |
 
 mod chunks;
 mod delegated;
@@ -30,7 +29,6 @@ mod reads;
 mod receipts;
 mod redis;
 mod refusals;
-mod tags;
 mod uploads;
 mod writes;
 
@@ -46,18 +44,22 @@ use self::queue::Asked;
 use self::reads::Reads;
 use self::redis::blocked::Blocked;
 use self::refusals::Refusals;
-use self::tags::Tagged;
 use self::writes::Writes;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
 use crate::codec::forward::Answered;
 use crate::raft::{self, NodeId, Role, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
+use crate::tags::Tagged;
 use crate::time::Micros;
 
 /// All requests that are in progress at this node, from its own clients and from peers.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next: Tag,
+    /// The number of batched calls in the replica (`replica/batch.rs`).
+    pub(super) batched: usize,
+    /// The outcomes that the clerk of an embedded node has not taken yet, by attempt.
+    pub(super) for_clerk: Vec<(u64, Outcome)>,
     writes: Writes,
     blocked: Blocked,
     pub(super) reads: Reads,
@@ -95,7 +97,11 @@ enum Destination {
 /// command and for any request that is not a write.
 #[inline]
 fn write_len(request: &Request) -> usize {
-    if request.is_write() && !request.is_block() { request.payload().len() + ENTRY_OVERHEAD } else { 0 }
+    match request {
+        _ if !request.is_write() || request.is_block() => 0,
+        Request::Batch(batch) => batch.log_bytes(),
+        _ => request.payload().len() + ENTRY_OVERHEAD,
+    }
 }
 
 /// Returns the request in `event` if it is a write other than a blocking command.
@@ -121,7 +127,7 @@ impl Requests {
     /// Returns the number of requests in progress, not counting blocking commands that wait at the leader.
     pub(super) fn in_progress(&self) -> usize {
         let delegated = self.delegated.len() - self.blocked.of_peers.len();
-        self.writes.len() + self.reads.len() + delegated + self.long.asked()
+        self.writes.len() + self.reads.len() + delegated + self.long.asked() + self.batched
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -418,6 +424,7 @@ impl<S: StateMachine> Node<S> {
         self.refuse_chunks(out);
         if replica_too {
             self.end_all_delegated();
+            self.requests.batched = 0;
         }
     }
 }

@@ -214,6 +214,13 @@ impl<S: StateMachine> Node<S> {
             member.replica.keep_invalidated(true);
         }
         member.replica.continue_step(self.now, events, &mut outbox);
+        self.requests.batched = member.replica.open_members();
+        let ended = member.replica.ended_members();
+        if !ended.is_empty() {
+            self.counters.undetermined +=
+                ended.iter().filter(|it| matches!(it.1, Outcome::Undetermined)).count() as u64;
+            self.requests.for_clerk.append(ended);
+        }
         // Take the pub/sub messages before handling the replies, because the reply to a barrier guarantees that
         // all earlier messages have been delivered.
         self.take_messages(out);

@@ -147,11 +147,9 @@ impl Entry {
     #[inline]
     pub(super) fn pack_header(&self, out: &mut BytesMut) {
         // The cast cannot truncate: the size of an entry is limited when it is proposed or decoded.
-        out.put_u32_le(self.data.len() as u32);
-        out.put_u32_le(u32::from(self.kind.to_byte()));
-        out.put_u64_le(self.id.term);
-        out.put_u64_le(self.stamp.unix_ms);
-        out.put_u64_le(self.stamp.cluster_ms);
+        let first = u64::from(self.data.len() as u32) | u64::from(self.kind.to_byte()) << 32;
+        let words = [first, self.id.term, self.stamp.unix_ms, self.stamp.cluster_ms];
+        out.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
     }
 }
 
@@ -194,31 +192,33 @@ impl Entries {
     /// Decodes all of `packed`, which [`pack`](Self::pack) wrote. `first` is the index of the first entry. The
     /// data of each entry is a slice of `packed`, not a copy.
     pub fn unpack(first: LogIndex, packed: &Bytes) -> Result<Self, UnpackError> {
-        let mut entries = Vec::new();
-        let mut at = 0;
-        let mut index = first;
-        while at < packed.len() {
-            let header = packed.get(at..at + PACKED_HEADER).ok_or(UnpackError::Truncated)?;
-            let (len, rest) = take_u32(header);
+        // The entries are checked and counted first, so that they can be built in their final allocation.
+        let (mut rest, mut count) = (&packed[..], 0_usize);
+        while !rest.is_empty() {
+            let (len, header) = take_u32(rest.split_off(..PACKED_HEADER).ok_or(UnpackError::Truncated)?);
+            let (kind, _) = take_u32(header);
+            u8::try_from(kind).ok().and_then(EntryKind::from_byte).ok_or(UnpackError::Kind(kind))?;
+            rest.split_off(..len as usize).ok_or(UnpackError::Truncated)?;
+            count += 1;
+            first.checked_add(count as u64).ok_or(UnpackError::Index)?;
+        }
+        let mut end = 0;
+        let entry = |at| {
+            let (len, rest) = take_u32(&packed[end..][..PACKED_HEADER]);
             let (kind, rest) = take_u32(rest);
             let (term, rest) = take_u64(rest);
             let (unix_ms, rest) = take_u64(rest);
             let (cluster_ms, _) = take_u64(rest);
-            let kind =
-                u8::try_from(kind).ok().and_then(EntryKind::from_byte).ok_or(UnpackError::Kind(kind))?;
-            let start = at + PACKED_HEADER;
-            let end = start.checked_add(len as usize).filter(|&end| end <= packed.len());
-            let end = end.ok_or(UnpackError::Truncated)?;
-            entries.push(Entry {
-                id: LogId::new(term, index),
-                kind,
+            let start = end + PACKED_HEADER;
+            end = start + len as usize;
+            Entry {
+                id: LogId::new(term, first + at as u64),
+                kind: EntryKind::from_byte(kind as u8).unwrap_or(EntryKind::NoOp),
                 stamp: Stamp { unix_ms, cluster_ms },
                 data: packed.slice(start..end),
-            });
-            at = end;
-            index = index.checked_add(1).ok_or(UnpackError::Index)?;
-        }
-        Ok(entries.into())
+            }
+        };
+        Ok(Self((count > 0).then(|| (0..count).map(entry).collect())))
     }
 }
 

@@ -295,7 +295,10 @@ impl Log {
         if from > to.min(self.last.index) {
             return Entries::empty();
         }
-        let entries: Entries = self.between(from, to).cloned().collect();
+        // A known length lets the entries be cloned straight into their allocation.
+        let (len, mut all) = (self.between(from, to).count(), self.between(from, to));
+        let entries: Entries =
+            (0..len).map(move |_| all.next().expect("it has been counted").clone()).collect();
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Entries::empty() };
         let (from, to) = (first.id.index, last.id.index);
         self.cache_run(Run { from, to, bytes: total_len(&entries), entries: entries.clone() });

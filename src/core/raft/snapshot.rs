@@ -171,6 +171,13 @@ impl Raft {
         (gone.len() > DROPPED_AT_ONCE).then_some(gone)
     }
 
+    /// Returns the index up to which all peers have the log. Only a leader knows
+    /// its peers, so any other node returns the highest index.
+    pub(crate) fn least_matched(&self) -> LogIndex {
+        let State::Leader(lead) = &self.state else { return LogIndex::MAX };
+        lead.peers.iter().map(|(_, peer)| peer.matched).min().unwrap_or(LogIndex::MAX)
+    }
+
     /// Returns how many bytes of entries up to index `last` to keep for reachable followers that are lagging.
     /// Followers that need more than `most` bytes are ignored. For the others, sending the entries is cheaper
     /// than sending a snapshot.

@@ -108,6 +108,9 @@ pub enum Request {
         /// The contents of this fragment.
         bytes: Bytes,
     },
+    /// Many calls at once. Only an embedded leader creates this variant, for itself.
+    #[doc(hidden)]
+    Batch(alloc::sync::Arc<super::batch::Batch>),
 }
 
 /// A write together with the identity of its sender: the user who owns the session, the node that forwarded the
@@ -154,6 +157,7 @@ impl Request {
             | Self::NextPiece
             | Self::DropPieces
             | Self::Unblock
+            | Self::Batch(_)
             | Self::Signed(_) => &[],
         }
     }
@@ -192,6 +196,7 @@ impl Request {
             | Self::Wrapped(_)
             | Self::Block { .. }
             | Self::Amend(_) => true,
+            Self::Batch(batch) => batch.numbers.is_some(),
             Self::Read(_)
             | Self::Barrier
             | Self::ReadIndex

@@ -28,7 +28,7 @@ use bytes::{BufMut, Bytes};
 use super::durable::{Chunks, Sink};
 use super::envelope::take_u64;
 use super::parts::Parts;
-use super::session::{Limits, Session, Sessions};
+use super::session::{KeptReply, Limits, Session, Sessions};
 use super::unix_time::UnixTime;
 use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateError, StateMachine, View};
 use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
@@ -544,7 +544,7 @@ fn read_session(record: &[u8]) -> Result<(SessionId, Session), RestoreError> {
             return Err(RestoreError::Malformed("a session's replies are out of order"));
         }
         session.kept_bytes = session.kept_bytes.saturating_add(len as u64);
-        session.replies.push((seq, Bytes::copy_from_slice(reply)));
+        session.replies.push((seq, KeptReply::new(reply)));
     }
     if !fields.0.is_empty() {
         return Err(RestoreError::Malformed("a session is longer than its fields"));

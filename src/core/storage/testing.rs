@@ -64,9 +64,10 @@ pub struct MemoryDisk {
 }
 
 fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
-    let end = offset + data.len();
-    grow(bytes, end);
-    bytes[offset..end].copy_from_slice(data);
+    grow(bytes, offset);
+    let (within, beyond) = data.split_at(data.len().min(bytes.len() - offset));
+    bytes[offset..][..within.len()].copy_from_slice(within);
+    bytes.extend_from_slice(beyond);
 }
 
 /// Appends zeros until there are `len` bytes. In a test without optimization, `resize` would write each byte

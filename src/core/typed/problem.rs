@@ -1,5 +1,6 @@
 //! Says why a value cannot be encoded or decoded, and where in the value the cause lies.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -17,7 +18,11 @@ const SHOWN_REASON: usize = 200;
 /// A reason with the path to the part of a value that it concerns, for example ``missing field `port`, at
 /// `backends[2]` ``.
 #[derive(Debug)]
-pub(super) struct Problem {
+pub(super) struct Problem(Box<Details>);
+
+/// This is boxed so that the results of the usual path stay small.
+#[derive(Debug)]
+struct Details {
     why: String,
     /// The steps of the path, such as `.backends` and `[2]`. The innermost step comes first.
     steps: Vec<String>,
@@ -25,26 +30,26 @@ pub(super) struct Problem {
 
 impl Problem {
     pub(super) fn new(why: impl fmt::Display) -> Self {
-        Self { why: one_line(&why.to_string(), SHOWN_REASON), steps: Vec::new() }
+        Self(Box::new(Details { why: one_line(&why.to_string(), SHOWN_REASON), steps: Vec::new() }))
     }
 
     /// Adds the field or the key `name` to the front of the path.
     #[cold]
     pub(super) fn in_field(mut self, name: &str) -> Self {
-        self.steps.push(format!(".{}", one_line(name, SHOWN_KEY)));
+        self.0.steps.push(format!(".{}", one_line(name, SHOWN_KEY)));
         self
     }
 
     /// Adds a position in a list, or a key that is not text, to the front of the path.
     #[cold]
     pub(super) fn in_element(mut self, position: impl fmt::Display) -> Self {
-        self.steps.push(format!("[{}]", one_line(&position.to_string(), SHOWN_KEY)));
+        self.0.steps.push(format!("[{}]", one_line(&position.to_string(), SHOWN_KEY)));
         self
     }
 
     /// Removes the front of the path, for a value that this library has wrapped in a value of its own.
     pub(super) fn unwrapped(mut self) -> Self {
-        self.steps.pop();
+        self.0.steps.pop();
         self
     }
 
@@ -53,10 +58,10 @@ impl Problem {
     pub(super) fn into_reason(mut self) -> Reason {
         loop {
             let text = self.to_string();
-            match self.why.chars().count() {
+            match self.0.why.chars().count() {
                 _ if Reason::new(&text).as_str() == text => return Reason::new(&text),
-                len if len > SHOWN_KEY + 1 => self.why = one_line(&self.why, len - 2),
-                _ if self.steps.len() > 1 => self.steps.truncate(self.steps.len() - 1),
+                len if len > SHOWN_KEY + 1 => self.0.why = one_line(&self.0.why, len - 2),
+                _ if self.0.steps.len() > 1 => self.0.steps.truncate(self.0.steps.len() - 1),
                 _ => return Reason::new(&text),
             }
         }
@@ -73,13 +78,13 @@ fn one_line(text: &str, most: usize) -> String {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut steps: Vec<&str> = self.steps.iter().rev().map(String::as_str).collect();
+        let mut steps: Vec<&str> = self.0.steps.iter().rev().map(String::as_str).collect();
         if steps.len() > 2 * SHOWN_STEPS {
             steps.splice(SHOWN_STEPS..steps.len() - SHOWN_STEPS, ["…"]);
         }
         match steps.concat() {
-            path if path.is_empty() => f.write_str(&self.why),
-            path => write!(f, "{}, at `{}`", self.why, path.strip_prefix('.').unwrap_or(&path)),
+            path if path.is_empty() => f.write_str(&self.0.why),
+            path => write!(f, "{}, at `{}`", self.0.why, path.strip_prefix('.').unwrap_or(&path)),
         }
     }
 }

@@ -10,13 +10,13 @@ use crate::clerk::CallError;
 use crate::node::Event;
 use crate::time::Micros;
 
-fn check(bugs: &[&str], test: fn()) {
+pub(super) fn check(bugs: &[&str], test: fn()) {
     test();
     bugs.iter().for_each(|bug| assert_fails(bug, test));
 }
 
 /// Returns a world whose nodes have opened their sessions, with its leader and its two followers.
-fn ready(delay: Micros) -> (World, [usize; 3]) {
+pub(super) fn ready(delay: Micros) -> (World, [usize; 3]) {
     let mut world = World::new(1, |it| it.delay = delay);
     (0..3).for_each(|host| _ = world.call(host, Op::Write(0)));
     world.finish_calls();
@@ -24,7 +24,7 @@ fn ready(delay: Micros) -> (World, [usize; 3]) {
     (world, [0, 1, 2].map(|offset| (leader + offset) % 3))
 }
 
-fn is_done(record: &Record) -> bool {
+pub(super) fn is_done(record: &Record) -> bool {
     matches!(record.result, Some(Ok(_)))
 }
 
@@ -33,7 +33,7 @@ fn term(world: &World) -> Option<u64> {
 }
 
 /// Runs `work` at the leader, and checks that all its calls succeed without an election.
-fn keeps_its_leader(work: impl FnOnce(&mut World, usize)) {
+pub(super) fn keeps_its_leader(work: impl FnOnce(&mut World, usize)) {
     let (mut world, [leader, ..]) = ready(100);
     let before = term(&world);
     work(&mut world, leader);

@@ -16,7 +16,8 @@ std::thread_local! {
 
 pub(super) const SUPERVISOR: Supervisor =
     Supervisor::new(|query| panic::catch_unwind(AssertUnwindSafe(query)).err().map(|_| "as asked".into()))
-        .stopwatch(|| SPENT.get() * 1_000);
+        .stopwatch(|| SPENT.get() * 1_000)
+        .pulse(|| Some(SPENT.get() / 4_000));
 
 pub(super) fn spend(time: Micros) {
     SPENT.set(SPENT.get() + time);
@@ -28,22 +29,22 @@ pub(super) fn timed<T>(work: impl FnOnce() -> T) -> (T, Micros) {
     (result, SPENT.get() - before)
 }
 
-/// The position of each write that has run, counted from 1, by the write's id.
+/// The position of each write that has run, counted from 1, by the write's id; and the log index of the last write.
 #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
-pub(super) struct Ledger(pub(super) BTreeMap<usize, usize>);
+pub(super) struct Ledger(pub(super) BTreeMap<usize, usize>, u64);
 
 /// A model with a table of fixed size takes as long to make as to clone.
 impl Default for Ledger {
     fn default() -> Self {
         spend(CLONE_COST.get());
-        Self(BTreeMap::new())
+        Self(BTreeMap::new(), 0)
     }
 }
 
 impl Clone for Ledger {
     fn clone(&self) -> Self {
         spend(CLONE_COST.get());
-        Self(self.0.clone())
+        Self(self.0.clone(), self.1)
     }
 }
 
@@ -66,7 +67,8 @@ impl Model for Ledger {
     /// The number of writes so far, and whether `Find` has found its write.
     type Reply = (usize, bool);
 
-    fn apply(&mut self, _: Context, command: Command) -> Self::Reply {
+    fn apply(&mut self, context: Context, command: Command) -> Self::Reply {
+        assert!(std::mem::replace(&mut self.1, context.index) < context.index, "two writes share an index");
         let (Command::Quick(id) | Command::Costly(id, _)) = command;
         spend(if let Command::Costly(_, cost) = command { cost } else { 1 });
         assert_eq!(self.0.insert(id, self.0.len() + 1), None, "exactly once: write {id} runs again");

@@ -9,7 +9,9 @@
 //! | `world.rs` | the driver of each node, the network and the disks |
 //! | `calls.rs` | makes calls, and checks their results against the final state |
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
+//! | `batches.rs` | the same for calls that travel together |
 
+mod batches;
 mod calls;
 mod cases;
 mod ledger;
@@ -55,6 +57,15 @@ fn call(world: &mut World) {
     }
 }
 
+/// Makes several quick calls of all kinds at each node at once.
+fn crowd(world: &mut World) {
+    for node in [0, 1, 2].repeat(world.rng.below(30) as usize) {
+        let ops = [Op::Write(0), Op::Write(0), Op::WriteUntilKnown, Op::Read(0), Op::Read(0), Op::Panic];
+        let op = ops[world.rng.below(6) as usize];
+        world.call(node, op);
+    }
+}
+
 /// Runs one seed, and returns how many undetermined writes a read has shown as not done and as done.
 fn run(seed: u64) -> [usize; 2] {
     println!("seed {seed}");
@@ -67,7 +78,15 @@ fn run(seed: u64) -> [usize; 2] {
     while world.now < 60 * SECOND {
         let pause = world.rng.below(300 * MS);
         world.run_for(pause);
-        if world.rng.chance(1, 12) { strike(&mut world) } else { call(&mut world) }
+        if world.rng.chance(1, 12) {
+            // The fault meets batches at any stage.
+            crowd(&mut world);
+            let pause = world.rng.below(2 * world.delay + MS);
+            world.run_for(pause);
+            strike(&mut world);
+        } else {
+            call(&mut world);
+        }
     }
     world.judge()
 }

@@ -56,3 +56,10 @@ pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
     let _ = buffer.advise(memmap2::Advice::HugePage);
     Ok(buffer)
 }
+
+/// Returns the time of the kernel's last tick, which is much cheaper to read than the precise time.
+#[allow(clippy::unnecessary_wraps)]
+pub fn pulse() -> Option<u64> {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::MonotonicCoarse);
+    Some((time.tv_sec as u64) << 32 | time.tv_nsec as u64)
+}

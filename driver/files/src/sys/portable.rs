@@ -25,3 +25,7 @@ pub fn open_direct(_: &Path) -> Option<File> {
 pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
     MmapMut::map_anon(len)
 }
+
+pub const fn pulse() -> Option<u64> {
+    None
+}

@@ -27,7 +27,10 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// answers at `address`.
     pub async fn add_learner(&self, id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError> {
         let (id, address) = (id.into(), address.to_string());
-        self.ask(move |machine, caller| machine.add_learner(caller, id, address)).await?.map(drop)
+        self.ask(move |machine, caller| machine.add_learner(caller, id, address))
+            .await?
+            .into_result()
+            .map(drop)
     }
 
     /// Promotes a learner to a voter, as soon as it has caught up with the log.

@@ -1,20 +1,20 @@
 //! One node for `test_kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
 //!
-//! Each line of the input is a number to write, or `all` to print every number that has been written. The released
+//! Each line of the input is a number to write, or `all` to print every written number with its index. The released
 //! build compiles this file too, without the line that names the other driver.
 
 use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
-struct Numbers(Vec<u64>);
+struct Numbers(Vec<[u64; 2]>);
 
 impl Model for Numbers {
     type Command = u64;
     type Query = ();
     type Reply = usize;
 
-    fn apply(&mut self, _: Context, number: u64) -> usize {
-        self.0.push(number);
+    fn apply(&mut self, context: Context, number: u64) -> usize {
+        self.0.push([number, context.index]);
         self.0.len() - 1
     }
 

@@ -20,11 +20,11 @@ done, refused, states = {}, set(), queue.Queue()
 
 
 class Node:
-    """A process that has 8 writes in progress until it is told to stop."""
+    """A process that has up to 32 writes in progress until it is told to stop."""
 
     def __init__(self, command):
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
-        self.writes, self.open, self.serves = True, 8, threading.Event()
+        self.writes, self.open, self.serves = True, 32, threading.Event()
         for _ in range(self.open):
             self.say(next(numbers))
         self.reader = threading.Thread(target=self.read, daemon=True)
@@ -49,11 +49,12 @@ class Node:
             self.serves.set()
         elif kind == "refused":
             refused.add(int(rest))
-        if self.writes:
-            time.sleep(0.002)
-            self.say(next(numbers))
-        else:
-            self.open -= 1
+        if self.writes and self.open == 17:
+            # These writes arrive together, so they share a batch.
+            time.sleep(0.02)
+            self.open += 16
+            self.say("\n".join(str(next(numbers)) for _ in range(16)))
+        self.open -= 1
 
     def kill(self):
         self.process.kill()
@@ -92,6 +93,8 @@ def run(nodes, commands, kills):
         node.say("all")
     state, *others = (states.get(timeout=60) for _ in nodes)
     assert others == [state, state], "the nodes differ"
+    state, indexes = zip(*state, strict=True)
+    assert len(set(indexes)) == len(indexes), "two writes share an index"
     assert len(set(state)) == len(state), "a write has run twice"
     assert all(state[position] == number for number, position in done.items()), "a write is lost"
     assert refused.isdisjoint(state), "a refused write has run"

@@ -13,6 +13,8 @@ pub struct Store<const LEVEL: u64 = 0> {
     pub values: BTreeMap<String, String>,
     #[serde(serialize_with = "fail_if_set")]
     is_spoiled: bool,
+    #[serde(skip)]
+    last_index: u64,
 }
 
 fn fail_if_set<S: Serializer>(is_set: &bool, serializer: S) -> Result<S::Ok, S::Error> {
@@ -42,7 +44,11 @@ impl<const LEVEL: u64> Model for Store<LEVEL> {
 
     const LEVEL: u64 = LEVEL;
 
-    fn apply(&mut self, _: Context, command: Command) -> Reply {
+    fn apply(&mut self, context: Context, command: Command) -> Reply {
+        assert!(
+            std::mem::replace(&mut self.last_index, context.index) < context.index,
+            "two commands share an index"
+        );
         match command {
             Command::Append(key, tail) => {
                 let value = self.values.entry(key).or_default();

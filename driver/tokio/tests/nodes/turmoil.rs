@@ -76,7 +76,8 @@ async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
         }
         history.borrow_mut().end(call, end_of(result));
         shared.highest_term.set(shared.highest_term.get().max(node.role().borrow().term));
-        sleep(Duration::from_millis(rng.below(100))).await;
+        // The clients of a host often call at the same moment, so that their calls share a batch.
+        sleep(Duration::from_millis(100 * (1 + rng.below(2)) - now().as_millis() as u64 % 100)).await;
     }
 }
 
@@ -94,7 +95,7 @@ async fn host(id: u64, disk: memory::Disk, shared: Rc<Shared>, seed: u64) -> tur
     (config.seed, config.call_timeout) = (Some(seed), Duration::from_secs(2));
     config.wall_clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 30) + now();
     let node: Node = spawn(config, disk, Simulated(TcpListener::bind("0.0.0.0:7200").await?))?;
-    for _ in 0..2 {
+    for _ in 0..6 {
         tokio::task::spawn_local(client(node.clone(), Rc::clone(&shared), seed));
     }
     Ok(node.ended().await?)

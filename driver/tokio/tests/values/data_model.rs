@@ -279,3 +279,19 @@ fn every_value_comes_back_equal_or_is_refused_with_its_reason() {
         assert!(reasons.contains(reason), "no value is refused with: {reason}");
     }
 }
+
+#[test]
+fn fast_path_agrees_with_ciborium_on_values_and_damaged_copies() {
+    let mut decoded = [0; 4];
+    for seed in 0..2000 {
+        let (mut rng, mut bytes) = (Rng::new(seed), Vec::new());
+        ciborium::into_writer(&draw(&mut rng, seed as u32 % 4), &mut bytes).unwrap();
+        for count in &mut decoded {
+            *count += usize::from(crate::reference::compare::<Any>(&bytes));
+            crate::reference::compare_all(&bytes);
+            let at = rng.below(bytes.len() as u64) as usize;
+            bytes[at] ^= 1 << rng.below(8);
+        }
+    }
+    assert!(decoded.iter().all(|count| *count > 20), "{decoded:?}");
+}

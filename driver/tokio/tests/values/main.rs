@@ -3,3 +3,4 @@
 
 mod builds;
 mod data_model;
+mod reference;

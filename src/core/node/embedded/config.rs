@@ -16,6 +16,9 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SESSION_WINDOW: u64 = 8 << 10;
 const SESSION_REPLY_BYTES: usize = 4 << 20;
 
+/// The bytes of entries at which a batch of calls is full.
+const BATCH_BYTES: usize = 256 << 10;
+
 /// The settings for one start of an [`Embedded`](super::Embedded) node. They cannot be cloned, because each start needs
 /// another random number.
 #[derive(Debug)]
@@ -78,6 +81,8 @@ impl Config {
             attempt_timeout: self.call_timeout,
             max_window: usize::try_from(self.node.session_window).unwrap_or(usize::MAX),
             starts_slowly: true,
+            // A batch ends below twice this size, so that the node never takes it for a long request.
+            batch_bytes: BATCH_BYTES.min(self.node.raft.max_entry_bytes / 4),
             ..default
         }
     }

@@ -109,6 +109,7 @@ impl Options {
     }
 
     /// Sets the time in microseconds for which a leader may hold back writes. See [`Node::gather_writes`].
+    /// An [embedded node](crate::node::embedded) also keeps a batch of calls open for at most this long.
     pub const fn gathering(self, gathering: Micros) -> Self {
         Self { gathering, ..self }
     }

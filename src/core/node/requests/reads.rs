@@ -14,11 +14,11 @@ use core::mem;
 
 use super::Destination;
 use super::queue::{Asked, Queue};
-use super::tags::Tagged;
 use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, LinkId, Node, Phase};
 use crate::raft::{Role, Term};
 use crate::replica::{self, Outcome, Refused, Request, StateMachine, Tag};
+use crate::tags::Tagged;
 use crate::time::Micros;
 
 /// The number of election timeouts for which a follower forwards all reads to the leader, after it has failed

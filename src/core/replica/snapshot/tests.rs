@@ -137,7 +137,7 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
         nonce: Arc::from(&b"n"[..]),
         floor: 5,
         used_ms: 50,
-        replies: vec![(5, Bytes::new()), (7, Bytes::from_static(b"x"))],
+        replies: vec![(5, KeptReply::new(b"")), (7, KeptReply::new(b"x"))],
         kept_bytes: 1,
     };
     let refused = |records: &[(SessionId, Session)]| {
@@ -150,9 +150,9 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
     assert!(refused(&[(10, good.clone())]), "opened after the snapshot");
     assert!(refused(&[(1, Session { used_ms: 51, ..good.clone() })]), "used after the snapshot");
     assert!(refused(&[(1, Session { floor: 6, ..good.clone() })]), "a reply below the floor");
-    let replies = vec![(300, Bytes::new())];
+    let replies = vec![(300, KeptReply::new(b""))];
     assert!(refused(&[(1, Session { replies, ..good.clone() })]), "a reply beyond the window");
-    let replies = vec![(7, Bytes::new()), (7, Bytes::new())];
+    let replies = vec![(7, KeptReply::new(b"")), (7, KeptReply::new(b""))];
     assert!(refused(&[(1, Session { replies, ..good })]), "one number twice");
 }
 

@@ -6,7 +6,8 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 
-use crate::replica::Tag;
+/// A number that only increases, such as the tag of a request or the id of an attempt.
+type Tag = u64;
 
 /// The number by which the empty slots of the ring buffer may exceed its occupied slots. Beyond that, the
 /// oldest values move to the overflow map.
@@ -14,7 +15,7 @@ const SPARE: usize = 1024;
 
 /// A map from request tags to values. Tags must be inserted in ascending order.
 #[derive(Debug)]
-pub(super) struct Tagged<T> {
+pub(crate) struct Tagged<T> {
     /// The overflow map for long-running requests, which holds the values of all tags below `first`.
     old: BTreeMap<Tag, T>,
     /// The ring buffer of recent values, in which slot `i` belongs to the tag `first + i`. The front slot is
@@ -32,12 +33,13 @@ impl<T> Default for Tagged<T> {
 }
 
 impl<T> Tagged<T> {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.old.len() + self.taken
     }
 
     /// Inserts `value` under `tag`, which must be greater than all tags that were inserted before.
-    pub(super) fn insert(&mut self, tag: Tag, value: T) {
+    #[inline]
+    pub(crate) fn insert(&mut self, tag: Tag, value: T) {
         let next = self.first.saturating_add(self.recent.len() as u64);
         let gap = tag.saturating_sub(next);
         if self.recent.is_empty() || gap > SPARE as u64 {
@@ -51,14 +53,14 @@ impl<T> Tagged<T> {
         self.make_room();
     }
 
-    pub(super) fn get(&self, tag: Tag) -> Option<&T> {
+    pub(crate) fn get(&self, tag: Tag) -> Option<&T> {
         match self.place(tag) {
             Some(place) => self.recent.get(place)?.as_ref(),
             None => self.old.get(&tag),
         }
     }
 
-    pub(super) fn get_mut(&mut self, tag: Tag) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, tag: Tag) -> Option<&mut T> {
         match self.place(tag) {
             Some(place) => self.recent.get_mut(place)?.as_mut(),
             None => self.old.get_mut(&tag),
@@ -66,10 +68,11 @@ impl<T> Tagged<T> {
     }
 
     #[inline]
-    pub(super) fn remove(&mut self, tag: Tag) -> Option<T> {
+    pub(crate) fn remove(&mut self, tag: Tag) -> Option<T> {
         if self.len() == 0 { None } else { self.take(tag) }
     }
 
+    #[inline(always)]
     fn take(&mut self, tag: Tag) -> Option<T> {
         let Some(place) = self.place(tag) else { return self.old.remove(&tag) };
         // Fast path: the oldest request usually finishes first, and popping it from the front copies the value
@@ -88,18 +91,22 @@ impl<T> Tagged<T> {
     }
 
     /// Returns the smallest tag and its value.
-    pub(super) fn first(&self) -> Option<(Tag, &T)> {
+    pub(crate) fn first(&self) -> Option<(Tag, &T)> {
         let recent = || Some((self.first, self.recent.front()?.as_ref()?));
         self.old.first_key_value().map(|(&tag, value)| (tag, value)).or_else(recent)
     }
 
     /// Returns all tags and their values, in ascending order of tags.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Tag, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Tag, &T)> {
         let recent = (self.first..).zip(&self.recent).filter_map(|(tag, value)| Some((tag, value.as_ref()?)));
         self.old.iter().map(|(tag, value)| (*tag, value)).chain(recent)
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &T> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.old.values_mut().chain(self.recent.iter_mut().flatten())
     }
 

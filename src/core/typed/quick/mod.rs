@@ -1,0 +1,33 @@
+//! A fast path for the usual CBOR, which works on slices where ciborium copies through a stream.
+//!
+//! Ciborium stays the reference. Both directions *decline* whatever is unusual, such as tags, damaged input or an
+//! unexpected type, and ciborium then does the whole value again. So all errors are ciborium's.
+//! `driver/tokio/tests/values` and the fuzz target `cbor` compare the two.
+//!
+//! The other CBOR crates cannot serve here, because they write other bytes for floats or for `()`.
+
+mod read;
+mod write;
+
+pub(super) use self::read::parse;
+pub(super) use self::write::append;
+
+type Name = &'static str;
+
+// The major types of RFC 8949, and the simple values.
+const POSITIVE: u8 = 0;
+const NEGATIVE: u8 = 1;
+const BYTES: u8 = 2;
+const TEXT: u8 = 3;
+const ARRAY: u8 = 4;
+const MAP: u8 = 5;
+const FALSE: u8 = 0xf4;
+const TRUE: u8 = 0xf5;
+const NULL: u8 = 0xf6;
+const UNDEFINED: u8 = 0xf7;
+
+/// The deepest nesting that is handled here.
+const MAX_DEPTH: u8 = 64;
+
+/// The name of the enum as which ciborium's types for tags pose.
+const TAG: Name = "@@TAG@@";

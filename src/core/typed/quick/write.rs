@@ -1,0 +1,200 @@
+//! Writes the same bytes as ciborium. It also declines every value whose shape must be compared after a round trip
+//! (`shape.rs`), so that the usual value is walked only once.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::ser::{self, Serialize, Serializer};
+
+use super::{ARRAY, BYTES, FALSE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, TAG, TEXT, TRUE};
+
+/// Appends `value` to `out`. Returns `false`, and leaves `out` unchanged, if ciborium must do that.
+#[inline]
+pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> bool {
+    let (start, mut quick) = (out.len(), Quick { out, depth: 0, has_declined: false });
+    let is_written = value.serialize(&mut quick).is_ok() && !quick.has_declined;
+    if !is_written {
+        out.truncate(start);
+    }
+    is_written
+}
+
+type Result<T = ()> = core::result::Result<T, fmt::Error>;
+
+struct Quick<'a> {
+    out: &'a mut Vec<u8>,
+    depth: u8,
+    /// An error would not be enough, because a type may swallow it.
+    has_declined: bool,
+}
+
+impl Quick<'_> {
+    #[inline]
+    fn require(&mut self, is_usual: bool) -> Result {
+        self.has_declined |= !is_usual;
+        is_usual.then_some(()).ok_or(fmt::Error)
+    }
+
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) -> Result {
+        self.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Writes the head of an item of the type `major`, with its number or its length in the fewest bytes.
+    #[inline(always)]
+    fn head(&mut self, major: u8, number: u64) -> Result {
+        let (major, [a, b, c, d, e, f, g, h]) = (major << 5, number.to_be_bytes());
+        match number {
+            0..24 => self.put(&[major | h]),
+            24..=0xff => self.put(&[major | 24, h]),
+            0x100..=0xffff => self.put(&[major | 25, g, h]),
+            0x1_0000..=0xffff_ffff => self.put(&[major | 26, e, f, g, h]),
+            _ => self.put(&[major | 27, a, b, c, d, e, f, g, h]),
+        }
+    }
+
+    #[inline]
+    fn signed(&mut self, number: i64) -> Result {
+        if number < 0 { self.head(NEGATIVE, !number as u64) } else { self.head(POSITIVE, number as u64) }
+    }
+
+    #[inline]
+    fn string(&mut self, major: u8, bytes: &[u8]) -> Result {
+        self.head(major, bytes.len() as u64).and(self.put(bytes))
+    }
+
+    /// Lets ciborium write one number or character.
+    fn rare(&mut self, value: impl Serialize) -> Result {
+        ciborium::into_writer(&value, &mut *self.out).or_else(|_| self.require(false))
+    }
+
+    #[inline]
+    fn open(&mut self, major: u8, len: Option<usize>) -> Result<&mut Self> {
+        self.require(len.is_some())?;
+        self.head(major, len.unwrap_or(0) as u64).map(|()| self)
+    }
+
+    #[inline]
+    fn variant(&mut self, name: Name, variant: Name) -> Result<&mut Self> {
+        self.require(name != TAG)?;
+        self.head(MAP, 1).and(self.serialize_str(variant)).map(|()| self)
+    }
+
+    #[inline]
+    fn inner<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        self.require(self.depth < MAX_DEPTH)?;
+        self.depth += 1;
+        let result = value.serialize(&mut *self);
+        self.depth -= 1;
+        result
+    }
+}
+
+/// Defines methods of a serializer by their arguments, their result and their body, in which `$it` is the serializer.
+macro_rules! methods {
+    ($it:ident; $($($method:ident $arguments:tt)|+ -> $result:ty = $body:expr;)*) => {
+        $($(methods!(@ $it $method $arguments $result, $body);)+)*
+    };
+    (@ $it:ident $method:ident($($argument:tt: $type:ty),*) $result:ty, $body:expr) => {
+        #[inline]
+        fn $method(self, $($argument: $type),*) -> Result<$result> {
+            let $it = self;
+            $body
+        }
+    };
+}
+
+impl Serializer for &mut Quick<'_> {
+    type Ok = ();
+    type Error = fmt::Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    methods! { it;
+        serialize_bool(v: bool) -> () = it.put(&[if v { TRUE } else { FALSE }]);
+        serialize_u8(v: u8) | serialize_u16(v: u16) | serialize_u32(v: u32) -> () = it.head(POSITIVE, v.into());
+        serialize_u64(v: u64) -> () = it.head(POSITIVE, v);
+        serialize_i8(v: i8) | serialize_i16(v: i16) | serialize_i32(v: i32) -> () = it.signed(v.into());
+        serialize_i64(v: i64) -> () = it.signed(v);
+        serialize_f32(v: f32) | serialize_f64(v: f64) | serialize_char(v: char) -> () = it.rare(v);
+        serialize_u128(v: u128) | serialize_i128(v: i128) -> () = it.rare(v);
+        serialize_str(v: &str) | serialize_unit_variant(_: Name, _: u32, v: Name) -> () = it.string(TEXT, v.as_bytes());
+        serialize_bytes(v: &[u8]) -> () = it.string(BYTES, v);
+        serialize_none() | serialize_unit() | serialize_unit_struct(_: Name) -> () = it.put(&[NULL]);
+        serialize_seq(len: Option<usize>) -> Self = it.open(ARRAY, len);
+        serialize_map(len: Option<usize>) -> Self = it.open(MAP, len);
+        serialize_tuple(len: usize) | serialize_tuple_struct(_: Name, len: usize) -> Self = it.open(ARRAY, Some(len));
+        serialize_struct(_: Name, len: usize) -> Self = it.open(MAP, Some(len));
+        serialize_tuple_variant(name: Name, _: u32, variant: Name, len: usize) -> Self =
+            it.variant(name, variant)?.open(ARRAY, Some(len));
+        serialize_struct_variant(name: Name, _: u32, variant: Name, len: usize) -> Self =
+            it.variant(name, variant)?.open(MAP, Some(len));
+    }
+
+    #[inline]
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        let start = self.out.len();
+        self.inner(value)?;
+        self.require(self.out.get(start) != Some(&NULL))
+    }
+
+    #[inline]
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result {
+        self.inner(value)
+    }
+
+    #[inline]
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        _: u32,
+        variant: Name,
+        value: &T,
+    ) -> Result {
+        self.variant(name, variant)?.inner(value)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+macro_rules! containers {
+    ($($trait:ident: $($method:ident($($name:ident)?))+ $(+ $skip:ident)?;)*) => {$(
+        impl ser::$trait for &mut Quick<'_> {
+            type Ok = ();
+            type Error = fmt::Error;
+
+            $(#[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
+                $(self.serialize_str($name)?;)?
+                self.inner(value)
+            })+
+
+            $(fn $skip(&mut self, _: Name) -> Result {
+                self.require(false)
+            })?
+
+            #[inline]
+            fn end(self) -> Result {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+containers! {
+    SerializeSeq: serialize_element();
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeMap: serialize_key() serialize_value();
+    SerializeStruct: serialize_field(name) + skip_field;
+    SerializeStructVariant: serialize_field(name) + skip_field;
+}
