@@ -208,6 +208,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("unbatched-write-is-renumbered", Clerk, "a write whose batch has timed out is retried with a new sequence number", "embedded"),
     bug("read-overtakes-a-batch", Clerk, "a read does not wait for an abandoned write that is in a batch", "embedded"),
     bug("callers-are-not-gathered", Clerk, "the first caller that returns gets a log write of its own", "embedded"),
+    bug("follower-keeps-no-trail", Replica, "an embedded node drops the entries that `trailing_bytes` promises to keep", "embedded"),
     bug("lap-ignores-the-pulse", Replica, "many slow queries run in one step after quick ones, and cause an election", "embedded"),
     bug("measured-time-is-not-counted", Replica, "many short queries or commands run in one step, and cause an election", "embedded"),
     bug("slow-work-stays-in-the-step", Replica, "a slow command, query or clone of the state causes an election", "embedded"),

@@ -31,6 +31,7 @@ fn members_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
         [one, other].into_iter().for_each(|host| world.hosts[host].disk_free_at = world.now + 12 * SECOND);
         writes(&mut world, leader, Op::WriteUntilKnown);
         world.judge();
+        assert!(world.machine(leader).unwrap().node().status().counters.undetermined >= 20);
         assert!(world.calls.all.iter().all(is_done));
     });
 }
@@ -77,5 +78,21 @@ fn queries_that_turn_slow_within_a_batch_end_its_step() {
                 world.call(leader, Op::Read(cost));
             }
         });
+    });
+}
+
+#[test]
+fn new_leader_still_has_the_entries_that_a_lagging_follower_needs() {
+    check(&["follower-keeps-no-trail"], || {
+        let (mut world, [leader, next, lagging]) = ready(100);
+        world.crash(lagging);
+        (0..6_000).for_each(|_| _ = world.call(leader, Op::Write(0)));
+        world.finish_calls();
+        world.machine(next).unwrap().report(crate::node::Event::TakeSnapshot);
+        world.run_for(SECOND);
+        world.crash(leader);
+        world.start(lagging);
+        world.judge();
+        assert_eq!(world.machine(lagging).unwrap().node().status().counters.snapshots_installed, 0);
     });
 }

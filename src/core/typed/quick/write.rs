@@ -1,4 +1,4 @@
-//! Writes the same bytes as ciborium. It also declines every value whose shape must be compared after a round trip
+//! Writes the same bytes as ciborium. It also notices whether the value's shape must be compared after a round trip
 //! (`shape.rs`), so that the usual value is walked only once.
 
 use alloc::vec::Vec;
@@ -8,15 +8,24 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::{ARRAY, BYTES, FALSE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, TAG, TEXT, TRUE};
 
-/// Appends `value` to `out`. Returns `false`, and leaves `out` unchanged, if ciborium must do that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::typed) enum Written {
+    Plainly,
+    /// The value has a skipped field or a null within a `Some`, so it may come back as another value.
+    Ambiguously,
+    /// Nothing was written, and ciborium must do it.
+    Declined,
+}
+
+/// Appends `value` to `out`.
 #[inline]
-pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> bool {
-    let (start, mut quick) = (out.len(), Quick { out, depth: 0, has_declined: false });
-    let is_written = value.serialize(&mut quick).is_ok() && !quick.has_declined;
-    if !is_written {
+pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Written {
+    let (start, mut quick) = (out.len(), Quick { out, depth: 0, written: Written::Plainly });
+    let written = value.serialize(&mut quick).map_or(Written::Declined, |()| quick.written);
+    if written == Written::Declined {
         out.truncate(start);
     }
-    is_written
+    written
 }
 
 type Result<T = ()> = core::result::Result<T, fmt::Error>;
@@ -25,14 +34,18 @@ struct Quick<'a> {
     out: &'a mut Vec<u8>,
     depth: u8,
     /// An error would not be enough, because a type may swallow it.
-    has_declined: bool,
+    written: Written,
 }
 
 impl Quick<'_> {
     #[inline]
     fn require(&mut self, is_usual: bool) -> Result {
-        self.has_declined |= !is_usual;
-        is_usual.then_some(()).ok_or(fmt::Error)
+        is_usual.then_some(()).ok_or(fmt::Error).inspect_err(|_| self.written = Written::Declined)
+    }
+
+    fn note_ambiguity(&mut self) -> Result {
+        self.written = self.written.max(Written::Ambiguously);
+        Ok(())
     }
 
     #[inline]
@@ -141,7 +154,7 @@ impl Serializer for &mut Quick<'_> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
         let start = self.out.len();
         self.inner(value)?;
-        self.require(self.out.get(start) != Some(&NULL))
+        if self.out.get(start) == Some(&NULL) { self.note_ambiguity() } else { Ok(()) }
     }
 
     #[inline]
@@ -178,7 +191,7 @@ macro_rules! containers {
             })+
 
             $(fn $skip(&mut self, _: Name) -> Result {
-                self.require(false)
+                self.note_ambiguity()
             })?
 
             #[inline]
