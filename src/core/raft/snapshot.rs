@@ -156,7 +156,7 @@ impl Raft {
         let held = self.log.bytes();
         // Compact only when the log exceeds `keep` by an eighth, so that the cost of compaction is not paid for
         // every entry.
-        if held <= keep + keep / 8 {
+        if held <= keep.saturating_add(keep / 8) {
             return None;
         }
         let up_to = applied.min(self.writes.persisted());

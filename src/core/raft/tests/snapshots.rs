@@ -322,6 +322,7 @@ fn leader_requests_a_snapshot_if_a_follower_needs_entries_not_in_memory() {
     leader.sync();
     leader.receive(2, Message::AppendAccepted { term: 1, matched: 22 });
     let two = 2 * (PACKED_HEADER + 10);
+    assert!(leader.raft.shorten_log(22, usize::MAX).is_none());
     assert!(leader.raft.shorten_log(22, 100 * two).is_none());
     assert_eq!(leader.raft.status().first_index, 1, "it is short enough");
     leader.raft.shorten_log(22, two);
