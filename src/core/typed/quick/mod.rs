@@ -26,7 +26,7 @@ const TRUE: u8 = 0xf5;
 const NULL: u8 = 0xf6;
 const UNDEFINED: u8 = 0xf7;
 
-/// The deepest nesting that is handled here.
+/// The deepest nesting that is handled here. A deeper value goes to ciborium, which takes 256 levels.
 const MAX_DEPTH: u8 = 64;
 
 /// The name of the enum as which ciborium's types for tags pose.
