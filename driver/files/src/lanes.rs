@@ -23,6 +23,7 @@ use crate::log_lane::{LogLane, written_bytes};
 pub struct Lanes<S: StateMachine> {
     log: LogLane,
     jobs: JobLanes<S>,
+    files: Files,
     /// Whether the last `Event::DiskRoom` told the node that the disk is full.
     is_full: bool,
 }
@@ -40,7 +41,7 @@ impl<S: StateMachine> Lanes<S> {
     pub fn start(files: &Files, waker: &Waker) -> io::Result<Self> {
         let files = files.claim()?;
         let log = LogLane::start(files.clone(), waker.clone())?;
-        Ok(Self { log, jobs: JobLanes::start(&files, waker)?, is_full: false })
+        Ok(Self { log, jobs: JobLanes::start(&files, waker)?, files, is_full: false })
     }
 
     /// Queues an [`Action::Log`], [`Action::Job`] or [`Action::Discard`] on the appropriate thread. Any other
@@ -93,6 +94,18 @@ impl<S: StateMachine> Lanes<S> {
     pub fn join(self) {
         self.log.join();
         self.jobs.join();
+    }
+
+    /// Returns how long the log write in progress has taken, if that is 5 s or more.
+    pub fn stall(&self) -> Option<std::time::Duration> {
+        self.log.times().stalled()
+    }
+
+    /// Returns the times of the fsyncs and the free space, in the text format of Prometheus.
+    pub fn metrics(&self) -> String {
+        let mut page = quorate_core::node::metrics::Page::default();
+        self.log.times().write_metrics(self.files.free_bytes(), &mut page);
+        page.text
     }
 
     /// Returns the number of log fsyncs so far.

@@ -4,6 +4,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_core::node::metrics::Page;
+
 use crate::clock::Clock;
 
 /// The upper bounds of the histogram's buckets, in microseconds.
@@ -106,6 +108,21 @@ impl SyncTimes {
     /// Returns how long the log write in progress has taken so far, if that is at least `STALLED`.
     pub fn stalled(&self) -> Option<Duration> {
         self.pending().filter(|time| *time >= STALLED)
+    }
+
+    /// Writes the metrics of the disk, whose file system has `free_bytes` left.
+    pub fn write_metrics(&self, free_bytes: Option<u64>, page: &mut Page) {
+        let ((within, count), pending) = (self.histogram(), self.pending().unwrap_or_default());
+        page.family("quorate_log_sync_duration_seconds", "How long each fsync of the log took.");
+        page.histogram(&[], BOUNDS.into_iter().zip(within), count, self.total_us());
+        page.one(
+            "quorate_log_sync_pending_seconds",
+            "How long the log write in progress has taken, or 0.",
+            pending.as_secs_f64(),
+        );
+        if let Some(bytes) = free_bytes {
+            page.one("quorate_data_dir_free_bytes", "Free space for the data directory.", bytes);
+        }
     }
 
     /// Returns whether the last write to a segment bypassed the page cache.

@@ -13,6 +13,8 @@ pub(crate) struct Notices {
     pub(crate) end: Option<Result<(), Failure>>,
     /// Whether the port and the data directory are free again.
     pub(crate) is_released: bool,
+    /// Whether the node has ended because it is no member any more.
+    pub(crate) is_removed: bool,
 }
 
 /// The notices, and a channel for each future that waits for their next change.
@@ -21,7 +23,7 @@ pub(crate) struct Board(Mutex<(Notices, Vec<oneshot::Sender<()>>)>);
 
 impl Board {
     pub(crate) const fn new(role: RoleChange) -> Self {
-        Self(Mutex::new((Notices { role, end: None, is_released: false }, Vec::new())))
+        Self(Mutex::new((Notices { role, end: None, is_released: false, is_removed: false }, Vec::new())))
     }
 
     pub(crate) fn role(&self) -> RoleChange {

@@ -27,6 +27,16 @@ pub struct Config {
     /// but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
     /// See [`Node::never_found`](node::Node::never_found).
     pub may_found: bool,
+    /// Whether this node, while it leads, adds and promotes the nodes that [ask to join](Self::joining). The default is
+    /// `false`. Give all members the same value. Whoever reaches their ports can then join, so use TLS or a closed network.
+    pub admits_joiners: bool,
+    /// Whether a member whose directory is lost or damaged gets its data and its vote back from the others, instead of
+    /// halting. The default is `false`. The node must keep its address, and the others must form a majority without it.
+    /// A new founder first listens for an older cluster for 2.5 s. A state on disk does not repair itself.
+    pub self_repair: bool,
+    /// The bytes of commands and replies that are kept for [watchers](crate::Handle::watch) that lag. The default is 64
+    /// MiB. All watchers of a node share them, and each change counts about 100 bytes more.
+    pub watch_bytes: usize,
     /// How long a call is retried before it fails, for example while there is no leader. The default is 10 s.
     pub call_timeout: Duration,
     /// The time within which the node reads all its files once, and [replaces](node::Node::scrub_every) any
@@ -38,6 +48,8 @@ pub struct Config {
     /// The function that reads the wall clock, which a simulation can replace. Elapsed time always comes from
     /// the driver's clock.
     pub wall_clock: fn() -> SystemTime,
+    /// The own address and the seeds of a node that joins.
+    joining: Option<(String, Vec<String>)>,
 }
 
 impl Config {
@@ -48,13 +60,16 @@ impl Config {
     /// all of them are running. Pass the same values on later starts, although the membership is then read from
     /// the log, and turn [`may_found`](Self::may_found) off.
     ///
-    /// To add a node to a running cluster, pass the current members as `founders`, and an `id` that is not
-    /// among them. The node waits until the leader [adds it](crate::Handle::add_learner).
+    /// A node whose `id` is not among the `founders` waits until it is [added](crate::Handle::add_learner).
     pub fn new<I: Into<NodeId>, A: ToString>(id: I, founders: impl IntoIterator<Item = (I, A)>) -> Self {
         let embedded::Config { node, call_timeout, .. } = embedded::Config::new(id, founders, 0);
         Self {
             node,
             may_found: true,
+            admits_joiners: false,
+            self_repair: false,
+            watch_bytes: 64 << 20,
+            joining: None,
             call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             seed: None,
@@ -62,13 +77,41 @@ impl Config {
         }
     }
 
+    /// Returns the default settings for a node that joins a running cluster, and never founds one. The other nodes reach
+    /// it at `address`. `seeds` are the addresses of one or more members, and may include its own.
+    ///
+    /// If the members [admit it](Self::admits_joiners), the node becomes a learner, catches up and gets its vote.
+    /// [`Handle::health`](crate::Handle::health) says what it waits for. Use the same settings at every start, even if the
+    /// seeds have left since. The node halts if another member has its `id`.
+    ///
+    /// ```
+    /// # use quorate_handle::Config;
+    /// let mut config = Config::joining(4, "d:7200", ["a:7200"]);
+    /// (config.admits_joiners, config.self_repair) = (true, true);
+    /// ```
+    pub fn joining(
+        id: impl Into<NodeId>,
+        address: impl ToString,
+        seeds: impl IntoIterator<Item = impl ToString>,
+    ) -> Self {
+        let joining = Some((address.to_string(), seeds.into_iter().map(|it| it.to_string()).collect()));
+        Self { joining, may_found: false, ..Self::new::<_, &str>(id, []) }
+    }
+
     /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.
     pub(crate) fn for_one_start(self) -> io::Result<embedded::Config> {
         let mut config = embedded::Config::of_node(self.node, random()?);
         config.node.raft.seed = self.seed.unwrap_or(config.node.raft.seed);
-        config.options =
-            config.options.may_found(self.may_found).scrub_interval(self.scrub_interval.map(micros));
+        config.options = config
+            .options
+            .may_found(self.may_found)
+            .self_repair(self.self_repair)
+            .scrub_interval(self.scrub_interval.map(micros));
         config.call_timeout = micros(self.call_timeout);
-        Ok(config)
+        config.admits_joiners = self.admits_joiners;
+        Ok(match self.joining {
+            Some((address, seeds)) => config.joining(address, seeds),
+            None => config,
+        })
     }
 }

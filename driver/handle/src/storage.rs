@@ -77,6 +77,10 @@ impl<S: StateMachine> Disk<S> {
         }
     }
 
+    pub(crate) fn lanes(&self) -> Option<&Lanes<S>> {
+        if let Self::Threads(lanes) = self { Some(lanes) } else { None }
+    }
+
     pub(crate) fn collect(&mut self, node: &Node<S>, events: &mut Vec<Event<S>>) {
         if let Self::Threads(lanes) = self {
             lanes.collect(node, events);

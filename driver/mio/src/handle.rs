@@ -6,12 +6,12 @@ use std::{fmt, thread};
 
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::Status;
-use quorate_core::raft::{Change, NodeId, RoleChange};
+use quorate_core::raft::{Change, LogIndex, NodeId, RoleChange};
 use quorate_core::replica::{Outcome, SessionId, StateMachine};
 use quorate_core::typed::TypedMachine;
 use quorate_handle::driver::{Driver, Work};
 
-use crate::Failure;
+use crate::{Applied, AsyncWatch, Failure, Freshness, Health, WatchError};
 
 /// A handle whose calls are futures. Any executor can await them, because the node has its own thread and timers.
 pub type AsyncHandle<S> = quorate_handle::Handle<S, Mio>;
@@ -104,6 +104,8 @@ impl<S: TypedMachine> Handle<S> {
         fn write_until_known(command: S::Command) -> Result<S::Reply, CallError>;
         /// Runs a linearizable query.
         fn read(query: S::Query) -> Result<S::Reply, CallError>;
+        /// Runs a query on this node's own state, once that is fresh enough.
+        fn read_local(query: S::Query, freshness: Freshness) -> Result<S::Reply, CallError>;
         /// Runs a command exactly once for a remote client, which may retry it through any node.
         fn write_once(session: SessionId, seq: u64, command: S::Command) -> Result<S::Reply, CallError>;
     }
@@ -126,6 +128,15 @@ impl<S: StateMachine> Handle<S> {
         self.0.role()
     }
 
+    /// Calls `look` with a state that has every acknowledged write, and returns all later changes too. See [the details
+    /// and errors](quorate_handle::Handle::watch).
+    pub fn watch<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&S) -> T + Send + 'static,
+    ) -> Result<(T, Watch<S>), CallError> {
+        wait(self.0.watch(look)).map(|(seen, watch)| (seen, Watch(watch)))
+    }
+
     blocking! {
         /// Makes a call whose command or query is bytes.
         fn call(call: Call) -> Result<Outcome, CallError>;
@@ -137,6 +148,8 @@ impl<S: StateMachine> Handle<S> {
         fn backup[W: Write + Send + 'static](out: W) -> io::Result<W>;
         /// Writes a backup of this node's state, even without a majority.
         fn backup_local[W: Write + Send + 'static](out: W) -> io::Result<W>;
+        /// Saves a snapshot of this node's state.
+        fn snapshot() -> Result<(), CallError>;
         /// Opens a session for `write_once`.
         fn open_session() -> Result<SessionId, CallError>;
         /// Closes a session.
@@ -145,12 +158,18 @@ impl<S: StateMachine> Handle<S> {
         fn next_role(seen: RoleChange) -> Option<RoleChange>;
         /// Returns the members, the positions of their logs, and counters.
         fn status() -> Result<Status, CallError>;
+        /// Returns whether this node is ready and why not, and how stale it is.
+        fn health() -> Result<Health, CallError>;
+        /// Returns the node's metrics in the text format of Prometheus.
+        fn metrics() -> Result<String, CallError>;
         /// Returns a sentence for each lasting problem that needs an operator.
         fn warnings() -> Result<Vec<String>, CallError>;
         /// Waits until the node has stopped or failed.
         fn ended() -> Result<(), Failure>;
         /// Stops the node, and waits until its port and its data directory are released.
         fn shutdown() -> Result<(), Failure>;
+        /// Removes this node from its cluster, and stops it.
+        fn leave() -> Result<(), CallError>;
         /// Adds a member that receives the log but does not vote.
         fn add_learner(id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError>;
         /// Makes a learner a voter.
@@ -163,5 +182,25 @@ impl<S: StateMachine> Handle<S> {
         fn transfer_leadership(to: Option<NodeId>) -> Result<(), CallError>;
         /// Raises the cluster to the feature level and the formats of this build.
         fn upgrade() -> Result<(), CallError>;
+    }
+}
+
+/// The changes that a node applies, for a thread that blocks. [`AsyncWatch`] has the details.
+#[derive(Debug)]
+pub struct Watch<S>(AsyncWatch<S>);
+
+impl<S: TypedMachine> Watch<S> {
+    /// Waits for the next change.
+    ///
+    /// # Errors
+    ///
+    /// The watch has ended. Every later call returns the same error.
+    pub fn recv(&mut self) -> Result<Applied<S::Command, S::Reply>, WatchError> {
+        wait(self.0.recv())
+    }
+
+    /// Returns the index of the last change that was received, or else that of the state with which the watch began.
+    pub const fn index(&self) -> LogIndex {
+        self.0.index()
     }
 }

@@ -18,7 +18,9 @@
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | do something only on the leader | [`Handle::role`], [`Handle::next_role`] |
-//! | add or remove a node | [`Handle::add_learner`], [`Handle::promote`], [`Handle::remove`] |
+//! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
+//! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
+//! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no threads |
 //!
@@ -38,11 +40,13 @@ mod sockets;
 mod tcp;
 
 pub use event_loop::{spawn, spawn_on_disk};
-pub use handle::{AsyncHandle, Handle, Mio};
+pub use handle::{AsyncHandle, Handle, Mio, Watch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
 pub use quorate_core::clerk::CallError;
+#[doc(no_inline)]
+pub use quorate_core::node::embedded::{Freshness, Health};
 #[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
 #[doc(no_inline)]
@@ -53,5 +57,7 @@ pub use quorate_core::typed::{Database, OnDisk};
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
-pub use quorate_handle::{Config, Failure, MemoryDisk, StartError, Storage, restore};
+pub use quorate_handle::{
+    Applied, Config, Failure, MemoryDisk, StartError, Storage, Watch as AsyncWatch, WatchError, restore,
+};
 pub use tcp::Tcp;

@@ -46,7 +46,9 @@ fn documentation_lists_every_metric() {
     });
     cluster.stop();
 
-    let code = source(&in_repository("driver/src/monitor/metrics.rs"));
+    let files =
+        ["driver/src/monitor/metrics.rs", "driver/files/src/sync_times.rs", "src/core/node/metrics.rs"];
+    let code = files.map(|it| source(&in_repository(it))).concat();
     for name in code.split('"').filter(|it| it.starts_with("quorate_") || it.starts_with("process_")) {
         assert!(all.contains_key(name), "the cluster of this test must be set up so that it reports {name}");
     }

@@ -19,7 +19,9 @@
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
 //! | do something only on the leader | [`Handle::role`] |
-//! | add or remove a node | [`Handle::add_learner`], [`Handle::promote`], [`Handle::remove`] |
+//! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
+//! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
+//! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
 //! | connect nodes by TLS, QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
 //! | test your program without sockets and files | [`memory`] |
@@ -68,6 +70,8 @@ pub use quorate_core;
 #[doc(no_inline)]
 pub use quorate_core::clerk::CallError;
 #[doc(no_inline)]
+pub use quorate_core::node::embedded::{Freshness, Health};
+#[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
 #[doc(no_inline)]
 pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
@@ -77,7 +81,7 @@ pub use quorate_core::typed::{Database, OnDisk};
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
-pub use quorate_handle::{Config, Failure, StartError, Storage, restore};
+pub use quorate_handle::{Applied, Config, Failure, StartError, Storage, Watch, WatchError, restore};
 pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};
 pub use transport::{Tcp, Transport};

@@ -115,6 +115,8 @@ pub enum CallError {
     UnreadableReply(String),
     /// The query has panicked. The node goes on. Holds the panic's message.
     Panicked(String),
+    /// The snapshot that was asked for has failed. The node keeps its log, and goes on. Holds the reason.
+    NotSaved(String),
 }
 
 impl CallError {
@@ -126,6 +128,7 @@ impl CallError {
             | Self::TimedOut
             | Self::Encoding(_)
             | Self::NotUpgraded { .. }
+            | Self::NotSaved(_)
             | Self::Panicked(_) => false,
             Self::Session(SessionError::TooMany | SessionError::BeyondWindow | SessionError::RepliesFull) => {
                 false
@@ -146,6 +149,7 @@ impl fmt::Display for CallError {
                 f.write_str("not done: too many requests are in progress; call again after a pause")
             }
             Self::Panicked(message) => write!(f, "not done: the query has panicked: {message}"),
+            Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
                 f.write_str("not done: no answer came in time; are more than half of the members up?")

@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
-use crate::raft::{ChangeRefused, NodeId};
+use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, SessionError, panic_in};
 use crate::time::Micros;
 
@@ -101,15 +101,7 @@ impl<T> Clerk<T> {
                 true
             }
             Refused::Busy | Refused::Transferring | Refused::AfterRefusal => true,
-            // Retry a membership change whose refusal is temporary: a new leader has to commit an entry first,
-            // and a new learner has to connect and catch up.
-            Refused::Change(why) => matches!(
-                why,
-                ChangeRefused::TooEarly
-                    | ChangeRefused::UnderWay { .. }
-                    | ChangeRefused::NotCaughtUp { .. }
-                    | ChangeRefused::Unreachable(_)
-            ),
+            Refused::Change(why) => why.is_temporary(),
             Refused::TooLarge
             | Refused::DiskFull
             | Refused::Transfer(_)

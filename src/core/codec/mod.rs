@@ -7,6 +7,7 @@
 //! * `numbers.rs` is a fast CBOR codec for the integers of which the most frequent messages consist.
 //! * `announcement.rs` adds the versions that a build supports to the handshake.
 //! * `forward.rs` encodes client requests that are forwarded to the leader, and their outcomes.
+//! * `letter.rs` has the messages with which embedded nodes join, leave and change their cluster.
 //! * `vitals.rs` encodes the health reports of nodes.
 
 #[doc(hidden)]
@@ -14,6 +15,7 @@ pub mod announcement;
 #[doc(hidden)]
 pub mod forward;
 pub mod frame;
+pub(crate) mod letter;
 mod numbers;
 #[doc(hidden)]
 pub mod peer;

@@ -205,7 +205,12 @@ pub enum PeerMessage {
         /// The id of the sender's cluster.
         cluster: u128,
     },
+    /// A message between embedded nodes about the management of their cluster.
+    Letter(alloc::boxed::Box<super::letter::Letter>),
 }
+
+/// The lowest link level of a build that reads letters.
+pub(crate) const LETTER_LEVEL: u16 = 5;
 
 impl PeerMessage {
     /// Returns the lowest [link level](super::announcement::LINK_LEVEL) (peer protocol level) that includes
@@ -225,6 +230,7 @@ impl PeerMessage {
             | Self::Reads(_)
             | Self::Vitals(_) => 4,
             Self::Replies { .. } | Self::Claim { .. } => 5,
+            Self::Letter(_) => LETTER_LEVEL,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -276,6 +282,7 @@ impl PeerMessage {
             Self::Paused(time) => numbers(kind::PAUSED, [*time]),
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
+            Self::Letter(letter) => header(kind::LETTER, &(letter,)),
             Self::Vitals(vitals) => header(kind::VITALS, &(vitals,)),
             Self::Reads(reads) => {
                 let packed: Bytes = reads.iter().flat_map(|hash| hash.to_le_bytes()).collect();
@@ -450,7 +457,10 @@ fn behind(head: Bytes, packed: Bytes) -> Frame {
 mod tests {
 
     use super::*;
-    use crate::raft::{Configuration, Entry, EntryKind, Member, QueryId, SnapshotId, SnapshotMeta};
+    use crate::codec::letter::{Content, Letter, Order};
+    use crate::raft::{
+        Change, Configuration, Entry, EntryKind, Member, MemberChange, QueryId, SnapshotId, SnapshotMeta,
+    };
     use crate::replica::{Outcome, Request};
     use crate::rng::Rng;
 
@@ -551,6 +561,15 @@ mod tests {
             PeerMessage::ForwardReply(vec![Answered { id: 1, outcome }]),
             PeerMessage::Digest { index: 4096, digest: 1 << 127 },
             PeerMessage::Replies { after: 7, last: 4096, hash: u64::MAX },
+            PeerMessage::Letter(Box::new(Letter(Content::Order {
+                id: 1,
+                term: 2,
+                timeout: 3,
+                order: Order::Change(Change::one(MemberChange::AddLearner {
+                    id: NodeId(1),
+                    member: meta().configuration.members[&NodeId(1)].clone(),
+                })),
+            }))),
             PeerMessage::Claim { node: NodeId(1), cluster: 1 << 127 },
             PeerMessage::Promised {
                 disk: DiskId(1 << 99),

@@ -66,6 +66,7 @@ pub(super) mod kind {
     pub(in crate::codec) const TAKEOVER: u8 = 40;
     pub(in crate::codec) const REPLIES: u8 = 41;
     pub(in crate::codec) const CLAIM: u8 = 42;
+    pub(in crate::codec) const LETTER: u8 = 43;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -126,6 +127,7 @@ pub(super) enum Wire {
     Digest((u64, Halves)),
     Replies((u64, u64, u64)),
     Claim((u64, Halves)),
+    Letter((Box<super::letter::Letter>,)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
     Pong((u64,)),
@@ -229,6 +231,7 @@ impl Wire {
                 let promise = Promise { term, vote, held };
                 return Ok(PeerMessage::Promised { disk: DiskId(disk.whole()), promise });
             }
+            Self::Letter((letter,)) => return Ok(PeerMessage::Letter(letter)),
             Self::Ping((number,)) => return Ok(PeerMessage::Ping(number)),
             Self::Pong((number,)) => return Ok(PeerMessage::Pong(number)),
             Self::Stamped((term, index, unix_ms, cluster_ms)) => {
@@ -361,6 +364,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::SIGHTING => Wire::Sighting(next(&mut seq)?),
             kind::DIGEST => Wire::Digest(next(&mut seq)?),
             kind::REPLIES => Wire::Replies(next(&mut seq)?),
+            kind::LETTER => Wire::Letter(next(&mut seq)?),
             kind::CLAIM => Wire::Claim(next(&mut seq)?),
             kind::PROMISED => Wire::Promised(next(&mut seq)?),
             kind::PING => Wire::Ping(next(&mut seq)?),

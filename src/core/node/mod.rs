@@ -75,7 +75,7 @@
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | [`embedded`] | a node together with its program's calls and its connections, for a thin driver |
-//! | `vitals.rs` | health reports between nodes |
+//! | `vitals.rs`, `metrics.rs` | health reports between nodes; the text for Prometheus |
 //! | `census.rs` | lists the events, actions and options for the simulator |
 //! | `notices.rs` | throttled log lines |
 //! | [`testing`] | runs a cluster of nodes in memory |
@@ -92,6 +92,8 @@ mod fault;
 mod files;
 mod guards;
 mod lifecycle;
+#[doc(hidden)]
+pub mod metrics;
 mod network;
 mod notices;
 mod options;
@@ -221,6 +223,8 @@ pub struct Node<S: StateMachine> {
     promises: Promises,
     divergence: guards::divergence::Divergence,
     packing: Packing,
+    /// The letters that the embedded node has not read yet.
+    letters: Vec<(LinkId, crate::codec::letter::Letter)>,
 
     // State about this node's clients.
     requests: Requests,
@@ -316,6 +320,7 @@ impl<S: StateMachine> Node<S> {
             promises: Promises::default(),
             divergence: Default::default(),
             packing: Packing::default(),
+            letters: Vec::new(),
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
             tracking: None,

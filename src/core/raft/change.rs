@@ -19,7 +19,7 @@ use core::fmt;
 use super::{Configuration, ConfigurationError, LogIndex, Member, NodeId};
 
 /// A membership change, made of steps that all take effect together.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Change {
     /// The steps, in the order in which they are applied. An empty list requests the exit from a joint
     /// configuration.
@@ -34,7 +34,7 @@ pub struct Change {
 }
 
 /// A single step of a membership [`Change`].
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum MemberChange {
     /// Add a member that receives the log and has no vote (dissertation §4.2.1).
@@ -189,7 +189,7 @@ pub(super) fn left(joint: &Configuration) -> Configuration {
 }
 
 /// The reason why a membership change was refused. Nothing was appended to the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum ChangeRefused {
     /// Another change is not committed yet, or its joint configuration is still in effect. Only one change may
@@ -237,6 +237,17 @@ pub enum ChangeRefused {
         /// The number of voters needed for a majority.
         needed: usize,
     },
+}
+
+impl ChangeRefused {
+    /// Returns whether waiting may help: a new leader has to commit an entry first, and a new learner has to connect and
+    /// catch up.
+    pub(crate) const fn is_temporary(self) -> bool {
+        matches!(
+            self,
+            Self::TooEarly | Self::UnderWay { .. } | Self::NotCaughtUp { .. } | Self::Unreachable(_)
+        )
+    }
 }
 
 impl fmt::Display for ChangeRefused {

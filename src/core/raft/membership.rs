@@ -164,7 +164,7 @@ impl Configuration {
 }
 
 /// Why a configuration is invalid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum ConfigurationError {
     /// The bytes cannot be decoded as a configuration.

@@ -86,7 +86,7 @@ impl Raft {
 
     /// Validates `change`, and returns the resulting configuration. Unless the change is forced, promoted
     /// learners must have caught up, and a quorum of the new configuration must be reachable.
-    pub(super) fn check_change(&self, change: &Change) -> Result<Configuration, ChangeRefused> {
+    pub(crate) fn check_change(&self, change: &Change) -> Result<Configuration, ChangeRefused> {
         let current = self.membership.latest();
         self.check_alone(change.steps.is_empty() && !current.auto_leave)?;
         let next = change.apply(current)?;

@@ -185,6 +185,17 @@ impl Raft {
         if let State::Leader(lead) = &self.state { lead.uncommitted } else { 0 }
     }
 
+    /// Returns the time at which this node has last heard from the leader that it knows. For the leader, that is `now`.
+    pub(crate) fn leader_contact(&self, now: Micros) -> Option<Micros> {
+        let heard = self.leader.map(|_| self.sticky_until.saturating_sub(self.config.election_timeout));
+        if matches!(self.state, State::Leader(_)) { Some(now) } else { heard }
+    }
+
+    /// Returns the length of the latest snapshot's file in bytes, or 0.
+    pub(crate) fn snapshot_len(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |it| it.len)
+    }
+
     /// Returns whether this node is the leader, or has heard from its leader within one election timeout before
     /// `now`.
     pub(crate) fn hears_leader(&self, now: Micros) -> bool {

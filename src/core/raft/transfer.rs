@@ -14,7 +14,7 @@ use crate::time::Micros;
 pub type TransferId = u64;
 
 /// The reason why a leadership transfer was refused or did not complete.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum TransferFailed {
     /// This node is not the leader. Contains the leader, if known.

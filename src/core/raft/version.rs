@@ -13,7 +13,7 @@ pub const CLUSTER_VERSION: u16 = 9;
 
 /// A version of the log format and of the state machine. Describes either what a cluster's log may contain, or
 /// what a build supports.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Version {
     /// The version of Quorate's own entries, snapshots and commands, starting at 1.
@@ -143,6 +143,12 @@ impl Version {
     #[doc(hidden)]
     pub const fn has_repair(self) -> bool {
         self.cluster >= 8
+    }
+
+    /// Returns whether an embedded leader records the nodes that it removes (from version 9). Only then may nodes join by
+    /// themselves.
+    pub(crate) const fn has_bars(self) -> bool {
+        self.cluster >= 9
     }
 
     /// Returns whether typed commands and snapshots are refused for any unknown field, even within `flatten`, `tag`

@@ -174,6 +174,7 @@ impl<S: StateMachine> Replica<S> {
     /// Takes the machine out of the replica for the next task. The placeholder that is left behind has an empty
     /// application state, but the same position, sessions and catalog.
     fn lend(&mut self, command: Bytes, work: u64) -> Machine<S> {
+        self.collect_journal();
         let (digest, size, usage) = (self.digest(), self.size(), self.usage());
         let (task, since) = (self.heavy.last_task + 1, self.mono);
         self.heavy.loan =
@@ -201,7 +202,9 @@ impl<S: StateMachine> Replica<S> {
     /// for `repeat_settings`, which the caller calls once it has collected the results of the lent state.
     pub(super) fn regain(&mut self, machine: Machine<S>) -> Machine<S> {
         (self.heavy.loan, self.done.has_regained_state) = (None, true);
-        mem::replace(&mut self.machine, machine)
+        let stand_in = mem::replace(&mut self.machine, machine);
+        self.collect_journal();
+        stand_in
     }
 
     /// Repeats on the real state the changes of node-local settings that reached only its `stand_in`.

@@ -311,7 +311,7 @@ pub enum SessionError {
 }
 
 /// The reason why a request was refused. A refused request has had no effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Refused {
     /// The given node is the leader, and this node does not forward requests to it.
@@ -368,7 +368,7 @@ impl core::fmt::Display for Refused {
 }
 
 /// The reason why the cluster version cannot be upgraded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum RaiseRefused {
     /// The cluster already has this version, and its members support no higher version.

@@ -1,12 +1,15 @@
 //! Makes calls at the nodes, and checks each result: at once for linearizability, and in the end against the final
 //! state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::SECOND;
 use super::ledger::{Command, Query, spend};
-use super::world::World;
+use super::world::{Machine, World};
 use crate::clerk::{Call, CallError};
+use crate::node::embedded::Freshness;
 use crate::replica::{Outcome, Refused};
 use crate::time::Micros;
 use crate::typed::{decode_reply, encode_checked};
@@ -20,6 +23,8 @@ pub(super) enum Op {
     /// A read that must show the final outcome of the write with this id.
     Find(usize),
     Panic,
+    /// A local read of a state that has at most this age.
+    Recent(Micros),
 }
 
 #[derive(Debug)]
@@ -37,12 +42,31 @@ pub(super) struct Calls {
     /// All calls, by their id.
     pub(super) all: Vec<Record>,
     open: usize,
-    seen: usize,
+    /// The most writes that any caller has seen, by the time at which that number grew.
+    seen: BTreeMap<Micros, usize>,
+    /// The results of the calls that change the cluster. Their tags begin at `FIRST_ORDER`.
+    pub(super) orders: Vec<Option<Result<Outcome, CallError>>>,
     /// Has one more reference for each inspection that is in progress.
     inspections: Arc<()>,
 }
 
+const FIRST_ORDER: usize = 1 << 30;
+
+impl Calls {
+    fn seen_at(&self, time: Micros) -> usize {
+        self.seen.range(..=time).next_back().map_or(0, |it| *it.1)
+    }
+}
+
 impl World {
+    /// Begins a call that changes the cluster, and returns its position among the `orders`.
+    pub(super) fn order(&mut self, host: usize, begin: impl FnOnce(&mut Machine, usize)) -> usize {
+        let at = self.calls.orders.len();
+        let begun = self.machine(host).map(|it| begin(it, FIRST_ORDER + at));
+        self.calls.orders.push(begun.is_none().then_some(Err(CallError::Refused(Refused::Stopping))));
+        at
+    }
+
     /// Begins a call at `host`, and returns its id.
     pub(super) fn call(&mut self, host: usize, op: Op) -> usize {
         let id = self.calls.all.len();
@@ -52,13 +76,19 @@ impl World {
             Op::WriteUntilKnown => encode_checked(&Command::Quick(id)).map(Call::WriteUntilKnown),
             Op::Read(cost) => encode_checked(&Query::Count(cost)).map(Call::Read),
             Op::Find(write) => encode_checked(&Query::Find(write)).map(Call::Read),
+            Op::Recent(_) => encode_checked(&Query::Count(0)).map(Call::Read),
             Op::Panic => encode_checked(&Query::Panic).map(Call::Read),
         };
-        self.calls.all.push(Record { op, began: self.now, took: 0, floor: self.calls.seen, result: None });
+        let floor =
+            self.calls.seen_at(self.now.saturating_sub(if let Op::Recent(age) = op { age } else { 0 }));
+        self.calls.all.push(Record { op, began: self.now, took: 0, floor, result: None });
         self.calls.open += 1;
-        match self.machine(host) {
-            Some(machine) => machine.call(id, call.expect("it can be encoded")),
-            None => self.end_call(host, id, Err(CallError::Refused(Refused::Stopping)), true),
+        match (self.machine(host), op, call.expect("it can be encoded")) {
+            (Some(machine), Op::Recent(age), Call::Read(query)) => {
+                machine.read_local(id, query, Freshness::MaxAge(Duration::from_micros(age)));
+            }
+            (Some(machine), _, call) => machine.call(id, call),
+            (None, ..) => self.end_call(host, id, Err(CallError::Refused(Refused::Stopping)), true),
         }
         id
     }
@@ -82,6 +112,10 @@ impl World {
         result: Result<Outcome, CallError>,
         is_ending: bool,
     ) {
+        if let Some(at) = id.checked_sub(FIRST_ORDER) {
+            println!("{} ms, host {host}: order {at} ends with {result:?}", self.now / super::MS);
+            return assert!(self.calls.orders[at].replace(result).is_none(), "order {at} ends twice");
+        }
         let (record, result) = (&mut self.calls.all[id], result.and_then(decode_reply));
         assert!(record.result.replace(result.clone()).is_none(), "call {id} ends twice");
         (record.took, self.calls.open) = (self.now - record.began, self.calls.open - 1);
@@ -90,7 +124,7 @@ impl World {
             Ok((count, _)) => {
                 let own = usize::from(matches!(record.op, Op::Write(_) | Op::WriteUntilKnown));
                 assert!(count >= record.floor + own && record.op != Op::Panic, "linearizability: {record:?}");
-                self.calls.seen = self.calls.seen.max(count);
+                self.calls.seen.insert(self.now, self.calls.seen_at(self.now).max(count));
             }
             Err(CallError::Panicked(_)) => assert_eq!(record.op, Op::Panic),
             Err(error) if error.may_have_run() && !is_ending => {
@@ -114,17 +148,23 @@ impl World {
             self.run_for(2 * SECOND);
             (0..3).for_each(|host| self.start(host));
         }
+        self.judge_members(&[0, 1, 2])
+    }
+
+    /// The same for a cluster without faults, of which `hosts` are the members.
+    pub(super) fn judge_members(&mut self, hosts: &[usize]) -> [usize; 2] {
         self.finish_calls();
         self.run_for(5 * SECOND);
-        for op in [Op::Read(0), Op::Write(0), Op::Read(0)] {
-            let ids = [0, 1, 2].map(|host| self.call(host, op));
+        for op in [Op::Read(0), Op::Write(0), Op::Read(0), Op::Recent(0)] {
+            let ids = Vec::from_iter(hosts.iter().map(|host| self.call(*host, op)));
             self.finish_calls();
-            let records = ids.map(|id| &self.calls.all[id]);
+            let records = Vec::from_iter(ids.iter().map(|id| &self.calls.all[*id]));
             assert!(records.iter().all(|it| matches!(it.result, Some(Ok(_)))), "liveness: {records:?}");
         }
         self.run_for(3 * SECOND);
-        let states = Vec::from_iter(self.nodes().filter_map(|node| Some(&node.replica()?.state().0)));
-        assert!(states == [states[0]; 3], "the states differ");
+        hosts.iter().for_each(|host| _ = self.hosts[*host].judge_watchers());
+        let states = Vec::from_iter(hosts.iter().map(|host| self.hosts[*host].state()));
+        assert!(states.iter().all(|it| *it == states[0]), "the states differ");
         let mut shown = [0; 2];
         for (id, record) in self.calls.all.iter().enumerate() {
             match (record.op, record.result.as_ref().expect("it has ended")) {

@@ -1,4 +1,4 @@
-//! Simulates three embedded nodes as their drivers run them: with the default settings, with bytes on their links, and
+//! Simulates embedded nodes as their drivers run them: with the default settings, with bytes on their links, and
 //! with a user's state whose code takes time. A node does nothing else while its step runs, so slow code causes
 //! elections here as it does on a real thread.
 //!
@@ -10,11 +10,15 @@
 //! | `calls.rs` | makes calls, and checks their results against the final state |
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
 //! | `batches.rs` | the same for calls that travel together |
+//! | `watchers.rs` | copies of the state that follow its changes, and local reads |
+//! | `members/` | clusters that grow, shrink and repair themselves |
 
 mod batches;
 mod calls;
 mod cases;
 mod ledger;
+mod members;
+mod watchers;
 mod world;
 
 use self::calls::Op;
@@ -25,24 +29,27 @@ const MS: Micros = 1_000;
 const SECOND: Micros = 1_000 * MS;
 
 fn strike(world: &mut World) {
-    let (node, longest) = (world.rng.below(3) as usize, [SECOND, 20 * SECOND][world.rng.below(2) as usize]);
+    let (node, longest) = (world.any_host(), [SECOND, 20 * SECOND][world.rng.below(2) as usize]);
     let until = world.now + world.rng.below(longest);
     match world.rng.below(9) {
         0 => world.crash(node),
         1 => world.machine(node).into_iter().for_each(|it| it.stop()),
         2 => world.hosts[node].cut_until = until,
-        3 => [node, (node + 1) % 3]
+        3 => [node, (node + 1) % world.hosts.len()]
             .into_iter()
             .for_each(|it| world.hosts[it].disk_free_at = until.max(world.hosts[it].disk_free_at)),
         4 => world.garble(node),
         5 => world.machine(node).into_iter().for_each(|it| it.report(crate::node::Event::TakeSnapshot)),
-        _ => (0..3).for_each(|it| world.start(it)),
+        _ => (0..world.hosts.len()).for_each(|it| world.start(it)),
     }
 }
 
 fn call(world: &mut World) {
-    let (node, cost) = (world.rng.below(3) as usize, world.rng.below(300 * MS) >> world.rng.below(24));
-    match world.rng.below(12) {
+    let (node, cost) = (world.any_host(), world.rng.below(300 * MS) >> world.rng.below(24));
+    match world.rng.below(15) {
+        12 => world.hosts[node].watch(),
+        13 => world.hosts[node].watchers.read(),
+        14 => _ = world.call(node, Op::Recent(10 * cost)),
         0 => _ = world.call(node, Op::WriteUntilKnown),
         1 => _ = world.call(node, Op::Panic),
         2 => world.inspect(node, cost),

@@ -1,4 +1,5 @@
-//! The driver of each embedded node, with the network and the disks. Hosts are numbered from 0, and node ids from 1.
+//! The driver of each embedded node, with the network and the disks. Hosts are numbered from 0. Their
+//! addresses count from 1, and so do their node ids unless a `Plan` says otherwise.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +7,34 @@ use bytes::Bytes;
 
 use super::calls::Calls;
 use super::ledger::{CLONE_COST, Ledger, SUPERVISOR, timed};
+use super::members::Plan;
+use super::watchers::Watchers;
 use super::{MS, SECOND};
 use crate::node::embedded::{Action, Config, Embedded};
 use crate::node::{self, Event, LinkId};
+use crate::raft::Configuration;
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
 use crate::time::{Micros, Now};
 use crate::typed::Typed;
 
 type State = Typed<Ledger>;
-type Machine = Embedded<State, usize>;
+pub(super) type Machine = Embedded<State, usize>;
 
 /// The time that a step takes without the user's code.
 const STEP: Micros = 50;
 
 #[derive(Default)]
 pub(super) struct Host {
-    machine: Option<Machine>,
+    pub(super) machine: Option<Machine>,
     /// The number of processes that have ended here.
     life: u64,
-    disk: MemoryDisk,
+    pub(super) disk: MemoryDisk,
+    /// `None` for one of three founders, which must never halt.
+    pub(super) plan: Option<Plan>,
+    /// The fault with which the last process has halted.
+    pub(super) fault: Option<node::Fault>,
+    pub(super) watchers: Watchers,
     /// The other end of each link, and the time at which the last bytes arrive there.
     links: BTreeMap<LinkId, (End, Micros)>,
     busy_until: Micros,
@@ -52,8 +61,10 @@ enum Happening {
 pub(super) struct World {
     pub(super) now: Micros,
     pub(super) rng: Rng,
-    pub(super) hosts: [Host; 3],
+    pub(super) hosts: Vec<Host>,
     pub(super) calls: Calls,
+    /// The highest index that any node has committed, with the membership there.
+    pub(super) committed: (u64, Configuration),
     /// The time that bytes take in one direction.
     pub(super) delay: Micros,
     /// The time that the lookup of a name takes.
@@ -70,13 +81,26 @@ pub(super) struct World {
 impl World {
     /// Returns a world whose cluster has formed.
     pub(super) fn new(seed: u64, set_up: impl FnOnce(&mut Self)) -> Self {
-        let (now, hosts, calls, lookup, silent_attempts, has_small_files, queue, serial) = Default::default();
+        let hosts = (0..3).map(|_| Host::default()).collect();
+        let (now, calls, committed, lookup, silent_attempts, has_small_files, queue, serial) =
+            Default::default();
         let (rng, delay) = (Rng::new(seed), 100);
-        let mut world =
-            Self { now, rng, hosts, calls, delay, lookup, silent_attempts, has_small_files, queue, serial };
+        let mut world = Self {
+            now,
+            rng,
+            hosts,
+            calls,
+            committed,
+            delay,
+            lookup,
+            silent_attempts,
+            has_small_files,
+            queue,
+            serial,
+        };
         CLONE_COST.set(0);
         set_up(&mut world);
-        (0..3).for_each(|host| world.start(host));
+        (0..world.hosts.len()).for_each(|host| world.start(host));
         world.run_until(|it| it.nodes().all(|node| node.leader().is_some()));
         world.run_for(SECOND);
         world
@@ -84,6 +108,10 @@ impl World {
 
     pub(super) fn machine(&mut self, host: usize) -> Option<&mut Machine> {
         self.hosts[host].machine.as_mut()
+    }
+
+    pub(super) fn any_host(&mut self) -> usize {
+        self.rng.below(self.hosts.len() as u64) as usize
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &node::Node<State>> {
@@ -97,8 +125,9 @@ impl World {
     /// Starts the node of `host`, unless it runs.
     pub(super) fn start(&mut self, host: usize) {
         let random = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
+        let founder = || Config::new(host as u64 + 1, (1..=3).map(|id| (id, id)), random);
         let (mut config, now) =
-            (Config::new(host as u64 + 1, (1..=3).map(|id| (id, id)), random), self.clock());
+            (self.hosts[host].plan.as_ref().map_or_else(founder, |it| it.config(random)), self.clock());
         // Longer segments would only add the time for zeroing them.
         config.node.segment_bytes = 256 << 10;
         if self.has_small_files {
@@ -116,6 +145,7 @@ impl World {
         machine.abort(&mut ends);
         ends.extend(self.hosts[host].links.keys().map(|link| Action::Close(*link)));
         ends.into_iter().for_each(|action| self.perform(host, action, true));
+        self.hosts[host].watchers.end();
         self.hosts[host].life += 1;
         self.hosts[host].disk.crash(&mut self.rng);
     }
@@ -140,7 +170,7 @@ impl World {
         let end = self.now + time;
         while self.now < end {
             let due = |host: &Host| Some(host.machine.as_ref()?.deadline()?.max(host.busy_until));
-            let step = (0..3).filter_map(|host| Some((due(&self.hosts[host])?, host))).min();
+            let step = (0..self.hosts.len()).filter_map(|host| Some((due(&self.hosts[host])?, host))).min();
             let next = self.queue.keys().next().map_or(end, |key| key.0.min(end));
             self.now = self.now.max(step.map_or(next, |(at, _)| at.min(next)));
             if let Some(first) = self.queue.first_entry().filter(|it| it.key().0 <= self.now) {
@@ -161,10 +191,16 @@ impl World {
 
     fn step(&mut self, host: usize) {
         let now = self.clock();
-        let Some(machine) = self.machine(host) else { return };
+        let Some(machine) = &mut self.hosts[host].machine else { return };
         machine.wake();
         let (actions, time) = timed(|| machine.step(now));
-        let is_ending = machine.node().status().phase == node::Phase::Stopping;
+        let is_ending = matches!(machine.node().status().phase, node::Phase::Stopping | node::Phase::Halted);
+        if let Some(raft) = machine.node().replica().map(|it| it.raft())
+            && let commit = raft.status().commit
+            && commit > self.committed.0
+        {
+            self.committed = (commit, raft.configurations(commit).next().expect("a membership").clone());
+        }
         self.hosts[host].busy_until = self.now + STEP + time;
         actions.into_iter().for_each(|action| self.perform(host, action, is_ending));
     }
@@ -185,18 +221,21 @@ impl World {
                 self.schedule(busy_until + time, host, life, Happening::Report(Event::TaskDone(done)));
             }
             Action::Connect { .. } if self.silent_attempts > 0 => self.silent_attempts -= 1,
-            Action::Connect { link, peer, .. } => {
-                let peer = peer.0 as usize - 1;
+            Action::Connect { link, address, .. } => {
+                let peer = address.parse::<usize>().expect("an address") - 1;
                 let at = self.arrival(host, peer) + self.lookup + self.delay;
                 self.schedule(at, host, life, Happening::Connect(link, peer));
             }
+            Action::Changed(changes) => self.hosts[host].publish(changes),
+            Action::Note(text) | Action::Warn(text) => println!("{} ms, host {host}: {text}", self.now / MS),
             Action::Write { link, .. } => self.write(host, link),
             Action::Close(link) => {
                 self.send(host, link, Bytes::new());
                 self.hosts[host].links.remove(&link);
             }
             Action::Ended(end) => {
-                assert_eq!(end, Ok(()), "host {host} has halted");
+                assert!(end.is_ok() || self.hosts[host].plan.is_some(), "host {host} has halted: {end:?}");
+                self.hosts[host].fault = end.err();
                 self.crash(host);
             }
             _ => {}

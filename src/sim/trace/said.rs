@@ -113,6 +113,7 @@ impl Said {
             }
             PeerMessage::Replies { .. }
             | PeerMessage::Claim { .. }
+            | PeerMessage::Letter(_)
             | PeerMessage::Subscribers(_)
             | PeerMessage::Reads(_)
             | PeerMessage::Vitals(_) => (Kind::Unknown, Vec::new()),

@@ -2,13 +2,16 @@
 
 use quorate_core::clerk::CallError;
 use quorate_core::node::Status;
+use quorate_core::node::embedded::Health;
 use quorate_core::raft::{NodeId, RoleChange};
 use quorate_core::replica::StateMachine;
+use quorate_files::Lanes;
 
 use super::Handle;
 use crate::Failure;
 use crate::board::Notices;
 use crate::driver::{Driver, Machine};
+use crate::mailbox::Request;
 
 /// Methods for monitoring and stopping the node.
 impl<S: StateMachine, D: Driver> Handle<S, D> {
@@ -45,15 +48,46 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.ask(|machine, sender| drop(sender.send(machine.node().status()))).await
     }
 
-    /// Returns a sentence for each lasting problem of this node that needs an operator: a state that cannot be saved,
-    /// a peer whose state or replies differ, and settings that could found a second cluster. Show them wherever your
-    /// program shows its [`status`](Self::status).
+    /// Returns whether this node should get requests and why not, how stale it is, and its lasting problems. This asks no
+    /// other node, so it suits a readiness probe.
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped.
+    pub async fn health(&self) -> Result<Health, CallError> {
+        self.report(health).await
+    }
+
+    /// Returns the node's metrics in the text format of Prometheus. They have the server's names, so its alerts apply.
+    ///
+    /// # Errors
+    ///
+    /// The node has stopped.
+    pub async fn metrics(&self) -> Result<String, CallError> {
+        self.report(|machine, lanes| {
+            machine.metrics(&health(machine, lanes)) + &lanes.map(Lanes::metrics).unwrap_or_default()
+        })
+        .await
+    }
+
+    /// Returns the [`warnings`](Health::warnings) of the node's health: a state that cannot be saved, a peer whose state or
+    /// replies differ, and settings that could found a second cluster.
     ///
     /// # Errors
     ///
     /// The node has stopped.
     pub async fn warnings(&self) -> Result<Vec<String>, CallError> {
-        self.ask(|machine, sender| drop(sender.send(machine.node().warnings()))).await
+        Ok(self.health().await?.warnings)
+    }
+
+    async fn report<T: Send + 'static>(
+        &self,
+        read: fn(&Machine<S>, Option<&Lanes<S>>) -> T,
+    ) -> Result<T, CallError> {
+        self.send(|sender| {
+            Request::Report(Box::new(move |machine, lanes| drop(sender.send(read(machine, lanes)))))
+        })
+        .await
     }
 
     /// Waits until the node has stopped. A server should await this alongside its listener, and exit when it
@@ -80,4 +114,12 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.0.node.mailbox.tell(Machine::stop);
         self.0.node.board.wait_for(|it| it.end.clone().filter(|_| it.is_released)).await
     }
+}
+
+fn health<S: StateMachine>(machine: &Machine<S>, lanes: Option<&Lanes<S>>) -> Health {
+    let (mut health, stall) = (machine.health(), lanes.and_then(Lanes::stall));
+    health.not_ready = stall
+        .map(|it| format!("a write to its disk has taken {} s so far", it.as_secs()))
+        .or(health.not_ready);
+    health
 }

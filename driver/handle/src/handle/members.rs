@@ -11,20 +11,38 @@ use crate::driver::Driver;
 
 /// Methods for changing the cluster's membership, leader and version.
 ///
-/// Only the leader accepts these calls. On any other node they fail with [`Refused::NotLeader`], which names
-/// the leader. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the change
-/// was made.
+/// Any member takes these calls. They fail with [`Refused::NotLeader`] only if the leader runs release 0.1.7, or if
+/// forwarding is turned off. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the
+/// change was made.
 impl<S: StateMachine, D: Driver> Handle<S, D> {
+    /// Removes this node from its cluster, stops it, and waits until its port and its directory are released. Other calls
+    /// are refused meanwhile, and those in progress get two election timeouts to finish.
+    ///
+    /// After a crash or an error, call this again. It also succeeds if the node has left or was removed before. The old
+    /// directory never joins again, but a node with the same id and an empty directory can.
+    ///
+    /// # Errors
+    ///
+    /// This is the last voter, the others would have no majority, or no leader was reached within the timeout. A cluster
+    /// of release 0.1.7 needs an [`upgrade`](Self::upgrade) first. The node goes on serving after an error.
+    pub async fn leave(&self) -> Result<(), CallError> {
+        let result = self.ask(|machine, caller| machine.leave(caller)).await.and_then(|it| it.into_result());
+        let board = &self.0.node.board;
+        if result.is_err() && !board.wait_for(|it| Some(it.is_removed)).await {
+            return result.map(drop);
+        }
+        board.wait_for(|it| it.is_released.then_some(Ok(()))).await
+    }
+
     /// Adds a learner: a member that receives the log but does not vote. Use [`promote`](Self::promote) to make
     /// it a voter.
     ///
-    /// Start the new node first, with an empty directory: see [`Config::new`](crate::Config::new). `address` is
+    /// Start the new node first, with an empty directory: see [`Config::joining`](crate::Config::joining). `address` is
     /// where the other nodes' transports can reach it.
     ///
     /// # Errors
     ///
-    /// The id is already a member, the new node has not connected to this node within the timeout, or nothing
-    /// answers at `address`.
+    /// The id is already a member, or the new node does not answer the leader at `address` within the timeout.
     pub async fn add_learner(&self, id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError> {
         let (id, address) = (id.into(), address.to_string());
         self.ask(move |machine, caller| machine.add_learner(caller, id, address))
@@ -44,6 +62,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     }
 
     /// Removes a member, which may be the leader itself. The removed node halts when it learns of its removal.
+    /// Its id does not join by itself again, even with an empty directory, but can be [added](Self::add_learner).
     ///
     /// # Errors
     ///
@@ -66,7 +85,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// # Errors
     ///
-    /// The target is not a voter, or did not take over in time. This node then remains the leader.
+    /// The target is not a voter, or did not take over in time. The leader then stays.
     pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<(), CallError> {
         self.call(Call::Other(Request::Transfer(to))).await.map(drop)
     }

@@ -121,11 +121,10 @@ async fn membership_changes_replace_the_leader_with_a_new_node() {
     assert_eq!(old.add_learner(4, 4).await, change(ChangeRefused::Unreachable(NodeId(4))));
 
     let new = site.start::<0>(4);
-    assert_eq!(follower.add_learner(4, 4).await, Err(CallError::Refused(Refused::NotLeader(old.id()))));
     assert_eq!(old.add_learner(4, "nowhere").await, change(ChangeRefused::Unreachable(NodeId(4))));
-    old.add_learner(4, 4).await.unwrap();
+    follower.add_learner(4, 4).await.unwrap();
     assert_eq!(old.add_learner(4, 4).await, change(ChangeRefused::AlreadyMember(NodeId(4))));
-    old.promote(4).await.unwrap();
+    follower.promote(4).await.unwrap();
     old.transfer_leadership(Some(new.id())).await.unwrap();
     new.remove(old.id()).await.unwrap();
 

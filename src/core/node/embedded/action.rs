@@ -2,13 +2,14 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 #[cfg(doc)]
 use super::Embedded;
 use crate::clerk::CallError;
 use crate::node::{self, Fault, LinkId};
 use crate::raft::NodeId;
-use crate::replica::{Outcome, StateMachine, Task};
+use crate::replica::{Journaled, Outcome, StateMachine, Task};
 
 /// An output of a [step](Embedded::step). The driver never waits for an action to complete, and needs no timeout.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ pub enum Action<S: StateMachine, T = u64> {
     Connect {
         /// The id of the new link.
         link: LinkId,
-        /// The node to connect to.
+        /// The node to connect to, or 0 for a seed, whose id is unknown.
         peer: NodeId,
         /// The address from the settings or from the membership.
         address: String,
@@ -51,6 +52,8 @@ pub enum Action<S: StateMachine, T = u64> {
     },
     /// Drop the socket of this link, or the attempt to open it. The machine has forgotten the link.
     Close(LinkId),
+    /// The state has changed in these ways, in this order. This comes only after [`watch`](Embedded::watch).
+    Changed(Vec<Journaled>),
     /// Write an informational line to the operator's log.
     Note(String),
     /// Write a warning to the operator's log.

@@ -1,10 +1,13 @@
 //! The settings of an embedded node.
 
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
 
+use super::members::Joining;
 use crate::clerk;
 use crate::node::{self, Addresses, Options};
-use crate::raft::{ConfigError, DiskId, NodeId};
+use crate::raft::{ConfigError, DiskId, MAX_ADDRESS, NodeId};
 use crate::time::Micros;
 
 /// The length of a log segment, in bytes. It is smaller than the server's, because even an empty node keeps about three
@@ -30,6 +33,9 @@ pub struct Config {
     pub options: Options,
     /// How long a call is retried before it fails, in microseconds. The default is 10 s.
     pub call_timeout: Micros,
+    /// Whether this node, while it leads, adds and promotes the nodes that [ask for it](Self::joining). Off by default.
+    pub admits_joiners: bool,
+    pub(super) joining: Option<Joining>,
     nonce: u128,
 }
 
@@ -60,12 +66,44 @@ impl Config {
     /// their `raft.seed`.
     pub fn of_node(mut node: node::Config, random: u128) -> Self {
         (node.fresh_disk, node.raft.seed) = (DiskId(random), random as u64);
-        Self { node, options: Options::embedded(), call_timeout: 10_000_000, nonce: random }
+        Self {
+            node,
+            options: Options::embedded(),
+            call_timeout: 10_000_000,
+            admits_joiners: false,
+            joining: None,
+            nonce: random,
+        }
+    }
+
+    /// Makes the node join an existing cluster as a voter, in place of founding a cluster. The others reach it at
+    /// `address`, and `seeds` are the addresses of any members.
+    #[must_use]
+    pub fn joining(mut self, address: String, seeds: Vec<String>) -> Self {
+        self.node.founders.clear();
+        Self { joining: Some(Joining { address, seeds }), ..self }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let node::Config { founders, raft, .. } = &self.node;
-        if founders.is_empty() || raft.id.0 == 0 || founders.contains_key(&NodeId(0)) {
+        if let Some(Joining { address, seeds }) = &self.joining {
+            if seeds.is_empty() || !founders.is_empty() {
+                return Err(ConfigError(
+                    "a node that joins needs the address of a member as its seed, and no founders",
+                ));
+            } else if !(1..=MAX_ADDRESS).contains(&address.len())
+                || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified() || it.port() == 0)
+            {
+                return Err(ConfigError(
+                    "a node that joins needs the address at which the others reach it, with at most 255 bytes; 0.0.0.0 and \
+                     port 0 serve only for binding",
+                ));
+            }
+        }
+        if (founders.is_empty() && self.joining.is_none())
+            || raft.id.0 == 0
+            || founders.contains_key(&NodeId(0))
+        {
             return Err(ConfigError("a cluster needs founders, and the ids of nodes count from 1"));
         }
         Ok(())

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use super::{Action, Embedded};
 use crate::node::{Event, LinkId};
-use crate::raft::NodeId;
+use crate::raft::{MAX_MEMBERS, NodeId};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
@@ -20,7 +20,7 @@ use crate::time::Micros;
 pub(super) const PATIENCE: Micros = 1_000_000;
 
 /// The time after which an attempt is given up.
-const LIFETIME: Micros = 20_000_000;
+pub(super) const LIFETIME: Micros = 20_000_000;
 
 /// The time for which a late connection waits for the next dial. The peer closes a silent connection after 3 s.
 const SHELF_LIFE: Micros = 2_500_000;
@@ -71,7 +71,7 @@ impl Dials {
         why: &str,
     ) -> Option<Action<S, T>> {
         self.warned.retain(|_, at| now < at.saturating_add(WARNING_INTERVAL));
-        if self.warned.contains_key(&peer) {
+        if self.warned.contains_key(&peer) || self.warned.len() > MAX_MEMBERS {
             return None;
         }
         self.warned.insert(peer, now);
@@ -84,7 +84,7 @@ impl Dials {
 
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Begins an attempt, and returns the action that carries it out.
-    pub(super) fn attempt(&mut self, peer: NodeId, address: String) -> Action<S, T> {
+    fn attempt(&mut self, peer: NodeId, address: String) -> Action<S, T> {
         let lifetime = if planted!("slow-connection-is-given-up") { 3 * PATIENCE } else { LIFETIME };
         let (link, until) = (self.links.next_id(), Some(self.now.mono.saturating_add(lifetime)));
         self.dials.attempts.push(Attempt {
@@ -102,7 +102,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
             return self.early.push(Action::Close(link));
         };
         (attempt.until, attempt.is_connected, self.is_stirred) = (None, true, true);
-        self.learners.iter_mut().for_each(|it| it.note_attempt(attempt.peer, &attempt.address, true));
         self.serve_dials();
     }
 
@@ -110,7 +109,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let Some(at) = self.dials.attempts.iter().position(|it| it.link == link) else { return };
         let attempt = self.dials.attempts.remove(at);
         self.early.push(Action::Close(link));
-        self.learners.iter_mut().for_each(|it| it.note_attempt(attempt.peer, &attempt.address, false));
         if self.dials.awaits(&attempt) {
             self.fail_dial(attempt.peer, why);
         }

@@ -95,7 +95,7 @@ impl Links {
     }
 
     /// Forgets the link `id`, and tells the node if that knows the link. Returns the action that drops the socket.
-    fn end<S: StateMachine, T>(
+    pub(super) fn end<S: StateMachine, T>(
         &mut self,
         id: LinkId,
         error: Option<FrameError>,
@@ -164,12 +164,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
         match self.links.all.get(&link).map(|it| it.stage) {
             Some(Stage::Accepted(_)) => self.events.push(self.links.open(link, None)),
             Some(Stage::Open | Stage::Closing(_)) => {}
+            None if self.probe_connected(link) => {}
             None => self.attempt_succeeded(link),
         }
     }
 
     /// Reports that a link has ended or could not be opened, for the reason `why`. An [`Action::Close`] follows.
     pub fn closed(&mut self, link: LinkId, why: impl fmt::Display) {
+        self.probe_closed(link, &why);
         match self.links.all.get(&link).map(|it| it.stage) {
             Some(Stage::Accepted(_)) => {
                 self.early.extend(self.dials.warn(self.now.mono, None, &why.to_string()))

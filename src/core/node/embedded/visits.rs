@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 
 use super::Embedded;
+use crate::raft::LogIndex;
 use crate::replica::{Frozen, Kind, Refused, StateMachine, Visit};
 use crate::storage::Backup;
 use crate::time::Micros;
@@ -14,7 +15,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// `look` gets an error if the node has no state yet, or if the state stays busy for the call timeout. It is
     /// dropped without a call if the node ends first. A panic of `look` is not caught.
     pub fn inspect<F: FnOnce(Result<&S, Refused>) + Send + 'static>(&mut self, look: F) {
+        self.visits.push(Visit::Look(Kind::of_type::<F>(), Box::new(|seen| look(seen.map(|it| it.0)))));
+    }
+
+    /// Like [`inspect`](Self::inspect), but `look` also gets the index of the state. All changes after that index follow
+    /// as [`Action::Changed`](super::Action::Changed), and perhaps some before it.
+    pub fn watch<F: FnOnce(Result<(&S, LogIndex), Refused>) + Send + 'static>(&mut self, look: F) {
+        self.node.member.iter_mut().for_each(|it| it.replica.keep_journal(true));
         self.visits.push(Visit::Look(Kind::of_type::<F>(), Box::new(look)));
+    }
+
+    /// Stops recording changes, because no watcher is left.
+    pub fn unwatch(&mut self) {
+        self.node.member.iter_mut().for_each(|it| it.replica.keep_journal(false));
     }
 
     /// Like [`inspect`](Self::inspect), but calls `then` with a backup, whose bytes can be read on any thread.

@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::handshake::{Known, Rejection, check_peer, foreign_cluster};
 use super::links::{Incarnation, Stage};
 use crate::codec::announcement::Announcement;
-use crate::codec::frame::FrameError;
+use crate::codec::frame::{Frame, FrameError};
+use crate::codec::letter::{Content, Letter, Receipt};
 use crate::codec::peer::{Facts, PeerMessage, Severity};
 use crate::node::{Action, Actions, LinkId, Node};
 use crate::raft::{Message, NodeId, SnapshotProgress};
@@ -54,9 +55,13 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     fn send_handshake(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
         self.counters.frames_out += 1;
+        out.push(Action::Send { link, frame: self.seal_handshake(message) });
+    }
+
+    pub(in crate::node) fn seal_handshake(&self, message: &PeerMessage) -> Frame {
         let (process, amendment) = (self.name_process(), self.newest_amendment());
         let announcement = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
-        out.push(Action::Send { link, frame: announcement.seal_applying(message, self.applies()) });
+        announcement.seal_applying(message, self.applies())
     }
 
     /// Closes the connections of guests (connected non-members) that have stayed for a whole housekeeping
@@ -176,7 +181,25 @@ impl<S: StateMachine> Node<S> {
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
                 self.check_greeting(link, &facts, frame, out);
             }
+            (Stage::Incoming { .. }, PeerMessage::Letter(letter)) => self.take_letter(link, *letter, out),
             _ => self.malformed(link, FrameError::Malformed("a message before the handshake"), out),
+        }
+    }
+
+    /// Keeps a letter for the embedded node. A node without that layer takes orders only from its own driver.
+    #[cold]
+    fn take_letter(&mut self, link: LinkId, letter: Letter, out: &mut Actions<S>) {
+        match letter.0 {
+            _ if self.embedding.is_some() => self.letters.push((link, letter)),
+            Content::Order { id, .. } => {
+                let receipt = Receipt::Refused(replica::Refused::NotLeader(self.config.raft.id));
+                self.send_on(
+                    link,
+                    &PeerMessage::Letter(Letter(Content::Receipt { id, receipt }).into()),
+                    out,
+                );
+            }
+            _ => self.close_link(link, out),
         }
     }
 
@@ -390,6 +413,7 @@ impl<S: StateMachine> Node<S> {
             }
             PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
             PeerMessage::Paused(time) => self.leader_paused(peer, time),
+            PeerMessage::Letter(letter) => self.take_letter(link, *letter, out),
             PeerMessage::Seeking => self.answer_seeker(link, out),
             PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),

@@ -27,6 +27,8 @@ pub(in crate::node) struct PeerRejections {
     unknown_to: BTreeSet<NodeId>,
     /// The time at which peers first said that this node was removed. Reset whenever this node finds a leader.
     removed_since: Option<Micros>,
+    /// Whether the node halts because it was removed.
+    pub(in crate::node) is_removed: bool,
 }
 
 impl PeerRejections {
@@ -120,7 +122,7 @@ impl<S: StateMachine> Node<S> {
                     if self.now.mono.saturating_sub(since) >= 2 * self.config.raft.election_timeout
                         && !self.is_accepted_by_more()
                     {
-                        self.fault = Some(self.removal_fault());
+                        self.halt_as_removed();
                     }
                 }
                 false
@@ -195,17 +197,18 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn check_removed(&mut self) {
         let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
         if raft.is_removed() {
-            self.fault = Some(self.removal_fault());
+            self.halt_as_removed();
         }
     }
 
-    /// Builds the fault with which a removed node halts. Its message explains how to add the node again.
-    fn removal_fault(&self) -> Fault {
-        Fault::Fenced(format!(
+    /// Halts this node with a message that explains how to add it again.
+    pub(in crate::node) fn halt_as_removed(&mut self) {
+        self.rejections.is_removed = true;
+        self.fault = Some(Fault::Fenced(format!(
             "node {} was removed from the cluster; to bring it back, start it with an empty directory and {}, then add \
              it again",
             self.config.raft.id,
             self.options.advice.joining()
-        ))
+        )));
     }
 }

@@ -10,8 +10,7 @@ use crate::node::Addresses;
 use crate::raft::NodeId;
 use crate::storage::OpenError;
 
-const RESTORE: &str =
-    "call restore with a backup, which Handle::backup_local makes on a node that still starts";
+const RESTORE: &str = "call recover with the directories of all nodes, or restore with a backup";
 
 /// The means that the reader of a message has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +61,7 @@ impl Advice {
 
     /// Names the setting with which a node waits to be added.
     pub(in crate::node) fn joining(self) -> &'static str {
-        self.choose("--join", "the other members as the founders of Config::new")
+        self.choose("--join", "Config::joining")
     }
 
     /// Names the setting that allows or forbids founding.
@@ -92,8 +91,8 @@ impl Advice {
     pub(in crate::node) fn explain(self, error: &OpenError) -> String {
         match self {
             Self::Methods if error.is_loss() => format!(
-                "{}; this disk lost synced data: call Handle::remove for this node, and add it again with an empty \
-                 directory; if no majority is left, keep the directory, and {RESTORE}",
+                "{}; this disk lost synced data: start the node with Config::self_repair, or call Handle::remove for \
+                 it and add it again with an empty directory; if no majority is left, keep the directory, and {RESTORE}",
                 error.finding()
             ),
             Self::Methods | Self::Commands => error.to_string(),

@@ -186,6 +186,28 @@ impl<S: StateMachine> Node<S> {
             }
             Step::Finish => (amend(&[]), format!("the repair of node {node} has ended")),
         };
+        self.propose(request, text);
+    }
+
+    /// Returns the node that is being repaired, according to the entries that this node has applied.
+    pub(in crate::node) fn repaired_node(&self) -> Option<NodeId> {
+        self.repair_record().map(|it| it.node)
+    }
+
+    /// Returns whether this node leads, and knows the current membership and catalog: no change to either is under way.
+    pub(in crate::node) fn is_settled_leader(&self) -> bool {
+        let is_current = |it: &replica::Replica<S>| {
+            it.applied().term == self.term && it.raft().configurations(it.status().commit).count() == 1
+        };
+        self.leads()
+            && self.is_running()
+            && self.repairs.step.is_none()
+            && self.replica().is_some_and(is_current)
+            && self.is_catalog_settled()
+    }
+
+    /// Submits a step of a repair or of an admission, and logs `text` if it succeeds. No other step begins meanwhile.
+    pub(in crate::node) fn propose(&mut self, request: Request, text: String) {
         let (tag, deadline) =
             (self.requests.tag(), self.now.mono.saturating_add(self.config.request_timeout));
         self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });

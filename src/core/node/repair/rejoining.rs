@@ -96,6 +96,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    pub(in crate::node) fn has_files_aside(&self) -> bool {
+        !self.rejoining.folders.is_empty()
+    }
+
     /// Tells the operator what an empty node with a folder of damaged files is waiting for. Returns whether
     /// the node has such a folder.
     pub(in crate::node) fn explain_wait(&self, out: &mut Actions<S>) -> bool {
@@ -116,8 +120,10 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn start_over(&mut self, fault: &Fault, out: &mut Actions<S>) -> bool {
         let is_loss = matches!(fault, Fault::Directory(_) | Fault::Fenced(_));
         // A node that knows of no other node has nobody to ask, and must not hide that from its supervisor.
-        let has_peers =
-            self.member.is_some() || self.config.founders.keys().any(|id| *id != self.config.raft.id);
+        // The first node of an embedded cluster never has the others in its settings, and waits for their calls.
+        let has_peers = self.embedding.is_some()
+            || self.member.is_some()
+            || self.config.founders.keys().any(|id| *id != self.config.raft.id);
         let finding = match self.rejoining.loss.take().filter(|_| is_loss && has_peers) {
             Some(finding) if self.stopping.is_none() && self.draining.is_none() => finding,
             None if self.options.repairs_itself && planted!("every-fault-starts-a-repair") => String::new(),
@@ -133,6 +139,7 @@ impl<S: StateMachine> Node<S> {
         (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
         (self.options, self.embedding, self.memory_budget) = (old.options, old.embedding, old.memory_budget);
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
+        self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);
         if let Some(Member { mut replica, .. }) = old.member.take() {
             self.startup.runner = replica.take_runner();
             out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));

@@ -127,7 +127,7 @@ impl<S: StateMachine> Cluster<S> {
                 return Some(end.map_or_else(Effect::Halt, |()| Effect::Stopped));
             }
             // The nodes of a test cluster have no supervisor, and so no tasks. They have no subscribers either.
-            Action::Node(_) | Action::Run(_) | Action::Listen => {}
+            Action::Node(_) | Action::Run(_) | Action::Changed(_) | Action::Listen => {}
         }
         None
     }

@@ -1,0 +1,236 @@
+//! The stream of a node's applied commands. The core's `Feed` decides what each watcher gets. This file adds the lock
+//! and the wakers, and decodes the changes on the watcher's own thread.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{self, Poll, Waker};
+use std::{fmt, mem};
+
+use quorate_core::Context;
+use quorate_core::node::embedded::{Cursor, Feed};
+use quorate_core::raft::LogIndex;
+use quorate_core::replica::Journaled;
+use quorate_core::typed::{self, TypedMachine};
+
+use crate::lock;
+
+/// The number of changes after which a watcher lets other tasks run, among them the node's.
+const RUN: u32 = 1024;
+
+/// A change of the replicated state, with the command type `C` and the reply type `R`. Nothing else changes a state, so a
+/// copy that repeats these calls stays equal to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Applied<C, R> {
+    /// `apply` has run. A write that was retried appears once.
+    Command {
+        /// The command's index and time. Indexes increase, and skip the entries that have no command.
+        context: Context,
+        /// The command that has run.
+        command: C,
+        /// What the command has returned.
+        reply: R,
+    },
+    /// `expire` has run, because the state's `next_deadline` had come. A command with the same index may follow.
+    Expiry {
+        /// The index and the time that `expire` has got.
+        context: Context,
+    },
+}
+
+/// The reason why a [`Watch`] has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WatchError {
+    /// The next changes are unknown. The watcher has lagged by more than
+    /// [`watch_bytes`](crate::Config::watch_bytes), or the node has caught up by a snapshot. Watch again.
+    Missed,
+    /// The next change cannot be decoded, for the given reason. Watch again.
+    Unreadable(String),
+    /// The node has stopped.
+    Stopped,
+}
+
+impl fmt::Display for WatchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const AGAIN: &str = "call watch again, and read the state with it";
+        match self {
+            Self::Missed => {
+                write!(f, "the watch has missed changes, because it or its node has lagged; {AGAIN}")
+            }
+            Self::Unreadable(why) => write!(f, "the watch cannot decode a change: {why}; {AGAIN}"),
+            Self::Stopped => f.write_str("the watch has ended, because its node has stopped"),
+        }
+    }
+}
+
+impl std::error::Error for WatchError {}
+
+type Next<S> = Result<Applied<<S as TypedMachine>::Command, <S as TypedMachine>::Reply>, WatchError>;
+
+/// The changes that a node applies, in order and without a gap. [`Handle::watch`](crate::Handle::watch) makes it.
+///
+/// A watch never delays its node, and does not keep it running. It is silent while the node is cut off, which
+/// [`Handle::health`](crate::Handle::health) shows. As a [`Stream`](futures_core::Stream), it ends after its first error.
+///
+/// ```
+/// # use quorate_core::{Model, Typed, clerk::CallError};
+/// # use quorate_handle::{Applied, Handle, driver::Driver};
+/// # async fn mirror<M: Model>(node: Handle<Typed<M>, impl Driver>) -> Result<(), CallError> {
+/// loop {
+///     let (mut copy, mut changes) = node.watch(|state| M::clone(state)).await?;
+///     while let Ok(change) = changes.recv().await {
+///         match change {
+///             Applied::Command { context, command, .. } => _ = copy.apply(context, command),
+///             Applied::Expiry { context } => copy.expire(context),
+///         }
+///     }
+/// }
+/// # }
+/// ```
+pub struct Watch<S> {
+    watchers: Arc<Watchers>,
+    id: u64,
+    cursor: Result<Cursor, WatchError>,
+    index: LogIndex,
+    run: u32,
+    state: PhantomData<fn() -> S>,
+}
+
+impl<S> Watch<S> {
+    /// Returns the index of the last change that was received, or else that of the state with which the watch began.
+    pub const fn index(&self) -> LogIndex {
+        self.index
+    }
+
+    pub(crate) fn start_at(&mut self, index: LogIndex) {
+        self.index = index;
+        self.cursor.iter_mut().for_each(|it| it.start = index);
+    }
+
+    fn close(&mut self, why: WatchError) {
+        if let Ok(cursor) = mem::replace(&mut self.cursor, Err(why)) {
+            let mut shared = lock(&self.watchers.0);
+            shared.feed.close(cursor);
+            let waker = shared.waiting.remove(&self.id);
+            drop((shared, waker));
+        }
+    }
+}
+
+impl<S: TypedMachine> Watch<S> {
+    /// Waits for the next change. No change is lost if the future is dropped, as in a `select!`.
+    ///
+    /// # Errors
+    ///
+    /// The watch has ended. Every later call returns the same error.
+    pub async fn recv(&mut self) -> Result<Applied<S::Command, S::Reply>, WatchError> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    fn poll_recv(&mut self, cx: &mut task::Context<'_>) -> Poll<Next<S>> {
+        let cursor = self.cursor.as_mut().map_err(|it| it.clone())?;
+        self.run = (self.run + 1) % RUN;
+        if self.run == 0 {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let next = loop {
+            if let Some(change) = cursor.pop() {
+                break decode::<S>(change).inspect(|_| self.index = change.index());
+            }
+            let mut shared = lock(&self.watchers.0);
+            match shared.feed.refill(cursor) {
+                true => {}
+                false if shared.has_ended => break Err(WatchError::Stopped),
+                false => {
+                    let earlier = shared.waiting.insert(self.id, cx.waker().clone());
+                    drop((shared, earlier));
+                    return Poll::Pending;
+                }
+            }
+        };
+        Poll::Ready(next.inspect_err(|why| self.close(why.clone())))
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn decode<S: TypedMachine>(change: &Journaled) -> Next<S> {
+    match *change {
+        Journaled::Command(context, ref command, ref reply) => Ok(Applied::Command {
+            context,
+            command: typed::decode(command).map_err(|it| WatchError::Unreadable(it.to_string()))?,
+            reply: typed::read_reply(reply).map_err(|it| WatchError::Unreadable(it.to_string()))?,
+        }),
+        Journaled::Expiry(context) => Ok(Applied::Expiry { context }),
+        Journaled::Gap(_) => Err(WatchError::Missed),
+        _ => unreachable!("this crate pins the version of the core"),
+    }
+}
+
+impl<S: TypedMachine> futures_core::Stream for Watch<S> {
+    type Item = Result<Applied<S::Command, S::Reply>, WatchError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.cursor.is_ok() { self.poll_recv(cx).map(Some) } else { Poll::Ready(None) }
+    }
+}
+
+impl<S> Drop for Watch<S> {
+    fn drop(&mut self) {
+        self.close(WatchError::Stopped);
+    }
+}
+
+impl<S> fmt::Debug for Watch<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("index", &self.index).finish_non_exhaustive()
+    }
+}
+
+/// What a node shares with its watches. Wakers are woken and dropped outside the lock, because they may own a watch.
+pub(crate) struct Watchers(Mutex<Shared>);
+
+struct Shared {
+    feed: Feed,
+    waiting: BTreeMap<u64, Waker>,
+    last_id: u64,
+    has_ended: bool,
+}
+
+impl Watchers {
+    pub(crate) const fn new(max_bytes: usize) -> Self {
+        Self(Mutex::new(Shared {
+            feed: Feed::new(max_bytes),
+            waiting: BTreeMap::new(),
+            last_id: 0,
+            has_ended: false,
+        }))
+    }
+
+    pub(crate) fn open<S>(self: &Arc<Self>) -> Watch<S> {
+        let mut shared = lock(&self.0);
+        shared.last_id += 1;
+        let (id, cursor) = (shared.last_id, Ok(shared.feed.open()));
+        Watch { watchers: Arc::clone(self), id, cursor, index: 0, run: 0, state: PhantomData }
+    }
+
+    /// Returns `false` if no watch is left.
+    pub(crate) fn publish(&self, changes: Vec<Journaled>) -> bool {
+        self.change(|it| it.feed.push(changes))
+    }
+
+    pub(crate) fn end(&self) {
+        self.change(|it| it.has_ended = true);
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
+        let mut shared = lock(&self.0);
+        let (result, waiting) = (change(&mut shared), mem::take(&mut shared.waiting));
+        drop(shared);
+        waiting.into_values().for_each(Waker::wake);
+        result
+    }
+}

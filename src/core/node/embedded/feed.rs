@@ -1,0 +1,129 @@
+//! Keeps the changes of a node's state until all its readers have taken them.
+//!
+//! The readers share one queue, so a change costs the node the same for any number of them. The node never waits for a
+//! reader. If the queue is too long, its oldest changes go, and only the readers that lack them are told so.
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use crate::raft::LogIndex;
+use crate::replica::Journaled;
+
+/// The queue between [`Action::Changed`](super::Action::Changed) and any number of readers.
+#[derive(Debug)]
+pub struct Feed {
+    chunks: VecDeque<Chunk>,
+    /// The number of the first chunk.
+    first: u64,
+    bytes: usize,
+    max_bytes: usize,
+    readers: usize,
+}
+
+/// The changes of one step.
+#[derive(Debug)]
+struct Chunk {
+    changes: Arc<Vec<Journaled>>,
+    bytes: usize,
+    /// The number of readers that have yet to take this chunk.
+    unread: usize,
+}
+
+/// The position of one reader.
+#[derive(Debug)]
+pub struct Cursor {
+    /// The index of the state that the reader has begun with. Set this before the first [`pop`](Self::pop).
+    pub start: LogIndex,
+    next_chunk: u64,
+    taken: Arc<Vec<Journaled>>,
+    at: usize,
+}
+
+impl Cursor {
+    /// Returns the next change of the chunk that this reader has taken.
+    pub fn pop(&mut self) -> Option<&Journaled> {
+        let is_new =
+            |it: &Journaled| it.index() > self.start || planted!("watcher-repeats-changes-of-its-state");
+        self.at += self.taken.get(self.at..)?.iter().position(is_new)? + 1;
+        self.taken.get(self.at - 1)
+    }
+}
+
+impl Feed {
+    /// Creates a feed that keeps `max_bytes` of changes, or those of the last step if that is more.
+    pub const fn new(max_bytes: usize) -> Self {
+        Self { chunks: VecDeque::new(), first: 0, bytes: 0, max_bytes, readers: 0 }
+    }
+
+    /// Adds a reader. Do this before it [takes its state](super::Embedded::watch).
+    pub fn open(&mut self) -> Cursor {
+        self.readers += 1;
+        Cursor { start: 0, next_chunk: self.first + self.chunks.len() as u64, taken: Arc::default(), at: 0 }
+    }
+
+    /// Removes a reader.
+    pub fn close(&mut self, cursor: Cursor) {
+        self.readers -= 1;
+        self.chunks
+            .iter_mut()
+            .skip(cursor.next_chunk.saturating_sub(self.first) as usize)
+            .for_each(|it| it.unread -= 1);
+        self.trim();
+    }
+
+    /// Appends the changes of one step. Returns `false` if no reader is left.
+    pub fn push(&mut self, mut changes: Vec<Journaled>) -> bool {
+        changes.shrink_to_fit();
+        let bytes = changes.iter().map(Journaled::memory).sum::<usize>() + 4 * size_of::<Chunk>();
+        self.bytes += bytes;
+        self.chunks.push_back(Chunk { changes: changes.into(), bytes, unread: self.readers });
+        self.trim();
+        self.readers > 0
+    }
+
+    /// Gives the next chunk to a reader that has used up its last. Returns `false` if there is none yet.
+    pub fn refill(&mut self, cursor: &mut Cursor) -> bool {
+        planted!("overflow-is-skipped-in-silence" => cursor.next_chunk = cursor.next_chunk.max(self.first));
+        let Some(at) = cursor.next_chunk.checked_sub(self.first) else {
+            (cursor.taken, cursor.at) = (Arc::new([Journaled::Gap(LogIndex::MAX)].into()), 0);
+            return true;
+        };
+        let Some(chunk) = self.chunks.get_mut(at as usize) else { return false };
+        chunk.unread -= 1;
+        (cursor.taken, cursor.at, cursor.next_chunk) = (Arc::clone(&chunk.changes), 0, cursor.next_chunk + 1);
+        self.trim();
+        true
+    }
+
+    fn trim(&mut self) {
+        while let Some(chunk) = self.chunks.front()
+            && (chunk.unread == 0 || (self.bytes > self.max_bytes && self.chunks.len() > 1))
+        {
+            (self.bytes, self.first) = (self.bytes - chunk.bytes, self.first + 1);
+            self.chunks.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::Context;
+
+    #[test]
+    fn slow_reader_alone_misses_changes_and_nothing_is_kept_without_it() {
+        let mut feed = Feed::new(1_000);
+        let [mut quick, mut slow] = [feed.open(), feed.open()];
+        for index in 1..100 {
+            assert!(feed.push([Journaled::Expiry(Context::at(index, 0))].into()) && feed.refill(&mut quick));
+            assert_eq!(quick.pop().map(Journaled::index), Some(index));
+            assert!((1..=1_000).contains(&feed.bytes) && quick.pop().is_none() && !feed.refill(&mut quick));
+        }
+        assert!(feed.refill(&mut slow) && matches!(slow.pop(), Some(Journaled::Gap(_))));
+        feed.close(slow);
+        assert_eq!(feed.bytes, 0);
+        feed.close(quick);
+        assert!(!feed.push(Vec::new()) && feed.chunks.is_empty());
+    }
+}

@@ -1,0 +1,226 @@
+//! Reads from this node's own state, with a bound on how stale it may be.
+//!
+//! The time since the leader's last message is no such bound: the node may lag, or the leader may be deposed. So the
+//! node sends a barrier once a second. If a barrier that began at 12:00:00 has passed, the state has every write that
+//! was acknowledged before 12:00:00. The time since then is the state's *age*. A read that needs a younger state starts
+//! the next barrier early.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Action, Embedded, Stage, refusal};
+use crate::clerk::CallError;
+use crate::raft::LogIndex;
+use crate::replica::{Outcome, Refused, Request, StateMachine, panic_in};
+use crate::time::{Micros, earliest};
+
+/// The time between two barriers that no read has asked for.
+pub(super) const INTERVAL: Micros = 1_000_000;
+
+/// The pause after a barrier that has failed.
+const PAUSE: Micros = 20_000;
+
+/// The most reads that wait, and their most bytes.
+const MAX_READS: usize = 1 << 16;
+const MAX_BYTES: usize = 64 << 20;
+
+/// The most reads that the replica gets at once. They go before its other reads, which get their turn between two waves.
+const WAVE: usize = 256;
+
+/// How stale the state of a local read may be. The read waits until this node's state is fresh enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Freshness {
+    /// Any state, even the empty state of a node that has just been added. This needs no other node.
+    Any,
+    /// A state with every write that was acknowledged at least this long before the call. A node that is cut off
+    /// answers for this long, less at most a second.
+    MaxAge(Duration),
+    /// A state that has applied the log at least up to this index. A command can return its
+    /// [index](crate::replica::Context::index) in its reply.
+    MinIndex(LogIndex),
+}
+
+struct Read<T> {
+    tag: T,
+    query: Bytes,
+    deadline: Micros,
+    /// The time or the index that the read waits for.
+    need: u64,
+}
+
+pub(super) struct LocalReads<T> {
+    /// The beginning of the last barrier that has passed.
+    pub(super) confirmed_at: Option<Micros>,
+    /// The number and the beginning of the barrier in progress.
+    barrier: Option<(u64, Micros)>,
+    barrier_at: Micros,
+    pauses_until: Micros,
+    arrived: Vec<(T, Bytes, Freshness)>,
+    /// The reads by their numbers, which is also the order of their deadlines. Each is in one of the next three sets.
+    waiting: BTreeMap<u64, Read<T>>,
+    by_time: BTreeSet<(Micros, u64)>,
+    by_index: BTreeSet<(LogIndex, u64)>,
+    ready: BTreeSet<u64>,
+    bytes: usize,
+    sent: BTreeMap<u64, T>,
+}
+
+impl<T> LocalReads<T> {
+    pub(super) fn new() -> Self {
+        let (confirmed_at, barrier, barrier_at, pauses_until) = Default::default();
+        let (arrived, waiting, by_time, by_index, ready, bytes, sent) = Default::default();
+        Self {
+            confirmed_at,
+            barrier,
+            barrier_at,
+            pauses_until,
+            arrived,
+            waiting,
+            by_time,
+            by_index,
+            ready,
+            bytes,
+            sent,
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Read<T>> {
+        let read = self.waiting.remove(&number)?;
+        let key = (read.need, number);
+        let _ = self.ready.remove(&number) || self.by_time.remove(&key) || self.by_index.remove(&key);
+        self.bytes -= read.query.len();
+        Some(read)
+    }
+
+    pub(super) fn has_calls(&self) -> bool {
+        !(self.arrived.is_empty() && self.waiting.is_empty() && self.sent.is_empty())
+    }
+}
+
+impl<S: StateMachine, T> Embedded<S, T> {
+    /// Starts a call that runs `query` on this node's state, as soon as that has the given `freshness`. It ends with an
+    /// [`Action::Done`] that returns `tag`. At most 65,536 such reads with 64 MiB wait.
+    pub fn read_local(&mut self, tag: T, query: Bytes, freshness: Freshness) {
+        if self.stage != Stage::Serving {
+            return self.early.push(refusal(tag, Refused::Stopping));
+        }
+        self.local.arrived.push((tag, query, freshness));
+        self.is_stirred = true;
+    }
+
+    /// Returns the time for the next barrier. The nodes of a test cluster send none, so that an idle cluster is silent.
+    fn barrier_at(&self) -> Option<Micros> {
+        let LocalReads { barrier, barrier_at, pauses_until, by_time, .. } = &self.local;
+        let is_wanted = self.stage == Stage::Serving && self.node.leader().is_some() && self.is_supervised();
+        (is_wanted && barrier.is_none())
+            .then(|| *pauses_until.max(if by_time.is_empty() { barrier_at } else { &0 }))
+    }
+
+    pub(super) fn wake_for_local_reads(&self) -> Option<Micros> {
+        earliest([self.barrier_at(), self.local.waiting.first_key_value().map(|it| it.1.deadline)])
+    }
+
+    /// Runs before and after the node's step.
+    #[inline]
+    pub(super) fn tend_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
+        let now = self.now.mono;
+        if self.local.has_calls() {
+            self.admit_local_reads(out);
+            self.release_local_reads(out);
+        }
+        if self.barrier_at().is_some_and(|at| at <= now) {
+            self.local.barrier =
+                Some((self.ask_node(Request::Barrier, now.saturating_add(self.call_timeout)), now));
+            self.local.barrier_at = now.saturating_add(INTERVAL);
+        }
+    }
+
+    fn admit_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
+        let (now, deadline) = (self.now.mono, self.now.mono.saturating_add(self.call_timeout));
+        let oldest = self.local.ready.first().and_then(|it| self.local.waiting.get(it));
+        let is_overloaded = oldest.is_some_and(|it| deadline - it.deadline > self.call_timeout / 2);
+        for (tag, query, freshness) in core::mem::take(&mut self.local.arrived) {
+            let (number, local) = (self.next_number(), &mut self.local);
+            if is_overloaded || local.waiting.len() >= MAX_READS || local.bytes >= MAX_BYTES {
+                out.push(refusal(tag, Refused::Busy));
+                continue;
+            }
+            let (queue, need) = match freshness {
+                Freshness::Any => (&mut local.by_index, 0),
+                Freshness::MinIndex(index) => (&mut local.by_index, index),
+                Freshness::MaxAge(age) => {
+                    let age = Micros::try_from(age.as_micros()).unwrap_or(Micros::MAX);
+                    // Renew the confirmation at half of the age, so that steady readers never wait.
+                    let latest = local.barrier.map(|it| it.1).or(local.confirmed_at).unwrap_or(0);
+                    local.barrier_at = local.barrier_at.min(latest.saturating_add(age / 2));
+                    // A barrier of an earlier step can have the same time, but has begun before this call.
+                    (&mut local.by_time, now.saturating_add(1).saturating_sub(age))
+                }
+            };
+            queue.insert((need, number));
+            local.bytes += query.len();
+            local.waiting.insert(number, Read { tag, query, deadline, need });
+        }
+    }
+
+    fn release_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
+        let (applied, local) = (self.node.replica().map(|it| it.applied().index), &mut self.local);
+        for (queue, reached) in [(&mut local.by_time, local.confirmed_at), (&mut local.by_index, applied)] {
+            while queue.first().is_some_and(|it| Some(it.0) <= reached) {
+                local.ready.extend(queue.pop_first().map(|it| it.1));
+            }
+        }
+        while let Some((&number, _)) =
+            local.waiting.first_key_value().filter(|it| it.1.deadline <= self.now.mono)
+        {
+            out.extend(local.remove(number).map(|it| refusal(it.tag, Refused::TimedOut)));
+        }
+        for _ in 0..if local.sent.is_empty() { WAVE } else { 0 } {
+            let Some(read) = self.local.ready.first().copied().and_then(|it| self.local.remove(it)) else {
+                break;
+            };
+            let number = self.ask_node(Request::ReadLocal(read.query), read.deadline);
+            self.local.sent.insert(number, read.tag);
+        }
+    }
+
+    /// Handles the node's `outcome` for the request `number`, or returns it if that is neither a read nor the barrier.
+    pub(super) fn end_local_request(
+        &mut self,
+        number: u64,
+        outcome: Outcome,
+        out: &mut Vec<Action<S, T>>,
+    ) -> Option<Outcome> {
+        let (now, local) = (self.now.mono, &mut self.local);
+        if let Some((_, mut began)) = local.barrier.take_if(|it| it.0 == number) {
+            planted!("age-counts-from-the-answer" => began = now);
+            match outcome {
+                Outcome::Applied(_) => (local.confirmed_at, local.pauses_until) = (Some(began), began + 1),
+                _ => (local.barrier_at, local.pauses_until) = (0, now.saturating_add(PAUSE)),
+            }
+            return None;
+        }
+        let Some(tag) = local.sent.remove(&number) else { return Some(outcome) };
+        let result = match outcome {
+            Outcome::Reply(reply) => {
+                panic_in(&reply).map(CallError::Panicked).map_or(Ok(Outcome::Reply(reply)), Err)
+            }
+            Outcome::Refused(why) => Err(CallError::Refused(why)),
+            _ => Err(CallError::TimedOut),
+        };
+        out.push(Action::Done { tag, result });
+        None
+    }
+
+    /// Refuses all local reads and forgets the state's age, because the node has ended or has given up its state.
+    pub(super) fn abort_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
+        let LocalReads { arrived, waiting, sent, .. } =
+            core::mem::replace(&mut self.local, LocalReads::new());
+        let tags = arrived.into_iter().map(|it| it.0).chain(waiting.into_values().map(|it| it.tag));
+        out.extend(tags.chain(sent.into_values()).map(|tag| refusal(tag, Refused::Stopping)));
+    }
+}

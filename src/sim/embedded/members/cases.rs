@@ -1,0 +1,132 @@
+//! Single situations of joining and leaving. Each test also fails with the planted bugs that it names.
+
+use super::super::cases::check;
+use super::super::world::{Machine, World};
+use super::super::{MS, SECOND};
+use super::{change, hosts_of};
+use crate::clerk::{Call, CallError};
+use crate::raft::{ChangeRefused, ConfigurationError, MemberChange, NodeId};
+use crate::replica::{Outcome, Refused, Request};
+
+/// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
+fn grown(count: usize) -> World {
+    let mut world = World::of_one(1, |it| it.delay = MS);
+    for host in 1..count {
+        world.plan(host).seed = Some(host - 1);
+        join(&mut world, host);
+    }
+    world
+}
+
+#[track_caller]
+fn join(world: &mut World, host: usize) {
+    world.start(host);
+    world.run_until(|it| it.is_ready(host));
+    assert!(hosts_of(&world.committed.1, true).contains(&host));
+}
+
+/// Starts `host`, checks that it does not become a member, and returns what it says.
+#[track_caller]
+fn stays_outside(world: &mut World, host: usize) -> String {
+    world.start(host);
+    world.run_for(12 * SECOND);
+    assert!(!hosts_of(&world.committed.1, false).contains(&host));
+    let fault = world.hosts[host].fault.take().map(|it| it.to_string());
+    world.machine(host).map(|it| it.health().to_string()).or(fault).expect("it runs, or has halted")
+}
+
+#[test]
+fn join_and_leave_can_be_repeated_after_a_crash_of_either_side_at_any_time() {
+    for (time, victim) in (0..140 * MS).step_by(7_000).flat_map(|time| [(time, 0), (time, 3)]) {
+        let mut world = grown(3);
+        let restart = |world: &mut World| {
+            world.run_for(time);
+            world.crash(victim);
+            world.start(victim);
+        };
+        world.start(3);
+        restart(&mut world);
+        join(&mut world, 3);
+        world.order(3, Machine::leave);
+        restart(&mut world);
+        world.start(3);
+        world.finish_order(3, Machine::leave).expect("it leaves");
+        world.run_until(|it| it.is_ready(0));
+        assert_eq!(hosts_of(&world.committed.1, false), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn node_that_has_left_comes_back_only_with_an_empty_directory() {
+    check(&["node-that-has-left-is-admitted"], || {
+        let mut world = grown(3);
+        world.finish_order(2, Machine::leave).expect("it leaves");
+        assert!(stays_outside(&mut world, 2).contains("was removed"));
+        assert!(world.damage(2) && stays_outside(&mut world, 2).contains("was removed"));
+        world.wipe(2);
+        join(&mut world, 2);
+        world.start(3);
+        world.finish_order(3, Machine::leave).expect("it leaves before it has joined");
+        assert!(stays_outside(&mut world, 3).contains("was removed"));
+    });
+}
+
+#[test]
+fn removed_node_comes_back_only_by_a_call() {
+    check(&["removed-id-is-admitted"], || {
+        let mut world = grown(3);
+        world.crash(2);
+        world.finish_order(1, change(MemberChange::Remove(NodeId(3)))).expect("it is removed");
+        assert!(stays_outside(&mut world, 2).contains("was removed"));
+        world.wipe(2);
+        assert!(stays_outside(&mut world, 2).contains("add_learner(3, \"3\")"));
+        world.finish_order(1, |it, tag| it.add_learner(tag, NodeId(3), "3".into())).expect("it is added");
+        world.finish_order(2, change(MemberChange::Promote(NodeId(3)))).expect("it is promoted");
+        join(&mut world, 2);
+        world.finish_order(2, change(MemberChange::Demote(NodeId(2)))).expect("it is demoted");
+        world.run_for(5 * SECOND);
+        assert_eq!((hosts_of(&world.committed.1, true), world.is_ready(1)), (vec![0, 2], true));
+    });
+}
+
+#[test]
+fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
+    check(&["joiner-is-added-at-any-address"], || {
+        let mut world = grown(2);
+        world.plan(2).address = 3;
+        assert!(stays_outside(&mut world, 2).contains("has not reached this node at \"4\""));
+        world.plan(4).id = 1;
+        assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
+    });
+}
+
+#[test]
+fn admission_is_off_unless_the_leader_turns_it_on() {
+    let mut world = World::of_one(1, |it| it.plan(0).admits = false);
+    assert!(stays_outside(&mut world, 1).contains("Config::admits_joiners"));
+}
+
+#[test]
+fn first_node_returns_as_a_voter_with_its_first_settings() {
+    let mut world = grown(3);
+    world.plan(0).may_found = true;
+    world.wipe(0);
+    join(&mut world, 0);
+    assert!(world.damage(0));
+    join(&mut world, 0);
+    world.judge_members(&[0, 1, 2]);
+}
+
+#[test]
+fn cluster_shrinks_through_its_followers_down_to_its_last_voter() {
+    let mut world = grown(4);
+    let transfer = |it: &mut Machine, tag| it.call(tag, Call::Other(Request::Transfer(Some(NodeId(2)))));
+    assert_eq!(world.finish_order(3, transfer), Ok(Outcome::Transferred));
+    world.finish_order(3, change(MemberChange::Remove(NodeId(2)))).expect("the leader is removed");
+    world.finish_order(3, change(MemberChange::Remove(NodeId(4)))).expect("it removes itself");
+    let [leader, last] = if world.machine(0).is_some_and(|it| it.node().leads()) { [0, 2] } else { [2, 0] };
+    world.finish_order(leader, Machine::leave).expect("the leader leaves");
+    let refusal = Refused::Change(ChangeRefused::Invalid(ConfigurationError::NoVoters));
+    assert_eq!(world.finish_order(last, Machine::leave), Err(CallError::Refused(refusal)));
+    world.judge_members(&[last]);
+}
