@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use quorate::node::Addresses;
 use quorate::raft::{MAX_ADDRESS, NodeId};
+pub(crate) use quorate_tls::wire::host;
 
 use crate::flags::Usage;
 
@@ -88,11 +89,6 @@ pub(crate) fn listen(flag: &str, text: &str) -> Result<SocketAddr, Usage> {
         .map_err(|error| Usage::flag(flag, format_args!("'{text}' cannot be resolved: {error}")))?
         .next();
     found.ok_or_else(|| Usage::flag(flag, format_args!("'{text}' has no address")))
-}
-
-/// Returns the host part of `host:port`, without the brackets of an IPv6 address.
-pub(crate) fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Parses a member list of the form `1=peer/client,2=peer/client,…`, where each address is `host:port`.

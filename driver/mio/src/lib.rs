@@ -22,6 +22,7 @@
 //! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
+//! | encrypt and authenticate the connections | `Tcp::with_tls`, with the feature `tls` |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no threads |
 //!
 //! The node logs through [`tracing`]. Nodes of this crate and of `quorate-tokio` can share a cluster, and can take over
@@ -57,6 +58,8 @@ pub use quorate_core::typed::{Database, OnDisk};
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
+#[cfg(feature = "tls")]
+pub use quorate_handle::Tls;
 pub use quorate_handle::{
     Applied, Config, Failure, MemoryDisk, StartError, Storage, Watch as AsyncWatch, WatchError, restore,
 };

@@ -1,7 +1,7 @@
 //! The sockets between a node and its peers. Each attempt to connect has a thread, because resolving a name blocks.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::Waker;
@@ -12,10 +12,11 @@ use mio::{Interest, Registry, Token};
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::StateMachine;
+use quorate_handle::connection::{Connection, FirstBytes, Refusals, Remote};
 use quorate_handle::driver::{self, Machine};
 use quorate_handle::streams::{self, Rotation};
 
-use crate::{Tcp, tcp};
+use crate::tcp::{self, Security, Tcp};
 
 /// The token of a socket is the id of its link, and those count from 1.
 const LISTENER: Token = Token(0);
@@ -25,11 +26,15 @@ type Dialled = (LinkId, io::Result<TcpStream>);
 pub(crate) struct Sockets {
     registry: Registry,
     listener: TcpListener,
+    security: Security,
+    refusals: Refusals,
     is_listening: bool,
     may_accept: bool,
     /// Whether the last `accept` has failed. Each turn tries again, and only the first failure is logged.
     is_failing: bool,
     open: BTreeMap<LinkId, Socket>,
+    /// The address of each attempt that is on its thread, and that the node still wants.
+    dialling: BTreeMap<LinkId, String>,
     dialled: (Sender<Dialled>, Receiver<Dialled>),
     rotation: Arc<Rotation>,
     waker: Waker,
@@ -37,13 +42,43 @@ pub(crate) struct Sockets {
 
 /// The poll reports only changes, so a socket counts as ready until it has said that it would block.
 struct Socket {
-    stream: TcpStream,
+    connection: Connection<TcpStream>,
+    /// Whether the TLS handshake, if any, has ended.
+    is_connected: bool,
+    first_bytes: FirstBytes,
     may_read: bool,
     may_write: bool,
 }
 
+impl Socket {
+    /// Returns whether the socket may have more.
+    fn read<S: StateMachine>(
+        &mut self,
+        link: LinkId,
+        machine: &mut Machine<S>,
+        refusals: &mut Refusals,
+    ) -> bool {
+        if !self.is_connected {
+            match self.connection.handshake() {
+                Ok(()) => machine.connected(link),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+                Err(error) => {
+                    refusals.log(&error);
+                    machine.closed(link, error);
+                    return false;
+                }
+            }
+            self.is_connected = true;
+        }
+        streams::read(machine, link, |space| {
+            let read = self.connection.read(space).and_then(|len| self.first_bytes.check(&space[..len]));
+            read.inspect_err(|error| refusals.log(error))
+        })
+    }
+}
+
 impl Sockets {
-    pub(crate) fn new(Tcp(listener): Tcp, registry: Registry, waker: Waker) -> io::Result<Self> {
+    pub(crate) fn new(Tcp(listener, security): Tcp, registry: Registry, waker: Waker) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let mut listener = TcpListener::from_std(listener);
         registry.register(&mut listener, LISTENER, Interest::READABLE)?;
@@ -51,10 +86,13 @@ impl Sockets {
         Ok(Self {
             registry,
             listener,
+            security,
+            refusals: Refusals::default(),
             is_listening,
             may_accept,
             is_failing,
             open,
+            dialling: BTreeMap::new(),
             dialled: channel(),
             rotation,
             waker,
@@ -74,27 +112,29 @@ impl Sockets {
             self.accept(machine);
         }
         while let Ok((link, stream)) = self.dialled.1.try_recv() {
-            self.add(link, stream, machine);
+            if let Some(address) = self.dialling.remove(&link) {
+                self.add(link, stream, Remote::Dialled(address), machine);
+            }
         }
         for (&link, socket) in self.open.iter_mut().filter(|(_, it)| it.may_read) {
-            socket.may_read = streams::read(machine, link, |space| socket.stream.read(space));
+            socket.may_read = socket.read(link, machine, &mut self.refusals);
         }
     }
 
     pub(crate) fn write<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
         for (&link, socket) in self.open.iter_mut().filter(|(_, it)| it.may_write) {
-            socket.may_write = streams::write(machine, link, |slices| socket.stream.write_vectored(slices));
+            socket.may_write = streams::write(machine, link, |slices| socket.connection.write(slices));
         }
     }
 
     /// Accepts one connection in each turn, so that a flood of them cannot delay heartbeats.
     fn accept<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
         match self.listener.accept() {
-            Ok((stream, _)) => {
+            Ok((stream, from)) => {
                 self.is_failing = false;
                 self.waker.wake_by_ref();
                 if let Some(link) = machine.accept() {
-                    self.add(link, Ok(stream), machine);
+                    self.add(link, Ok(stream), Remote::Accepted(from.ip()), machine);
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => self.may_accept = false,
@@ -107,6 +147,7 @@ impl Sockets {
         &mut self,
         link: LinkId,
         stream: io::Result<TcpStream>,
+        remote: Remote,
         machine: &mut Machine<S>,
     ) {
         let register = |mut stream: TcpStream| {
@@ -117,12 +158,14 @@ impl Sockets {
                 Token(link as usize),
                 Interest::READABLE | Interest::WRITABLE,
             )?;
-            self.open.insert(link, Socket { stream, may_read: true, may_write: true });
+            let (connection, first_bytes) = (self.security.open(stream, remote)?, FirstBytes::default());
+            let socket =
+                Socket { connection, is_connected: false, first_bytes, may_read: true, may_write: true };
+            self.open.insert(link, socket);
             Ok(())
         };
-        match stream.and_then(register) {
-            Ok(()) => machine.connected(link),
-            Err(error) => machine.closed(link, error),
+        if let Err(error) = stream.and_then(register) {
+            machine.closed(link, error);
         }
     }
 }
@@ -134,6 +177,7 @@ impl driver::Sockets for Sockets {
     }
 
     fn connect(&mut self, link: LinkId, _: NodeId, address: String) {
+        self.dialling.insert(link, address.clone());
         let (results, rotation, waker) =
             (self.dialled.0.clone(), Arc::clone(&self.rotation), self.waker.clone());
         let report = move |result| results.send((link, result)).map_or((), |()| waker.wake());
@@ -144,8 +188,9 @@ impl driver::Sockets for Sockets {
     }
 
     fn close(&mut self, link: LinkId) {
-        if let Some(mut socket) = self.open.remove(&link) {
-            let _ = self.registry.deregister(&mut socket.stream);
+        self.dialling.remove(&link);
+        if let Some(socket) = self.open.remove(&link) {
+            let _ = self.registry.deregister(&mut socket.connection.stream.finish());
         }
     }
 }

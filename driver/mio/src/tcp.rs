@@ -4,17 +4,18 @@ use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use quorate_handle::connection::{Connection, Remote};
 use quorate_handle::streams::Rotation;
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The port at which the other nodes reach a node. It neither encrypts nor authenticates, so anyone who can connect can
-/// read and change the state. Use it in trusted networks only.
+/// The port at which the other nodes reach a node. Without `with_tls` it neither encrypts nor authenticates, so anyone
+/// who can connect can read and change the state.
 ///
 /// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
-pub struct Tcp(pub(crate) TcpListener);
+pub struct Tcp(pub(crate) TcpListener, pub(crate) Security);
 
 impl Tcp {
     /// Binds a listener at `address`.
@@ -23,7 +24,14 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        TcpListener::bind(address).map(Self)
+        TcpListener::bind(address).map(Self::from)
+    }
+
+    /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn with_tls(self, tls: crate::Tls) -> Self {
+        Self(self.0, Security::Tls(tls))
     }
 
     /// Returns the address that the listener is bound to, which tells the port after binding to port 0.
@@ -38,7 +46,28 @@ impl Tcp {
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self(listener)
+        Self(listener, Security::Plain)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Security {
+    Plain,
+    #[cfg(feature = "tls")]
+    Tls(crate::Tls),
+}
+
+impl Security {
+    pub(crate) fn open(
+        &self,
+        socket: mio::net::TcpStream,
+        remote: Remote,
+    ) -> io::Result<Connection<mio::net::TcpStream>> {
+        match self {
+            Self::Plain => Ok(Connection::plain(socket, remote)),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => tls.secure(socket, remote),
+        }
     }
 }
 

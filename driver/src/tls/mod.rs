@@ -14,94 +14,44 @@
 //! | --- | --- |
 //! | `settings` | the public TLS settings, and their validation |
 //! | `files` | reads the PEM files |
-//! | `credentials` | builds the rustls configurations, and decides which certificates belong to members |
-//! | `ca_chain` | checks whether one CA has signed another |
-//! | `self_signed` | accepts self-signed certificates that are listed in the CA file |
+//! | `credentials` | chooses the TLS configuration of each port |
 //! | `reload` | watches the files, and publishes each new `Policy` |
 //! | `handshakes` | the handshake threads |
 //! | `refusals` | rate-limits the log lines about refused connections |
-//! | `session` | adapts a rustls connection to the `Wire` trait, and explains its errors |
-//! | `stream` | a socket with optional TLS |
 //!
-//! Only `credentials`, `ca_chain`, `self_signed` and `session` use rustls, and only they need the feature
+//! The crate `quorate-tls` checks the certificates and has the streams. Only `credentials` needs the feature
 //! `tls`.
 #![cfg_attr(not(feature = "tls"), allow(dead_code))]
 
-#[cfg(feature = "tls")]
-mod ca_chain;
 #[cfg(feature = "tls")]
 mod credentials;
 mod files;
 mod handshakes;
 mod refusals;
 mod reload;
-#[cfg(feature = "tls")]
-mod self_signed;
-#[cfg(feature = "tls")]
-mod session;
 mod settings;
-mod stream;
+#[cfg(all(test, feature = "tls"))]
+mod tests;
 
-use std::fmt::Debug;
-use std::io::{self, IoSlice, Write};
 use std::sync::Arc;
 
 pub(crate) use credentials::dialler;
 pub(crate) use files::Files;
 pub(crate) use handshakes::{Finished, Handshakes};
+use quorate_tls::own::OwnCertificate;
+pub(crate) use quorate_tls::refusals::{is_refusal, refusal};
+pub(crate) use quorate_tls::wire::Tls;
 pub(crate) use reload::{Loaded, TlsReloader};
 pub use settings::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
-pub(crate) use stream::Stream;
+
+/// A socket with optional TLS.
+pub(crate) type Stream<S = mio::net::TcpStream> = quorate_tls::stream::Stream<S>;
 
 /// Identifies one of a node's two ports: the client port or the peer port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Clients,
     Peers,
-}
-
-/// A TLS configuration that creates connections, either as a server or as a client.
-pub(crate) trait Tls: Debug + Send + Sync + std::panic::RefUnwindSafe {
-    /// Creates the TLS state for a new connection. As a client, it requires the server's certificate to be
-    /// valid for `host`. As a server, it ignores `host`.
-    fn open(&self, host: &str) -> io::Result<Box<dyn Wire>>;
-}
-
-/// The TLS state of one connection, which converts between plaintext and TLS records. TLS errors are reported
-/// as [refusals](is_refusal), to distinguish them from network errors.
-pub(crate) trait Wire:
-    Debug + Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe
-{
-    /// Decrypts bytes from the front of `received` into `plain`, until `received` is empty or `plain` is full.
-    /// Returns the number of plaintext bytes produced.
-    fn read(&mut self, received: &mut &[u8], plain: &mut [u8]) -> io::Result<usize>;
-
-    /// Encrypts a prefix of `plain`, and queues the records for `flush`. Returns the number of bytes accepted.
-    fn write(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize>;
-
-    /// Writes all queued TLS records to `socket`.
-    fn flush(&mut self, socket: &mut dyn Write) -> io::Result<()>;
-
-    /// Queues the `close_notify` alert, which tells the other side that no more data follows.
-    fn close(&mut self);
-
-    fn is_handshaking(&self) -> bool;
-
-    /// Returns whether the other side's `close_notify` alert has been received.
-    fn has_ended(&self) -> bool;
-
-    /// Returns whether the other side has presented a certificate, which the handshake has verified.
-    fn has_certificate(&self) -> bool;
-}
-
-/// Creates an error that marks a TLS failure, as opposed to a network failure.
-pub(crate) fn refusal(text: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, text.into())
-}
-
-/// Returns whether `error` is a TLS failure created by [`refusal`]. Such errors are worth logging as warnings.
-pub(crate) fn is_refusal(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::InvalidData
 }
 
 /// The TLS configuration of one of a node's two ports. The default is plaintext only.
@@ -119,17 +69,6 @@ pub(crate) struct Port {
     certificate: Option<OwnCertificate>,
     /// A warning about the port's CAs, if their configuration may be unsafe.
     warning: Option<String>,
-}
-
-/// The result of checking one of this node's own certificates.
-#[derive(Debug, Clone)]
-struct OwnCertificate {
-    /// The name of the setting that gives the certificate's file.
-    flag: &'static str,
-    /// The Unix time in milliseconds at which the certificate expires.
-    not_after: Option<u64>,
-    /// The reason why other nodes or clients will reject the certificate, if there is one.
-    flaw: Option<String>,
 }
 
 /// The complete TLS configuration that the event loop uses. A reload replaces the whole policy at once.

@@ -1,44 +1,32 @@
 //! Logs refused connections at a limited rate, because refused clients and peers keep retrying.
 
-use std::collections::BTreeSet;
-
 use quorate::time::Micros;
+use quorate_tls::refusals::RateLimit;
 
 use crate::os::stderr::Stderr;
-
-/// The length of a rate-limiting period, in microseconds. Each distinct line is logged at most once per period.
-const PERIOD: Micros = 60_000_000;
-
-/// The maximum number of lines logged in one period.
-const MOST: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Refusals {
     pub(super) stderr: Stderr,
-    logged: BTreeSet<String>,
-    period_ends: Micros,
+    limit: RateLimit,
 }
 
 impl Refusals {
     pub(super) fn new(stderr: Stderr) -> Self {
-        Self { stderr, logged: BTreeSet::new(), period_ends: 0 }
+        Self { stderr, limit: RateLimit::default() }
     }
 
     pub(super) fn log(&mut self, now: Micros, line: &str) {
-        if now >= self.period_ends {
-            self.logged.clear();
-            self.period_ends = now.saturating_add(PERIOD);
-        }
-        if self.logged.len() < MOST && self.logged.insert(line.into()) {
-            let rest =
-                if self.logged.len() == MOST { " (no more refusals are logged in this minute)" } else { "" };
-            self.stderr.warn(format_args!("{line}{rest}"));
+        if let Some(line) = self.limit.admit(now, line) {
+            self.stderr.warn(line);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_tls::refusals::{MOST, PERIOD};
+
     use super::*;
 
     #[test]

@@ -3,23 +3,15 @@
 //! itself, but receives each new policy ready to use.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use std::{fmt, io, thread};
+
+use quorate_tls::own::{CHECK_INTERVAL, DAY_MS, NOTICE_MS};
 
 use super::{AuthClients, Files, OwnCertificate, Policy, Side, Tls, TlsSettings, credentials};
 use crate::address::{self, Site};
 use crate::flags::{Choice, Usage};
 use crate::os::clock::unix_ms;
 use crate::os::stderr::{Stderr, timestamp};
-
-/// How often the certificate files are checked for changes. Polling is needed because Kubernetes and
-/// cert-manager replace the files without sending a signal.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-
-const DAY_MS: u64 = 86_400_000;
-
-/// How long before a certificate expires the daily warnings begin, in milliseconds.
-const NOTICE_MS: u64 = 14 * DAY_MS;
 
 /// A TLS policy, together with the settings and the file contents from which it was built.
 pub(crate) struct Loaded {

@@ -23,7 +23,8 @@
 //! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
-//! | connect nodes by TLS, QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
+//! | encrypt and authenticate the connections | `Tcp::with_tls`, with the feature `tls` |
+//! | connect nodes by QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
 //! | test your program without sockets and files | [`memory`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
 //!
@@ -42,7 +43,7 @@
 //! | files | purpose |
 //! | --- | --- |
 //! | `task` | the task that steps the node; start reading here |
-//! | `links`, `transport` | the streams to the peers, and how they are opened |
+//! | `links`, `transport`, `tls` | the streams to the peers, and how they are opened |
 //! | `clock`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
 //! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
@@ -52,6 +53,8 @@ mod links;
 pub mod memory;
 mod runtime;
 mod task;
+#[cfg(feature = "tls")]
+mod tls;
 mod transport;
 
 /// A handle to a node that runs on tokio. [`quorate_handle::Handle`] documents its calls and their limits.
@@ -81,7 +84,11 @@ pub use quorate_core::typed::{Database, OnDisk};
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
 pub use quorate_files::Files;
+#[cfg(feature = "tls")]
+pub use quorate_handle::Tls;
 pub use quorate_handle::{Applied, Config, Failure, StartError, Storage, Watch, WatchError, restore};
 pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};
+#[cfg(feature = "tls")]
+pub use tls::TlsTcp;
 pub use transport::{Tcp, Transport};

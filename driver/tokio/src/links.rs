@@ -14,6 +14,7 @@ use std::time::Duration;
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::StateMachine;
+use quorate_handle::connection::{FirstBytes, Refusals};
 use quorate_handle::driver::{Machine, Sockets};
 use quorate_handle::streams;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -31,12 +32,14 @@ pub(crate) struct Links<T: Transport> {
     connecting: JoinSet<(LinkId, io::Result<T::Stream>)>,
     attempts: BTreeMap<LinkId, AbortHandle>,
     open: BTreeMap<LinkId, Link<T::Stream>>,
+    refusals: Refusals,
     /// Asks for another turn, in which a new future is polled for the first time.
     waker: Waker,
 }
 
 struct Link<T> {
     stream: T,
+    first_bytes: FirstBytes,
     /// The number of bytes that the stream has taken but not flushed. Some streams, such as TLS, have a buffer.
     unflushed: Option<usize>,
 }
@@ -60,8 +63,8 @@ fn or_would_block<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
 
 impl<T: Transport> Links<T> {
     pub(crate) fn new(transport: T, waker: Waker) -> Self {
-        let (accepting, connecting, attempts, open) = Default::default();
-        Self { transport: Arc::new(transport), accepting, connecting, attempts, open, waker }
+        let (accepting, connecting, attempts, open, refusals) = Default::default();
+        Self { transport: Arc::new(transport), accepting, connecting, attempts, open, refusals, waker }
     }
 
     fn begin(&mut self, link: LinkId, attempt: impl Future<Output = io::Result<T::Stream>> + Send + 'static) {
@@ -83,10 +86,14 @@ impl<T: Transport> Links<T> {
         {
             match joined {
                 Ok((link, Ok(stream))) => {
-                    self.open.insert(link, Link { stream, unflushed: None });
+                    self.open
+                        .insert(link, Link { stream, first_bytes: FirstBytes::default(), unflushed: None });
                     machine.connected(link);
                 }
-                Ok((link, Err(error))) => machine.closed(link, error),
+                Ok((link, Err(error))) => {
+                    self.refusals.log(&error);
+                    machine.closed(link, error);
+                }
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 Err(_) => {}
             }
@@ -94,8 +101,11 @@ impl<T: Transport> Links<T> {
         for (&id, link) in &mut self.open {
             streams::read(machine, id, |space| {
                 let mut space = ReadBuf::new(space);
-                or_would_block(Pin::new(&mut link.stream).poll_read(cx, &mut space))
-                    .map(|()| space.filled().len())
+                let poll = Pin::new(&mut link.stream).poll_read(cx, &mut space);
+                or_would_block(poll.map(|read| {
+                    let read = read.and_then(|()| link.first_bytes.check(space.filled()));
+                    read.inspect_err(|error| self.refusals.log(error))
+                }))
             });
         }
     }

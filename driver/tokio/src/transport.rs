@@ -9,7 +9,7 @@ use quorate_handle::streams::Rotation;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
 
-/// Opens the byte streams between nodes. Use [`Tcp`], or implement this trait for TLS, QUIC or a gRPC stream.
+/// Opens the byte streams between nodes. Use [`Tcp`], or implement this trait for QUIC or a gRPC stream.
 ///
 /// A stream must deliver its bytes in order, or fail. The node handles everything else: framing, checksums,
 /// heartbeats, timeouts and reconnecting. Each pair of nodes uses one stream for both directions.
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
 /// cluster, but that only guards against misconfiguration. Anyone who can open a stream can read and change the
 /// state.
 ///
-/// `tests/nodes/tls.rs` in this crate's source contains a transport with mutual TLS.
+/// With the feature `tls`, `Tcp::with_tls` returns a transport with mutual TLS.
 pub trait Transport: Send + Sync + 'static {
     /// A connection to another node.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
@@ -42,7 +42,8 @@ pub trait Transport: Send + Sync + 'static {
     fn handshake(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
-/// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates.
+/// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates, unless you call
+/// `with_tls`.
 ///
 /// Addresses have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]

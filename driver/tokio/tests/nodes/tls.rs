@@ -1,108 +1,232 @@
-//! Tests a custom transport: mutual TLS with tokio-rustls. You can copy `Tls` into your own program.
+//! Tests mutual TLS on both drivers.
 
-use std::io;
-use std::sync::Arc;
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Once};
+use std::time::Duration;
 
-use quorate_tokio::{NodeId, Tcp, Transport, memory, spawn};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use quorate_tokio::{Config, NodeId, Tcp, Tls, Transport, Typed, memory};
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
-use crate::store::{Node, append, config, value};
+use crate::store::{self, Store, append, config};
 
-/// A mutual TLS transport. Both ends of a connection need a certificate signed by the cluster's own CA.
-/// Certificates are named after their node, for example `node-1`.
-struct Tls {
-    tcp: Tcp,
-    connector: TlsConnector,
-    acceptor: TlsAcceptor,
-}
+struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-impl Transport for Tls {
-    type Stream = TlsStream<TcpStream>;
-    type Incoming = TcpStream;
-
-    async fn dial(&self, peer: NodeId, address: &str) -> io::Result<Self::Stream> {
-        let name = ServerName::try_from(format!("node-{peer}")).map_err(io::Error::other)?;
-        Ok(self.connector.connect(name, self.tcp.dial(peer, address).await?).await?.into())
+impl Authority {
+    fn new() -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    async fn accept(&self) -> io::Result<TcpStream> {
-        self.tcp.accept().await
+    /// Returns the PEM of the authority, of a certificate for loopback with a `change`, and of its key.
+    fn issue(&self, change: fn(&mut CertificateParams)) -> [String; 3] {
+        let (mut params, key) =
+            (CertificateParams::new(["127.0.0.1".into()]).unwrap(), KeyPair::generate().unwrap());
+        change(&mut params);
+        [self.0.pem(), params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem()]
     }
 
-    async fn handshake(&self, incoming: TcpStream) -> io::Result<Self::Stream> {
-        Ok(self.acceptor.accept(self.tcp.handshake(incoming).await?).await?.into())
+    fn tls(&self) -> Tls {
+        load(self.issue(|_| ())).unwrap()
     }
 }
 
-impl Tls {
-    fn new(
-        tcp: Tcp,
-        authority: CertificateDer<'static>,
-        own: CertificateDer<'static>,
-        key: PrivateKeyDer<'static>,
-    ) -> Self {
-        let mut roots = RootCertStore::empty();
-        roots.add(authority).unwrap();
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone().into(), provider.clone());
-        let server =
-            ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-        let server = server.unwrap().with_client_cert_verifier(verifier.build().unwrap());
-        let server = server.with_single_cert(vec![own.clone()], key.clone_key()).unwrap();
-        let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let client = client.unwrap().with_root_certificates(roots).with_client_auth_cert(vec![own], key);
-        Self { tcp, connector: Arc::new(client.unwrap()).into(), acceptor: Arc::new(server).into() }
+fn load([authority, certificate, key]: [String; 3]) -> io::Result<Tls> {
+    Tls::from_pem(authority, certificate, key)
+}
+
+fn port() -> TcpListener {
+    TcpListener::bind("127.0.0.1:0").unwrap()
+}
+
+fn tcp(port: &TcpListener) -> Tcp {
+    port.set_nonblocking(true).unwrap();
+    tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap().into()
+}
+
+fn on_tokio(config: Config, port: &TcpListener, tls: Option<Tls>) -> store::Node {
+    match tls {
+        Some(tls) => quorate_tokio::spawn(config, memory::Disk::default(), tcp(port).with_tls(tls)).unwrap(),
+        None => quorate_tokio::spawn(config, memory::Disk::default(), tcp(port)).unwrap(),
     }
 }
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
-
-fn authority() -> Authority {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
-    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+fn on_mio(config: Config, port: &TcpListener, tls: Option<Tls>) -> quorate_mio::AsyncHandle<Typed<Store>> {
+    let tcp = quorate_mio::Tcp::from(port.try_clone().unwrap());
+    let tcp = if let Some(tls) = tls { tcp.with_tls(tls) } else { tcp };
+    quorate_mio::spawn(config, memory::Disk::default(), tcp).unwrap().as_async().clone()
 }
 
-async fn transport(id: u64, trusted: &Authority, issuer: &Authority) -> Tls {
-    let key = KeyPair::generate().unwrap();
-    let own = CertificateParams::new([format!("node-{id}")]).unwrap().signed_by(&key, issuer).unwrap();
-    let tcp = Tcp::bind("127.0.0.1:0").await.unwrap();
-    Tls::new(tcp, trusted.der().clone(), own.into(), PrivateKeyDer::Pkcs8(key.serialize_der().into()))
+/// The lines about TLS from all threads of this program.
+static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct Log;
+
+impl Write for Log {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(line);
+        LINES.lock().unwrap().extend(text.contains("TLS").then(|| text.into()));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns a node id that no other test uses, by which `logs` finds the node's lines.
+fn logged_id() -> u64 {
+    static SUBSCRIBED: Once = Once::new();
+    static NEXT: AtomicU64 = AtomicU64::new(100);
+    SUBSCRIBED.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| Log).init());
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+/// Waits until the node `id` has logged `text`.
+async fn logs(id: u64, text: &str) {
+    let node = format!("{{node={id}}}");
+    for _ in 0..3000 {
+        if LINES.lock().unwrap().iter().any(|line| line.contains(&node) && line.contains(text)) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("node {id} has not logged {text:?}: {:#?}", LINES.lock().unwrap().clone());
 }
 
 #[tokio::test]
-async fn nodes_replicate_over_mutual_tls_and_reject_untrusted_peers() {
-    let (ours, mut transports) = (authority(), Vec::new());
-    for id in 1..=3 {
-        transports.push(transport(id, &ours, &ours).await);
+async fn mixed_cluster_moves_more_than_its_sockets_take_in_both_directions() {
+    let (ours, ports) = (Authority::new(), [port(), port()]);
+    let addresses = ports.each_ref().map(|it| it.local_addr().unwrap());
+    // Connections that never begin their handshakes must not block the real peers.
+    let _silent = addresses.map(|it| TcpStream::connect(it).unwrap());
+    let first = on_mio(config(1, (1..).zip(addresses)), &ports[0], Some(ours.tls()));
+    let second = on_tokio(config(2, (1..).zip(addresses)), &ports[1], Some(ours.tls()));
+    let [a, b] = ["a", "b"].map(|it| it.repeat(6 << 20));
+    first.write(append(&a)).await.unwrap();
+    second.write(append(&b)).await.unwrap();
+    let both = a + &b;
+    assert!(first.inspect(|it| it.values["k"].clone()).await.unwrap() == both);
+    assert!(second.inspect(|it| it.values["k"].clone()).await.unwrap() == both);
+}
+
+/// Lets a node dial another, on each driver, and expects that both log their reason.
+async fn refuse(dialler: (Option<&Tls>, &str), listener: (Option<&Tls>, &str)) {
+    for (mio, tokio) in [(0, 1), (1, 0)] {
+        let (ids, ports) = ([logged_id(), logged_id()], [port(), port()]);
+        let founders = [(ids[1], ports[1].local_addr().unwrap())];
+        let tls = [dialler.0, listener.0];
+        let mio = on_mio(config(ids[mio], founders), &ports[mio], tls[mio].cloned());
+        let tokio = on_tokio(config(ids[tokio], founders), &ports[tokio], tls[tokio].cloned());
+        logs(ids[0], dialler.1).await;
+        logs(ids[1], listener.1).await;
+        assert_eq!((mio.shutdown().await, tokio.shutdown().await), (Ok(()), Ok(())));
     }
-    let addresses: Vec<_> = transports.iter().map(|it| it.tcp.local_addr().unwrap()).collect();
-    // Open a connection that never starts its handshake, to check that it does not block the real peers.
-    let _silent = TcpStream::connect(addresses[0]).await.unwrap();
-    let start = |(id, transport)| {
-        spawn(config(id, (1..).zip(&addresses)), memory::Disk::default(), transport).unwrap()
+}
+
+#[tokio::test]
+async fn certificate_of_another_authority_is_refused_in_both_directions() {
+    let (ours, [theirs, certificate, key]) = (Authority::new(), Authority::new().issue(|_| ()));
+    // The stranger trusts both authorities, so that only the member's check keeps it out.
+    let (member, stranger) = (ours.tls(), load([theirs + &ours.0.pem(), certificate, key]).unwrap());
+    let member = (Some(&member), "its certificate is not signed by a CA");
+    let stranger = (Some(&stranger), "it refuses our certificate: it does not trust the CA");
+    refuse(stranger, member).await;
+    refuse(member, stranger).await;
+}
+
+#[tokio::test]
+async fn plain_tcp_is_refused_in_both_directions() {
+    let (tls, plain) = (Authority::new().tls(), (None, "a peer uses TLS, and this node does not"));
+    refuse(plain, (Some(&tls), "from 127.0.0.1: what it sends is not TLS")).await;
+    refuse((Some(&tls), "does it use TLS?"), plain).await;
+}
+
+#[tokio::test]
+async fn certificate_for_another_host_is_refused_by_the_dialler() {
+    let ours = Authority::new();
+    let other = ours.issue(|it| *it = CertificateParams::new(["other.invalid".into()]).unwrap());
+    refuse(
+        (Some(&ours.tls()), "is not valid for the name 127.0.0.1"),
+        (Some(&load(other).unwrap()), "is it valid for the name that was dialled?"),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn peer_without_a_certificate_is_refused() {
+    let (ours, id, port) = (Authority::new(), logged_id(), port());
+    let address = port.local_addr().unwrap();
+    let _node = on_mio(config(id, [(id, address)]), &port, Some(ours.tls()));
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(ours.0.der().clone()).unwrap();
+    let client =
+        rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let client = client.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+    let client = rustls::ClientConnection::new(Arc::new(client.with_no_client_auth()), address.ip().into());
+    let mut stream = rustls::StreamOwned::new(client.unwrap(), TcpStream::connect(address).unwrap());
+    assert!(stream.read(&mut [0]).is_err());
+    logs(id, "it showed no certificate").await;
+}
+
+#[test]
+fn unusable_certificates_are_explained_at_the_start() {
+    let ours = Authority::new();
+    let ([ca, own, key], [other_ca, _, other_key]) = (ours.issue(|_| ()), Authority::new().issue(|_| ()));
+    let given = |all: [&str; 3]| all.map(String::from);
+    for (pems, expected) in [
+        (given([&ca, &key, &own]), "the TLS certificate has no certificate"),
+        (given([&own, &ca, &key]), "the order is authority, certificate, key"),
+        (given(["", &own, &key]), "the TLS authority has no certificate"),
+        (given([&ca, &own[..100], &key]), "is damaged or cut short"),
+        (given([&ca, &own, &other_key]), "the TLS key is not the key of the first certificate"),
+        (given([&other_ca, &own, &key]), "is not signed by a CA"),
+        (ours.issue(|it| it.not_after = date_time_ymd(2001, 2, 3)), "expired at 2001-02-03T00:00:00.000Z"),
+        (ours.issue(|it| it.not_before = date_time_ymd(3001, 2, 3)), "is not valid before 3001"),
+        (ours.issue(|it| it.extended_key_usages = vec![ServerAuth]), "usage for client"),
+        (ours.issue(|it| it.extended_key_usages = vec![ClientAuth]), "usage for server"),
+        (ours.issue(|it| it.subject_alt_names.clear()), "has no subjectAltName"),
+    ] {
+        let error = load(pems).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    let error = Tls::from_pem_files("absent.pem", "", "").unwrap_err().to_string();
+    assert!(error.contains("absent.pem cannot be read"), "{error}");
+}
+
+async fn can_connect(dialler: &Tls, listener: &Tls) -> bool {
+    let [from, to] = [dialler, listener].map(|tls| tcp(&port()).with_tls(tls.clone()));
+    let address = to.local_addr().unwrap().to_string();
+    let accept = async { to.handshake(to.accept().await?).await };
+    tokio::try_join!(from.dial(NodeId(0), &address), accept).is_ok()
+}
+
+#[tokio::test]
+async fn renewed_files_take_effect_unless_they_are_unusable() {
+    let (old, new, root) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
+    let write = |name: &str, pems: [String; 3]| {
+        [0, 1, 2].map(|n| {
+            let path = root.path().join(format!("{name}{n}"));
+            std::fs::write(&path, &pems[n]).unwrap();
+            path
+        })
     };
-    let nodes: Vec<Node> = (1..).zip(transports).map(start).collect();
-
-    // Use a value that is much larger than a TLS record and than the TLS stream's buffer.
-    let long = "x".repeat(1 << 20);
-    nodes[0].write(append(&long)).await.unwrap();
-    nodes[0].shutdown().await.unwrap();
-    nodes[1].write(append("y")).await.unwrap();
-    assert!(value(&nodes[2]).await == long + "y");
-
-    // Connect with a certificate from another CA. In TLS 1.3, the client only learns at its first read that its
-    // certificate was rejected.
-    let stranger = transport(4, &ours, &authority()).await;
-    let mut stream = stranger.dial(NodeId(2), &addresses[1].to_string()).await.unwrap();
-    let error = stream.read_u8().await.unwrap_err();
-    assert!(error.to_string().contains("alert"), "{error}");
+    let [spoiled, renewed] = ["spoiled", "renewed"].map(|name| {
+        let [authority, certificate, key] = write(name, old.issue(|_| ()));
+        Tls::from_pem_files(authority, certificate, key).unwrap()
+    });
+    assert!(!can_connect(&new.tls(), &renewed).await);
+    write("spoiled", old.issue(|it| it.not_after = date_time_ymd(2001, 2, 3)));
+    write("renewed", new.issue(|_| ()));
+    let wait = async {
+        while !can_connect(&new.tls(), &renewed).await {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.unwrap();
+    assert!(can_connect(&renewed, &new.tls()).await && can_connect(&spoiled, &old.tls()).await);
 }

@@ -11,8 +11,8 @@ use rustls::{
     ServerConfig, ServerConnection,
 };
 
-use super::{Tls, Wire, refusal};
-use crate::os::stderr::timestamp;
+use crate::refusals::refusal;
+use crate::wire::{Tls, Wire};
 
 #[derive(Debug)]
 pub(super) enum Config {
@@ -128,7 +128,10 @@ fn explain(error: &Error) -> io::Error {
 /// Describes what is wrong with a certificate, as a phrase that completes "the certificate …", such as "has
 /// expired".
 pub(super) fn flaw(error: &Error) -> String {
-    let date = |time: &UnixTime| timestamp(time.as_secs().saturating_mul(1000));
+    let date = |time: &UnixTime| {
+        let time = i64::try_from(time.as_secs()).ok().and_then(|it| jiff::Timestamp::from_second(it).ok());
+        format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
+    };
     let Error::InvalidCertificate(error) = error else { return format!("cannot be used: {error}") };
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {

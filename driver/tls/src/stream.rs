@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::mem;
 
-use super::Wire;
+use crate::wire::Wire;
 
 /// The minimum size of one read of encrypted input, in bytes. `MOST` is the maximum.
 const LEAST: usize = 4 << 10;
@@ -23,8 +23,8 @@ thread_local! {
 ///   flush hidden output. Bytes that were not reported as written may already be encrypted, so the next write
 ///   must begin with those same bytes.
 #[derive(Debug)]
-pub(crate) struct Stream<S = mio::net::TcpStream> {
-    pub(crate) socket: S,
+pub struct Stream<S> {
+    pub socket: S,
     tls: Option<Box<Layer>>,
 }
 
@@ -40,37 +40,36 @@ struct Layer {
 }
 
 impl<S: Read + Write> Stream<S> {
-    pub(crate) fn plain(socket: S) -> Self {
+    pub fn plain(socket: S) -> Self {
         Self { socket, tls: None }
     }
 
     /// Switches the stream to TLS. Call [`handshake`](Self::handshake) next.
-    pub(crate) fn secure(&mut self, wire: Box<dyn Wire>) {
+    pub fn secure(&mut self, wire: Box<dyn Wire>) {
         self.tls = Some(Box::new(Layer { wire, unread: Vec::new(), is_drained: false, accepted: 0 }));
     }
 
     /// Converts the underlying socket to another type, and keeps the TLS state.
-    #[cfg(feature = "cli")]
-    pub(crate) fn map<T>(self, convert: impl FnOnce(S) -> T) -> Stream<T> {
+    pub fn map<T>(self, convert: impl FnOnce(S) -> T) -> Stream<T> {
         Stream { socket: convert(self.socket), tls: self.tls }
     }
 
-    pub(crate) fn is_tls(&self) -> bool {
+    pub fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 
     /// Returns whether the other side has presented a verified certificate.
-    pub(crate) fn has_certificate(&self) -> bool {
+    pub fn has_certificate(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.wire.has_certificate())
     }
 
     /// Returns whether the caller should read again after a short read, without waiting for the poll.
-    pub(crate) fn has_more(&self) -> bool {
+    pub fn has_more(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| !tls.is_drained || tls.wire.has_ended())
     }
 
     /// Completes the TLS handshake. If this returns `WouldBlock`, call it again when the socket is ready.
-    pub(crate) fn handshake(&mut self) -> io::Result<()> {
+    pub fn handshake(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         loop {
             tls.wire.flush(&mut self.socket)?;
@@ -85,7 +84,7 @@ impl<S: Read + Write> Stream<S> {
     }
 
     /// Sends `close_notify` if the socket can take it, and returns the underlying socket.
-    pub(crate) fn finish(mut self) -> S {
+    pub fn finish(mut self) -> S {
         if let Some(tls) = &mut self.tls {
             tls.wire.close();
             let _ = tls.wire.flush(&mut self.socket);
@@ -193,109 +192,5 @@ impl<S: Write> Write for Stream<S> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.socket.flush()
-    }
-}
-
-#[cfg(all(test, feature = "tls"))]
-mod tests {
-    use std::collections::VecDeque;
-
-    use quorate::rng::Rng;
-
-    use super::*;
-    use crate::tls::{AuthClients, Files, Side, TlsFiles, TlsSettings, credentials};
-
-    /// An in-memory, non-blocking socket whose output buffer holds `room` bytes.
-    #[derive(Default)]
-    struct Socket {
-        input: VecDeque<u8>,
-        output: Vec<u8>,
-        room: usize,
-    }
-
-    impl Read for Socket {
-        fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
-            self.input.make_contiguous();
-            if self.input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { self.input.read(to) }
-        }
-    }
-
-    impl Write for Socket {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            match bytes.len().min(self.room - self.output.len()) {
-                0 => Err(ErrorKind::WouldBlock.into()),
-                n => self.output.write(&bytes[..n]),
-            }
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    fn ready<T>(result: io::Result<T>) -> Option<T> {
-        result.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}")).ok()
-    }
-
-    fn connected(room: usize) -> [Stream<Socket>; 2] {
-        let made = rcgen::generate_simple_self_signed(["here".into()]).unwrap();
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
-        let path = || Some(file.path().to_owned());
-        let clients = TlsFiles { certificate: path(), key: path(), ca: path() };
-        let settings = TlsSettings { clients, auth_clients: Some(AuthClients::No), ..TlsSettings::default() };
-        let files =
-            [&settings.clients, &settings.peers].map(|paths| Files::read(paths, Side::Clients).unwrap());
-        let [port, _] = credentials::ports(&settings, &files, None).unwrap();
-        let [mut client, mut server] = [port.dial, port.accept].map(|tls| {
-            let mut stream = Stream::plain(Socket { room, ..Socket::default() });
-            stream.secure(tls.unwrap().open("here").unwrap());
-            stream
-        });
-        while ready(client.handshake()).and(ready(server.handshake())).is_none() {
-            server.socket.input.extend(client.socket.output.drain(..));
-            client.socket.input.extend(server.socket.output.drain(..));
-        }
-        assert!(client.has_certificate() && !server.has_certificate());
-        [client, server]
-    }
-
-    #[test]
-    fn tls_stream_delivers_all_written_bytes_to_an_edge_triggered_reader() {
-        for room in [1, 100, 5_000, 70_000, 1 << 20] {
-            let mut rng = Rng::stream(room as u64, 0);
-            let all: Vec<u8> = (0..300_000).map(|_| rng.next_u64() as u8).collect();
-            let [mut client, mut server] = connected(room);
-            let (mut written, mut read, mut space) = (0, Vec::new(), vec![0; 1 << 17]);
-            while written < all.len() {
-                let (first, second) =
-                    all[written..].split_at(rng.below((all.len() - written) as u64) as usize);
-                written +=
-                    ready(client.write_vectored(&[IoSlice::new(first), IoSlice::new(second)])).unwrap_or(0);
-                assert!(
-                    written == all.len() || client.socket.output.len() == room,
-                    "short only if it is full"
-                );
-                server.socket.input.extend(client.socket.output.drain(..));
-                let space = &mut space[..1 << rng.below(18)];
-                while let Some(n) = ready(server.read(space)) {
-                    read.extend_from_slice(&space[..n]);
-                    if n < space.len() && !server.has_more() {
-                        break;
-                    }
-                }
-                assert!(read.len() >= written, "{room}");
-            }
-            assert!(read == all, "{room}");
-        }
-    }
-
-    #[test]
-    fn close_notify_that_arrives_with_the_last_data_is_reported_as_eof() {
-        let [mut client, mut server] = connected(1 << 20);
-        client.write_all(b"last").unwrap();
-        server.socket.input.extend(client.finish().output);
-        assert_eq!((server.read(&mut [0; 99]).unwrap(), server.has_more()), (4, true));
-        assert_eq!(server.read(&mut [0; 99]).unwrap(), 0);
     }
 }

@@ -3,18 +3,18 @@
 
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 
-use super::credentials::PROVIDER;
+use crate::PROVIDER;
 
 /// A CA's public key. CAs are identified by key, because unrelated CAs often have the same name.
-pub(super) type Key = SubjectPublicKeyInfoDer<'static>;
+pub type Key = SubjectPublicKeyInfoDer<'static>;
 
-pub(super) fn key(certificate: &CertificateDer<'_>) -> Option<Key> {
+pub fn key(certificate: &CertificateDer<'_>) -> Option<Key> {
     webpki::anchor_from_trusted_cert(certificate).ok().map(|anchor| webpki::spki_for_anchor(&anchor))
 }
 
 /// Returns whether any CA in `lower` is also in `upper`, or is signed by a CA in `upper`, directly or through
 /// certificates in `known`.
-pub(super) fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]) -> bool {
+pub fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]) -> bool {
     let (mut signers, mut unreached) = (upper.to_vec(), known.iter().collect::<Vec<_>>());
     // Skip the certificates of the `upper` CAs themselves. A system bundle has many CAs, and checking each
     // against all others would be wasted work.

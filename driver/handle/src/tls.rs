@@ -1,0 +1,181 @@
+//! The certificates of a node, and the thread that loads them again when their files are renewed.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf, absolute};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::UNIX_EPOCH;
+use std::{fmt, thread};
+
+use quorate_files::clock::micros;
+use quorate_tls::credentials::{self, ForPeers, Identity};
+use quorate_tls::own::{CHECK_INTERVAL, DAY_MS, NOTICE_MS};
+use quorate_tls::pem::{File, Unusable};
+use quorate_tls::wire::host;
+
+use crate::connection::{Connection, Remote};
+use crate::lock;
+
+const AUTHORITY: &str = "the TLS authority";
+const CERTIFICATE: &str = "the TLS certificate";
+const KEY: &str = "the TLS key";
+
+/// The certificates for mutual TLS 1.3 between nodes. Pass them to `Tcp::with_tls`. Needs the feature `tls`.
+///
+/// **Whoever has a certificate from the authority can act as any member**, so give each cluster an authority of its
+/// own. A node that dials also checks that the certificate is valid for the host in the address. Certificates are
+/// checked when a connection opens, and there are no revocation lists.
+///
+/// The cryptography is aws-lc, whatever the default provider of rustls is. If your program enables `ring` too, rustls
+/// cannot choose a default for your own connections, so call its `CryptoProvider::install_default`.
+#[derive(Clone)]
+pub struct Tls(Arc<Mutex<ForPeers>>);
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls").finish_non_exhaustive()
+    }
+}
+
+impl Tls {
+    /// Reads three PEM files, each shorter than 4 MiB.
+    ///
+    /// * `authority` has the certificates of one or more CAs.
+    /// * `certificate` has this node's certificate, followed by any intermediates. Its `subjectAltName` must hold the
+    ///   host of the node's address. If it limits its usage, it needs both `serverAuth` and `clientAuth`.
+    /// * `key` has the unencrypted private key.
+    ///
+    /// A thread reads the files again every two seconds, until the last clone of the result is dropped. New
+    /// connections use the renewed files. If those are unusable, the thread logs an error and the old certificates
+    /// stay. It also warns daily in the last 14 days of the certificate.
+    ///
+    /// # Errors
+    ///
+    /// As for [`from_pem`](Self::from_pem), or a file cannot be read, or the operating system refuses a thread.
+    pub fn from_pem_files(
+        authority: impl AsRef<Path>,
+        certificate: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+    ) -> io::Result<Self> {
+        // The program may change its working directory later.
+        let paths = [authority.as_ref(), certificate.as_ref(), key.as_ref()]
+            .map(|path| absolute(path).unwrap_or_else(|_| path.into()));
+        let loaded = Pems::read(&paths).map_err(invalid)?;
+        let tls = Self::new(&loaded)?;
+        let (renewal, current) =
+            (Renewal { paths, loaded, failure: None, next_warning: 0 }, Arc::downgrade(&tls.0));
+        thread::Builder::new().name("quorate-tls".into()).spawn(move || renewal.run(&current))?;
+        Ok(tls)
+    }
+
+    /// Like [`from_pem_files`](Self::from_pem_files), but takes the contents of the files, and never renews them.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidInput` and names the argument, if that is not the PEM that it should be, or if other nodes
+    /// would refuse the certificate: it does not fit the key or the authority, has expired or is not valid yet, lacks a
+    /// usage, or has no name.
+    pub fn from_pem(
+        authority: impl AsRef<[u8]>,
+        certificate: impl AsRef<[u8]>,
+        key: impl AsRef<[u8]>,
+    ) -> io::Result<Self> {
+        Self::new(&Pems {
+            authority: File::new(AUTHORITY, authority.as_ref()),
+            own: (File::new(CERTIFICATE, certificate.as_ref()), File::new(KEY, key.as_ref())),
+        })
+    }
+
+    fn new(pems: &Pems) -> io::Result<Self> {
+        Ok(Self(Arc::new(Mutex::new(pems.check().map_err(invalid)?))))
+    }
+
+    /// Returns a connection whose handshake is still to be done.
+    #[doc(hidden)]
+    pub fn secure<S: Read + Write>(&self, socket: S, remote: Remote) -> io::Result<Connection<S>> {
+        let wire = match &remote {
+            Remote::Dialled(address) => lock(&self.0).dial.open(host(address)),
+            Remote::Accepted(_) => lock(&self.0).accept.open(""),
+        };
+        let mut connection = Connection::plain(socket, remote);
+        connection.stream.secure(wire?);
+        Ok(connection)
+    }
+}
+
+fn invalid(error: Unusable) -> io::Error {
+    io::Error::new(ErrorKind::InvalidInput, error.0)
+}
+
+#[derive(PartialEq)]
+struct Pems {
+    authority: File,
+    own: Identity,
+}
+
+impl Pems {
+    fn read([authority, certificate, key]: &[PathBuf; 3]) -> Result<Self, Unusable> {
+        Ok(Self {
+            authority: File::read(AUTHORITY, authority)?,
+            own: (File::read(CERTIFICATE, certificate)?, File::read(KEY, key)?),
+        })
+    }
+
+    fn check(&self) -> Result<ForPeers, Unusable> {
+        let tls = credentials::for_peers(&self.own, &self.authority, None, Vec::new(), Vec::new())
+            .map_err(|Unusable(why)| Unusable(format!("{why} (the order is authority, certificate, key)")))?;
+        match tls.certificate.flaw {
+            Some(flaw) => Err(Unusable(flaw)),
+            None => credentials::require_a_name(&self.own.0).map(|()| tls),
+        }
+    }
+}
+
+/// The state of the thread that watches the files.
+struct Renewal {
+    paths: [PathBuf; 3],
+    loaded: Pems,
+    /// The error of the latest check, and the number of consecutive checks that have had it.
+    failure: Option<(Unusable, u32)>,
+    /// The Unix time in milliseconds before which the expiry is not logged again.
+    next_warning: u64,
+}
+
+impl Renewal {
+    fn run(mut self, current: &Weak<Mutex<ForPeers>>) {
+        loop {
+            thread::sleep(CHECK_INTERVAL);
+            let Some(current) = current.upgrade() else { return };
+            let before = self.failure.take();
+            if let Err(error) = self.reload(&current) {
+                let count = before.filter(|it| it.0 == error).map_or(1, |it| it.1.saturating_add(1));
+                // A single check may fall between the replacement of a certificate and that of its key.
+                if count == 2 {
+                    tracing::error!("not reloaded, the old certificates stay: {}", error.0);
+                }
+                self.failure = Some((error, count));
+            }
+            let not_after = lock(&current).certificate.not_after;
+            self.warn_of_expiry(not_after.unwrap_or(u64::MAX));
+        }
+    }
+
+    fn reload(&mut self, current: &Mutex<ForPeers>) -> Result<(), Unusable> {
+        let found = Pems::read(&self.paths)?;
+        if found != self.loaded {
+            *lock(current) = found.check()?;
+            self.loaded = found;
+            tracing::info!("reloaded the TLS certificates");
+        }
+        Ok(())
+    }
+
+    fn warn_of_expiry(&mut self, not_after: u64) {
+        let now = micros(UNIX_EPOCH.elapsed().unwrap_or_default()) / 1000;
+        let left = not_after.saturating_sub(now);
+        if left < NOTICE_MS && now >= self.next_warning {
+            self.next_warning = now + DAY_MS;
+            let hours = left / 3_600_000;
+            tracing::warn!("{}", self.loaded.own.0.error(format_args!("has {hours} h left; renew it")).0);
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The transport with mutual TLS. It runs the same non-blocking connection as `quorate-mio` on tokio's sockets.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use quorate_core::raft::NodeId;
+use quorate_handle::Tls;
+use quorate_handle::connection::{Connection, Remote};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::transport::{Tcp, Transport};
+
+/// TCP with mutual TLS, which [`Tcp::with_tls`] returns.
+///
+/// Its streams are made for a node: each write must begin with the bytes that the previous write has not taken.
+#[derive(Debug)]
+pub struct TlsTcp {
+    tcp: Tcp,
+    tls: Tls,
+}
+
+impl Tcp {
+    /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
+    #[must_use]
+    pub fn with_tls(self, tls: Tls) -> TlsTcp {
+        TlsTcp { tcp: self, tls }
+    }
+}
+
+impl TlsTcp {
+    /// Returns the address that the listener is bound to.
+    ///
+    /// # Errors
+    ///
+    /// Returns the operating system's error.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.tcp.local_addr()
+    }
+
+    async fn secure(&self, tcp: TcpStream, remote: Remote) -> io::Result<TlsStream> {
+        let mut stream = TlsStream(self.tls.secure(Socket { tcp, waker: Waker::noop().clone() }, remote)?);
+        poll_fn(|cx| stream.poll(cx, Connection::handshake)).await?;
+        Ok(stream)
+    }
+}
+
+impl Transport for TlsTcp {
+    type Stream = TlsStream;
+    type Incoming = TcpStream;
+
+    async fn dial(&self, peer: NodeId, address: &str) -> io::Result<TlsStream> {
+        self.secure(self.tcp.dial(peer, address).await?, Remote::Dialled(address.into())).await
+    }
+
+    async fn accept(&self) -> io::Result<TcpStream> {
+        self.tcp.accept().await
+    }
+
+    async fn handshake(&self, incoming: TcpStream) -> io::Result<TlsStream> {
+        let remote = Remote::Accepted(incoming.peer_addr()?.ip());
+        self.secure(self.tcp.handshake(incoming).await?, remote).await
+    }
+}
+
+/// A socket of tokio as a non-blocking socket. After `WouldBlock`, it wakes `waker` when it is ready.
+#[derive(Debug)]
+struct Socket {
+    tcp: TcpStream,
+    waker: Waker,
+}
+
+impl Socket {
+    fn attempt<T>(
+        &mut self,
+        poll: impl FnOnce(Pin<&mut TcpStream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> io::Result<T> {
+        match poll(Pin::new(&mut self.tcp), &mut Context::from_waker(&self.waker)) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
+        }
+    }
+}
+
+impl Read for Socket {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        let mut space = ReadBuf::new(space);
+        self.attempt(|tcp, cx| tcp.poll_read(cx, &mut space)).map(|()| space.filled().len())
+    }
+}
+
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.attempt(|tcp, cx| tcp.poll_write_vectored(cx, slices))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A connection of [`TlsTcp`].
+#[derive(Debug)]
+pub struct TlsStream(Connection<Socket>);
+
+impl TlsStream {
+    fn poll<T>(
+        &mut self,
+        cx: &Context<'_>,
+        attempt: impl FnOnce(&mut Connection<Socket>) -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        self.0.stream.socket.waker.clone_from(cx.waker());
+        match attempt(&mut self.0) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
+            result => Poll::Ready(result),
+        }
+    }
+}
+
+impl AsyncRead for TlsStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        space: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.poll(cx, |it| it.read(space.initialize_unfilled())).map_ok(|len| space.advance(len))
+    }
+}
+
+impl AsyncWrite for TlsStream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(cx, |it| it.write(slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    /// Bytes that were reported as written are already in the socket.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends no `close_notify`, because a node detects a truncated frame by itself.
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.stream.socket.tcp).poll_shutdown(cx)
+    }
+}
