@@ -60,6 +60,7 @@
 //! | `job_lane` | the threads for recovery, snapshots and spare segments |
 //! | `directory`, `directory_lock`, `errors` | single file operations; the lock file; conversion of OS errors |
 //! | `space`, `history` | frees the space of old files gradually; keeps old files for `recover --until` |
+//! | `recovery` | founds a new cluster from the directories of stopped nodes |
 //! | `clock` | a clock that keeps running while the machine is suspended |
 //! | `supervisor` | times the user's code, and catches the panics of queries |
 //! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
@@ -89,6 +90,8 @@ pub mod history;
 pub mod job_lane;
 #[doc(hidden)]
 pub mod log_lane;
+#[doc(hidden)]
+pub mod recovery;
 #[doc(hidden)]
 pub mod sync_times;
 

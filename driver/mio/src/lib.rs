@@ -17,6 +17,7 @@
 //! | await calls on any executor, or have many in flight | [`Handle::as_async`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
+//! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
 //! | do something only on the leader | [`Handle::role`], [`Handle::next_role`] |
 //! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
 //! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
@@ -61,6 +62,7 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Config, Failure, MemoryDisk, StartError, Storage, Watch as AsyncWatch, WatchError, restore,
+    Applied, Config, Failure, Loss, MemoryDisk, Recovery, RecoveryReport, StartError, Storage,
+    Watch as AsyncWatch, WatchError, recover, restore,
 };
 pub use tcp::Tcp;

@@ -9,18 +9,14 @@
 //! | `node_info` | parses a node's `INFO quorate` |
 //! | `crawl` | discovers and queries all members of a cluster concurrently |
 //! | `fleet` | runs a local cluster as child processes |
-//! | `backup_file` | verifies and loads a backup or snapshot file |
 //! | `past` | rebuilds an earlier state from a node's history |
-//! | `recovery` | creates a new cluster from one node's disk or from a backup |
-//! | `salvage` | rebuilds one state from several damaged data directories |
+//! | `salvage` | chooses the damaged directories from which `quorate-files` rebuilds a state |
 
-pub(crate) mod backup_file;
 pub mod blocking_client;
 pub(crate) mod connector;
 pub(crate) mod crawl;
 pub mod fleet;
 pub mod node_info;
 pub(crate) mod past;
-pub(crate) mod recovery;
 pub(crate) mod salvage;
 pub(crate) mod server_error;

@@ -10,28 +10,9 @@ use std::path::{Path, PathBuf};
 use quorate::raft::{Entry, LogIndex};
 use quorate::replica::{Replay, StateMachine};
 use quorate::storage::{FileName, HistoryReader, Identity};
-use quorate::time::Millis;
+use quorate_files::recovery::{Until, backup_file};
 
-use super::backup_file;
 use crate::disk::history;
-
-/// The target of a point-in-time recovery, which identifies the last log entry to apply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Until {
-    Index(LogIndex),
-    /// Stop at the last entry whose timestamp is not later than this Unix time in milliseconds.
-    Time(Millis),
-}
-
-impl Until {
-    /// Returns whether the entry at `index`, which has the Unix time `time`, belongs to the recovered state.
-    pub(super) fn admits(self, index: LogIndex, time: Millis) -> bool {
-        match self {
-            Self::Index(last) => index <= last,
-            Self::Time(last) => time <= last,
-        }
-    }
-}
 
 pub(crate) struct Past {
     identity: Identity,

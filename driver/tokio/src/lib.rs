@@ -17,6 +17,7 @@
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
+//! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
 //! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
 //! | do something only on the leader | [`Handle::role`] |
 //! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
@@ -86,7 +87,10 @@ pub use quorate_core::{Context, Model, Typed};
 pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
-pub use quorate_handle::{Applied, Config, Failure, StartError, Storage, Watch, WatchError, restore};
+pub use quorate_handle::{
+    Applied, Config, Failure, Loss, Recovery, RecoveryReport, StartError, Storage, Watch, WatchError,
+    recover, restore,
+};
 pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};
 #[cfg(feature = "tls")]

@@ -108,6 +108,12 @@ pub fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
     Ok((used.dev(), used.ino()) == (named.dev(), named.ino()))
 }
 
+/// Returns whether two paths name the same directory, even through a link or a second mount.
+pub fn is_same_directory(one: &Path, other: &Path) -> bool {
+    let id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    id(one).is_some() && id(one) == id(other)
+}
+
 /// Sets the modification time of the file at `path` to the current time.
 pub fn touch(path: &Path) -> io::Result<()> {
     File::open(path)?.set_modified(SystemTime::now())

@@ -120,6 +120,10 @@ pub fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
     Ok(id(file)? == id(&File::open(path)?)?)
 }
 
+pub fn is_same_directory(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
+
 /// Setting a time needs write access.
 pub fn touch(path: &Path) -> io::Result<()> {
     File::options().write(true).open(path)?.set_modified(SystemTime::now())

@@ -10,7 +10,6 @@ mod salvage;
 
 use std::any::Any;
 use std::ffi::OsString;
-use std::fmt::{Display, Write as _};
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
@@ -20,16 +19,18 @@ use quorate::kv::KvStore;
 use quorate::node::Addresses;
 use quorate::raft::SnapshotPoint;
 use quorate::replica::{Replay, StateMachine, View};
-use quorate::storage::{Backup, FileName, Identity};
+use quorate::storage::Backup;
+use quorate_files::recovery::report::{line, owner};
+use quorate_files::recovery::{Destination, Founder, RecoveryError, SourceDisk, Until, refuse_diverged};
 
 pub(super) use self::next_steps::{group_of, next_steps, repair_step};
 use super::snapshot::Output;
 use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
 use crate::flags::{self, Usage};
+use crate::os::process::random_u128;
 use crate::os::stderr::timestamp;
-use crate::tools::past::{Past, Until};
-use crate::tools::recovery::{Destination, RecoveryError, SourceDisk};
+use crate::tools::past::Past;
 use crate::tools::salvage::{moved_files, with_moved_files};
 
 const COMMAND: &str = "recover";
@@ -120,7 +121,9 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     {
         return Err(Failure::Failed { code: NOT_DONE, text: "nothing was created".into() });
     }
-    let cluster = source.refound(&destination, &addresses).map_err(|error| failure("into", error))?;
+    let cluster = Founder::of(&source, random_u128)
+        .found(&destination, &addresses)
+        .map_err(|error| failure("into", error))?;
     say(format_args!(
         "done: cluster {cluster:032x} of node {}, in {}\n",
         source.identity.node,
@@ -135,7 +138,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 /// operator.
 fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
     let (paths, until) = (&with_moved_files(&options.data_dirs)[..], options.until);
-    paths.iter().try_for_each(|old| refuse_diverged(old))?;
+    paths.iter().try_for_each(|old| refuse_diverged(old)).map_err(|error| failure("data-dir", error))?;
     let (source, text) = match paths {
         [old] => match SourceDisk::<S>::read(old) {
             Ok(source) => read_intact(source, old, until)?,
@@ -143,7 +146,7 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
             // A bad sector is damage too, and `--until` asks for what precedes it.
             Err(RecoveryError::Disk(_)) if until.is_some() => salvage::read(paths, until)?,
             Err(error @ RecoveryError::Disk(_)) => return Err(failure("data-dir", error)),
-            Err(RecoveryError::Directory(text)) => {
+            Err(RecoveryError::Directory(text) | RecoveryError::Empty(text)) => {
                 let advice = moved_files(old, &[]).map(|it| format!("; {it}")).unwrap_or_default();
                 return Err(Usage::flag("data-dir", text + &advice).into());
             }
@@ -151,19 +154,6 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
         _ => salvage::read(paths, until)?,
     };
     Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
-}
-
-/// Fails if the node of the directory `old` has found that its state differs from the majority's.
-fn refuse_diverged(old: &Path) -> Result<(), Usage> {
-    let names = std::fs::read_dir(old).into_iter().flatten().flatten();
-    let mut files = names.filter_map(|it| FileName::parse(it.file_name().to_str()?));
-    let Some(verdict) = files.find(|it| matches!(it, FileName::Diverged { .. })) else { return Ok(()) };
-    let what = format!(
-        "the state in {} has differed from the majority's; nothing was done; use the directory of another node, or \
-         if none is left, delete its file {verdict}",
-        old.display()
-    );
-    Err(Usage::flag("data-dir", what))
 }
 
 /// Reports on the single, undamaged directory `old`, and takes its state back to `until` if given.
@@ -271,7 +261,9 @@ fn until(value: OsString) -> Result<Until, Usage> {
 
 pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
     match error {
-        RecoveryError::Directory(text) | RecoveryError::Damaged(text) => Usage::flag(flag, text).into(),
+        RecoveryError::Directory(text) | RecoveryError::Damaged(text) | RecoveryError::Empty(text) => {
+            Usage::flag(flag, text).into()
+        }
         RecoveryError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
     }
 }
@@ -359,18 +351,6 @@ fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
     line(&mut text, "log", format_args!("{log} entries"));
     state_lines(&mut text, source, "as far as this disk knows");
     text
-}
-
-/// Says to which node, disk and cluster `directory` belongs.
-fn owner(directory: &Path, identity: &Identity) -> String {
-    let (node, disk, cluster) = (identity.node, identity.disk, identity.cluster.unwrap_or(0));
-    format!("{} is the directory of node {node}, disk {disk}, of cluster {cluster:032x}", directory.display())
-}
-
-/// Appends one line of a report.
-fn line(text: &mut String, name: &str, value: impl Display) {
-    // Writing to a string does not fail.
-    let _ = writeln!(text, "  {name:<12}{value}");
 }
 
 /// Appends the lines that describe the recovered state and its members. `knowledge` says where the commit index

@@ -20,6 +20,7 @@ use quorate::node::Addresses;
 use quorate::raft::NodeId;
 use quorate::replica::{Replay, Restored, StateMachine, Summary};
 use quorate::storage::BackupMeta;
+use quorate_files::recovery::{Destination, Founder, backup_file};
 
 pub(super) use output::Output;
 
@@ -29,9 +30,8 @@ use super::nodes::Nodes;
 use super::{Failure, complain, named, recover, say};
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::os::json::quoted;
+use crate::os::process::random_u128;
 use crate::os::stderr::timestamp;
-use crate::tools::backup_file;
-use crate::tools::recovery::{Destination, Founder};
 
 const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
@@ -217,7 +217,7 @@ fn restore<S: StateMachine>(arguments: &Arguments) -> Result<(), Failure> {
         say("nothing was created");
         return Ok(());
     }
-    let founder = Founder { node, term: contents.meta.point.last.term, replay: &replay };
+    let founder = Founder { node, term: contents.meta.point.last.term, replay: &replay, random: random_u128 };
     let cluster = founder.found(&destination, &addresses).map_err(|error| recover::failure("into", error))?;
     say(format_args!("done: cluster {cluster:032x} of node {node}, in {}\n", into.display()));
     say("stop all nodes of the old cluster, and never start them with their old directories\n");

@@ -4,12 +4,12 @@ use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 use quorate::codec::resp::Value;
+use quorate_files::recovery::backup_file;
 
 use super::{Contents, Inspect, Output};
 use crate::cli::Failure;
 use crate::cli::nodes::{Nodes, accepted};
 use crate::event_loop::threads::backups::CHUNK;
-use crate::tools::backup_file;
 use crate::tools::blocking_client::BlockingConnection;
 
 const NO_LEADER: &str = "no leader is known, and nothing was saved. Without a majority, --stale saves what a \

@@ -19,10 +19,10 @@ use std::path::Path;
 
 use quorate::kv::KeyScanner;
 use quorate::time::Millis;
+use quorate_files::recovery::backup_file::{refused_state, verify};
 
 use crate::cli::snapshot::Contents;
 use crate::os::text;
-use crate::tools::backup_file::{refused_state, verify};
 pub(super) use quorate::kv::dump::{
     Collection, Element, Entry, Kind, Piece, Stream, Value, Visit, rdb, show, stream,
 };

@@ -2,12 +2,12 @@
 
 use std::io::{self, Read};
 
-use quorate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
-use quorate::storage::{BackupError, BackupMeta, BackupReader};
+use quorate_core::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
+use quorate_core::storage::{BackupError, BackupMeta, BackupReader};
 
 /// Reads the whole file and verifies its checksum, passing the serialized state to `push` in chunks. Returns
 /// the file's metadata.
-pub(crate) fn verify(
+pub fn verify(
     file: &mut dyn Read,
     push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
 ) -> io::Result<BackupMeta> {
@@ -20,12 +20,12 @@ pub(crate) fn verify(
     }
 }
 
-pub(crate) fn refused_state(error: RestoreError) -> io::Error {
+pub fn refused_state(error: RestoreError) -> io::Error {
     io::Error::other(BackupError::State(error))
 }
 
 /// Restores the state machine from a file. This needs as much memory as a running node.
-pub(crate) fn restore<S: StateMachine>(file: &mut dyn Read) -> io::Result<(BackupMeta, Restored<S>)> {
+pub fn restore<S: StateMachine>(file: &mut dyn Read) -> io::Result<(BackupMeta, Restored<S>)> {
     let mut restorer = ReplicaRestorer::<S>::new();
     let meta = verify(file, |bytes| restorer.push(bytes))?;
     Ok((meta, restorer.finish().map_err(refused_state)?))

@@ -1,0 +1,243 @@
+//! Founds a new cluster from the directories of nodes that are stopped or damaged.
+//!
+//! `quorate_files::recovery` reads and writes the files. This module chooses the directories, and reports the loss.
+
+use std::any::TypeId;
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use quorate_core::node::Addresses;
+use quorate_core::raft::{LogIndex, NodeId};
+use quorate_core::replica::{NoRestorer, StateMachine};
+use quorate_files::recovery::{
+    Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, other_folders, refuse_diverged,
+    refuse_repeated, report,
+};
+
+use crate::random::random;
+
+/// Founds a new cluster in the directory `into`, from the data `directories` of a cluster that has lost its majority
+/// for good. The only member is the node `id`, which the others will reach at `address`.
+///
+/// This function is [`Recovery::read`] followed by [`Recovery::found`], which says what to do next. It blocks.
+///
+/// # Errors
+///
+/// As for those two functions. It also writes nothing and fails with `InvalidData` if the loss is
+/// [`Known`](Loss::Known), so that a program cannot accept such a loss unseen.
+///
+/// # Panics
+///
+/// As for [`Recovery::read`].
+pub fn recover<S: StateMachine>(
+    directories: impl IntoIterator<Item = impl AsRef<Path>>,
+    into: impl AsRef<Path>,
+    id: impl Into<NodeId>,
+    address: impl ToString,
+) -> io::Result<RecoveryReport> {
+    let recovery = Recovery::<S>::read(directories)?;
+    if recovery.report.loss == Loss::Known {
+        let text = format!(
+            "a part of the log is missing, and nothing was written; add the directories of the other nodes, or \
+             if there are none, accept the loss with Recovery::found\n\n{}",
+            recovery.report
+        );
+        return Err(io::Error::new(ErrorKind::InvalidData, text));
+    }
+    recovery.found(into, id, address)
+}
+
+/// Whether a recovered state lacks acknowledged writes. In every case, it can have writes that were never acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loss {
+    /// More than a majority of the voters' logs show that no write is lost.
+    None,
+    /// A bare majority of the voters' logs show that no write is lost. But a disk that has zeroed the end of its log
+    /// leaves no trace.
+    Unlikely,
+    /// The state has all that the directories show, but other nodes may have acknowledged later writes.
+    Possible,
+    /// A part of the log is in none of the directories. The state ends before that part.
+    Known,
+}
+
+/// What a recovery has found. Print it to see each directory's damage, and what may be lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecoveryReport {
+    /// The log index of the last entry in the recovered state.
+    pub last_index: LogIndex,
+    /// Whether acknowledged writes are lost.
+    pub loss: Loss,
+    text: String,
+}
+
+impl fmt::Display for RecoveryReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.text.trim_end())
+    }
+}
+
+impl RecoveryReport {
+    fn new(salvage: &Salvage, left_out: &[Input]) -> Self {
+        let (plan, last_index) = (&salvage.plan, salvage.plan.reach());
+        let (loss, verdict) = match report::loss(plan) {
+            Some(missing) => (Loss::Known, format!("\nAll later writes are lost: {missing}.")),
+            None if plan.is_confirmed() => (Loss::None, report::verdict(plan).into()),
+            None if plan.is_proven => (Loss::Unlikely, report::verdict(plan).into()),
+            None => (Loss::Possible, report::verdict(plan).into()),
+        };
+        let mut text = report::directories(salvage);
+        text.extend(left_out.iter().flat_map(|it| &it.notes).map(|why| format!("left out: {why}\n\n")));
+        text += &format!("The result ends with index {last_index}.\n{verdict}");
+        Self { last_index, loss, text }
+    }
+}
+
+/// The two steps of [`recover`], between which you can look at the report. No node can start in the old directories
+/// while this value exists.
+///
+/// ```no_run
+/// # use quorate_handle::{Loss, Recovery};
+/// # type State = quorate_core::replica::testing::Tape;
+/// let recovery = Recovery::<State>::read(["old/1", "old/2", "old/3"])?;
+/// println!("{}", recovery.report());
+/// if recovery.report().loss == Loss::None {
+///     recovery.found("new", 1, "10.0.0.1:7200")?;
+/// }
+/// # Ok::<(), std::io::Error>(())
+/// ```
+pub struct Recovery<S: StateMachine> {
+    source: SourceDisk<S>,
+    report: RecoveryReport,
+    paths: Vec<PathBuf>,
+    /// The lock of an emptied directory guards the folders within it.
+    _left_out: Vec<Input>,
+}
+
+impl<S: StateMachine> fmt::Debug for Recovery<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recovery").field("report", &self.report).finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine> Recovery<S> {
+    /// Rebuilds the newest state that `directories` hold together, without writing anything. This function blocks.
+    ///
+    /// Name the directory of every node that still has data, even if it is damaged. Each entry is read from a directory
+    /// that has it intact, or from the files that self-repair has set aside there. `S` is the type that you pass to
+    /// `spawn`.
+    ///
+    /// # Errors
+    ///
+    /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
+    /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
+    /// * `S` cannot load the snapshot or does not know a command.
+    /// * `S` is a state on disk, whose data is not in these directories. The kind of this error is `Unsupported`.
+    ///
+    /// # Panics
+    ///
+    /// Your commands run on the calling thread, so a command that panics does so here too.
+    pub fn read(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> io::Result<Self> {
+        if TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>() {
+            let text = "a state on disk cannot be recovered from data directories, and nothing was done; keep all \
+                        databases and directories; call backup_local at a node that still starts, or take your \
+                        newest backup, and pass that to restore";
+            return Err(io::Error::new(ErrorKind::Unsupported, text));
+        }
+        let paths: Vec<_> = directories.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        let (salvage, left_out) = scan(&paths)?;
+        let report = RecoveryReport::new(&salvage, &left_out);
+        let replay = salvage
+            .at(Until::Index(report.last_index))?
+            .ok_or_else(|| no_state(&report::directories(&salvage)))?;
+        Ok(Self { source: salvage.into_source(replay), report, paths, _left_out: left_out })
+    }
+
+    /// Returns what is damaged, and what a new cluster would lack.
+    pub fn report(&self) -> &RecoveryReport {
+        &self.report
+    }
+
+    /// Founds a new cluster with the state and its sessions, whatever the [`Loss`] is. The directory `into` must be new
+    /// or empty. The only member is the node `id`, which the others will reach at `address`. This function blocks, and
+    /// needs memory for a second copy of the state, because it reads the result back.
+    ///
+    /// Then start that node with itself as the only founder and with [`may_found`](crate::Config::may_found) turned off,
+    /// and add the others with empty directories. **Never start a node in an old directory again.** It cannot join the
+    /// new cluster, but enough old nodes would continue the old cluster beside it.
+    ///
+    /// # Errors
+    ///
+    /// `id` is 0, or `into` is not empty, is in use, has no parent or lies within an old directory, or the disk fails.
+    /// No node starts in a half-written directory, and you can repeat the recovery into it.
+    pub fn found(
+        self,
+        into: impl AsRef<Path>,
+        id: impl Into<NodeId>,
+        address: impl ToString,
+    ) -> io::Result<RecoveryReport> {
+        let node = id.into();
+        if node.0 == 0 {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "the ids of nodes count from 1"));
+        }
+        let choose = |old: &PathBuf| Destination::choose(into.as_ref(), old);
+        self.paths[1..].iter().try_for_each(|old| choose(old).map(drop))?;
+        let addresses = Addresses { peer: address.to_string(), client: String::new() };
+        Founder { node, ..Founder::of(&self.source, random) }.found(&choose(&self.paths[0])?, &addresses)?;
+        Ok(self.report)
+    }
+}
+
+/// Scans `paths` and the folders that their nodes have set aside. Also returns those that were left out, each with the
+/// reason as its note.
+fn scan(paths: &[PathBuf]) -> Result<(Salvage, Vec<Input>), RecoveryError> {
+    if paths.is_empty() {
+        return Err(RecoveryError::Directory("name at least one data directory to recover from".into()));
+    }
+    refuse_repeated(paths)?;
+    paths.iter().try_for_each(|path| refuse_diverged(path))?;
+    // Take all locks before the slow scans, so that a running node is reported at once.
+    let mut all = paths.iter().map(|path| Input::open(path)).collect::<Result<Vec<_>, _>>()?;
+    for folder in paths.iter().flat_map(|path| other_folders(path, paths)) {
+        let mut input = Input::open(&folder)?;
+        // The only note says that the folder has no lock, but its directory is locked.
+        input.notes.clear();
+        all.push(input);
+    }
+    let (mut inputs, mut scans, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
+    for mut input in all {
+        let diverged =
+            |_| RecoveryError::Empty(format!("the state in {} has diverged", input.path.display()));
+        // Only self-repair excuses a directory without data. Any other may be a volume that is not mounted.
+        let is_excused = !paths.contains(&input.path) || !other_folders(&input.path, &[]).is_empty();
+        match refuse_diverged(&input.path).map_err(diverged).and_then(|()| input.scan()) {
+            Ok(scan) => {
+                scans.push(scan);
+                inputs.push(input);
+            }
+            Err(RecoveryError::Empty(why)) if is_excused => {
+                input.notes = vec![why];
+                left_out.push(input);
+            }
+            Err(RecoveryError::Empty(why)) => {
+                let advice = "nothing was written; check the path, or leave this directory out";
+                return Err(RecoveryError::Directory(format!("{why}; {advice}")));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    if inputs.is_empty() {
+        return Err(no_state(&left_out.into_iter().flat_map(|it| it.notes).collect::<Vec<_>>().join("\n")));
+    }
+    Ok((Salvage::new(inputs, scans, "Recovery::read")?, left_out))
+}
+
+fn no_state(found: &str) -> RecoveryError {
+    RecoveryError::Empty(format!(
+        "no state can be rebuilt, and nothing was written; keep all directories, and add those of the other nodes, \
+         or restore a backup\n\n{}",
+        found.trim_end()
+    ))
+}
