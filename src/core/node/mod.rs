@@ -47,7 +47,7 @@
 //! client that wants a read to see its own write must wait for the write's reply first, as the gateway does.
 //!
 //! A failover only delays requests. A write is sent again once it is certain that the first attempt has not run
-//! and never will, and later writes wait behind it (`requests/writes.rs`). The outcome of a write is
+//! and never will, and later writes wait behind it (`requests.rs`). The outcome of a write is
 //! [undetermined](crate::replica::Outcome::Undetermined) only if its deadline passes, if a snapshot skips its
 //! entry, or if this node stops. Requests that have not been sent yet are refused early if no leader can be
 //! expected (`reach.rs`).

@@ -1,9 +1,141 @@
 //! Tracks each client request from its arrival to its single reply.
 //!
-//! A new request is checked and put into the write queue or the read queue. At the end of the batch, `dispatch`
-//! passes the queued requests to this node's replica or forwards them to the leader. Each attempt gets a new
-//! *tag*, a number that only increases, and its outcome comes back under that tag. `finish` finds the owner of
-//! the tag, and `answer` emits the reply.
+//! A new request is checked and put into the write queue or the read queue. At the end of the batch,
+//! `dispatch` passes the queued requests to this node's replica or forwards them to the leader. Each attempt
+//! gets a new *tag*, a number that only increases, and its outcome comes back under that tag. `finish` finds
+//! the owner of the tag, and `answer` emits the reply.
+//!
+//! # Forwarded writes
+//!
+//! Only the leader can append to the log, so a follower forwards its clients' writes to the leader and relays
+//! the replies. Suppose that the leader crashes before it has replied to `INCR visits`. The follower does not
+//! know whether the entry has reached another node. If the follower sends the write to the next leader, the
+//! counter may grow by two. If it does not, the increment may be lost. It could return an error, but the
+//! client would then face the same choice.
+//!
+//! The solution is that the follower reads the answer from the log. The entry of a forwarded write names its
+//! *origin*: a number that identifies the follower's process, and the write's tag. The follower applies every
+//! committed entry anyway, so one of two things happens:
+//!
+//! * The follower applies an entry with the write's origin. The write has run, and the follower's own state
+//!   machine has just computed the reply.
+//! * The follower applies an entry which proves that the write can never be committed. It is then safe to
+//!   send the write again.
+//!
+//! # A failover, step by step
+//!
+//! Node 1 leads in term 4, and all three nodes have applied the log up to index 100. Clients A, B and C are
+//! connected to node 2.
+//!
+//! 1. A sends `INCR a`, and B sends `INCR b`. Node 2 gives the writes the tags 71 and 72, and forwards them
+//!    to node 1 with the condition "only in term 4".
+//! 2. Node 1 appends them as entries 101 and 102. Entry 101 reaches node 3. Then node 1 crashes, and has
+//!    replied to neither write.
+//! 3. C sends `SET c 1`. Node 2 keeps this write in its queue, because it has no leader.
+//! 4. Node 3 wins term 5, and appends the empty entry with which every leader begins, at index 102. Node 2
+//!    knows the new leader, but sends no write yet: the outcome of tags 71 and 72 is unknown.
+//! 5. Node 3 replicates and commits both entries. Node 2 applies entry 101, finds its own tag 71 in it, and
+//!    gives A the reply from its own state machine.
+//! 6. Node 2 applies entry 102, which has term 5. Terms never decrease along a log, so no entry of term 4 can
+//!    be committed after it. Node 2 has not seen tag 72, so that write has not run and never will.
+//! 7. Node 2 sends B's write again under tag 73, and then C's write under tag 74, both for term 5. They
+//!    become entries 103 and 104.
+//!
+//! When node 1 returns, node 3 overwrites its entry 102. The logs after step 7:
+//!
+//! ```text
+//! index    101               102               103               104
+//! node 1   term 4, tag 71    term 4, tag 72                                       (crashed)
+//! node 2   term 4, tag 71    term 5, empty     term 5, tag 73    term 5, tag 74
+//! node 3   term 4, tag 71    term 5, empty     term 5, tag 73    term 5, tag 74   (leader)
+//!          INCR a                              INCR b            SET c 1
+//! ```
+//!
+//! The three clients have seen a slow reply, and no error.
+//!
+//! # A broken connection without a failover
+//!
+//! If only the link (the connection between two nodes) breaks, the term stays the same, so no entry of a
+//! later term settles the question. The follower then sends a *marker* on the new link: a write that does
+//! nothing, and whose entry names its origin like any other.
+//!
+//! For example, node 2 forwards tag 80 to node 3, and the link breaks. Node 2 connects again, and sends a
+//! marker with tag 81, which becomes entry 120. If node 3 had received tag 80, that entry comes before 120,
+//! and node 2 finds the reply. Otherwise node 2 applies entry 120 without having seen tag 80, and sends the
+//! write again.
+//!
+//! # The rules
+//!
+//! A write is *queued* until it is sent, *open* while it may have run or may still run, and *undone* once it
+//! is certain never to run under its tag. Its *route* is the term and the link on which it was sent. It is
+//! *traced* if its entry names its origin.
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! **1. A leader refuses a write that was sent for another term.** A frame may arrive late, when the same
+//! node leads again in a later term. The follower may have sent the write again by then, so the late copy
+//! would run a second time, after newer writes of the client. (`delegated.rs`;
+//! `forward-of-an-earlier-term-is-taken`)
+//!
+//! **2. A write that waits at a leader ends with the leader's term.** A leader may hold a write outside the
+//! log, for example behind a script or until the next log file exists. If it appended the write in a later
+//! term, it would bypass rule 1. (`replica/queue.rs`, `node/step.rs`; `waiting-write-outlives-its-term`)
+//!
+//! **3. A follower sends an open write again only after it has applied an entry of a later term.** By rules 1
+//! and 2, the write's entry can only have the old term, so it would have been applied before. To hear of a
+//! new leader is not enough: in step 4 above, entry 101 was still going to be committed. (`writes.rs`;
+//! `write-is-sent-again-before-the-new-term`)
+//!
+//! **4. After a link has broken within a term, a follower sends an open write again only after it has applied
+//! its marker.** The leader may have received the write just before the link broke. The marker's entry comes
+//! after that write's entry. (`writes.rs`; `write-is-sent-again-without-a-marker`)
+//!
+//! **5. A leader drops a write if it has already received a higher tag from the same process.** An old link
+//! can still deliver a frame after the new link has delivered the marker. That write would enter the log
+//! behind the marker, where the follower no longer expects it. For the same reason, a leader never reorders
+//! its queue while a marker waits in it. (`delegated.rs`, `replica/queue/turns.rs`;
+//! `overtaken-write-is-taken`)
+//!
+//! **6. All open writes have the same route, and undone writes are sent again before queued ones.** New
+//! writes wait until no write of the old route is open. Otherwise the second write of a pipeline could
+//! overtake the first. (`writes.rs`; `later-writes-do-not-wait`)
+//!
+//! **7. A write whose entry may be inside a snapshot is never sent again.** A follower that installs a
+//! snapshot skips the entries that the snapshot covers, so not having seen a tag proves nothing. Unless the
+//! leader's reply arrives, the client gets `UNDETERMINED`. The snapshot may also contain the marker, so the
+//! follower sends a new marker. (`writes.rs`; `covered-write-is-sent-again`, `covered-marker-is-awaited`)
+//!
+//! **8. A write whose entry names no origin is never sent again after its leader was lost.** Entries name
+//! their origin from cluster version 6 on. In a cluster that has not been upgraded that far, the follower
+//! cannot recognize the entry, and answers `UNDETERMINED`. (`writes.rs`; `lost-forward-is-sent-again`)
+//!
+//! **9. After a refused write, the later writes of the same pipeline are refused too.** If `SET balance 0`
+//! has failed, the following `SET paid yes` must not run. A refusal for a passing reason, such as a busy
+//! leader or a leadership transfer, does not reach the client at first: the follower sends the writes again,
+//! in order, until their deadline. (`refusals.rs`; `pipeline-goes-on-after-a-refusal`)
+//!
+//! The writes of a leader's own clients need no origin, because the leader knows the index and term of their
+//! entries. If a deposed leader applies another entry at that index, or an entry of a later term before it,
+//! the write has not run, and the node forwards it to the new leader (`replica/pending.rs`).
+//!
+//! # What remains undetermined
+//!
+//! A client gets `UNDETERMINED`, which means that the write has run once or not at all, in the cases of rules
+//! 7 and 8, when the request timeout ends before the log has shown the outcome, and when its own node stops.
+//! If its own node crashes, the client loses the connection and has the same uncertainty. Only a session
+//! solves those cases, because only the client can repeat the write then.
+//!
+//! # The rejected alternative: a replicated table of requests
+//!
+//! The usual solution is a table in the replicated state that remembers each request's number and reply
+//! (section 6.3 of [Ongaro's dissertation](https://github.com/ongardie/dissertation)). A follower could then
+//! send a write again at once, and the state machine would drop the duplicate.
+//!
+//! Quorate has such a table for sessions, and they show its cost: every node stores the replies, snapshots
+//! contain them, and they need acknowledgements, limits and expiry. A follower needs none of that. Unlike a
+//! client, it receives the whole log, so the log already tells it what the table would.
+//!
+//! # Files
 //!
 //! | file | purpose |
 //! | --- | --- |

@@ -1,19 +1,102 @@
-//! Runs *heavy* entries and queries, which are too slow for a step, on another thread. The work is handed to
-//! the driver as a [`Task`], and Raft keeps running meanwhile, so a slow command causes no election.
+//! Runs *heavy* entries and queries on another thread, so that a command of several seconds causes no
+//! election and makes no other request time out.
 //!
-//! For a heavy entry, the replica *lends* its state to the task and keeps an empty placeholder. Nothing is
-//! copied, so this also works for a state machine that cannot fork. A heavy query runs on a fork if the state
-//! machine supports forks, and otherwise borrows the state too. The thread on which a command runs affects
-//! neither its reply nor the state, so each node decides for itself what is heavy.
+//! # The problem
 //!
-//! 1. While the state is lent, no entry is applied, no query is answered, and no snapshot is taken.
-//! 2. If a leader's snapshot is installed meanwhile, it replaces the state, and the task's result is discarded.
-//! 3. The leader's fork never applies a heavy entry. A new fork is created after the real state has applied it
-//!    (`fork.rs`).
-//! 4. The time for which requests are stalled by heavy work does not count toward their deadlines.
-//! 5. A leader appends no further write after a heavy entry until that entry is applied (`lag.rs`).
+//! One thread runs both Raft and the state machine, in short *steps*. While a step applies `SUNIONSTORE` to
+//! millions of members, the node sends no heartbeat. The followers then elect another leader. That does not
+//! help, because the entry is committed: every node has to apply it, so the new leader falls silent in the
+//! same way.
 //!
-//! `heavy/task.rs` defines the task and its result.
+//! Quorate therefore asks the state machine to estimate the work of each command before it runs. An entry
+//! whose estimate reaches a threshold is *heavy*. The replica does not apply a heavy entry in the step. It
+//! hands the entry and the whole state to the driver as a [`Task`] (`heavy/task.rs`), and the driver runs the
+//! task on another thread. The code calls this *lending* the state. Raft needs only the log, so heartbeats,
+//! votes and replication go on. Other commands wait, as they do behind a slow command in Redis.
+//!
+//! Where a command runs changes neither its reply nor the state. So each node decides alone, and the decision
+//! is not in the log. A driver opts in with `Node::defer_heavy_work`. The server sets the threshold to the
+//! work of three steps.
+//!
+//! # A heavy write, step by step
+//!
+//! Node 1 leads in term 7, and has applied the log up to index 199. The request timeout is 5 s. In this
+//! example the union takes 8 s.
+//!
+//! 1. At 0 s, a client sends `SUNIONSTORE all a b c`. Node 1 estimates it as heavy, appends it as entry 200,
+//!    and from then on keeps later writes in a queue outside the log.
+//! 2. A few milliseconds later, entry 200 is committed. Each node lends its state to a task. Node 1 goes on
+//!    sending heartbeats, so the term stays 7.
+//! 3. At 1 s, a client of node 2 sends `SET lock ann NX PX 1000`. Node 2 forwards it, and it waits in the
+//!    leader's queue. Its deadline is at 6 s.
+//! 4. While the task runs, node 1 keeps postponing the deadlines of all waiting requests by the time that has
+//!    passed. It reports that time to the followers, so node 2 does not give up at 6 s either.
+//! 5. At 8 s, the task returns the state. Node 1 replies to `SUNIONSTORE`, and appends the `SET` as entry
+//!    201, with the time 8 s.
+//! 6. Entry 201 is committed and applied. The client gets `OK`, and holds the lock until 9 s.
+//!
+//! Had node 1 appended the `SET` in step 3, the entry would carry the time 1 s. At 8 s the client would get
+//! `OK` for a lock that expired at 2 s. A second client that had asked at 3 s would get `OK` too, at the same
+//! moment.
+//!
+//! # The rules
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! **1. While the state is lent, the node applies no entry, answers no read from its state, and takes no
+//! snapshot.** The replica holds only an empty stand-in for the state meanwhile. An entry that was applied to
+//! the stand-in would be lost, and a read or a snapshot would find no keys. (`replica/work.rs`,
+//! `replica/step.rs`, `replica/compaction.rs`; `entry-overtakes-a-task`, `read-overtakes-a-task`,
+//! `snapshot-of-a-lent-state`)
+//!
+//! **2. A snapshot from the leader wins over a running task.** The snapshot is newer than the task's entry,
+//! so the task's result would take the state back in time. The replica drops the result.
+//! (`task-outlives-a-snapshot`)
+//!
+//! **3. The leader's fork never runs a heavy entry.** The leader applies uncommitted entries to a fork of its
+//! state for scripts and blocking commands. It does so within a step, so a heavy entry would stop the
+//! heartbeats after all. The leader drops the fork, and takes a new one when the entry is applied.
+//! (`replica/redis/fork.rs`; `fork-runs-a-heavy-entry`)
+//!
+//! **4. The time behind a task does not count toward the request timeout.** Otherwise one slow command would
+//! turn the waiting commands of all other clients into errors. The replica moves the deadlines each time that
+//! the waiting adds up to a heartbeat interval. (`pause-counts-for-deadlines`)
+//!
+//! **5. The leader reports that time to its followers,** from cluster version 7 on. A forwarded write waits
+//! at the leader, but its follower keeps a deadline too, and the leader's task may take longer than the
+//! follower's. (`node/requests/pauses.rs`; `leader-hides-its-pause`)
+//!
+//! **6. A follower keeps its reads while a task runs.** A follower normally forwards reads to the leader when
+//! it is slow to answer them. Here that would gain nothing, because the leader has to apply the same entry.
+//! (`replica/work.rs`; `paused-follower-forwards-its-reads`)
+//!
+//! **7. A leader appends no write behind slow work that it has not applied yet.** An entry gets its time when
+//! it is appended, and TTLs count from that time, as the lock above shows. Writes therefore wait outside the
+//! log. (`replica/lag.rs`, `replica/tests/lag.rs`)
+//!
+//! **8. Heavy entries make a snapshot due.** A restart applies the log since the last snapshot again, and a
+//! heavy entry may have only a few bytes, so the size of the log says too little. A snapshot is due when
+//! heavy entries have taken about 10 s longer than saving one would.
+//!
+//! # Heavy reads
+//!
+//! A heavy read also runs as a task, but it gets a fork of the state, so writes and short reads go on. A
+//! state machine that cannot fork lends its state, as for a write. The code is in
+//! `replica/queue/long_reads.rs`.
+//!
+//! # The rejected alternatives
+//!
+//! **A second thread for heartbeats** would keep the leader in office while the main thread is busy. But two
+//! threads would then share Raft's state, which brings back the locks and races that the pure core avoids. A
+//! task shares nothing: it owns the state until it returns it in an ordinary event.
+//!
+//! **Refusing every command that does not fit into a step** keeps the node responsive, but breaks programs
+//! that work with Redis. Deleting many keys at once, or clearing a queue with a backlog, are ordinary
+//! operations.
+//!
+//! **Giving a heavy write a fork instead of the state** would require every state machine to support forks,
+//! and the fork would have to copy whatever the write changes. Lending copies nothing, and works for any
+//! state machine.
 
 mod task;
 

@@ -1,10 +1,24 @@
 //! Requests that are too long for one log entry. Such a request is stored as a series of fragments (`Part`
 //! entries), and runs when the final `Join` entry is applied.
 //!
-//! The fragments of a request must be consecutive in the log, and any other entry discards them. A new leader's
-//! no-op therefore discards an unfinished request, and at most one request is ever being reassembled. The
-//! collected fragments are part of the replicated state: a snapshot that is taken between two fragments
-//! contains the earlier fragments.
+//! A value of 100 MB in one entry would need network frames and log files of that size. So from cluster
+//! version 7 on, the leader splits a long request into *fragments* of at most 1 MiB (the code calls them
+//! parts), and appends each as an entry. A last entry joins the fragments and runs the command. A follower
+//! first uploads the whole request to the leader (`node/requests/uploads.rs`), because the leader may have to
+//! run it as a script.
+//!
+//! **1. The fragments of a request follow each other in the log, and any other entry discards them.** Other
+//! writes wait meanwhile. So the state holds the fragments of at most one request, and what a failed leader
+//! has left is not mistaken for the start of the next request. (`replica/queue/sending.rs`;
+//! `new-request-continues-old-parts`)
+//!
+//! **2. Fragments belong to the replicated state.** A snapshot that is taken between two fragments contains
+//! the earlier ones. Otherwise a node that starts from the snapshot could not run the command.
+//! (`replica/apply.rs`; `snapshot-without-parts`)
+//!
+//! **3. The joining entry names the request's origin.** Otherwise the follower that forwarded the request
+//! would not recognize it after a failover, and would send it again. (`replica/envelope.rs`;
+//! `joined-request-loses-its-origin`)
 
 use alloc::vec::Vec;
 

@@ -4,6 +4,8 @@
 //! would burden the whole cluster. [`CommandLimits`] holds the limits, which are cluster settings. A command
 //! that exceeds a limit fails without changing anything.
 //!
+//! The store counts work and bytes instead of measuring time, so all nodes refuse the same commands.
+//!
 //! Below feature level 2 the limits are fixed numbers. They remain here because old logs must replay with the
 //! same results.
 

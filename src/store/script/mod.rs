@@ -26,8 +26,8 @@
 //! | `runs_on` | whether a script runs within a step of the node or on its own thread |
 //! | `tests` | tests of the engine with a stub interpreter |
 //!
-//! The flags in a script's `#!` line are parsed in `kv/scripts/script_flags.rs`. `docs/internals/script_execution.md`
-//! explains the mechanism with an example.
+//! The flags in a script's `#!` line are parsed in `kv/scripts/script_flags.rs`.
+//! `src/core/replica/redis/scripts.rs` explains the mechanism with an example.
 
 mod calls;
 mod eval;

@@ -14,8 +14,8 @@
 //!
 //! This module has the sans-IO state machines that run at each group's leader, and the logic of the
 //! `quorate shard` commands. The shard table and its log entries are in `shard_table/`, whose public types are
-//! re-exported here. `kv/shard/` applies those entries to the store. `docs/internals/slot_migration.md`
-//! explains the migration protocol.
+//! re-exported here. `kv/shard/` applies those entries to the store. `mover.rs` explains the migration
+//! protocol.
 //!
 //! | file | job |
 //! | --- | --- |

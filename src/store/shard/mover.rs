@@ -1,11 +1,152 @@
 //! The *mover*: the state machine at a group's leader that carries out the group's planned slot migrations.
 //!
-//! For each migration, the mover measures some slots, offers them to the target, sends the cached scripts,
-//! releases the slots, sends their keys in batches, records the handover, and removes the keys.
+//! # The problem
 //!
-//! The next step always follows from the replicated shard table, so a new leader continues where the old leader
-//! stopped. A mover reads only committed keys of released slots, which no client can change. The mover of a
-//! deposed leader therefore does no harm.
+//! Each *group* is a Raft cluster with its own log, and no entry can be committed in two logs atomically. A
+//! migration must still hand over both the keys and the responsibility for them. Meanwhile either leader may
+//! fail, messages may be lost, repeated or late, and the operator's command may be interrupted.
+//!
+//! Quorate solves this without a coordinator. Each group keeps a *shard table* in its replicated state, which
+//! says for each slot which group holds it, and with which *epoch*. A slot's epoch grows with each migration,
+//! so of two claims the newer is always known. A group's table is authoritative for its own slots. What it
+//! says about other groups is a hint: a wrong hint costs a client one more redirect, and never a write.
+//!
+//! The source first stops serving the slot, then copies its keys, and the target starts serving when it has
+//! the last of them. Every step is an entry in one of the two logs. The mover reads the table to find the
+//! next step, so a new leader continues where the old one stopped. A mover reads only committed keys of
+//! released slots, which no client can change, so the mover of a deposed leader does no harm.
+//!
+//! ```text
+//! source's log                              target's log
+//! PLAN
+//!                          ─── OFFER ───►   checks that it can take the keys
+//! RELEASE   commands wait  ─── PIECE ───►   stores a chunk of keys
+//!                          ─── PIECE ───►   stores the last chunk, and serves the slot
+//! HANDOVER  clients get MOVED     ◄───
+//! SWEEP     removes the keys
+//! ```
+//!
+//! # A migration, step by step
+//!
+//! Group 0 holds slot 12182 at epoch 4. The slot contains the key `foo`, and enough other keys to need two
+//! batches. Group 0 is in term 3, and group 1 in term 8. Entries that do not concern the migration are left
+//! out.
+//!
+//! 1. An operator runs `quorate shard move 12182 --to 1`. Group 0 commits the plan at index 500, and still
+//!    serves the slot.
+//! 2. The mover measures the slot and offers it to group 1, which commits the offer at index 900 and accepts.
+//!    The mover also sends the cached scripts, so that `EVALSHA` will work there.
+//! 3. Group 0 commits the release at index 510: slot 12182 goes to group 1 at epoch 5. From this entry on,
+//!    group 0 runs no command for the slot, so no client can change its keys.
+//! 4. A client sends `GET foo` to a follower of group 0. The store refuses it, and the connection holds the
+//!    reply back.
+//! 5. The mover sends the first batch of keys. Group 1 commits it at index 910, and answers with its
+//!    *cursor*, the position up to which it has all keys.
+//! 6. The leader of group 0 crashes. The leader of term 4 finds the release in its table, and its mover sends
+//!    the first batch again. Group 1 commits that at index 920, ignores the keys, and answers with its
+//!    cursor.
+//! 7. The mover sends the second batch, from the cursor on. Group 1 commits it at index 930. It is the last
+//!    batch, so the same entry makes group 1 the holder at epoch 5.
+//! 8. Group 0 commits the handover at index 530. The waiting client gets `MOVED 12182` with an address of
+//!    group 1, and reads `foo` there.
+//! 9. Group 0 removes its copy of the keys, from index 540 on, a bounded number in each entry. The other
+//!    groups learn of epoch 5 from group 1's gossip.
+//!
+//! Between entry 510 of group 0 and entry 930 of group 1, no group serves the slot. To keep that time short,
+//! a plan is carried out as many small migrations, each of a few slots or of one large slot.
+//!
+//! # The rules
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! ## At the source
+//!
+//! **1. Only the holder gives a slot away.** A plan may come from an operator's outdated map. A group drops
+//! from the plan every slot that it does not serve. (`shard_table/moves.rs`; `foreign-slots-are-released`)
+//!
+//! **2. The store checks a command's slot when the command runs.** A write may pass the connection before the
+//! release and enter the log after it. If it ran, it could change a key that was already copied, and would be
+//! lost. (`kv/shard/serving.rs`; `leaving-slot-is-served`)
+//!
+//! **3. A group has one outgoing migration at a time.** The table has one record for it. A second release
+//! would replace that record, and the source would serve the first slots again, possibly together with their
+//! target. (`shard_table/moves.rs`; `second-move-replaces-the-first`)
+//!
+//! **4. The source keeps the keys until it knows that the target serves them.** A sweep may be repeated or
+//! late, so it removes only keys that the table assigns to another group at that moment.
+//! (`shard_table/moves.rs`; `leaving-keys-are-swept`)
+//!
+//! A migration only goes forward, and no timeout ends it. A source that hears nothing cannot know whether the
+//! target has committed the last batch and is serving. So if the target is down, the slot stays unavailable
+//! until the target returns, or until an operator gives the target up. The offer makes this rare: before the
+//! release, the target shows that it can commit, and that it has enough memory and the same feature level,
+//! users and functions. After that, no limit refuses the keys.
+//!
+//! ## At the target
+//!
+//! A batch is a small snapshot of a store that has only those keys. A long batch travels in several chunks,
+//! which wait in the target's replicated state until the last one arrives. `kv/shard/arrival.rs` enforces the
+//! next five rules.
+//!
+//! **5. The target accepts a chunk only at its cursor.** Otherwise it answers with the cursor, as in step 6.
+//! So a repeated or late chunk, even from a deposed leader, can neither skip keys nor move the cursor back to
+//! an earlier batch. (`piece-ignores-the-cursor`)
+//!
+//! **6. A batch counts only if its chunks fit together.** An old and a new leader may both be sending, and
+//! their chunks may belong to different batches. The target then asks for the batch again.
+//! (`torn-parcel-counts`)
+//!
+//! **7. The target serves the slots only after the last batch.** Before that, a client would find keys
+//! missing, and a later batch could overwrite the client's writes. (`target-serves-before-the-last-piece`)
+//!
+//! **8. The target ignores the chunks of a migration that has ended.** It recognizes them by their epoch.
+//! Clients may have changed the keys since. (`late-piece-begins-a-move-again`)
+//!
+//! **9. A slot cannot return to a group that still has old keys of it.** The old keys would mix with the
+//! arriving ones, and keys that were deleted elsewhere would reappear. (`slots-return-to-old-keys`)
+//!
+//! ## Between groups
+//!
+//! **10. A claim replaces only a claim with a lower epoch.** Gossip may arrive late, and must not take a slot
+//! from its present holder. (`shard_table/slots.rs`; `hint-overrules-a-newer-epoch`)
+//!
+//! **11. TTLs are converted to the target's clock, and expired keys stay behind.** Each group has its own log
+//! time, so the source's numbers mean nothing at the target. A key whose date has passed at the source must
+//! not come back at a target whose clock is behind. (`kv/store/key_batch.rs`; `lifetimes-move-unshifted`,
+//! `dead-keys-move-along`)
+//!
+//! **12. An arriving key counts as written by the entry that brings it.** `WATCH` compares log indexes, and
+//! an index of another group's log could match by chance. The arrival also ends each `WATCH` of a missing key
+//! in the slot, because the key may have been created and deleted elsewhere. (`kv/store/key_batch.rs`,
+//! `kv/shard/commands.rs`; `moved-key-keeps-its-version`, `watch-overlooks-another-group`)
+//!
+//! ## For clients
+//!
+//! **13. A command for a migrating slot waits, and then gets one `MOVED`.** Client libraries fail on
+//! `TRYAGAIN`, and an early `MOVED` would lead to a target that sends the client back. The client gets
+//! `TRYAGAIN` only if the wait reaches its limit or the migration is stuck.
+//! (`gateway/connection/admission/slots.rs`; `redirect-does-not-wait`)
+//!
+//! **14. A release wakes the blocked commands.** No push will reach their keys in this group any more, so
+//! they must be redirected too. (`kv/shard/commands.rs`; `release-wakes-no-waiter`)
+//!
+//! **15. A session is consulted before the slot is checked, and remembers a refusal.** Sessions do not
+//! migrate. The retry of a `ONCE` that ran before the release must get its stored reply, because after a
+//! redirect it would run again. And a late copy of a refused write must not run when the slot has come back.
+//! (`gateway/connection/admission/slots.rs`, `src/core/replica/session.rs`;
+//! `slot-is-checked-before-the-session`, `session-forgets-a-refusal`)
+//!
+//! # The rejected alternatives
+//!
+//! **Copying the keys while the source still serves them** would shorten the wait for a large slot. But the
+//! source would have to send the writes that happen during the copy as well. That needs a way to take a
+//! migration back, and a hold on all writes of the group. With keys that cannot change, any leader can send
+//! any batch again at any time. The price is that the wait grows with the size of the slot, which is why
+//! large slots move only with `--long-pause`.
+//!
+//! **Letting the operator's tool drive the migration,** as is traditional in Redis Cluster, needs less code
+//! in the server. But a tool that dies in the middle leaves a slot half migrated until somebody repairs it.
+//! Here the plan is in the log, and goes on without the tool.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,25 +1,121 @@
 //! Detects a data directory that was rolled back to an earlier state, for example by restoring it from a
 //! backup.
 //!
-//! Raft is only safe if a disk never forgets its *acknowledged state*: its term, its vote and the committed
-//! entries that it holds ([`Promise`]). Nodes therefore remember the acknowledged state of each other's disks,
-//! and store it in a file. On each new connection, a node first tells the peer what the peer's disk has
-//! acknowledged. A node whose disk holds less than that halts. Frames on a connection keep their order, so the
-//! node gets this record before any request whose vote or acknowledgement could count.
+//! # The problem
 //!
-//! Each node checks only its own disk, by comparing a record with its current data. Acknowledged state only
-//! grows and a record never expires, so the check is correct however late the message arrives.
+//! Raft assumes that a disk keeps what it has acknowledged. An operator breaks that assumption by restoring
+//! one node from a backup of its files, or by reverting a virtual machine. The restored directory has valid
+//! checksums and a consistent log, so the node cannot tell from its own files that anything is wrong.
 //!
-//! A node that is the only voter needs extra care:
+//! For example, a write is committed on nodes 1 and 3, while node 2 lags. Node 3 is rolled back, and node 1
+//! crashes. Nodes 2 and 3 are a majority, and elect a leader that lacks the acknowledged write. A node that
+//! has forgotten its vote can also vote twice in one term, so that the term has two leaders.
 //!
-//! * It commits by itself, so after a rollback its log can grow past the acknowledged index and hide the loss.
-//!   A record from before this process started is therefore compared with the disk as this process found it at
-//!   startup.
-//! * It may have forgotten that other members were added, and reject them. A rejected member (the *witness*)
-//!   replies to the rejection with its record.
+//! The evidence must therefore be on other disks. Every node remembers the *acknowledged state* of each
+//! member's disk: its latest term, its vote in that term, and the index of its last committed entry. The code
+//! calls this a [`Promise`]. On a sound disk the acknowledged state only grows, so a record of it stays true
+//! for ever. A disk that has less than any record says was rolled back.
 //!
-//! Release 0.1.0 neither sends nor understands these records. For such a peer, the other node checks the log
-//! length in the handshake instead ([`Node::legacy_rollback`]).
+//! # A rollback, step by step
+//!
+//! Node 1 leads in term 1.
+//!
+//! 1. An operator stops node 3, whose log ends at index 6, copies its directory, and starts it again.
+//! 2. The cluster commits entries up to index 24, and node 3 has them on its disk.
+//! 3. Once a second, each node sends its acknowledged state to its peers if it has grown. Node 3 reports term
+//!    1, its vote for node 1, and index 24. Nodes 1 and 2 write that to the file `promises` in their own
+//!    directories.
+//! 4. The operator replaces node 3's directory with the copy, and starts the node. Recovery finds an intact
+//!    log that ends at index 6.
+//! 5. Node 3 connects to node 1. Node 1's first message after the handshake is its record of node 3's disk:
+//!    term 1, index 24.
+//! 6. Node 3 compares the record with its log, and finds that entries are missing. It handles no further
+//!    message, so it neither votes nor acknowledges anything. It writes the record to its own `promises`
+//!    file, and halts with exit code 4.
+//!
+//! If the operator starts node 3 again, it finds the record in its own file, and halts before it contacts a
+//! peer.
+//!
+//! With self-repair, node 3 does not halt. It moves its files aside, and asks to be replaced under a new disk
+//! id. Only a node that started as the only voter still halts, because it may have acknowledged writes on its
+//! own.
+//!
+//! # The rules
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! **1. On each new connection, a node first sends the peer its record of the peer's disk.** A connection
+//! delivers messages in order. So the peer has checked itself before it can answer a vote request or an
+//! append on that connection. (`promises-are-not-given-back`)
+//!
+//! **2. A node halts if its disk has less than a record says:** a log that ends before the recorded index, an
+//! earlier term, or the same term without the recorded vote. Each node checks only itself, against its
+//! current data, so a record may arrive arbitrarily late without causing a false alarm. (`raft/promise.rs`;
+//! `rolled-back-disk-is-welcome`, `forgotten-entries-are-forgiven`, `forgotten-term-is-forgiven`,
+//! `forgotten-vote-is-forgiven`)
+//!
+//! **3. The records are stored on disk.** Directories are often restored while the whole cluster is stopped,
+//! and records in memory would be gone by then. A node also stores them when it stops. The file has two
+//! halves that are overwritten in turn, so a torn write leaves the previous version. An unreadable file does
+//! not prevent a start, because it is only additional evidence. (`storage/promises.rs`;
+//! `promises-are-not-written`)
+//!
+//! **4. Only committed entries are recorded.** A new leader may rightly cut uncommitted entries from a
+//! follower's log, even if the follower has acknowledged them. That follower must not look rolled back.
+//! (`uncommitted-ack-is-remembered`)
+//!
+//! **5. Followers compare the time of an entry with the leader's, besides its index and term.** If a rollback
+//! has gone undetected and a term has had two leaders, two different entries can have the same index and
+//! term, and Raft would take them for the same. A follower that finds different times halts.
+//! (`stamps-are-not-compared`)
+//!
+//! ## A node that was once the only voter
+//!
+//! Every restored or recovered cluster begins with one voter. If that node is later rolled back to this time,
+//! it believes that it is the whole cluster. It elects itself, commits alone, and treats the real members as
+//! strangers. That needs three more rules.
+//!
+//! **6. A node that started as the only voter compares a record with the disk as it was at the start.** Its
+//! log grows without any peer, and may soon be longer than the record says, although the entries are
+//! different ones. This applies to the first connection with each peer, whose record must be older than the
+//! process. (`outgrown-promise-is-kept`)
+//!
+//! **7. A node listens to the record of a peer that it rejects,** if the peer belongs to the same cluster.
+//! The members that it has forgotten are the only *witnesses* of the rollback, and reply to the rejection
+//! with their records. (`node/network/peers.rs`; `refused-witness-is-not-heard`)
+//!
+//! **8. A rejection by such a node halts no peer that it has not met as a member since its start.** A node
+//! normally halts when it learns that it was removed from the cluster. Here the healthy members would halt,
+//! and the rolled-back node would survive. (`sole-voter-stops-its-witnesses`)
+//!
+//! ## A wiped or copied directory
+//!
+//! **9. A member is a node id together with a disk id.** A new directory gets a new disk id. So a node whose
+//! directory was wiped does not count as the member, whose votes and entries it lacks. It has to be added
+//! again. (`node/network/handshake.rs`, `node/network/peers.rs`; `wiped-disk-is-welcome`, `stranger-counts`)
+//!
+//! **10. Of two running processes with the same disk id, the later one is rejected.** Both could vote in the
+//! same term. When a second process connects, the peer pings the first. If the first answers, the second is a
+//! copy. If not, the second is an ordinary restart, and takes over the connection.
+//! (`node/guards/duplicates.rs`; `copy-replaces-its-original`)
+//!
+//! # What cannot be detected
+//!
+//! Detection needs a reachable node that knows better. Records are sent and stored once a second, outside the
+//! path of a write, so a rollback by a very short time can go unnoticed. `docs/guarantees.md` lists all cases
+//! in which a write can then be lost.
+//!
+//! # The rejected alternatives
+//!
+//! **Relying on what the leader knows** costs nothing, because a leader already tracks how far each
+//! follower's log matches. But that knowledge is only in the memory of one process, so a restart of the
+//! leader erases it.
+//!
+//! **Letting the peer judge the handshake** is simpler than returning a record: the handshake names the
+//! node's last index, and the peer compares that with its record. But a handshake can be delayed, and the
+//! peer may have learned a newer index since, so a sound node can look rolled back. Quorate uses this check
+//! only for nodes of release 0.1.0, which cannot check themselves, and such a node halts only at the second
+//! rejection in a row ([`Node::legacy_rollback`]).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

@@ -1,7 +1,7 @@
 //! The leader's handling of the requests that followers forward to it, which are called *delegated* requests.
 //!
 //! The leader passes each request to its replica and sends the outcome back on the same link. Two checks let
-//! the follower retry a write safely (`writes.rs` has all the rules):
+//! the follower retry a write safely (`requests.rs` has all the rules):
 //!
 //! * A request names the term in which its sender believes the receiver to be the leader, and is refused in any
 //!   other term. It therefore cannot take effect after its sender has moved on to another leader.

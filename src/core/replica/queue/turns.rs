@@ -2,7 +2,7 @@
 //!
 //! The requests of each client always keep their order. Nothing is reordered while a marker (`Request::MARKER`)
 //! is in the queue. When a node sees its marker in the log, it concludes that none of its earlier writes can
-//! follow, so no write may be moved behind a marker (see `node/requests/writes.rs`).
+//! follow, so no write may be moved behind a marker (see `node/requests.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 

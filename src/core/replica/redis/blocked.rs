@@ -1,24 +1,128 @@
 //! Blocking commands, such as `BLPOP`, which wait at the leader until they have something to do.
 //!
-//! Blocked commands exist only in the leader's memory. If they were part of the replicated state, they would
-//! cost log entries while nothing happens, and they would still be served after their client's node had died.
+//! # The problem
 //!
-//! The leader *tries* a blocked write by asking the state machine whether it is ready. It asks the
-//! [fork](super::fork), a copy of the state that has also applied the uncommitted entries. A write that is
-//! ready there is proposed as an ordinary write. For example, a waiting `BLPOP` is appended right after the
-//! `LPUSH` that satisfies it, and both commit together. Blocked queries work differently: see [`readers`].
+//! `BLPOP jobs 10` waits up to 10 s for an element of the list `jobs`. Taking the element is a write, so it
+//! must be an entry of the log. But the workers wait at different nodes, and should be served in order of
+//! arrival. Idle workers should cost no writes to disk. And a worker that has timed out, or whose node has
+//! died, must not take an element, because nobody would receive it.
 //!
-//! A command waits for *topics*, which in the key-value store are its keys. It is tried at three moments:
+//! Quorate keeps each waiting command, a *waiter*, in the leader's memory and not in the log. When the list
+//! gets an element, the leader appends the waiter as an ordinary pop that never blocks. Three layers share
+//! the work:
 //!
-//! 1. When it arrives.
-//! 2. When the leader proposes an entry that probably [feeds](StateMachine::feeds) one of its topics. This is
-//!    only an optimization, and may miss some changes.
-//! 3. When the leader applies an entry that has [changed](StateMachine::take_changes) one of its topics. This
-//!    catches every change.
+//! | layer | its job | file |
+//! | --- | --- | --- |
+//! | the client's connection | keeps the timeout | `src/store/gateway/connection/continuation/blocking.rs` |
+//! | the client's node | carries the waiter through failovers | `node/requests/redis/blocked.rs` |
+//! | the leader's replica | decides when the waiter is ready | `replica/redis/blocked.rs` |
 //!
-//! While tries are due, other writes wait in the leader's write queue (`scripts.rs`). Otherwise, under load,
-//! the fork might never catch up with the end of the log. Those writes wait for at most as many tries as there
-//! are blocked writes, so neither side starves.
+//! To the client's node, a waiter is a forwarded write without a deadline. So the rules in `node/requests.rs`
+//! apply: the command runs at most once, and the node can find the reply in its own log.
+//!
+//! # A worker, step by step
+//!
+//! Node 1 leads in term 2, and the log ends at index 30. A worker is connected to node 2.
+//!
+//! 1. The worker sends `BLPOP jobs 10`, and node 2 forwards it. Node 1 *tries* the command: it asks the store
+//!    whether the command has something to do. The list is empty, so node 1 keeps the waiter. The log still
+//!    ends at index 30.
+//! 2. A producer sends `RPUSH jobs j1`, which node 1 appends as entry 31.
+//! 3. Node 1 sees that entry 31 adds to a key for which somebody waits. It applies the entry to its fork, a
+//!    copy of the state that includes uncommitted entries, and tries the waiter there. The waiter is ready,
+//!    so node 1 appends the pop as entry 32.
+//! 4. Entries 31 and 32 are committed together. The producer gets `1`, and the worker gets `j1`.
+//! 5. The worker sends `BLPOP jobs 10` again. After 4 s, node 1 crashes, and its waiters are gone.
+//! 6. Node 3 wins term 3, and commits its first entry at index 33. Node 2 applies that entry without having
+//!    seen the pop, so the pop has not run. Node 2 sends it to node 3, and says that it has waited for 4 s
+//!    already, which keeps it ahead of newer waiters. The worker notices nothing.
+//! 7. After 10 s, the connection's timeout ends. Node 2 asks node 3 to withdraw the waiter, and node 3
+//!    confirms that it has removed the waiter without running it.
+//! 8. The connection checks with a linearizable read that the list is empty, and replies with null. Steps 7
+//!    and 8 have added nothing to the log.
+//!
+//! If a push had reached node 3 just before the withdrawal in step 7, the pop would already be in the log.
+//! The worker would then get the element, slightly after its timeout.
+//!
+//! # The rules
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! ## Serving a waiter
+//!
+//! A waiter waits for *topics*, which in the key-value store are its keys. It is tried when it arrives, when
+//! the leader proposes an entry that probably [feeds](StateMachine::feeds) one of its topics, and when an
+//! applied entry has [changed](StateMachine::take_changes) one of them.
+//!
+//! **1. The leader tries a waiter on the fork.** The pop then follows the push directly, and both share one
+//! commit. On the applied state, the pop could be appended only after the push was committed, which doubles
+//! the delay. (`blocked-command-overlooks-the-log`)
+//!
+//! **2. The leader also tries a waiter after it has applied any change to the waiter's key.** The leader
+//! recognizes a push when it appends it, but a list can also appear by `RENAME` or `SWAPDB`. Only the changes
+//! that the state machine reports after applying an entry are complete. (`change-wakes-nobody`)
+//!
+//! **3. Other writes wait while tries are due.** Under load, the log would otherwise grow as fast as the fork
+//! follows it, and a ready waiter would never be tried. The writes wait for at most as many tries as there
+//! are waiters, so neither side starves. (`writers-overtake-a-waiter`)
+//!
+//! A try is cheap even with thousands of waiters. The waiters of a key that need the same thing stand in one
+//! line, oldest first. If the first is not ready, the leader skips the rest of that line
+//! (`replica/redis/blocked/lines.rs`).
+//!
+//! **4. A blocked read is tried between one applied entry and the next.** `XREAD` with `BLOCK` writes
+//! nothing, so it needs no entry and no fork. It is answered from the very state that made it ready.
+//! Otherwise it would miss a stream entry that the next command deletes. (`replica/redis/blocked/readers.rs`;
+//! `reader-sees-a-later-state`)
+//!
+//! ## Ending a waiter
+//!
+//! **5. At the timeout, the client's node withdraws the waiter, but the leader decides the outcome.** The pop
+//! may already be in the log. If the node replied with null at once, that element would be lost.
+//! (`node/requests/redis/blocked.rs`; `timeout-does-not-await-the-leader`)
+//!
+//! **6. The connection replies with null only after a linearizable read.** The leader that held the waiter
+//! may have been deposed without knowing it, while the new leader has accepted a push. If the read finds an
+//! element, the connection runs the command once more, without blocking.
+//! (`src/store/gateway/connection/continuation/blocking.rs`, `src/store/gateway/tests/blocking.rs`)
+//!
+//! **7. A leader ends all waiters when its term ends.** Their nodes send them again in the next term, so a
+//! waiter that stayed could run twice. (`blocked-command-outlives-its-term`)
+//!
+//! **8. A leader ends the waiters of a node whose connection has closed, or that has stopped answering.**
+//! That node's clients would not receive what their waiters take. A node that is still alive sends its
+//! waiters again. A leader has only one link to a peer at a time, so no old waiter can run after the marker
+//! on a new link. (`node/requests.rs`, `node/requests/redis/blocked.rs`; `closed-link-is-served`,
+//! `silent-node-is-served`)
+//!
+//! **9. A leader ends all waiters when the catalog of users and settings changes.** A user may have lost the
+//! permission for a key, and only the client's node checks permissions. That node checks the command again,
+//! and then sends it again or replies with `NOPERM`. (`waiter-keeps-its-rights`)
+//!
+//! ## A node that cannot apply the log
+//!
+//! A follower learns the outcome of a waiter from its log. With a full disk it may never get that far, and a
+//! waiter has no deadline that would end the wait.
+//!
+//! **10. A waiter of a lost leader holds back its node's other writes only briefly.** New writes normally
+//! wait until the outcome of all earlier ones is known. But a waiter is the only pending request of its
+//! connection, so other writes cannot break its order. After an election timeout, the node sets the waiter
+//! aside as a *stray*, and gives it a deadline. (`node/requests/writes/strays.rs`;
+//! `waiter-holds-back-its-node`)
+//!
+//! **11. If the leader cannot deliver a waiter's reply, the waiter does not wait for ever.** That happens
+//! when the reply is too long for a frame between nodes. A blocked write then gets a deadline by which its
+//! entry must be applied. A blocked read has no entry, so its connection reads again.
+//! (`node/requests/writes.rs`; `waiter-awaits-the-log-for-ever`)
+//!
+//! # The rejected alternative: waiters in the replicated state
+//!
+//! If waiting were itself an entry, every node would know the waiters, a push could serve them while it is
+//! applied, and a failover would need no special care. But each `BLPOP` on an empty list would cost an entry,
+//! and each timeout another, so idle workers would keep all disks busy. Worse, the state would not know that
+//! a waiter's node has died, and would go on giving elements to its clients.
+//!
+//! # Files
 //!
 //! | file | content |
 //! | --- | --- |

@@ -1,23 +1,127 @@
 //! Runs scripts at the leader, so that only their effects enter the log.
 //!
-//! A script need not be deterministic, so only the leader runs it. The log gets the script's *effects*: a
-//! deterministic command that makes the same changes and returns the same reply.
+//! # The problem
 //!
-//! The term and index of an entry determine all entries before it (Log Matching, §5.3). Effects that were
-//! computed from the leader's whole log, committed or not, are therefore correct wherever their entry is
-//! applied. The leader makes a *fork* (a copy-on-write copy) of its state, applies the rest of its log to the
-//! fork, and runs the script there. Three rules keep the fork correct:
+//! A [script](https://redis.io/docs/latest/commands/eval/) reads keys and decides from them what to write, as
+//! one atomic operation. Quorate runs it at the leader, and appends only its *effects* to the log: the write
+//! commands that the script has called, and its reply. Followers and restarts apply the effects, and never
+//! run a script that writes.
 //!
-//! 1. The fork reads the core's log itself, after the core has processed every earlier event. It therefore sees
-//!    the entries that the core appends on its own, it never sees a refused proposal, and the script knows the
-//!    index and time of its entry.
-//! 2. The fork is dropped if a script has changed it and those changes do not enter the log.
-//! 3. The fork is dropped when the term changes, or once the real state has caught up with it.
+//! The difficulty is which state the script should see. The leader's state contains only committed entries,
+//! but the effects will be appended behind entries that are not committed yet. If a script ignored those, two
+//! clients could both take the last item of a stock. If the leader waited for them, each script would need a
+//! round of commits to itself.
+//!
+//! So the leader runs the script on a *fork*: a copy of the state to which it has also applied the
+//! uncommitted end of its log. Every data structure of the store is copy-on-write, so taking a fork needs
+//! constant time.
+//!
+//! This is safe because of Raft's Log Matching property (section 5.3 of [the
+//! paper](https://raft.github.io/raft.pdf)): the index and term of an entry determine all entries before it.
+//! If the effects are ever committed, they follow exactly the entries that the fork had applied.
+//!
+//! # Two scripts, step by step
+//!
+//! Node 1 leads in term 3, and has applied the log up to index 50. Entry 51, `SET stock 1`, is not committed
+//! yet. Clients A and B are connected to node 3, and both send this script with the key `stock`:
+//!
+//! ```text
+//! if tonumber(redis.call('GET', KEYS[1])) > 0 then
+//!   redis.call('DECR', KEYS[1])
+//!   return 'sold'
+//! end
+//! return 'sold out'
+//! ```
+//!
+//! 1. Node 3 forwards both scripts to node 1.
+//! 2. Node 1 forks its state at index 50, and applies entry 51 to the fork.
+//! 3. A's script runs on the fork, reads 1, and decrements the key there. Node 1 appends entry 52, with the
+//!    write `DECR stock` and the reply `sold`.
+//! 4. B's script runs on the same fork, and reads 0. Node 1 appends entry 53, with no change to a key and the
+//!    reply `sold out`.
+//! 5. Entries 51 to 53 are committed, possibly in one round. Every node applies them to its real state, and
+//!    the clients get their replies.
+//! 6. The leader's state has caught up with the fork, so the leader drops the fork.
+//!
+//! ```text
+//! index            50      51            52                    53
+//! log              …       SET stock 1   DECR stock; "sold"    "sold out"
+//! after step 4:    ▲ the real state                            ▲ the fork
+//! ```
+//!
+//! B's reply waits for the commit although B has written nothing, because the reply depends on entries 51
+//! and 52.
+//!
+//! Suppose instead that node 1 crashes after step 4, and only entry 51 has reached the others. Node 2 wins
+//! term 4, and puts its own first entry at index 52. Nobody has seen a reply, and the fork has vanished with
+//! node 1. Node 3 sends both scripts again, and node 2 runs them on a fork of its own. A script may thus run
+//! several times, but only one run takes effect.
+//!
+//! # The rules
+//!
+//! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
+//!
+//! **1. The fork follows the log itself, after Raft has handled every earlier event.** Raft may refuse a
+//! proposal, and appends entries of its own, such as membership changes. Only the log shows what really
+//! precedes the script, and which index and time its entry gets. (`replica/redis/fork.rs`;
+//! `script-overlooks-its-step`)
+//!
+//! **2. The leader drops the fork if a script's changes do not enter the log.** That happens when the script
+//! is aborted, or when Raft refuses the entry. The next script would otherwise read writes that no node will
+//! ever apply. (`replica/queue.rs`; `fork-keeps-an-aborted-script`, `fork-keeps-a-refused-script`)
+//!
+//! **3. The leader drops the fork when the log does not continue it,** because the term has changed or the
+//! real state has caught up. After a change of term, another leader may have replaced the entries that the
+//! fork has applied. An old fork is replaced too, because it shares less memory with the state after each
+//! write. (`replica/redis/fork.rs`; `fork-outlives-its-log`)
+//!
+//! **4. The fork checks sessions as the real state does.** If a client repeats a script with `ONCE`, the
+//! nodes return the stored reply and apply nothing. So the script must not run on the fork either.
+//! (`replica/apply.rs`; `fork-repeats-a-script`)
+//!
+//! **5. The leader checks the disk's free space after the script has run.** A short script can have long
+//! effects, so the length of the request says nothing about the space that its entry needs.
+//! (`replica/queue.rs`; `effects-need-no-space`)
+//!
+//! **6. Eviction for `maxmemory` happens before a script, never within it.** Otherwise a key that the script
+//! has just read could disappear before the script writes it. (`src/store/script/mod.rs`;
+//! `script-evicts-at-its-first-write`)
+//!
+//! **7. A script that meets a limit is aborted as a whole.** Redis does not have that limit, so the script's
+//! author does not expect the call to fail. Returning an error to the script would leave half of its writes
+//! done. (`src/store/script/calls.rs`, `src/store/kv/scripts/effects.rs`; `script-goes-on-after-a-limit`,
+//! `script-grows-without-a-ceiling`)
 //!
 //! # Long scripts
 //!
-//! A script that takes too long for a step is aborted, and started again from the beginning on a thread of the
-//! driver.
+//! The time of a script cannot be estimated in advance. So the leader first runs it within a step. If it
+//! takes too long there, the leader abandons the run and drops the fork. The script then starts again on a
+//! thread of the driver, with a fork of its own, and reserves the next index of the log. Other writes wait,
+//! while heartbeats and reads go on.
+//!
+//! `replica/queue/long_write.rs` has the rules for such a script. They have no planted bugs, because the
+//! simulator does not run long scripts. `node/tests/scripts.rs` tests them instead.
+//!
+//! A script that is sent as a read, by `EVAL_RO` or `FCALL_RO`, needs no entry, except for one that stores a
+//! new script text. It runs at the client's node on a fork of the applied state, and blocks no write
+//! (`replica/queue/long_reads.rs`).
+//!
+//! # Where Lua is
+//!
+//! The library contains no interpreter. The replica knows only the trait `Runner`. The store's module
+//! `script` implements it, and decides what a script may call. Lua itself is in `driver/src/lua/`.
+//!
+//! # The rejected alternatives
+//!
+//! **Putting the script into the log, and running it on every node,** needs no fork. But a script that hangs
+//! or crashes the interpreter would do so on all nodes, and again at every restart. The interpreter's exact
+//! behaviour would also become a format on disk: each later build would have to give the same results for old
+//! logs.
+//!
+//! **Running the script on the committed state, and retrying if its keys have changed,** needs no fork that
+//! runs ahead of the commits. But scripts are typically locks and rate limiters, where many clients use the
+//! same key, so most runs would conflict. On the fork, each script sees the scripts before it, and a hot key
+//! needs no retries.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

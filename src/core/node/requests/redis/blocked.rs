@@ -1,15 +1,8 @@
 //! Blocking commands such as `BLPOP`, which [block](Request::Block) at the leader until they are ready.
 //!
-//! To the client's node, a blocking command is a write that is in flight and has no deadline. The rules of
-//! `writes.rs` therefore carry it through a failover: it runs at most once, and the node finds its reply in the
-//! log. Three more rules apply. Each has a planted bug, which disables the rule to prove that the tests notice.
-//!
-//! 1. When the client stops waiting, its node *withdraws* the command by asking the leader to end it. The node
-//!    must not answer the client by itself, because the command may already have an entry in the log.
-//! 2. A leader ends the blocking commands of a link that has closed. A leader has only one link to a peer at a
-//!    time, so none of those commands can run after a marker that the peer sends on its new link.
-//! 3. A leader ends the blocking commands of a peer that has stopped responding. Such a command could otherwise
-//!    pop an element that its client never receives.
+//! This file carries a blocking command through failovers, *withdraws* it when its client stops waiting, and
+//! ends the commands of a peer that is gone. `replica/redis/blocked.rs` explains the mechanism, and has the
+//! numbered rules.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
