@@ -8,6 +8,15 @@
 //! counts the bytes in each page, by the addresses of the allocations. If enough is wasted, a second pass moves the
 //! blocks of sparse pages. This needs nothing from the allocator, and no unsafe code.
 //!
+//! The store moves its leaves, its index of expiry times and its values of up to 8 KiB out of sparse pages.
+//! The leaves of large collections are not moved. The count assumes mimalloc's pages of 64 KiB, so it may
+//! gain less with another allocator.
+//!
+//! A busy node moves blocks only if the waste is at least a quarter of the memory in use. A node that is idle
+//! or short of memory moves them from a sixteenth on. A pass stops at the first leaf that a snapshot, a
+//! backup or a long reply shares, because moving that leaf would free nothing. Passes are repeated until one
+//! gains too little.
+//!
 //! An idle node also moves blocks with spare capacity into smaller ones. Those need new pages, while the old pages
 //! are only emptied by the next pass. So each pass does this for a quarter of the pages, which keeps the memory from
 //! growing by more than about a tenth in between. A node that is short of memory needs that gain most, but has less

@@ -21,7 +21,7 @@
 //!
 //! # How to use it
 //!
-//! * **To test this project:** `quorate sim --runs 1000`. See [the page on testing](crate::docs::testing).
+//! * **To test this project:** `quorate sim --runs 1000`. See `src/docs/internals/testing.md`.
 //! * **To test the whole server**, with users, scripts and restores: `quorate sim --server`. See [`server`].
 //! * **To test your own state machine:** [`check_machine`] checks that it follows the rules for state machines,
 //!   and [`hunt`] runs it in whole clusters. See [`conformance`].

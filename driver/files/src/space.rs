@@ -2,6 +2,9 @@
 //!
 //! On a file system mounted with `discard`, freeing space keeps the disk busy. In a measurement, freeing 140 MB
 //! at once delayed the fsyncs of other files by 60 to 90 ms, while chunks of 4 MiB delayed them by 4 ms.
+//!
+//! The log keeps as many files for reuse as it needed between its last two snapshots. Other files are
+//! unlinked at once, and their space is freed later. So `df` can lag behind `du` by a few GiB.
 
 use std::fs::File;
 use std::sync::mpsc::{SyncSender, TrySendError};

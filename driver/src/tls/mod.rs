@@ -4,6 +4,10 @@
 //! Handshakes run on their own threads. The event loop sees only finished connections, as `Stream`s that read
 //! and write like plain sockets.
 //!
+//! One port serves both TLS and plain text, so the addresses in the membership and in `MOVED` stay valid
+//! while a cluster changes over. Kernel TLS is not used, because it needs a module that containers rarely
+//! have.
+//!
 //! ```text
 //! settings ─► files ─► credentials ─► Policy ─► handshakes ─► Stream ─► event loop
 //!     ▲         ▲       (rustls)                (a thread)    (a socket, and a Wire)

@@ -8,6 +8,12 @@
 //! Bugs can be switched on only in the library's own unit tests and with the feature `planted-bugs`. In every
 //! other build the condition is the constant `false`, and the compiler removes the faulty code.
 //!
+//! The catalogue has two lists. The simulator must find each bug of `ALL` by searching through seeds. A bug
+//! that needs many seeds is sought only in the kind of run that finds it (`RARE` in
+//! `src/sim/planted/grounds.rs`). The bugs of the list `GUARDS` are switched on by particular tests, such as
+//! a unit test or a known seed in `src/sim/server/tests.rs`. Search for a bug's name to find its guard and
+//! its test.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `catalogue.rs` | the list of all bugs, each with a description |

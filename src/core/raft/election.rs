@@ -12,6 +12,11 @@
 //! Three rules keep such a cluster from starting new terms forever. A node does not start an election while its
 //! vote is being written. A candidate whose own write was slow waits longer for the voters. And late votes
 //! still count after the candidate has timed out and begun the next pre-vote.
+//!
+//! The server's election timeout is 150 ms, and it sends heartbeats every 30 ms. Such a short timeout is
+//! affordable because a false alarm costs only messages. A pre-vote changes no term, and a follower that
+//! hears its leader votes for nobody else. The library's own defaults are 300 ms and 50 ms, which demand less
+//! of a driver.
 
 use alloc::boxed::Box;
 use core::mem;

@@ -1,5 +1,8 @@
 //! Log entries, log positions, and the binary encoding of entries (the *packed* form) that is used both on the
 //! network and on disk.
+//!
+//! An entry is a header of 32 bytes, followed by its data. Decoding CBOR would cost ten times as much, so
+//! messages use CBOR only for their headers.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -7,6 +7,9 @@
 //! A preferred voter that keeps crashing would cause a failover each time. Its probation period therefore
 //! doubles whenever it loses the leadership again, or fails to take over. Every node counts these failures by
 //! itself, because any node may be the next leader.
+//!
+//! Priorities are records in the catalog and no part of the membership, because the nodes need not agree on
+//! them at every moment.
 
 use alloc::collections::BTreeMap;
 

@@ -12,6 +12,18 @@
 //!
 //! The follower keeps handling other messages throughout. Its log may catch up in the meantime, so it checks
 //! again whether the snapshot is still needed before it switches.
+//!
+//! A snapshot's id contains the checksum of its file. Two nodes may store the same state in different bytes.
+//! An interrupted transfer can therefore resume only within the same file, and the checksum identifies that
+//! file.
+//!
+//! Many implementations reject a snapshot whose configuration does not contain the receiving node. Quorate
+//! installs it. If one change both adds a node and makes it a voter, the change may need that node's
+//! acknowledgement to be committed, and no snapshot names the node before then. Rejecting the snapshot would
+//! block the change.
+//!
+//! Installing it is safe, because a snapshot contains only committed entries. Until the entry that names the
+//! node arrives, the node votes when asked, and does not campaign.
 
 use alloc::boxed::Box;
 

@@ -10,6 +10,10 @@
 //! entries. The follower sees ordinary appends. Only committed entries leave memory, so a result is valid
 //! however late it arrives.
 //!
+//! The leader sends a snapshot only if its log does not reach back far enough, or if the snapshot is shorter
+//! than the entries that it would replace. The snapshot need not be new, because the entries after it are on
+//! the disk too. Writes never wait for a follower that catches up.
+//!
 //! Three rules make one snapshot enough:
 //!
 //! 1. The leader chooses between the log and a snapshot only while the follower answers. A snapshot that was

@@ -7,6 +7,8 @@
 //! last entry together with its own disk, and holds the next entries back from the other peers. To those peers
 //! this looks like a slow network, so safety does not depend on any rule here.
 //!
+//! Thrifty replication is faster only where nodes share a machine, so it is off by default.
+//!
 //! A full batch is sent between two writes, because sending it together with the next write would delay that
 //! write. The batch goes out as soon as the leader's disk has the batch's last entry, while the leader is only
 //! waiting for a peer. If the leader's disk write is what commits the entry, the reply to the client goes out

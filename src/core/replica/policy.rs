@@ -5,6 +5,11 @@
 //! by a share of the last snapshot's size, or when most of the data has been deleted. The limit can count the
 //! estimated cost of a restart instead of bytes (see `Replica::measure_log_by_restart`).
 //!
+//! By default, the server's limit is 64 MiB of short entries, or 512 MiB of long ones, which replay faster
+//! per byte. A snapshot is normally written with delays, so that it does not slow down the log. Once the log
+//! has grown by a 32nd of the data during the snapshot, the delays stop, and the snapshot writes as much
+//! between two fsyncs as the log does, up to 8 MiB.
+//!
 //! The policy also decides when a running snapshot must speed up (`is_pressing`), when writes must wait for it
 //! (`is_behind`), and how much of the log stays in memory (`held_bytes`).
 

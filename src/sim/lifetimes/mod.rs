@@ -3,7 +3,7 @@
 //! Each run has a few nodes whose wall clocks are wrong and drift at different rates. Clocks jump by seconds or
 //! by an hour, machines are suspended, disks fill up, and the leader changes through crashes, transfers and
 //! restarts of all nodes. Meanwhile clients write keys that expire, and read them from any node. Every reply is
-//! checked against [the guarantees on expiry](crate::docs::time).
+//! checked against the guarantees on expiry in `docs/guarantees.md`.
 //!
 //! This file runs the scenario, `judge.rs` checks the replies, and `tests.rs` runs a few seeds.
 

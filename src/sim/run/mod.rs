@@ -7,6 +7,33 @@
 //! impossible, and the report says so. Finally, all replies are checked against the committed log.
 //!
 //! `actor.rs` is a simulated client, and `judge.rs` has the checks at the end of a run.
+//!
+//! From the seed, the simulator draws a `Plan`: the number of nodes, their settings, the faults, and the load
+//! from clients. Of ten random runs, six have the preset of the server, two have that of an embedded node,
+//! and two draw each option.
+//!
+//! # Faults
+//!
+//! * Networks lose, delay, duplicate and reorder messages, and split into partitions.
+//! * Disks fill up, fail, corrupt data, write to the wrong position, and lose what was not fsynced.
+//! * Processes crash, stall and lose power. Clocks jump, and run at the wrong rate.
+//! * An operator adds, removes and stops nodes and transfers the leadership, without waiting for the cluster
+//!   to be healthy.
+//! * Disks are rolled back to an earlier state or copied, sometimes while other nodes crash.
+//!
+//! At the end of a run the faults stop. The cluster must then elect a leader, serve clients, and reach the
+//! same state on all nodes.
+//!
+//! # Checks
+//!
+//! * The invariants hold after each step.
+//! * Each vote and acknowledgement that leaves a node is backed by what its disk would hold after a loss of
+//!   power.
+//! * The history of all clients is correct. One check replays it in the order of the log on a separate model,
+//!   and another searches it for a linearization.
+//! * A node that was rolled back is refused as soon as it can reach a node that must know of the rollback. A
+//!   lost write counts as a failure, unless no node could have known.
+//! * A majority whose nodes can communicate never stays silent for longer than ten elections.
 
 mod actor;
 mod judge;

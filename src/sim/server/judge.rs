@@ -1,5 +1,37 @@
 //! Compares the replies that clients received with the model's replay of the committed log. Each function
 //! checks one guarantee.
+//!
+//! A failure names its checker. These are the checkers of all runs in this folder:
+//!
+//! | checker | what must hold |
+//! | --- | --- |
+//! | `model` | A script has seen exactly the entries before it, and keys are evicted only between commands. |
+//! | `exactly once` | No write runs twice. |
+//! | `writes` | An acknowledged write is in the log with its reply. A refused write is not, nor is the rest of its pipeline. |
+//! | `order` | A connection's commands take effect in order, and reads are linearizable, also within an entry. |
+//! | `failovers` | A failover fails no command at another node. A write is undetermined only after its timeout, a snapshot or a stop. |
+//! | `replies` | The server closes no connection before it has replied to a write that has run. |
+//! | `retries` | The retry of a `ONCE` gets the first reply, or an error that means "ask again". |
+//! | `silence` | Within 9 s, a subscriber or a blocked reader gets its data, an error, or a closed connection. |
+//! | `stale read` | A client that sends `READONLY` to its master reads no old value. |
+//! | `permissions` | A connection has the permissions of its own user, and ends when that user is deleted. |
+//! | `sessions` | No two users share a session. |
+//! | `messages` | A subscriber gets exactly the messages after its confirmation, once and in order. |
+//! | `jobs` | Each job is delivered once or is still queued. Waiters are served in order, and not after they have left. |
+//! | `commits` | A waiter is served in the same commit as the push. |
+//! | `waiters` | A ready waiter gets its job before the next write, and within a second. An idle waiter holds back no other client. |
+//! | `pauses` | The rules for heavy commands are kept. |
+//! | `limits` | A command, transaction or script that a limit refuses has changed nothing. |
+//! | `bounds` | After every step, counted memory is within its budgets, and the step has begun nothing beyond its limit of work. |
+//! | `stale cache` | A client that caches by the rules holds no outdated value for longer than the bound. |
+//! | `cache` | A cache stays at its limit, and keeps the keys that are read at followers. |
+//! | `greed` | Modest clients get no error while other clients exceed the budgets. |
+//! | `lifetimes` | Log time keeps pace with true time while a follower stalls. |
+//! | `space` | A leader admits no write for which its log has no space. |
+//! | `backup` | A backup has every acknowledged write, even if it comes from the only surviving node. |
+//! | `rolled back` | A node that was rolled back halts. |
+//! | `halted` | No other node halts. |
+//! | `liveness` | After each episode, every member serves clients. |
 
 use std::collections::BTreeMap;
 

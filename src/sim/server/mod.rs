@@ -28,7 +28,31 @@
 //! | `judge` | compares the history with the model | its guarantees |
 //! | `tests` | runs a few seeds, with and without planted bugs | its planted bugs |
 //!
-//! [The page on testing](crate::docs::testing#the-whole-server) lists the guarantees that are checked.
+//! `judge.rs` lists the guarantees that are checked.
+//!
+//! # What a seed runs
+//!
+//! Simulated clients write RESP bytes to any node: pipelines, transactions with scripts, `ONCE`, logins,
+//! changes of users and of `maxmemory`, and subscriptions. Some clients read slowly. Lua is in the driver, so
+//! a simulated script is a list of commands.
+//!
+//! Each seed draws a series of episodes from this list:
+//!
+//! * Random faults and membership changes, often on links with limited bandwidth.
+//! * Failovers without other faults: by kills, stalls, cut links, transfers and priorities, and with links
+//!   that break or overtake each other.
+//! * A follower stalls while the leader fails.
+//! * Disks are full.
+//! * The cluster is restored or recovered, with empty nodes that have met the old cluster.
+//! * A directory is rolled back to the time when its node was the only member.
+//!
+//! Some seeds treat random entries as heavy and most requests as long, also with faulty clocks and disks.
+//! Others add collections, an upgrade of the feature level, blocked workers, job queues under pressure, a
+//! full cache, or clients that exceed the memory budgets. Any fifty consecutive seeds cover all of these.
+//!
+//! Every seed also runs slow consumers, clients that retry payments, subscribers and `READONLY` clients. They
+//! go through a shortage of memory, strict options, a planned stop, a hanging disk, a leadership transfer, a
+//! slot migration and the removal of their group.
 
 mod cache;
 mod client_rules;

@@ -1,5 +1,9 @@
 //! Enforces `maxmemory` before each write. While the store is above the limit, a command that adds data first
 //! evicts keys if the policy allows it, and is refused if that does not free enough memory.
+//!
+//! The state machine enforces `maxmemory` from a size that it counts itself. The memory of the process
+//! differs between nodes, so it never decides what an entry does. When a process is near its own memory
+//! limit, the gateway refuses commands before they reach the log.
 
 use alloc::vec::Vec;
 

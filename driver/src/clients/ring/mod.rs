@@ -8,6 +8,10 @@
 //! The ring is used synchronously. No transfer waits for its socket, and all transfers have completed when a
 //! function returns. The poll still reports which sockets are ready.
 //!
+//! One call serves up to 64 sockets, and needs Linux 5.18 or later. Each socket needs its own system calls
+//! under a seccomp filter such as Docker's, with `kernel.io_uring_disabled`, with `--io-uring no`, and with
+//! TLS.
+//!
 //! `queue.rs` talks to the kernel. `unsupported.rs` replaces it on platforms without `io_uring`.
 
 #[cfg_attr(

@@ -13,6 +13,9 @@
 //!
 //! `storage/scrub.rs` does the reading. This file decides when a scrub is due, how fast it runs, and what follows
 //! from its findings. A read for a follower that fails is such a finding too.
+//!
+//! Neither scrubbing nor self-repair changes Raft. Fetching single entries from peers would be faster, but
+//! would change elections and the log's format, and would not help a node whose volume is lost.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

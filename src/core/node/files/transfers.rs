@@ -10,6 +10,9 @@
 //! that little work is left after the last chunk. If memory cannot hold two states, it waits for the whole file
 //! instead, verifies the file, and drops the old state before it loads the new one. For a state on disk, loading
 //! only verifies the file, which the database imports after the switch (`database.rs`).
+//!
+//! Snapshots share the connection with heartbeats, so they travel in chunks of 128 KiB, at most four at a
+//! time, and hardly delay a heartbeat.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -5,6 +5,10 @@
 //! its disk id. Before any node votes, the founders (the initial members) therefore learn each other's disk ids
 //! from their handshakes. Each founder derives the same cluster id and first configuration from those ids, and
 //! stores them. A founder campaigns only when it knows that all founders have done so.
+//!
+//! No founder is special. Because each waits for all the others, a node that has lost its disk cannot help to
+//! found a second cluster while another founder has its data. `guards/second_cluster.rs` protects a cluster
+//! that has members beyond its founders.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -5,6 +5,11 @@
 //! reply than its client is about to take. A follower that forwarded the read to the leader also forwards the
 //! requests for chunks.
 //!
+//! The store answers a listing above 48 KiB in this way. A chunk has 128 KiB, and a connection gets at most
+//! two in a step. The reply to a transaction is an exception. Every node builds it, because a reply that is
+//! too long makes the transaction fail, and all nodes must agree on that. The client's connection then
+//! converts it to the client's protocol a little at a time.
+//!
 //! A view keeps data alive that later writes have replaced, so views have a memory budget. Beyond the budget,
 //! the oldest views of plain reads are dropped, because their clients can repeat the read.
 //!

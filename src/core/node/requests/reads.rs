@@ -4,6 +4,9 @@
 //! reads to the leader only while its own replica is too slow. A read changes nothing, so a read whose leader
 //! is lost is simply retried.
 //!
+//! A replica counts as too slow once a read has waited for half an election timeout, for example because the
+//! disk is full or the node lags far behind.
+//!
 //! If the reads of one connection were answered partly here and partly at the leader, a later read could see an
 //! older state than an earlier read. So whenever one read is retried, all reads that wait at the same node are
 //! retried with it.

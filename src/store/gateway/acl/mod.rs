@@ -3,6 +3,8 @@
 //! Users come from two sources: the node's own `aclfile`, and the catalog, which is the cluster's replicated
 //! table of users and settings. `Access` combines both.
 //!
+//! The gateway hashes passwords before they enter a request.
+//!
 //! ```text
 //!  file ────┐
 //!           ├─► rule ─► user ─► Access

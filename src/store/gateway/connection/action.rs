@@ -2,6 +2,10 @@
 //!
 //! A connection does no I/O, and cannot reach the node or other connections. It queues an `Action` instead, and
 //! the driver passes any result back as an `Event`.
+//!
+//! A command that needs other connections, files or random numbers becomes a request to the driver.
+//! Connections also send each other messages, which the driver only carries: redirected invalidations, the
+//! lines of `MONITOR`, and the end of a `CLIENT PAUSE`.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

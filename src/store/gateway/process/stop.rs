@@ -4,6 +4,8 @@
 //! This file only decides when each stage ends. The driver, or the simulator, performs the action with which
 //! each stage begins. Each stage has a time limit. The last three stages are extended while a client is still
 //! reading the replies to its writes, because exiting the process would drop those replies.
+//!
+//! A proxy in front of the nodes would only move the problem to the proxy's own restart.
 
 use crate::time::Micros;
 

@@ -2,6 +2,9 @@
 //!
 //! The functions are keyed by the cluster's random seed, so that clients cannot construct colliding keys, or
 //! different states with the same digest.
+//!
+//! Keys are ordered by hash slot, so a range of slots is a range of the tree. Within a slot they are ordered
+//! by SipHash-1-3.
 
 use siphasher::sip::SipHasher13;
 use xxhash_rust::xxh3::xxh3_64_with_secret;

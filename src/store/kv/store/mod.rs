@@ -10,6 +10,9 @@
 //! Keys are ordered by a 64-bit hash, which the code calls the key's `place`. Fields and parameters named
 //! `deadline` hold an expiry time.
 //!
+//! Each database has its own tree, digest and size, so `FLUSHDB` and `SWAPDB` only move a pointer. In the
+//! log, a command for a database other than 0 has a prefix of two bytes.
+//!
 //! # The files
 //!
 //! ```text

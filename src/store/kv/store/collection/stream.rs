@@ -10,6 +10,9 @@
 //! Table 0 has a single row with the stream's metadata, the [`Head`]. The module `groups` defines the other
 //! tables. A stream always uses the large representation, and the row of metadata keeps its key in existence
 //! when it has no entries.
+//!
+//! Stream commands keep the client's arguments in the log, and take ids and idle times from the entry's Unix
+//! time.
 
 use alloc::vec::Vec;
 use core::ops::Range;

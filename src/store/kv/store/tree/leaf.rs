@@ -11,6 +11,10 @@
 //! An insert moves only slots. A removal closes its gap at once, so a leaf never contains garbage. Records that
 //! are too long to be packed are stored *apart*, in allocations of their own.
 //!
+//! A leaf has up to about 4 KiB, and packs records of up to about 600 bytes. A short key costs 20 bytes of
+//! overhead, or 28 with an expiry time. This layout is local to a node. Snapshots, digests, the order of keys
+//! and the size that `maxmemory` counts do not depend on it.
+//!
 //! A leaf that grows takes the smallest size class of the allocator that fits. Otherwise it keeps its size, even when it
 //! is copied or loses records, because a block of another size would need a new page while its old page stays in use.
 //! Only the defragmenter shrinks leaves.
