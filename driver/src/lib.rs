@@ -46,6 +46,10 @@
 //!   interpreter, so disable this feature if your program already links one.
 //! * `tls` (enabled by `cli`): [TLS](TlsSettings) for clients, peers and tools, using rustls and aws-lc.
 //!
+//! With the feature `lua`, your program's debug build needs `debug-assertions = false` under
+//! `[profile.dev.package.lua-src]`. Otherwise Lua's own assertions abort the process when a `pcall` returns
+//! about 20 values.
+//!
 //! # The source
 //!
 //! The data directory and the disk threads are in the crate `quorate-files`. Within this crate, a module

@@ -12,6 +12,10 @@
 //!  offset         wall clocks − log time        ─► entries of the kind Clock
 //! ```
 //!
+//! When the offset has been wrong by more than 50 ms for a second, the leader corrects it with a log entry.
+//! If the clocks are moved backwards while keys that have just expired are still in memory, the leader
+//! removes those keys before it corrects the offset. Otherwise they would become visible again.
+//!
 //! # Continuing log time after an election
 //!
 //! Heartbeats carry the log time. Each voter remembers the last value, and reports it with its vote, together

@@ -14,6 +14,28 @@
 //!
 //! A claim is a message of its own, because a handshake does not say whom the caller has wanted to reach. A
 //! restored or recovered cluster starts from a snapshot, and so is never on probation.
+//!
+//! # What happens to a wiped founder that may found
+//!
+//! The old members call a missing member at least every two seconds, not counting the time that a connection
+//! attempt takes to fail. What happens depends on when the first call arrives:
+//!
+//! | the first call arrives | the wiped founder | what is lost |
+//! | --- | --- | --- |
+//! | before it has founded | founds nothing, and is refused or repaired | nothing |
+//! | within ten minutes after it has founded | halts with exit code 4, keeps its files, and halts at each later start | the writes that it has acknowledged until then are only in those files |
+//! | later | goes on as a second cluster | each cluster lacks the writes of the other |
+//!
+//! A founder with `self-repair` listens for 2.5 seconds before it founds, so the first row applies unless the
+//! network is partitioned. Without `self-repair`, a sole founder founds at once. It then serves an empty
+//! state until the call arrives: reads miss the old data, and a lock can be granted twice.
+//!
+//! The third row also applies within the ten minutes if the new cluster has got other members, or if its node
+//! has restarted after a write. The old members then log that they are refused, and halt if most of their
+//! peers belong to the new cluster. `quorate status` reports two clusters if it reaches both.
+//!
+//! The calls end once the node has been removed. A removed founder that is started empty with its old
+//! settings therefore founds a second cluster, which `member replace` reports.
 
 use alloc::format;
 use alloc::string::{String, ToString};

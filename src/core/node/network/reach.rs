@@ -8,6 +8,9 @@
 //! | a majority answers, and has no leader | an election is under way | wait until their deadlines |
 //! | less than a majority answers | no election can succeed on this side of a partition | are refused after four election timeouts |
 //! | a peer keeps hearing from a leader | only this node cannot reach the leader: it is *stranded* | are refused at once |
+//!
+//! A stranded node does not serve through another follower, because without the log it would miss published
+//! messages and changes of users.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -1,5 +1,8 @@
 //! Reorders the leader's write queue, so that the scripts of one client cannot starve other clients.
 //!
+//! After each long script, and after 2 ms of short ones, a client's further scripts let the writes of other
+//! clients go first.
+//!
 //! The requests of each client always keep their order. Nothing is reordered while a marker (`Request::MARKER`)
 //! is in the queue. When a node sees its marker in the log, it concludes that none of its earlier writes can
 //! follow, so no write may be moved behind a marker (see `node/requests.rs`).

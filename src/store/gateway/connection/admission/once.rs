@@ -17,6 +17,9 @@
 //! the reply of an earlier attempt, it returns that reply. Otherwise it stores the error as the reply for this
 //! sequence number, so that an earlier attempt that is still in flight cannot run later.
 //!
+//! Where the session cannot be asked, the reply is `TRYAGAIN` with the cause in parentheses. That happens
+//! while a node answers `BUSY` for a long script, and in services other than the key-value store.
+//!
 //! As a safety net, [`Connection::keep_once_open`] inspects every error before it is written, and turns any
 //! error that took none of these ways into `TRYAGAIN`. A new admission check is therefore safe even if its
 //! author does not know about this file.

@@ -3,6 +3,11 @@
 //!
 //! The reported master is the same node that [CLUSTER](super::cluster) shows as the master. A client that ends
 //! up at a follower is still served.
+//!
+//! Each node announces a new leader on the channel `+switch-master`, under the names in `sentinel-names` and
+//! under a limited number of other names that clients have asked for. The other nodes learn such a name
+//! within a second. A user with the permission `&+switch-master` may subscribe to all channels of a Sentinel,
+//! also by the pattern `*`, and receives messages from no other channel.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

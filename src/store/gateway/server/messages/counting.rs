@@ -18,6 +18,9 @@
 //!
 //! The rule for ioredis ignores the nodes' actual roles. A former leader forwards writes, so ioredis may never
 //! notice that the leadership has moved.
+//!
+//! Every other connection gets the full count at any node. So do transactions, scripts, and all clients in
+//! standalone mode.
 
 use alloc::format;
 use alloc::vec::Vec;

@@ -8,6 +8,19 @@
 //! A read with a long reply cannot be retried later, because the later writes will have run by then. Such a
 //! read is postponed instead, and so are all reads after it. Each keeps a copy-on-write fork of the store, and
 //! is answered from that fork once the client has received the earlier replies.
+//!
+//! The following commands cannot share a round of replication. They wait for the earlier commands of their
+//! connection, and then take a round of their own:
+//!
+//! * an expensive read behind a write, such as `SCAN`, `KEYS`, `SINTER` or `EVAL_RO`;
+//! * a read behind a write on a `READONLY` connection;
+//! * `WATCH`, and a command that blocks;
+//! * a write behind reads that are already in progress;
+//! * a read behind several reads that were started together.
+//!
+//! The client's own node has to build the replies to a pipeline of reads and writes that lists a large
+//! collection, reads more than 1 MiB, or pops more than 16 MiB. While that node's disk hangs or is full, such
+//! a pipeline times out: its writes get `UNDETERMINED`, and its reads `TRYAGAIN`.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

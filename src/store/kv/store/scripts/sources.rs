@@ -7,6 +7,14 @@
 //! the same tier. A program that keeps generating new scripts therefore cannot evict the scripts that another
 //! program has loaded earlier, or keeps using.
 //!
+//! A text of `EVAL` moves to the tier [`Shelf::Used`] if it is used again after 250 other texts have arrived.
+//! A text stays there if `EVAL`, `EVALSHA` or `SCRIPT LOAD` uses it at least once for every 7 MiB of other
+//! texts. `EVALSHA_RO` does not count as a use, because reads are not in the log.
+//!
+//! For a text in that tier, `SCRIPT EXISTS` answers 0 as soon as the text is halfway to being evicted. Client
+//! libraries ask that before a pipeline or a transaction. The early 0 makes them load the text again, so that
+//! they do not meet `NOSCRIPT` in the middle.
+//!
 //! The *turn* of a script is a sequence number that gives its position in the eviction order of its tier. In a
 //! snapshot, the turn also encodes the tier, or marks a function library:
 //!
