@@ -1,5 +1,7 @@
 //! Generates the list of commands from the command specs.
 
+use std::collections::BTreeMap;
+
 use quorate::command::CommandInfo;
 use quorate::gateway::Commands;
 use quorate::raft::Version;
@@ -49,34 +51,43 @@ fn group(command: &CommandInfo) -> &'static str {
     if command.since.starts_with("0.") { OWN } else { command.group.name() }
 }
 
-fn requirement(command: &CommandInfo) -> String {
+fn requirement(command: &CommandInfo) -> Option<String> {
     let gate = GATES.iter().find(|(names, _)| names.contains(&command.name));
     let version = gate.and_then(|(_, gate)| (1..u16::MAX).find(|&it| gate(Version::new(it, 0))));
-    match (command.level(), version) {
-        (0, None) => String::new(),
-        (0, Some(version)) => format!("Needs cluster version {version}."),
-        (level, _) => format!("Needs feature level {level}."),
+    match command.level() {
+        0 => version.map(|version| format!("cluster version {version}")),
+        level => Some(format!("feature level {level}")),
     }
 }
 
+/// The name of a command, as a link to the documentation of Redis or Valkey.
 fn link(command: &CommandInfo) -> String {
-    let page = command.name.replace('|', "-");
-    if group(command) == OWN {
-        String::new()
-    } else if OF_VALKEY.contains(&command.name) {
-        format!("[Valkey](https://valkey.io/commands/{page}/)")
+    let (name, page) = (command.name.replace('|', " ").to_uppercase(), command.name.replace('|', "-"));
+    if OF_VALKEY.contains(&command.name) {
+        format!("[`{name}`](https://valkey.io/commands/{page}/)")
     } else if command.name.starts_with("sentinel|") {
-        "[Redis](https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/)".into()
+        format!("[`{name}`](https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/)")
     } else {
-        format!("[Redis](https://redis.io/docs/latest/commands/{page}/)")
+        format!("[`{name}`](https://redis.io/docs/latest/commands/{page}/)")
     }
 }
 
+/// The links to `commands`, in one paragraph for each requirement.
+fn links<'a>(commands: impl Iterator<Item = &'a CommandInfo>) -> String {
+    let mut paragraphs = BTreeMap::<String, Vec<String>>::new();
+    for command in commands {
+        let title = requirement(command).map(|it| format!("With {it}:\n")).unwrap_or_default();
+        paragraphs.entry(title).or_default().push(link(command));
+    }
+    let texts = paragraphs.iter().map(|(title, links)| format!("{title}{}\n", links.join(",\n")));
+    texts.collect::<Vec<_>>().join("\n")
+}
+
+/// The syntax and the summary of one of Quorate's own commands.
 fn item(command: &CommandInfo, usage: &str) -> String {
-    assert!(!command.summary.is_empty(), "{} has no summary", command.name);
     let summary = command.summary.trim_end_matches('.');
-    let text = format!("{summary}. {} {}", requirement(command), link(command));
-    wrapped('*', &format!("`{usage}`:")) + &wrapped(' ', &text)
+    let needs = requirement(command).map(|it| format!("Needs {it}.")).unwrap_or_default();
+    wrapped('*', &format!("`{usage}`:")) + &wrapped(' ', &format!("{summary}. {needs}"))
 }
 
 #[test]
@@ -88,12 +99,18 @@ fn documentation_lists_every_command() {
         assert!(all.iter().any(|(command, _)| command.name == *name), "{name} is no command");
     }
     for (command, _) in &all {
+        assert!(!command.summary.is_empty(), "{} has no summary", command.name);
         assert!(GROUPS.iter().any(|(name, _)| *name == group(command)), "{} has no heading", command.name);
     }
     let mut text = String::new();
     for (name, heading) in GROUPS {
         text += &format!("\n## {heading}\n\n");
-        text.extend(all.iter().filter(|(it, _)| group(it) == name).map(|(it, usage)| item(it, usage)));
+        let commands = all.iter().filter(|(it, _)| group(it) == name);
+        if name == OWN {
+            text.extend(commands.map(|(it, usage)| item(it, usage)));
+        } else {
+            text += &links(commands.map(|(it, _)| it));
+        }
     }
     check_generated("commands.md", &text);
 }

@@ -1,7 +1,7 @@
-//! Tests that the command specs are consistent with each other and with the manual, and that a command is
-//! refused below its feature level.
+//! Tests that the command specs are consistent with each other, and that a command is refused below its
+//! feature level.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -46,25 +46,6 @@ fn documented_syntax_of_every_command_matches_its_arity() {
         assert_eq!(argv, spec.arity.unsigned_abs() as usize, "{}", spec.name);
         assert!(!spec.summary.is_empty(), "{}", spec.name);
     }
-}
-
-#[test]
-fn manual_lists_exactly_the_commands_of_the_command_table() {
-    let mut table = BTreeMap::<_, BTreeSet<String>>::new();
-    for command in ALL.offered() {
-        let specs = [command].into_iter().filter(|spec| !spec.is_container() || spec.takes(1));
-        let names = specs.chain(command.subcommands()).map(|spec| spec.name.replace('|', " ").to_uppercase());
-        table.entry(command.group.name()).or_default().extend(names.filter(|name| !name.ends_with(" HELP")));
-    }
-    // The path holds from both packages that compile this file: `src/store` and `tests/store`.
-    let page = std::fs::read_to_string("../../src/docs/using/redis_compatibility.md").unwrap();
-    let (_, section) = page.split_once("\n## Commands\n").unwrap();
-    let (section, _) = section.split_once("\n## ").unwrap();
-    let listed = section.split("\n* ").skip(1).map(|item| {
-        let (group, names) = item.split_once(':').unwrap();
-        (group, names.split('`').skip(1).step_by(2).map(String::from).collect())
-    });
-    assert_eq!(listed.collect::<BTreeMap<_, _>>(), table);
 }
 
 #[test]
