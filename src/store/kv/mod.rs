@@ -37,7 +37,7 @@
 //!
 //! A command is defined in the file of its family. `commands/strings/counters.rs` is a short example.
 //!
-//! 1. Write an `Operation` with an unused opcode, the store's current feature level, a cost, and a tuple of
+//! 1. Write an `Operation` with an unused opcode, a feature level that is not released, a cost, and a tuple of
 //!    `Arguments`. The tuple encodes and decodes itself, and provides the arguments that the slow log shows.
 //! 2. Implement `Read` or `Write`. The implementation gets a handle on one database, and reaches a key through
 //!    a typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type.

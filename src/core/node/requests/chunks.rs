@@ -1,20 +1,20 @@
 //! Streams replies that are too large to produce in one step.
 //!
-//! The node that answered the read keeps a *view*: a frozen, copy-on-write image of the data for the reply. It
-//! reads one chunk from the view whenever the client's connection asks for more, so no node buffers more of a
-//! reply than its client is about to take. A follower that forwarded the read to the leader also forwards the
-//! requests for chunks.
+//! The node that answered the read keeps a *view*: a frozen, copy-on-write image of the data for the reply.
+//! It reads one chunk from the view whenever the client's connection asks for more, so no node buffers more
+//! of a reply than its client is about to take. A follower that forwarded the read to the leader also
+//! forwards the requests for chunks.
 //!
-//! The store answers a listing above 48 KiB in this way. A chunk has 128 KiB, and a connection gets at most
-//! two in a step. The reply to a transaction is an exception. Every node builds it, because a reply that is
-//! too long makes the transaction fail, and all nodes must agree on that. The client's connection then
-//! converts it to the client's protocol a little at a time.
+//! The store answers a listing above 48 KiB in this way. A chunk has 128 KiB, and a step produces at most
+//! two. The reply to a transaction is an exception. Every node builds it, because a reply that is too long
+//! makes the transaction fail, and all nodes must agree on that. The client's connection then converts it to
+//! the client's protocol a little at a time.
 //!
 //! A view keeps data alive that later writes have replaced, so views have a memory budget. Beyond the budget,
 //! the oldest views of plain reads are dropped, because their clients can repeat the read.
 //!
-//! A view that answers a write is never dropped. For example, if `LRANGE` and `LTRIM` share one log entry, the
-//! view is the only copy of the elements that were removed. Instead the node reports that it [keeps old
+//! A view that answers a write is never dropped. For example, if `LRANGE` and `LTRIM` share one log entry,
+//! the view is the only copy of the elements that were removed. Instead the node reports that it [keeps old
 //! data](Node::keeps_old_data), and connections stop putting reads into log entries.
 
 use alloc::boxed::Box;
