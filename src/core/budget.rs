@@ -23,6 +23,9 @@ pub(crate) const LOG: usize = 32 << 20;
 pub(crate) const UNAPPLIED: usize = 64 << 20;
 
 /// The default limit, in bytes, for the buffers of all client connections together. See `ClientMemory`.
+///
+/// The first 16 KiB of each connection do not count, and neither does one long request or reply. Each
+/// subscription counts 384 bytes.
 pub const CLIENTS: usize = 256 << 20;
 
 /// The maximum total size of queued commands, in bytes. The limit applies separately to the write queue and to
@@ -31,10 +34,17 @@ pub(crate) const QUEUED: usize = 256 << 20;
 
 /// A node is [congested](crate::node::Node::is_congested) while its queued commands take more than this many
 /// bytes.
+///
+/// The node then leaves further long commands in their sockets, because in the queue they would only use up
+/// their timeout.
 pub(crate) const CONGESTED: usize = 32 << 20;
 
 /// The maximum memory, in bytes, for blocked commands (such as `BLPOP`) at a leader. Further blocking commands
 /// are refused.
+///
+/// A blocked command counts its length, 256 bytes, and 64 bytes for each key that it names. In addition, each
+/// distinct key counts its length and 256 bytes, however many commands wait for it. For example, each worker
+/// that waits in `BLPOP jobs 0` counts about 340 bytes.
 pub(crate) const BLOCKED: usize = 64 << 20;
 
 /// The maximum bytes of replies that a leader builds for the blocked readers that one entry wakes up. Any
@@ -46,6 +56,9 @@ pub(crate) const WOKEN_READERS: usize = 16 << 20;
 ///
 /// The value is what a peer connection can buffer in addition to log entries, so it is not scaled down on nodes
 /// with little memory.
+///
+/// More replies would get the connection closed, which could cost the leader its majority. If the follower lags
+/// too far to compute a write's reply, its client gets `UNDETERMINED`.
 pub(crate) const UNREAD_REPLIES: usize = 64 << 20;
 
 /// The maximum total size, in bytes, of the replies that sessions cache for retries. Beyond this limit, large
@@ -62,6 +75,11 @@ pub(crate) const MESSAGES_BEHIND: usize = 4 << 20;
 
 /// The hard limit, in bytes, for undelivered pub/sub messages, not counting those of the largest entry. If
 /// entries that are already in the log produce more, the node disconnects its subscribers.
+///
+/// A message counts its channel, its payload and 128 bytes. While a client subscribes to keyspace events, a
+/// write is checked before it runs, as if every key that it names caused its events. The client's node makes
+/// that check against its free memory, or the leader for a script. Another node keeps twice what it would admit
+/// itself, and beyond that closes its subscribers.
 pub(crate) const MESSAGES: usize = 64 << 20;
 
 /// The maximum number of pub/sub messages from a single entry. A write that may publish more is refused. If one
@@ -71,9 +89,16 @@ pub const MESSAGES_OF_ENTRY: usize = 2 << 20;
 
 /// The maximum memory, in bytes, for the keys that clients cache (`CLIENT TRACKING`). Beyond this limit, some
 /// keys are invalidated although they have not changed.
+///
+/// A tracked key counts its length and 96 bytes, for each client that caches it.
 pub(crate) const TRACKED: usize = 64 << 20;
 /// The bytes of outdated data that a node may keep alive for large replies that clients are still reading. If
 /// the state is larger, the size of the state is the limit instead.
+///
+/// At the limit, the node gives up the oldest plain reads, because their clients can ask again. The node never
+/// gives up a read that shares a log entry with a write, such as a pipeline of `LRANGE` and `LTRIM`: its reply
+/// is the only copy of what the write has removed. If such replies alone exceed the limit, connections stop
+/// putting reads into the same entry as writes.
 pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 
 /// The number of bytes by which a cache may exceed `maxmemory` while eviction catches up. Beyond this margin,

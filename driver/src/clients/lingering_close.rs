@@ -7,6 +7,8 @@
 //!
 //! A reset also discards all output that the kernel has not sent yet. A socket whose send buffer may hold the
 //! reply to a write therefore stays open for as long as its client keeps reading.
+//!
+//! Input is discarded for 0.25 s after a protocol error, and for 30 s after a command that is too long.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};

@@ -6,6 +6,29 @@
 //!
 //! [`ClientMemory`](quorate::gateway::ClientMemory) makes the other decisions: which clients to evict, and
 //! which client's write may run next when the replies to writes have used up their share of the budget.
+//!
+//! Memory counts as tight once a quarter of the budget is in use.
+//!
+//! # Long replies
+//!
+//! The reply to a write must not be dropped, so the only way to bound such replies is to delay the writes.
+//! Before a write that returns data runs, its connection reserves as many bytes as its recent replies had. If
+//! the budget for unread replies is used up, the write waits until its client has read its earlier replies. It
+//! waits for other clients only if the reservations exceed a quarter of the free memory. Memory counts as free
+//! up to critical pressure, or without a limit up to half of the machine's memory. All unread replies together
+//! get at most a quarter of the limit, or of that half.
+//!
+//! Most writes never wait: those that return no data, such as `SET` and `DEL`, and all writes of a connection
+//! whose recent replies had at most 16 KiB. If no waiting write has been admitted for 5 s, because earlier
+//! writes do not finish or their clients do not read, the waiting writes get `TRYAGAIN` and have not run.
+//! `quorate health` warns of that.
+//!
+//! A new connection has no recent replies. It reserves 256 KiB for a command that returns one element, and 4
+//! MiB for a command that returns many.
+//!
+//! A new connection may have 32 pending commands whose replies may be long. Later it may have as many as fit
+//! into 16 MiB, up to 256, judged by its last replies. For example, if those had 1 MiB each, 16 commands of a
+//! pipeline are in progress at a time.
 
 use std::collections::VecDeque;
 

@@ -6,6 +6,20 @@
 //!
 //! All budgets together can still exceed a small limit. The driver therefore also measures the memory use of
 //! the process, and the node reacts to the resulting [`Pressure`].
+//!
+//! The soft budgets are those for the log in memory, the writes in progress, the keys that clients cache, and
+//! the entries that a follower has yet to apply. Even without a limit, the pressure is high above two thirds of
+//! the memory that `maxmemory` needs. Under critical pressure, a derived `maxmemory-clients` falls to a
+//! quarter.
+//!
+//! A heavy write waits for a running snapshot if its copies might not fit. At the leader, the wait for a
+//! snapshot does not count for the request timeout.
+//!
+//! The pressure follows real memory, which can be less than the size of the data. The gaps that `SETBIT` and
+//! `SETRANGE` leave in a long string take almost no memory, even after a restart, but a snapshot on disk
+//! contains them in full. A `COPY` of a long string or a large collection shares memory with the original only
+//! until the node loads a snapshot. `maxmemory` counts gaps and copies in full, so set it even if the nodes
+//! have a memory limit.
 
 use crate::budget::CLIENTS;
 

@@ -76,6 +76,73 @@
 //! recovery writes the data again (invariant 8). A file that is not needed yet (a spare, or a snapshot that is
 //! being saved or received) is created again if the disk was full.
 //!
+//! # Disk faults
+//!
+//! A node repairs what a crash normally leaves behind. It halts if it cannot go on safely, and it refuses to
+//! start if its directory has lost synced data. With self-repair, a node that has lost data asks to be replaced
+//! instead. The exit codes are those of the server.
+//!
+//! Comments and tests refer to these cases by their numbers. For example, the tests of case 7 in
+//! `tests/simulated/storage_rows.rs` have names that begin with `row_07`.
+//!
+//! 1. **A crash tears the last write.** At the next start, the node cuts the incomplete tail off the log, keeps
+//!    it in a file named `cut-…`, and reports that. The tail was never acknowledged, because its fsync had not
+//!    finished.
+//! 2. **A record is damaged that is known to have been fsynced.** The node may have acknowledged that record,
+//!    so it does not cut it off. It refuses to start with exit code 2.
+//! 3. **The last record is damaged after the writes have stopped.** Each record says which earlier records were
+//!    fsynced, and that is how a node tells case 2 from case 1. The last record has no successor to say so.
+//!    Therefore a node writes a mark when its log becomes idle, and damage before that mark counts as case 2.
+//! 4. **An fsync fails.** The node halts with exit code 3. It does not retry, because the data may be lost even
+//!    if a second fsync succeeds.
+//! 5. **After a failed fsync, some bytes are only in the page cache.** The next start can read them although
+//!    the disk does not have them. So the node writes and fsyncs them again before anything depends on them.
+//! 6. **An fsync is slow, or hangs.** A leader does not wait for its own disk if a majority of the other disks
+//!    has the write, and it transfers its leadership when its disk hangs. If a majority of the disks is slow,
+//!    writes wait. A follower whose disk hangs serves its clients through the leader.
+//! 7. **The disk is full.** A follower with a full disk takes no more entries and forwards reads to the leader,
+//!    and a leader hands over. If too few disks are left for a majority, writes are refused while reads
+//!    continue. Writes resume by themselves when there is space: grow the volume. Some file systems need free
+//!    space even to overwrite a file: btrfs, and XFS after `cp --reflink`. On those, the log waits for space,
+//!    and so does a start. If it is the fsync that finds no space (`ENOSPC`, `EDQUOT`), the written bytes may
+//!    be lost. The node then writes a snapshot or a spare segment again from its beginning. For the files
+//!    `vote` and `identity`, this counts as a failed fsync (case 4). A start that finds a torn tail, and no
+//!    space for the `cut-…` file, halts with exit code 3. It changes nothing that was acknowledged.
+//! 8. **A read fails.** A running node counts that as damage, and replaces the file from its memory. A follower
+//!    asks again for a snapshot that it has received and cannot read. A node whose memory lacks the state, for
+//!    example at its start, halts with exit code 3. It never takes the error for the end of the log, so the
+//!    next start finds everything.
+//! 9. **A reused segment still has old records.** A node overwrites old segment files instead of creating new
+//!    ones. A record from a file's earlier use is recognised as such, and marks the end of the log.
+//! 10. **A record states a wrong length.** The checksum of its header, or the length of the file, reveals that
+//!     before the node relies on the length.
+//! 11. **The disk puts a write in the wrong place, or keeps the old contents.** The page cache hides this at
+//!     first. Once the node reads from the disk itself, for example after a power failure, it is case 2.
+//! 12. **A crash loses the name of a new file.** The node creates the file again. A file either has its name
+//!     and all its bytes, or does not exist.
+//! 13. **The node crashes after saving a snapshot, before the log refers to it.** That snapshot changes
+//!     nothing, and the node starts from the earlier state and the log. If the log has a gap, the node refuses
+//!     to start.
+//! 14. **A snapshot is damaged or truncated.** The node refuses to start, and writes nothing. A snapshot that
+//!     arrives damaged from the leader is not installed.
+//! 15. **A client retries a write after the nodes have restarted from a snapshot.** The snapshot includes the
+//!     sessions, so the retry gets its old reply and does not run again.
+//! 16. **The stored term and vote are damaged.** They are stored twice, and one copy is enough. If both are
+//!     lost, the node refuses to start.
+//! 17. **A second process opens the directory.** It is refused, and told which process holds the directory.
+//! 18. **The directory is that of another node or cluster, or has lost its identity.** The node says which it
+//!     is, and ends with exit code 2. If it is the cluster that refuses the node, the exit code is 4.
+//! 19. **The directory was wiped, rolled back or copied.** The node halts with exit code 4, and names the
+//!     remedy.
+//! 20. **The only node of a cluster crashes.** With no other disk to rely on, such a node commits a write only
+//!     after its own fsync. The next start therefore finds every acknowledged write.
+//! 21. **The state of a node differs from that of the others.** Nodes compare digests, which are hashes of
+//!     their whole state. Any difference is logged, and shown by `quorate status`. A node whose digest differs
+//!     from that of a majority creates the file `diverged-…`, and halts with exit code 5. It does so at each
+//!     start until you replace it, and `quorate recover` refuses its directory.
+//! 22. **A file has an unknown format version,** for example because a newer build wrote it. The node names the
+//!     file and refuses to start. It does not take the file for damaged.
+//!
 //! # What cannot be detected
 //!
 //! Corruption of the last record looks like an incomplete write until something proves that the record was

@@ -11,6 +11,10 @@
 //! counts](super::LogWriter::still_counts).
 //!
 //! [`LogWriter::scrub`]: super::LogWriter::scrub
+//!
+//! A scrub bypasses the page cache. Each regular scrub begins at a random time, by default 12 to 24 hours after
+//! the last, so that the nodes do not read together. While the node serves clients, a scrub takes about a
+//! fortieth of the disk's time.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

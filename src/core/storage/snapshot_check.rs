@@ -1,4 +1,16 @@
 //! Verifies a snapshot file without keeping its state.
+//!
+//! A leader may send a damaged snapshot to a follower before a scrub has found the damage. When a follower
+//! cannot use a snapshot, the leader checks its own file. If the file is damaged, the leader saves a new one.
+//! If it is sound, the fault is the follower's: its disk is full, or its build cannot read the snapshot. The
+//! leader then names the follower in its log, and sends the snapshot again after 1, 2, 4 and up to 1,024
+//! election timeouts.
+//!
+//! If no entry was applied since the damaged snapshot, the new one gets the same file name. A state machine may
+//! write the same state as different bytes each time, for example by iterating over a hash map. A crash within
+//! a few milliseconds of the replacement can then leave a file that does not match what the log says of it. The
+//! next start refuses the directory, as it would have with the damaged file. The key-value store always writes
+//! the same bytes.
 
 use core::fmt;
 

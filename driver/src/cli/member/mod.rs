@@ -3,6 +3,54 @@
 //!
 //! Each subcommand becomes one server command, which `ask_leader` sends to the leader and retries where that is
 //! safe. The exception is `member replace`, in `replace.rs`, which makes several membership changes in a row.
+//!
+//! # A cluster before its upgrade
+//!
+//! The manual describes the newest cluster version and feature level. Lower versions differ as follows.
+//!
+//! Below version 6:
+//!
+//! * A write that a follower has forwarded gets `UNDETERMINED` if the leader or the connection to it is lost.
+//!   That also happens while you switch the cluster to TLS.
+//! * The only eviction policy is `volatile-ttl`, and a command fails if 64 evictions do not free enough memory.
+//! * Two users share their sessions with a chance of 1 in 65,536. A connection may outlive its user if a new
+//!   user gets the same name at once.
+//! * Beyond 16 MiB, the scripts of `SCRIPT LOAD` are cached like those of `EVAL`, and can be forgotten.
+//!
+//! Below version 3, all expiry times are Unix times. After the clocks are turned back, TTLs run at half speed
+//! until the clocks have caught up. A new leader with a different clock may shorten or prolong them.
+//!
+//! Release 0.1.0 keeps the acknowledged state of its peers only in memory. So after a restart it cannot detect
+//! that another node's directory was rolled back.
+//!
+//! Below level 2, streams answer as those of Redis 7.0 do, and a consumer that finds nothing counts as idle.
+//! `OBJECT IDLETIME` and most additions of Redis 8.2 and later are refused. The limits of large commands are
+//! not settings, but fixed:
+//!
+//! | limit below level 2 | value |
+//! | --- | --- |
+//! | a value | 8 MiB |
+//! | a request or a reply | 16 MiB |
+//! | the work of a transaction | 50 ms |
+//! | the elements of a command | 1,000,000 |
+//! | the time of a script | four fifths of `request-timeout-ms` |
+//! | the writes of a script | 15 MiB |
+//!
+//! Below level 3, `XREADGROUP` and `XAUTOCLAIM` may leave out entries even in a transaction or a script, once
+//! their reply has 128 MiB, or 16 MiB under `ONCE`. An `XTRIM` that follows then removes entries that no
+//! consumer has received. A migration does not copy cached scripts, only its source group refuses `FLUSHALL`,
+//! and a pipelined `EXPIRE` needs a log entry of its own.
+//!
+//! # What an upgrade does to existing data
+//!
+//! * **Version 3** converts the existing expiry times to TTLs. The keys expire when they would have, whatever
+//!   the clocks do later.
+//! * **Version 4** gives all open sessions to the user `default`. The other users of an `aclfile` get
+//!   `SESSIONEXPIRED` once, and open new sessions.
+//! * **Version 5** orders the keys by hash slot, but only if the cluster has no keys at that moment. Any other
+//!   cluster keeps its order, so that the cursors of `SCAN` stay valid.
+//! * **Version 6** keeps all sessions. If two users shared one, it goes to the first of them that opens it
+//!   again.
 
 mod replace;
 

@@ -1,5 +1,9 @@
 //! Tells a node that a backup which it has served was read back from its destination, so that the backup counts
 //! for the alert on old backups. A node knows such a backup by the digest of its state.
+//!
+//! The command exits with 3 if no node remembers the backup, which is still valid. A node of release 0.1.6 or
+//! earlier counts each backup that it serves and cannot be asked. While such a node runs, the command reports
+//! an unknown digest but exits with 0.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

@@ -1,4 +1,10 @@
 //! Downloads a backup from a node in chunks, and verifies it while writing it to the output.
+//!
+//! If the node fails, the download starts again at another node. That is impossible on standard output, so the
+//! command then ends with exit code 3.
+//!
+//! Without a majority, a node may refuse the login. If it stopped within two seconds after a change of users or
+//! settings, it cannot tell whether the change was committed, and admits only the users of its `aclfile`.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,7 @@
 //! `quorate export`: converts a backup to an RDB file or to JSON, streaming it key by key.
+//!
+//! An export needs memory for twice the largest key. Servers disagree on how to store a stream's field or value
+//! of exactly 16,378 or 2,097,146 bytes, and an export follows Redis 8.8 and Valkey 9.
 
 use std::fs;
 

@@ -7,6 +7,23 @@
 //! A node cannot see whether a backup that it has sent was stored: an upload may fail after its last byte. So a
 //! client *defers* its backup, and *confirms* it after reading it back from its destination. Only then does the
 //! backup count for the metric that alerts watch. The backup of a client that does not defer counts at its last byte.
+//!
+//! A node remembers its last 64 backups until it restarts, and a confirmed backup counts with the time at which
+//! it was served.
+//!
+//! # The protocol
+//!
+//! | command | reply |
+//! | --- | --- |
+//! | `SNAPSHOT OPEN [STALE]` | a map with `id`, `index`, `term` and `digest` |
+//! | `SNAPSHOT DEFER id` | `OK`; the backup then counts only when it is confirmed, and not at its last chunk |
+//! | `SNAPSHOT READ id offset count` | the next chunk of at most 256 KiB, which is empty at the end |
+//! | `SNAPSHOT CLOSE id` | `OK` |
+//! | `SNAPSHOT CONFIRM digest` | 1 if this node has served such a deferred backup, and otherwise 0 |
+//!
+//! If the connection breaks, a new one can read the last chunk again and go on from there. The node releases a
+//! backup after 60 s without a read. It releases it earlier if the backup's connection is gone and another
+//! backup is opened.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -2,6 +2,15 @@
 //!
 //! Their messages are sent over blocking client connections. Each destination (`Line`) has its own thread, so
 //! that an unreachable group does not delay the messages to other groups.
+//!
+//! What a group knows of the others is only a hint for redirects. Groups keep these hints current by gossip. A
+//! new leader logs its group's description within 100 ms, and then sends it to all other groups at once. So
+//! after a failover the hints settle within two commits, at the cost of one entry in each group, even among 100
+//! groups. At rest no log grows, and each leader only asks one other group ten times a second whether it is
+//! there. Two groups that get new addresses at the same time learn them from a third.
+//!
+//! A group's epoch in `CLUSTER INFO` and `CLUSTER NODES` grows with each migration or repair that the group
+//! learns of, as it does with each election. valkey-glide notices new slots by that, and scans the group again.
 
 use std::any::Any;
 use std::collections::BTreeMap;

@@ -2,6 +2,11 @@
 //!
 //! A string, or a collection that fits into one chunk, is written within one transaction. A larger collection
 //! is built chunk by chunk under a temporary key, the *draft*, which is renamed at the end.
+//!
+//! A draft is needed for a collection of more than 4,096 elements or 512 KiB, and for a stream of more than
+//! about 1,000 entries and pending ids. With `--existing keep`, small collections also pass through a draft,
+//! which subscribers to keyspace events can see. If the import stops, the draft expires a minute after
+//! `--timeout-ms`. A stream's consumers count as last seen at the time of the import.
 
 use std::collections::BTreeSet;
 use std::mem;

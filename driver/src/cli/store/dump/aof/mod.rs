@@ -3,6 +3,20 @@
 //! The commands are replayed on in-memory stores, and only the final state is imported. So a FLUSHALL in the
 //! file never reaches the cluster, and an import can be repeated. This file parses the AOF, and `replay.rs`
 //! executes its commands.
+//!
+//! # Limits
+//!
+//! An RDB file has none of these limits.
+//!
+//! * The whole AOF is refused if it has a string above the highest `proto-max-bulk-len`. It is also refused if
+//!   it has a command that may change a string and that Quorate cannot replay, such as a module's.
+//! * Some commands for collections cannot be replayed: `XNACK`, `XADD` with `IDMP`, and commands above
+//!   Quorate's limits, such as a huge `ZUNIONSTORE`. The keys that they write cannot be imported, and neither
+//!   can keys that later commands compute from those.
+//! * Such a key, or an array, still counts as not importable after the AOF has emptied it element by element.
+//! * A server may log `HPERSIST` or `HPEXPIRE` for a field that had just expired. The replay runs that command
+//!   while the field still exists, so the field comes back.
+//! * A pending entry is dropped if Redis 6 has let a consumer claim it after the entry was deleted.
 
 mod replay;
 

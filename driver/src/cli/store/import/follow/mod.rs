@@ -7,6 +7,19 @@
 //! * `mirror.rs` replays the command stream of one master, in rounds.
 //! * `doubts.rs` tracks the keys for which replaying may have given a different result than on the source.
 //! * `repairs.rs` copies those keys from the source again.
+//!
+//! The source sees the import as a replica at offset 0, so `WAIT` does not count it and `FAILOVER` does not
+//! choose it. The import reads up to 256 MiB of each master's writes ahead. Further writes wait at the source,
+//! within its `client-output-buffer-limit`.
+//!
+//! | event | what the import does |
+//! | --- | --- |
+//! | a node of the cluster fails or stalls | goes on |
+//! | the connection to the source breaks | resumes from the source's backlog, or else copies everything again |
+//! | the source has restarted | stops |
+//! | the source hands over with `FAILOVER` | follows the new master |
+//! | a key or a field expires in the cluster before a late write to it arrives | copies that key or field again |
+//! | a command cannot be repeated | copies its keys again |
 
 mod doubts;
 pub(super) mod mirror;

@@ -3,6 +3,17 @@
 //! The command compares every key once, searches for keys that only the cluster has, and then rechecks the
 //! differing keys several times, to tell real differences from keys that are still being written. `origin.rs`
 //! reads the source or the dump, and `comparison.rs` compares it with the cluster.
+//!
+//! The comparison works as follows:
+//!
+//! * Contents are compared page by page, by hashes of 64 bits. The command's memory does not grow with the
+//!   number of keys, except that a dump is read as for an import.
+//! * For a stream, the command compares the entries, the last ids, the groups, and each pending entry with its
+//!   owner and its number of deliveries. It ignores times, other counters, and consumers without pending
+//!   entries.
+//! * A HyperLogLog is compared by its registers.
+//! * Expiry times must be equal to the millisecond. Those of a running Redis 6 or of a backup may be 100 ms
+//!   off.
 
 mod comparison;
 mod origin;
