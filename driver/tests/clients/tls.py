@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cluster import BINARY, TARGET, Cluster, free_ports, wait
-from recipe import blocks, certificates
+from recipe import CERTIFICATES, blocks, certificates, rehearsal
 
 HERE = Path(__file__).resolve().parent
 
@@ -54,7 +54,7 @@ def group(line: list[str], directory: str) -> Iterator[Path]:
 
 def page(directory: str) -> None:
     ports = dict(zip(["7101", "7102", "7103", "7201", "7202", "7203"], free_ports(6), strict=True))
-    script = re.sub(r"7[12]0\d", lambda port: str(ports[port[0]]), "".join(blocks("sh")))
+    script = re.sub(r"7[12]0\d", lambda port: str(ports[port[0]]), CERTIFICATES + rehearsal("security"))
     with group(["sh", "-ec", script + "wait"], directory) as log:
         wait(60, "new certificates on all nodes", lambda: log.read_text().count("reloaded:") >= 3)
         said = log.read_text()

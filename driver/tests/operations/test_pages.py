@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from cluster import BINARY, free_ports
 from nodes import quorate, until
-from recipe import blocks
+from recipe import rehearsal
 from tls import group
 
 
@@ -16,7 +16,7 @@ from tls import group
         ("users", "no permissions to run the 'flushall'"),
         ("backup", "imported 1 keys"),
         ("operations", "ok caught-up"),
-        ("troubleshooting", "imported 1 keys"),
+        ("recovery", "imported 2 keys"),
         ("shards", "added group 4"),
         ("scripts", "OK\n0\n1\n"),
     ],
@@ -25,9 +25,7 @@ def test_the_commands_of_a_page_run(page, expected, tmp_path, monkeypatch):
     monkeypatch.setenv("QUORATE_SEGMENT_BYTES", "1MiB")
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     ports = free_ports(9)
-    script = re.sub(
-        r"\b7([123])0(\d)", lambda m: str(ports[3 * int(m[1]) + int(m[2]) - 4]), "".join(blocks("sh", page))
-    )
+    script = re.sub(r"\b7([123])0(\d)", lambda m: str(ports[3 * int(m[1]) + int(m[2]) - 4]), rehearsal(page))
     with group(["sh", "-ec", "trap 'echo ended with $?; wait' EXIT\n" + script], tmp_path) as log:
         until(lambda: "ended with" in log.read_text(), 90)
         assert "ended with 0" in log.read_text() and expected in log.read_text()

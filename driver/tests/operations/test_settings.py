@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 from nodes import Nodes, quorate, until
-from recipe import blocks
+from recipe import CERTIFICATES
 
 FILE = "cluster = '1=127.0.0.1:1/127.0.0.1:2'\nID = 1\nMax_Clients = 1\ntimeout = 1\nlog-level = 'WARN' # é\n"
 
@@ -68,7 +68,7 @@ def test_every_line_is_json_and_no_level_hides_the_audit():
 
 @pytest.mark.parametrize("kind", ["rsa:2048", "ed25519"])
 def test_other_kinds_of_keys_work_and_an_expiring_certificate_is_named(kind, tmp_path):
-    script = blocks("sh")[0].replace("ec -pkeyopt ec_paramgen_curve:P-256", kind).replace("-days 365 ", "-days 13 ")
+    script = CERTIFICATES.replace("ec -pkeyopt ec_paramgen_curve:P-256", kind).replace("-days 365 ", "-days 13 ")
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
     with Nodes(1, f"--tls-cert-file={tmp_path}/server.crt", f"--tls-key-file={tmp_path}/server.key") as nodes:
         nodes.run("put", "k", "v", f"--tls-ca-cert-file={tmp_path}/server-ca.crt")

@@ -7,7 +7,7 @@ import sys
 import pytest
 from cluster import BINARY, ROOT
 from nodes import until
-from recipe import blocks
+from recipe import REHEARSALS, rehearsal
 from tls import group, run
 
 pytestmark = pytest.mark.long
@@ -72,7 +72,8 @@ def test_the_walk_leads_to_a_watched_cluster_with_a_backup(tmp_path):
         (tmp_path / "bin" / name).write_text(text)
         (tmp_path / "bin" / name).chmod(0o755)
     run("env", f"QUORATE={BINARY}", os.path.join(ROOT, "dist/archive.sh"), tmp_path / "desk", check=True)
-    script = "trap 'echo ended with $?; wait' EXIT" + BEFORE + "".join(blocks("sh", "setup")) + AFTER
+    restore = (REHEARSALS / "restore.sh").read_text()
+    script = "trap 'echo ended with $?; wait' EXIT" + BEFORE + rehearsal("setup") + restore + AFTER
     with group(["unshare", "-m", "-n", "sh", "-ec", script], tmp_path) as log:
         until(lambda: "ended with" in log.read_text(), 120)
         said = log.read_text()
