@@ -1,4 +1,9 @@
-# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/running/kubernetes.md has the steps.
+# Makes the first node of a new cluster from a backup of kubernetes.yaml.
+#
+# 1. Run `kubectl -n prod scale statefulset q --replicas 0`, and wait until the pods are gone.
+# 2. Name the backup below, apply this file, and wait until its Job is complete.
+# 3. Run `kubectl -n prod delete job/q-restore pvc/data-q-1 pvc/data-q-2`, and scale to 3.
+# 4. Add and promote nodes 2 and 3, as when you scale up.
 apiVersion: batch/v1
 kind: Job
 metadata: {name: q-restore, namespace: prod}

@@ -5,6 +5,18 @@
 # - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
 #   `user backup on #HASH +snapshot +info +cluster|nodes`.
 # After the first start, set maxmemory to 1gb: src/docs/running/kubernetes.md has the command.
+#
+# This prints issuers and certificates for cert-manager:
+# `helm template q dist/chart -n prod --set tls.source=cert-manager -s templates/tls.yaml`. Mount Secrets as
+# directories, because Kubernetes never updates a file that is mounted with subPath.
+#
+# The pod q-0 has the id 1. To scale up, add the pod, and run
+# `quorate member add 4=q-3.q.prod.svc:7201/q-3.q.prod.svc:7101` and `quorate member promote 4`. Leave
+# --cluster as it is. To scale down, run `quorate member remove` first, and delete the volume afterwards. A
+# pod that moves or loses its volume needs no command, and neither does a change of users.acl.
+#
+# No pod restarts by itself when you apply a new image or pod template. Run `dist/rollout.sh` for that, with
+# kubectl 1.31 or later. If a pod fails with the new template, apply the old one, and delete that pod.
 apiVersion: v1
 kind: Service
 metadata: {name: q, namespace: prod}

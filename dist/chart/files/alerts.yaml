@@ -1,4 +1,4 @@
-# Rules for Prometheus, with one job per cluster or group. src/docs/running/operations.md has causes and cures.
+# Rules for Prometheus, with one job per cluster or group. src/docs/running/operations.md says what to do.
 groups:
   - name: quorate
     rules:

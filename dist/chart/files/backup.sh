@@ -6,6 +6,8 @@
 # A backup is a directory with the time as its name. It has a file for each group, a file named after the
 # cluster's id, and the list `complete`, which is written last. A backup counts for the alert QuorateBackupOld only after
 # all of it was read back from the remote.
+#
+# The script needs no local disk, unless the remote takes no stream. For WebDAV, rclone writes each file to TMPDIR first.
 set -euo pipefail
 to=${1:?usage: backup.sh REMOTE:DIRECTORY [KEEP]} keep=${2:-24}
 [[ $keep =~ ^[1-9][0-9]*$ ]] || { echo "KEEP is a number from 1" >&2; exit 2; }

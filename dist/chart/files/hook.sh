@@ -146,7 +146,7 @@ check_memory() {
     fail "$set has more than $MAXMEMORY_MIB MiB of data, so maxmemory was not changed. Give it more memory, or delete keys"
 }
 
-# Founders that restart before their first election stay at cluster version 1, which has no maxmemory. Such a group
+# Founders of 0.1.7 that restart before their first election stay at version 1, which has no maxmemory. Such a group
 # has no data and no earlier build to go back to, so it is upgraded without asking.
 upgrade_new_group() {
   if [[ $bytes = 0 && $({ group status --json || true; } | jq -s 'map(.cluster_version) | max') = 1 ]]; then
