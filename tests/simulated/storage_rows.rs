@@ -1,4 +1,4 @@
-//! Simulates each disk fault listed in `src/docs/running/disk_faults.md`, and checks how the node, its cluster
+//! Simulates each disk fault listed in `src/core/storage/mod.rs`, and checks how the node, its cluster
 //! and its clients are affected. The tests for case N of that page have names that begin with `row_N`. Case 17
 //! is tested with real processes instead.
 //!

@@ -1,5 +1,5 @@
 //! The lock file that gives one process exclusive use of a data directory. Two processes that wrote to the same
-//! log would corrupt it. See row 17 of the manual's table of disk faults (`storage_rows`).
+//! log would corrupt it. See disk fault 17 in `src/core/storage/mod.rs`.
 
 use std::fmt;
 use std::fs::File;

@@ -19,7 +19,7 @@ use super::network::Shape;
 pub const ENOUGH: u64 = 20;
 
 /// The names of the events that a [`Tally`](super::Tally) counts. A name that begins with "row N" refers to
-/// that row of [the table of storage faults](crate::docs::storage_rows).
+/// that row of [the table of storage faults](crate::storage#disk-faults).
 pub mod met {
     macro_rules! names {
         ($($name:ident = $words:literal,)+) => {

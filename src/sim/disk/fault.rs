@@ -1,65 +1,65 @@
 //! The disk faults that tests and random runs can inject, and how a node must react to each. Case numbers refer
-//! to the list of disk faults in the manual (`docs::disk_faults`).
+//! to the list of disk faults in `storage/mod.rs`.
 
 use crate::node::Fault;
 use crate::raft::LogIndex;
 use crate::sim::census::met;
 use crate::storage::FileName;
 
-/// A fault that can be injected into a simulated disk. Case numbers refer to the manual's page
-/// `docs::disk_faults`.
+/// A fault that can be injected into a simulated disk. Case numbers refer to the list in
+/// `storage/mod.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskFault {
-    /// A read or a directory listing fails with EIO (case 8 in `docs::disk_faults`).
+    /// A read or a directory listing fails with EIO (case 8 in `storage/mod.rs`).
     FailedRead,
-    /// A write fails with EIO after storing part of its data (case 4 in `docs::disk_faults`).
+    /// A write fails with EIO after storing part of its data (case 4 in `storage/mod.rs`).
     FailedWrite,
-    /// An fsync fails with EIO (case 4 in `docs::disk_faults`).
+    /// An fsync fails with EIO (case 4 in `storage/mod.rs`).
     FailedSync,
     /// Creating, renaming or removing a file, or syncing the directory, fails with EIO (case 4 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     FailedNames,
     /// The disk is almost full until [`Disk::set_capacity`](super::Disk::set_capacity) is called (case 7 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     Full,
     /// Every operation takes ten times as long until [`Disk::set_weather`](super::Disk::set_weather) is called
-    /// (case 6 in `docs::disk_faults`).
+    /// (case 6 in `storage/mod.rs`).
     Slow,
-    /// A bit flips in a log record that is known to have been synced (case 2 in `docs::disk_faults`).
+    /// A bit flips in a log record that is known to have been synced (case 2 in `storage/mod.rs`).
     RottenRecord,
     /// A bit flips in the header of a log segment whose first record is known to have been synced (case 2 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     RottenSegmentHeader,
     /// A length field is corrupted in the header of a log record that is known to have been synced (case 10 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     WildLength,
-    /// A bit flips in the snapshot that the log continues from (case 14 in `docs::disk_faults`).
+    /// A bit flips in the snapshot that the log continues from (case 14 in `storage/mod.rs`).
     RottenSnapshot,
-    /// The snapshot that the log continues from is truncated (case 14 in `docs::disk_faults`).
+    /// The snapshot that the log continues from is truncated (case 14 in `storage/mod.rs`).
     ShortSnapshot,
-    /// A bit flips in one of the two stored copies of the latest vote (case 16 in `docs::disk_faults`).
+    /// A bit flips in one of the two stored copies of the latest vote (case 16 in `storage/mod.rs`).
     RottenVoteCopy,
     /// Bits flip in both stored copies of the latest vote, while a synced log record refers to that vote, so
-    /// the loss is detectable (case 16 in `docs::disk_faults`).
+    /// the loss is detectable (case 16 in `storage/mod.rs`).
     RottenVote,
     /// A bit flips in one of the two copies in the node's identity file.
     RottenIdentityCopy,
-    /// Bits flip in both copies in the node's identity file (case 18 in `docs::disk_faults`).
+    /// Bits flip in both copies in the node's identity file (case 18 in `storage/mod.rs`).
     RottenIdentity,
     /// The identity file or the vote file has a format version that this build does not know (case 22 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     UnknownVersion,
     /// A log record that is known to have been synced never reached the storage medium (case 11 in
-    /// `docs::disk_faults`).
+    /// `storage/mod.rs`).
     StaleWrite,
     /// A log record that is known to have been synced overwrote another record instead of landing at its own
-    /// position (case 11 in `docs::disk_faults`).
+    /// position (case 11 in `storage/mod.rs`).
     MisdirectedWrite,
-    /// The disk is replaced by an empty disk, and the node keeps its id (case 19 in `docs::disk_faults`).
+    /// The disk is replaced by an empty disk, and the node keeps its id (case 19 in `storage/mod.rs`).
     /// Inject this fault with `Cluster::wipe`.
     Wiped,
     /// The disk is rolled back to a state older than what the node has acknowledged to its peers (case 19 in
-    /// `docs::disk_faults`). Inject this fault with `Cluster::roll_back`.
+    /// `storage/mod.rs`). Inject this fault with `Cluster::roll_back`.
     RolledBack,
 }
 

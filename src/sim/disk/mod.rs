@@ -9,7 +9,7 @@
 //! The disk can also fail in ways that the contract does not allow: randomly, at the rates in its
 //! [`DiskWeather`], or through a [`DiskFault`] that a test injects. Every fault has an [`Expectation`], which
 //! says how the node must react. The disk never loses synced data in a way that looks exactly like a torn write
-//! (case 3 in `docs::disk_faults`), because no node can detect that.
+//! (case 3 in `storage/mod.rs`), because no node can detect that.
 //!
 //! * `contents.rs` models the bytes of one file, and `directory.rs` the file names.
 //! * `fault.rs` lists the faults and the reaction that each requires.

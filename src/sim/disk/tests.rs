@@ -25,7 +25,7 @@ fn perform(disk: &mut Disk, ops: &[DiskOp]) {
 }
 
 /// Returns the operations that replace a file atomically: create a temporary file, write, fsync, rename, and
-/// fsync the directory (case 12 in `docs::disk_faults`).
+/// fsync the directory (case 12 in `storage/mod.rs`).
 fn replacement(data: &'static [u8]) -> [DiskOp; 5] {
     [
         DiskOp::Create { file: TEMPORARY },

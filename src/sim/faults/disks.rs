@@ -225,7 +225,7 @@ impl Nemesis {
     }
 
     /// Swaps the data directories of two nodes. Each must refuse to start with an error that names the
-    /// directory's owner (case 18 in `docs::disk_faults`).
+    /// directory's owner (case 18 in `storage/mod.rs`).
     pub(super) fn swap<S: StateMachine>(
         &mut self,
         one: Who,

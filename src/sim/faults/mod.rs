@@ -6,7 +6,7 @@
 //! role or number, and a fault that is impossible when it is due is skipped, so every subset of a plan is a
 //! valid plan.
 //!
-//! Most random faults are those that a node must survive according to `docs::disk_faults`. The others (damage
+//! Most random faults are those that a node must survive according to `storage/mod.rs`. The others (damage
 //! to synced data, a wiped disk, a restored backup) affect only a minority of nodes, and the affected node must
 //! then refuse to run. A node that participates although its disk has lost data is a violation.
 //!

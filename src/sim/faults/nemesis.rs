@@ -122,7 +122,7 @@ impl Nemesis {
     }
 
     /// Returns an explanation if the cluster's safety violation was caused by a disk rollback that no node
-    /// could have detected (see `docs::disk_faults`). Such a violation is not a bug. Returns `None` otherwise.
+    /// could have detected (see `docs/guarantees.md`). Such a violation is not a bug. Returns `None` otherwise.
     pub(crate) fn excuse<S: StateMachine>(&mut self, cluster: &Cluster<S>) -> Option<String> {
         self.set_backs.excuse(cluster)
     }

@@ -199,7 +199,7 @@ impl SetBacks {
     }
 
     /// Returns an explanation if the cluster's safety violation stems from a rollback that cannot be detected
-    /// (see `docs::disk_faults`).
+    /// (see `docs/guarantees.md`).
     ///
     /// That is the case if a rolled-back node has lost the relevant acknowledged state and no reachable peer is
     /// required to know of that state. It is also the case if a removed node was rolled back to a time when it

@@ -2,7 +2,7 @@
 //! is detectable.
 //!
 //! Once a second, peers tell each other their acknowledged state (term, vote and committed entries), and store
-//! what they hear ([the list of disk faults](crate::docs::storage_rows), case 19). This module does not inspect
+//! what they hear ([the list of disk faults](crate::storage#disk-faults), case 19). This module does not inspect
 //! what a node really knows, because a node that wrongly forgot something would then excuse its own bug. It
 //! only considers which nodes were in undisturbed contact, and for how long.
 

@@ -1,7 +1,7 @@
 //! Tests of complete nodes on an in-memory driver. This file holds shared helpers, and the tests of cluster
 //! formation, request routing, restarts, snapshot catch-up and rejected peers.
 //!
-//! A test whose name starts with `row_NN` covers case NN of `docs/running/disk_faults.md`. A test whose name
+//! A test whose name starts with `row_NN` covers case NN of `src/core/storage/mod.rs`. A test whose name
 //! starts with `trap_NN` covers trap NN of `docs/internals/raft.md`.
 //!
 //! | file | what it tests |
