@@ -3,6 +3,9 @@
 //! The binary uses mimalloc, because it returns freed memory to the operating system. glibc's allocator keeps
 //! freed memory, and jemalloc uses about 10 % more memory and needs `make` to build. `benches/allocators.py`
 //! compares the three. The library does not choose an allocator for its users.
+//!
+//! The program returns freed memory every 10 s, and at once when a node is near its limit. A program that
+//! embeds a server can do the same with `await_memory_shortage`.
 
 use std::thread;
 use std::time::Duration;

@@ -7,6 +7,10 @@
 //!
 //! The limits of the Raft log are [settings](crate::raft::Config) instead of constants, and so is the [work of
 //! a step](crate::node::Config::step_work).
+//!
+//! A node works in short steps, so that its heartbeats leave in time. By default, one step applies entries for
+//! about 2 ms, answers reads for 2 ms, and delivers messages for 8 ms. Before the step, the server's
+//! connections share about 8 ms for starting their commands.
 
 mod memory;
 

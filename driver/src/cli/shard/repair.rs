@@ -1,5 +1,12 @@
 //! `quorate shard repair` and `quorate shard drop`, the two shard commands that can lose keys. A [`Repair`]
 //! decides what to do, and this module shows the plan and sends its admin commands.
+//!
+//! A repair does not replace or give up a group while anything answers at that group's addresses, or while the
+//! group still connects to another group. The number of lost keys in its message is the last that the group has
+//! reported to a node that still runs.
+//!
+//! Below feature level 3, a repair deletes the keys that it takes from a group. It then needs `--accept-loss`
+//! for that group, unless the slots were taken from it only by migrations.
 
 use std::collections::BTreeMap;
 
