@@ -12,20 +12,33 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The files that rustdoc shows.
+/// The Markdown files directly in `folder`.
+fn markdown(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).expect("the folder exists").map(|entry| entry.expect("an entry").path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == "md")).collect()
+}
+
+/// The pages that the table of contents must list.
 fn pages() -> Vec<PathBuf> {
     let folders = [".", "library", "using", "running", "reference", "internals"].into_iter();
-    let files = folders.flat_map(|it| fs::read_dir(root().join("src/docs").join(it)).expect("it is there"));
-    let mut pages: Vec<_> = files.map(|entry| entry.expect("an entry").path()).collect();
-    pages.retain(|path| path.extension().is_some_and(|it| it == "md"));
+    let mut pages: Vec<_> = folders.flat_map(|it| markdown(&root().join("src/docs").join(it))).collect();
     pages.retain(|path| !path.ends_with("links.md") && !path.ends_with("README.md"));
     pages.push(root().join("benches/README.md"));
     pages
 }
 
-/// The pages that only a git host shows.
-fn front_pages() -> [PathBuf; 3] {
-    ["README.md", "CONTRIBUTING.md", "src/docs/README.md"].map(|it| root().join(it))
+/// The manual with its table of contents, and the pages beside the code.
+fn all_pages() -> BTreeSet<PathBuf> {
+    let beside = ["benches", "dist", "tests"].into_iter().flat_map(|it| markdown(&root().join(it)));
+    let front = ["README.md", "CONTRIBUTING.md", "src/docs/README.md"].map(|it| root().join(it));
+    pages().into_iter().chain(beside).chain(front).collect()
+}
+
+/// The pages that rustdoc shows.
+fn rustdoc_pages() -> Vec<PathBuf> {
+    let mut pages = markdown(&root().join("src/docs/library"));
+    pages.push(root().join("src/docs/front.md"));
+    pages
 }
 
 /// A text without its blocks of code.
@@ -58,7 +71,7 @@ fn anchors(text: &str) -> Vec<String> {
 
 #[test]
 fn relative_links_in_the_manual_point_to_existing_files() {
-    for page in pages().into_iter().chain(front_pages()) {
+    for page in all_pages() {
         let (name, text) = (page.display(), read(&page));
         let defined = definitions(&text);
         let labels: BTreeSet<String> = defined.keys().map(|&label| label.into()).collect();
@@ -77,10 +90,10 @@ fn relative_links_in_the_manual_point_to_existing_files() {
 
 /// Rustdoc itself warns of a path in `links.md` that names no item.
 #[test]
-fn every_link_in_the_manual_has_a_target_in_rustdoc() {
+fn every_link_of_a_library_page_has_a_target_in_rustdoc() {
     let table = definitions(include_str!("../src/docs/links.md"));
     let mut unused = table.clone();
-    for page in pages() {
+    for page in rustdoc_pages() {
         let (name, text) = (page.display(), read(&page));
         for target in links(&text, ['(', ')']) {
             assert!(target.starts_with('#'), "{name}: write the link to {target} as [text][label]");
@@ -90,9 +103,12 @@ fn every_link_in_the_manual_has_a_target_in_rustdoc() {
             unused.remove(label);
             if label.contains(".md") && !label.contains('/') {
                 assert!(target.ends_with(label), "{name}: {target}");
-                assert_eq!(*path, format!("crate::docs::{}", label.replace(".md", "")), "{name}");
-            } else if target.ends_with(".svg") {
-                assert!(include_str!("../src/docs/mod.rs").contains(target), "{name}: mod.rs lacks {target}");
+                let file = label.split('#').next().unwrap_or(label);
+                if root().join("src/docs/library").join(file).exists() {
+                    assert_eq!(*path, format!("crate::docs::{}", label.replace(".md", "")), "{name}");
+                } else {
+                    assert_eq!(*path, "crate::docs#other-pages", "{name}: {label}");
+                }
             }
         }
     }
@@ -175,7 +191,7 @@ fn manual_and_comments_contain_no_banned_words() {
         (lines.flat_map(|line| [line.trim_start_matches(['/', '!', ' ']), "\n"]).collect(), path)
     };
     let code = ["src", "driver"].into_iter().flat_map(|it| sources(&root().join(it))).map(comments);
-    let manual = pages().into_iter().chain(front_pages()).map(|page| (read(&page), page));
+    let manual = all_pages().into_iter().map(|page| (read(&page), page));
     let advice =
         |(text, path): (String, PathBuf)| Some(format!("{}: {}", path.display(), retired_word(&text)?));
     let found: Vec<_> = manual.chain(code).filter_map(advice).collect();
@@ -193,7 +209,14 @@ fn examples_in_the_manual_have_no_hidden_rustdoc_lines() {
 }
 
 #[test]
-fn exactly_once_example_in_the_manual_matches_the_example_file() {
-    let example = include_str!("../examples/exactly_once.py");
-    assert!(include_str!("../src/docs/using/exactly_once.md").contains(example.trim_end()));
+fn rust_examples_are_only_on_pages_that_rustdoc_tests() {
+    let calls = include_str!("../src/docs/mod.rs").split("\npages!(").skip(1);
+    let lists = calls.filter_map(|call| call.split(')').next());
+    let files: Vec<_> = lists.flat_map(|it| it.split(',')).map(|it| format!("{}.md", it.trim())).collect();
+    for page in markdown(&root().join("src/docs/library")) {
+        assert!(files.iter().any(|it| page.ends_with(it)), "src/docs/mod.rs lacks {}", page.display());
+    }
+    for page in pages() {
+        assert!(rustdoc_pages().contains(&page) || !read(&page).contains("```rust"), "{}", page.display());
+    }
 }
