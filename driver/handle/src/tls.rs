@@ -28,7 +28,13 @@ const KEY: &str = "the TLS key";
 /// The cryptography is aws-lc, whatever the default provider of rustls is. If your program enables `ring` too, rustls
 /// cannot choose a default for your own connections, so call its `CryptoProvider::install_default`.
 #[derive(Clone)]
-pub struct Tls(Arc<Mutex<ForPeers>>);
+pub struct Tls(Arc<Mutex<Current>>);
+
+struct Current {
+    loaded: ForPeers,
+    /// Whether the files cannot be loaded at present.
+    is_failing: bool,
+}
 
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -85,16 +91,27 @@ impl Tls {
         })
     }
 
+    /// Returns the certificate's expiry time, and whether its renewal fails, in the text format of Prometheus. Append this
+    /// to the [node's metrics](crate::Handle::metrics).
+    pub fn metrics(&self) -> String {
+        let (current, mut page) = (lock(&self.0), quorate_core::node::metrics::Page::default());
+        page.certificates(
+            current.loaded.certificate.not_after.map(|at| ("peer", at / 1000)),
+            current.is_failing,
+        );
+        page.text
+    }
+
     fn new(pems: &Pems) -> io::Result<Self> {
-        Ok(Self(Arc::new(Mutex::new(pems.check().map_err(invalid)?))))
+        Ok(Self(Arc::new(Mutex::new(Current { loaded: pems.check().map_err(invalid)?, is_failing: false }))))
     }
 
     /// Returns a connection whose handshake is still to be done.
     #[doc(hidden)]
     pub fn secure<S: Read + Write>(&self, socket: S, remote: Remote) -> io::Result<Connection<S>> {
         let wire = match &remote {
-            Remote::Dialled(address) => lock(&self.0).dial.open(host(address)),
-            Remote::Accepted(_) => lock(&self.0).accept.open(""),
+            Remote::Dialled(address) => lock(&self.0).loaded.dial.open(host(address)),
+            Remote::Accepted(_) => lock(&self.0).loaded.accept.open(""),
         };
         let mut connection = Connection::plain(socket, remote);
         connection.stream.secure(wire?);
@@ -141,7 +158,7 @@ struct Renewal {
 }
 
 impl Renewal {
-    fn run(mut self, current: &Weak<Mutex<ForPeers>>) {
+    fn run(mut self, current: &Weak<Mutex<Current>>) {
         loop {
             thread::sleep(CHECK_INTERVAL);
             let Some(current) = current.upgrade() else { return };
@@ -154,15 +171,16 @@ impl Renewal {
                 }
                 self.failure = Some((error, count));
             }
-            let not_after = lock(&current).certificate.not_after;
+            lock(&current).is_failing = self.failure.is_some();
+            let not_after = lock(&current).loaded.certificate.not_after;
             self.warn_of_expiry(not_after.unwrap_or(u64::MAX));
         }
     }
 
-    fn reload(&mut self, current: &Mutex<ForPeers>) -> Result<(), Unusable> {
+    fn reload(&mut self, current: &Mutex<Current>) -> Result<(), Unusable> {
         let found = Pems::read(&self.paths)?;
         if found != self.loaded {
-            *lock(current) = found.check()?;
+            lock(current).loaded = found.check()?;
             self.loaded = found;
             tracing::info!("reloaded the TLS certificates");
         }

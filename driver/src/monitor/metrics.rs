@@ -55,21 +55,11 @@ pub(super) fn page(probe: &Probe) -> String {
             .into_iter()
             .zip(tls_reloader.expiry())
             .filter_map(|(side, at)| Some((side, at? / 1000)));
-        page.by(
-            "quorate_tls_certificate_not_after_seconds",
-            "The Unix time at which this node's certificate expires, by use: client or peer.",
-            "use",
-            dates,
-        );
+        page.certificates(dates, tls_reloader.is_failing());
         page.one(
             "quorate_tls_reload_failures_total",
             "Failed reloads of the certificates. The old certificates stay in use.",
             tls_reloader.failures(),
-        );
-        page.one(
-            "quorate_tls_reload_failing",
-            "Whether the certificate files cannot be loaded at present.",
-            u8::from(tls_reloader.is_failing()),
         );
     }
     page.one(

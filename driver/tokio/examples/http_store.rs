@@ -1,137 +1,228 @@
-//! A replicated key-value store over HTTP, with axum. Each process is one node.
+//! A replicated configuration service over HTTP, with watches and leases. Each process is one node.
 //!
 //! ```sh
-//! PEERS="127.0.0.1:7211 127.0.0.1:7212 127.0.0.1:7213"
-//! for id in 1 2 3; do http_store $id data/$id 127.0.0.1:808$id $PEERS & done
+//! export TLS=certificates    # optional: a folder with ca.pem, node.pem and node.key
+//! http_store 1 data/1 127.0.0.1:8081 127.0.0.1:7211 found &    # once it has peers, restart it with `join`
+//! http_store 2 data/2 127.0.0.1:8082 127.0.0.1:7212 join 127.0.0.1:7211 &
+//! http_store 3 data/3 127.0.0.1:8083 127.0.0.1:7213 join 127.0.0.1:7211 &    # `leave` takes it out again
 //!
-//! curl -X PUT  -d hello     localhost:8081/keys/greeting
-//! curl -X POST -d ', world' localhost:8082/keys/greeting    # appends
-//! curl                      localhost:8083/keys/greeting    # hello, world
-//! curl                      localhost:8081/leader
+//! curl -N localhost:8083/watch &                                  # all keys, and then a line for each change
+//! curl -X PUT -d hello localhost:8081/keys/greeting               # POST appends, and DELETE deletes
+//! curl -X PUT -d worker-7 'localhost:8082/keys/lock?ttl_ms=5000'  # a lease: 409 while another worker holds it
+//! curl 'localhost:8083/keys/greeting?max_age_ms=2000' localhost:8083/readyz localhost:8083/metrics
 //! ```
 //!
-//! A write runs once even if the leader is killed. Only a client whose own node dies cannot know whether its
-//! write has run. To retry safely at another node, it opens a session and numbers its writes:
-//!
-//! ```sh
-//! SESSION=$(curl -X POST localhost:8081/sessions)
-//! curl -X POST -d '!' "localhost:8081/keys/greeting?session=$SESSION&seq=1"
-//! curl -X POST -d '!' "localhost:8082/keys/greeting?session=$SESSION&seq=1"    # appends nothing
-//! ```
+//! A write runs once even if the leader is killed. Only a client whose own node dies cannot know whether its write has
+//! run. To retry safely at another node, it takes a session from `POST /sessions`, and adds `?session=ID&seq=1` and so on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use axum::Router;
+use axum::body::Body;
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::routing::{get, post};
-use quorate_tokio::{CallError, Config, Context, Files, Handle, Model, Tcp, Typed, spawn};
+use futures_util::{StreamExt, stream};
+use quorate_tokio::{
+    Applied, CallError, Config, Context, Files, Freshness, Handle, Model, Tcp, Tls, Typed, spawn,
+};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// The feature level of this build. Level 1 has added `Edit::Delete`.
+const LEVEL: u64 = 1;
 
 #[derive(Default, Clone, Serialize, Deserialize)]
-struct Store(BTreeMap<String, String>);
+struct Store {
+    entries: BTreeMap<String, Entry>,
+    leases: BTreeSet<(u64, String)>,
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Entry {
+    value: String,
+    /// The end of the lease, in Unix milliseconds.
+    until: Option<u64>,
+}
 
 #[derive(Serialize, Deserialize)]
-enum Command {
-    Put(String, String),
-    Append(String, String),
+enum Edit {
+    Put(String),
+    Append(String),
+    Lease { holder: String, ttl_ms: u64 },
+    Delete,
 }
 
 impl Model for Store {
-    type Command = Command;
+    type Command = (String, Edit);
     type Query = String;
-    type Reply = Option<String>;
+    /// The key's entry, or the holder who is in the way of a lease.
+    type Reply = Result<Option<Entry>, String>;
 
-    fn apply(&mut self, _: Context, command: Command) -> Option<String> {
-        match command {
-            Command::Put(key, value) => _ = self.0.insert(key, value),
-            Command::Append(key, tail) => self.0.entry(key).or_default().push_str(&tail),
+    const LEVEL: u64 = crate::LEVEL;
+
+    fn apply(&mut self, context: Context, (key, edit): Self::Command) -> Self::Reply {
+        let old = self.entries.get(&key).cloned().unwrap_or_default();
+        let new = match edit {
+            Edit::Put(value) => Some(Entry { value, until: None }),
+            Edit::Append(tail) => Some(Entry { value: old.value + &tail, ..old }),
+            Edit::Lease { holder, .. } if self.entries.contains_key(&key) && holder != old.value => {
+                return Err(old.value);
+            }
+            Edit::Lease { holder, ttl_ms } => {
+                Some(Entry { value: holder, until: Some(context.unix_ms.saturating_add(ttl_ms)) })
+            }
+            Edit::Delete => None,
+        };
+        self.entries.remove(&key);
+        self.leases.remove(&(old.until.unwrap_or(0), key.clone()));
+        if let Some(entry) = &new {
+            self.leases.extend(entry.until.map(|until| (until, key.clone())));
+            self.entries.insert(key, entry.clone());
         }
-        None
+        Ok(new)
     }
 
-    fn query(&self, _: Context, key: String) -> Option<String> {
-        self.0.get(&key).cloned()
+    fn query(&self, _: Context, key: String) -> Self::Reply {
+        Ok(self.entries.get(&key).cloned())
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.leases.first().map(|lease| lease.0)
+    }
+
+    fn expire(&mut self, context: Context) {
+        while self.next_deadline().is_some_and(|until| until <= context.unix_ms) {
+            self.leases.pop_first().and_then(|(_, key)| self.entries.remove(&key));
+        }
+    }
+
+    fn level((_, edit): &Self::Command) -> u64 {
+        matches!(edit, Edit::Delete).into()
     }
 }
 
 type Node = Handle<Typed<Store>>;
-type Response = Result<String, (StatusCode, String)>;
+type Response<T = String> = Result<T, (StatusCode, String)>;
 
-/// The optional query parameters of a write: a session and a sequence number, which let the client retry it
-/// safely.
 #[derive(Deserialize)]
-struct Numbered {
+struct Options {
     session: Option<u64>,
     seq: Option<u64>,
+    ttl_ms: Option<u64>,
+    max_age_ms: Option<u64>,
 }
 
 fn failure(error: CallError) -> (StatusCode, String) {
     let status = match error {
-        CallError::Session(_) => StatusCode::CONFLICT,
+        CallError::Session(_) => StatusCode::GONE,
         _ if error.may_have_run() => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, error.to_string())
 }
 
-async fn write(node: &Node, numbered: Numbered, command: Command) -> Response {
-    let reply = match (numbered.session, numbered.seq) {
-        (Some(session), Some(seq)) => node.write_once(session, seq, command).await,
-        (None, None) => node.write(command).await,
+async fn write(
+    node: State<Node>,
+    method: Method,
+    key: Path<String>,
+    options: Query<Options>,
+    body: String,
+) -> Response<()> {
+    let edit = match (method, options.ttl_ms) {
+        (Method::PUT, Some(ttl_ms)) => Edit::Lease { holder: body, ttl_ms },
+        (Method::PUT, None) => Edit::Put(body),
+        (Method::POST, _) => Edit::Append(body),
+        _ => Edit::Delete,
+    };
+    let reply = match (options.session, options.seq) {
+        (Some(session), Some(seq)) => node.write_once(session, seq, (key.0, edit)).await,
+        (None, None) => node.write((key.0, edit)).await,
         _ => return Err((StatusCode::BAD_REQUEST, "not done: give both session and seq, or neither".into())),
     };
-    reply.map(Option::unwrap_or_default).map_err(failure)
+    reply.map_err(failure)?.map(drop).map_err(|holder| (StatusCode::CONFLICT, holder))
 }
 
-async fn put(
-    node: State<Node>,
-    Path(key): Path<String>,
-    Query(numbered): Query<Numbered>,
-    value: String,
-) -> Response {
-    write(&node, numbered, Command::Put(key, value)).await
+async fn read(node: State<Node>, Path(key): Path<String>, options: Query<Options>) -> Response {
+    let reply = match options.max_age_ms {
+        Some(age) => node.read_local(key, Freshness::MaxAge(Duration::from_millis(age))).await,
+        None => node.read(key).await,
+    };
+    let entry = reply.map_err(failure)?.unwrap_or_default();
+    entry.map(|it| it.value).ok_or((StatusCode::NOT_FOUND, "no such key".into()))
 }
 
-async fn append(
-    node: State<Node>,
-    Path(key): Path<String>,
-    Query(numbered): Query<Numbered>,
-    tail: String,
-) -> Response {
-    write(&node, numbered, Command::Append(key, tail)).await
+/// Sends lines of JSON. After a line with an `error`, the response ends, and the client watches again.
+async fn watch(node: State<Node>) -> Response<Body> {
+    let (entries, changes) = node.watch(|store| store.entries.clone()).await.map_err(failure)?;
+    let first = stream::iter([json!({ "index": changes.index(), "entries": entries })]);
+    let lines = first.chain(changes.filter_map(async |change| {
+        Some(match change {
+            Ok(Applied::Command { context, command: (key, _), reply }) => {
+                json!({ "index": context.index, "key": key, "entry": reply.ok()? })
+            }
+            Ok(Applied::Expiry { context }) => json!({ "index": context.index, "expired": context.unix_ms }),
+            Err(error) => json!({ "error": error.to_string() }),
+        })
+    }));
+    Ok(Body::from_stream(lines.map(|line| std::io::Result::Ok(format!("{line}\n")))))
 }
 
-async fn read(node: State<Node>, Path(key): Path<String>) -> Response {
-    node.read(key).await.map_err(failure)?.ok_or((StatusCode::NOT_FOUND, "no such key".into()))
+async fn ready(node: State<Node>) -> Response {
+    let health = node.health().await.map_err(failure)?;
+    let text = format!("{health}\n");
+    if health.is_ready() { Ok(text) } else { Err((StatusCode::SERVICE_UNAVAILABLE, text)) }
 }
 
-async fn open_session(node: State<Node>) -> Response {
-    node.open_session().await.map(|session| session.to_string()).map_err(failure)
-}
-
-async fn leader(node: State<Node>) -> Response {
-    let leader = node.role().borrow().leader;
-    leader.map(|id| id.to_string()).ok_or((StatusCode::SERVICE_UNAVAILABLE, "no leader is known".into()))
+/// Turns this build's commands on, as soon as all members run it.
+async fn upgrade(node: Node) {
+    while node.upgrade().await.is_err() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 async fn serve() -> Result<(), Box<dyn std::error::Error>> {
-    const USAGE: &str = "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS_1 PEER_ADDRESS_2 …";
+    const USAGE: &str =
+        "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS (found | join SEED… | leave SEED…)";
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [id, directory, http, peers @ ..] = &arguments[..] else { return Err(USAGE.into()) };
-    let id: u64 = id.parse().map_err(|_| USAGE)?;
-    let (_, own) = (1..).zip(peers).find(|(number, _)| *number == id).ok_or(USAGE)?;
-
-    let (listener, transport) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(own).await?);
-    let node: Node = spawn(Config::new(id, (1..).zip(peers)), Files::open(directory.as_ref())?, transport)?;
-    let routes = Router::new()
-        .route("/keys/{key}", get(read).put(put).post(append))
-        .route("/sessions", post(open_session))
-        .route("/leader", get(leader))
-        .with_state(node.clone());
-
+    let [id, directory, http, own, mode, seeds @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    let mut config = match (id.parse::<u64>(), mode.as_str()) {
+        (Ok(id), "found") => Config::new(id, [(id, own)]),
+        (Ok(id), "join" | "leave") => Config::joining(id, own, seeds),
+        _ => return Err(USAGE.into()),
+    };
+    (config.admits_joiners, config.self_repair) = (true, true);
+    let pems =
+        std::env::var("TLS").map(|at| ["ca.pem", "node.pem", "node.key"].map(|it| format!("{at}/{it}")));
+    let tls = pems.ok().map(|[ca, own, key]| Tls::from_pem_files(ca, own, key)).transpose()?;
+    let (listener, tcp) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(own).await?);
+    let node: Node = match (Files::open(directory.as_ref())?, tls.clone()) {
+        (files, Some(tls)) => spawn(config, files, tcp.with_tls(tls))?,
+        (files, None) => spawn(config, files, tcp)?,
+    };
+    if mode == "leave" {
+        return Ok(node.leave().await?);
+    }
+    tokio::spawn(upgrade(node.clone()));
+    let metrics = |node: State<Node>| async move {
+        node.metrics()
+            .await
+            .map(|text| text + &tls.iter().map(Tls::metrics).collect::<String>())
+            .map_err(failure)
+    };
+    let routes = axum::Router::new()
+        .route("/keys/{key}", get(read).put(write).post(write).delete(write))
+        .route(
+            "/sessions",
+            post(async |node: State<Node>| {
+                node.open_session().await.map(|it| it.to_string()).map_err(failure)
+            }),
+        )
+        .route("/watch", get(watch))
+        .route("/readyz", get(ready))
+        .route("/metrics", get(metrics));
     tokio::select! {
-        served = axum::serve(listener, routes) => served?,
+        served = axum::serve(listener, routes.with_state(node.clone())) => served?,
         ended = node.ended() => ended?,
         signal = tokio::signal::ctrl_c() => signal?,
     }
@@ -139,9 +230,8 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 #[tokio::main]
-async fn main() {
-    // Print the node's log messages, which explain, for example, why a peer is unreachable or why the cluster
-    // does not form.
+pub(crate) async fn main() {
+    // The node's log explains, for example, why a peer is unreachable.
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     if let Err(error) = serve().await {
         eprintln!("{error}");

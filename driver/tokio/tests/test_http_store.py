@@ -1,11 +1,16 @@
-"""The example `http_store` as three processes, while each new leader is killed. test_http_store.py PROGRAM
+"""The life of a cluster of the example `http_store`, over TLS: test_http_store.py OLD_PROGRAM NEW_PROGRAM
 
-Clients append unique tokens to one key. Some stay at one node and send each write once. The others number their
-writes in a session, prefer the leader, and repeat a write at the next node when theirs dies. In the end every
-acknowledged token must be there exactly once.
+The cluster grows from one node to five, loses the first node's disk, shrinks to three, and is upgraded. The test does
+all that only by starting and killing processes. Meanwhile clients append unique tokens. Some stay at one node and send
+each write once. The others number their writes in a session, and repeat a write at the next node when theirs dies. In
+the end every acknowledged token must be there exactly once, and each watcher's copy must equal the state.
 """
 
 import http.client
+import itertools
+import json
+import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -13,133 +18,209 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 
-NODES = (1, 2, 3)
-KILLS = 3
-PATIENCE = 60
+NODES = (1, 2, 3, 4, 5)
+STAYING = (1, 4, 5)
+STRANGER = 6
+PATIENCE = 90
+BROKEN = (OSError, http.client.HTTPException)
 
 
-def free_ports(count):
+def free_addresses(count):
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [it.getsockname()[1] for it in sockets]
+        return [f"127.0.0.1:{it.getsockname()[1]}" for it in sockets]
+
+
+def make_certificates(folder):
+    folder.mkdir()
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"
+    leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false -addext subjectAltName=IP:127.0.0.1"
+    for name, more in (("ca", ""), ("node", leaf)):
+        command = f"{request} -subj /CN={folder.name}-{name} -keyout {name}.key -out {name}.pem {more}"
+        subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
+
+
+def wait_for(what, condition):
+    deadline = time.monotonic() + PATIENCE
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.02)
+    return result
 
 
 class Cluster:
-    def __init__(self, program, directory):
-        ports = free_ports(2 * len(NODES))
-        self.http = dict(zip(NODES, ports[: len(NODES)], strict=True))
-        self.peers = [f"127.0.0.1:{port}" for port in ports[len(NODES) :]]
-        self.program, self.directory, self.processes = program, directory, {}
+    def __init__(self, program, root):
+        addresses = free_addresses(2 * STRANGER)
+        self.http, self.peer = (dict(enumerate(addresses[half::2], 1)) for half in (0, 1))
+        self.program, self.root, self.processes = program, root, {}
+        make_certificates(root / "ours")
+        make_certificates(root / "theirs")
 
-    def start(self, node):
-        arguments = [str(node), f"{self.directory}/{node}", f"127.0.0.1:{self.http[node]}", *self.peers]
-        self.processes[node] = subprocess.Popen([self.program, *arguments], stderr=subprocess.DEVNULL)
+    def start(self, node, mode, *seeds, tls="ours"):
+        arguments = [str(node), self.root / str(node), self.http[node], self.peer[node], mode]
+        with open(self.root / f"{node}.log", "a") as log:
+            command = [self.program, *arguments, *(self.peer[seed] for seed in seeds)]
+            self.processes[node] = subprocess.Popen(command, stderr=log, env=os.environ | {"TLS": self.root / tls})
+        return self.processes[node]
 
     def kill(self, node):
         self.processes[node].kill()
         self.processes[node].wait()
 
+    def connect(self, node):
+        return closing(http.client.HTTPConnection(self.http[node], timeout=PATIENCE))
+
     def ask(self, node, method, path, body=None):
         """The status and the text of the response. The status is 0 if the node has not answered."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.http[node], timeout=PATIENCE)
-        try:
+        with suppress(*BROKEN), self.connect(node) as connection:
             connection.request(method, path, body)
             response = connection.getresponse()
             return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException):
-            return 0, ""
-        finally:
-            connection.close()
+        return 0, ""
 
     def insist(self, first, method, path, body=None):
         """Repeats a request at one node after the other, until it succeeds."""
-        deadline, node = time.monotonic() + PATIENCE, first
-        while (response := self.ask(node, method, path, body))[0] != 200:
-            assert time.monotonic() < deadline, f"{method} {path}: {response}"
-            node = node % len(NODES) + 1
-            time.sleep(0.01)
-        return response[1]
+        responses = (self.ask(node, method, path, body) for node in itertools.cycle((first, *STAYING)))
+        return wait_for(f"{method} {path}", lambda: (it := next(responses))[0] == 200 and it)[1]
 
-    def leader(self):
-        return int(self.insist(1, "GET", "/leader"))
+    def await_members(self, nodes):
+        def is_ready(node):
+            counts = f"\nquorate_members {len(nodes)}\n" in self.ask(node, "GET", "/metrics")[1]
+            return counts and self.ask(node, "GET", "/readyz")[0] == 200
+
+        wait_for(f"the members {nodes}", lambda: all(map(is_ready, nodes)))
+
+    def events(self, node):
+        with suppress(*BROKEN), self.connect(node) as connection:
+            connection.request("GET", "/watch")
+            if (response := connection.getresponse()).status == 200:
+                yield from (json.loads(line) for line in response if line.endswith(b"\n"))
 
 
 class Clients:
     def __init__(self, cluster):
         self.cluster, self.done = cluster, threading.Event()
-        self.acknowledged, self.unknown, self.errors = [], [], []
-        self.threads = [
-            threading.Thread(target=self.run, args=(work, node), daemon=True)
-            for node in NODES
-            for work in (self.plain, self.numbered)
-        ]
-        for thread in self.threads:
-            thread.start()
+        self.acknowledged, self.unknown, self.errors, self.copies = [], [], [], {}
+        threading.excepthook = lambda it: self.errors.append(it.exc_value)
+        self.writers = [self.begin(work, node) for node in NODES for work in (self.plain, self.numbered)]
+        for node in NODES:
+            self.begin(self.watch, node)
 
-    def run(self, work, node):
-        try:
-            work(node)
-        except AssertionError as error:
-            self.errors.append(error)
+    def begin(self, work, node):
+        thread = threading.Thread(target=work, args=(node,), daemon=True)
+        thread.start()
+        return thread
+
+    def numbers(self):
+        return itertools.takewhile(lambda _: not self.done.wait(0.02), itertools.count(1))
 
     def plain(self, node):
-        number = 0
-        while not self.done.is_set():
-            token = f"plain-{node}-{(number := number + 1)}"
-            status, text = self.cluster.ask(node, "POST", "/keys/k", token + " ")
-            assert status in (0, 200), f"a node that stayed up has answered {status}: {text}"
-            (self.acknowledged if status == 200 else self.unknown).append(token)
-            time.sleep(0 if status == 200 else 0.02)
+        for number in self.numbers():
+            token = f"plain-{node}-{number}"
+            status, _ = self.cluster.ask(node, "POST", f"/keys/{number}", token + " ")
+            {200: self.acknowledged, 0: self.unknown, 504: self.unknown, 503: []}[status].append(token)
 
     def numbered(self, node):
-        session, seq = self.cluster.insist(node, "POST", "/sessions"), 0
-        while not self.done.is_set():
-            token = f"numbered-{node}-{(seq := seq + 1)}"
-            self.cluster.insist(self.cluster.leader(), "POST", f"/keys/k?session={session}&seq={seq}", token + " ")
+        session = self.cluster.insist(node, "POST", "/sessions")
+        for seq in self.numbers():
+            token = f"numbered-{node}-{seq}"
+            self.cluster.insist(node, "POST", f"/keys/{seq}?session={session}&seq={seq}", token + " ")
             self.acknowledged.append(token)
 
-    def wait_for(self, writes):
-        deadline, goal = time.monotonic() + PATIENCE, len(self.acknowledged) + writes
-        while len(self.acknowledged) < goal:
-            assert not self.errors and time.monotonic() < deadline, self.errors
-            time.sleep(0.01)
+    def watch(self, node):
+        """Keeps a copy of the state. Each change of a key must add exactly one token to the copy."""
+        while True:
+            for event in self.cluster.events(node):
+                copy = self.copies[node] = event.get("entries", self.copies.get(node))
+                for key in [key for key, it in copy.items() if it["until"]] if "expired" in event else []:
+                    if copy[key]["until"] <= event["expired"]:
+                        del copy[key]
+                if "key" in event:
+                    before = copy.pop(event["key"], {"value": ""})["value"].split()
+                    if event["entry"]:
+                        assert event["entry"]["value"].split()[:-1] == before, (before, event)
+                        copy[event["key"]] = event["entry"]
+            time.sleep(0.05)
+
+    def write_more(self):
+        goal = len(self.acknowledged) + 100
+        wait_for("more writes", lambda: self.errors or len(self.acknowledged) >= goal)
+        assert not self.errors, self.errors
 
     def stop(self):
         self.done.set()
-        for thread in self.threads:
+        for thread in self.writers:
             thread.join()
-        assert not self.errors, self.errors
 
 
-def check(cluster):
-    for node in NODES:
-        cluster.start(node)
+def live(cluster, clients, new_program):
+    cluster.start(1, "found")
+    clients.write_more()
+    cluster.start(STRANGER, "join", 1, tls="theirs")
+    for node in NODES[1:]:
+        cluster.start(node, "join", node - 1)
+    cluster.await_members(NODES)
+    wait_for("the stranger's refusal", lambda: "certificate" in cluster.ask(STRANGER, "GET", "/readyz")[1])
+    clients.write_more()
+
+    cluster.kill(1)
+    shutil.rmtree(cluster.root / "1")
+    cluster.start(1, "join", 3)
+    cluster.await_members(NODES)
+    clients.write_more()
+
+    for node in (2, 3):
+        cluster.kill(node)
+        wait_for("a node to leave", lambda node=node: cluster.start(node, "leave", 5).wait(PATIENCE) == 0)
+        clients.write_more()
+    assert cluster.start(2, "join", 1).wait(PATIENCE) == 1, "a node that has left does not come back"
+
+    cluster.program = new_program
+    cluster.insist(1, "PUT", "/keys/old", "value")
+    for node in STAYING:
+        cluster.await_members(STAYING)
+        wait_for("a refusal", lambda: "needs level 1" in cluster.ask(1, "DELETE", "/keys/old")[1])
+        cluster.kill(node)
+        cluster.start(node, "join", 2)
+        clients.write_more()
+    cluster.await_members(STAYING)
+    cluster.insist(4, "DELETE", "/keys/old")
+
+
+def check(cluster, new_program):
     clients = Clients(cluster)
-    for _ in range(KILLS):
-        clients.wait_for(200)
-        leader = cluster.leader()
-        cluster.kill(leader)
-        clients.wait_for(200)
-        cluster.start(leader)
-    clients.wait_for(200)
+    live(cluster, clients, new_program)
+    cluster.insist(1, "PUT", "/keys/long?ttl_ms=3600000", "holder")
+    assert cluster.ask(4, "PUT", "/keys/long?ttl_ms=1", "rival") == (409, "holder")
+    cluster.insist(1, "PUT", "/keys/short?ttl_ms=100", "holder")
+    wait_for("a lease to end", lambda: cluster.ask(5, "GET", "/keys/short?max_age_ms=0")[0] == 404)
+    clients.write_more()
     clients.stop()
 
-    for node in NODES:
-        stored = Counter(cluster.insist(node, "GET", "/keys/k").split())
+    for node in STAYING:
+        state = next(cluster.events(node))["entries"]
+        stored = Counter(token for entry in state.values() for token in entry["value"].split())
         lost = [token for token in clients.acknowledged if token not in stored]
         doubled = [token for token, count in stored.items() if count > 1]
-        invented = stored.keys() - {*clients.acknowledged, *clients.unknown}
+        invented = stored.keys() - {*clients.acknowledged, *clients.unknown, "holder"}
         assert not (lost or doubled or invented), (lost, doubled, invented)
-    print(f"{len(clients.acknowledged)} writes through {KILLS} kills of the leader: none lost, none doubled")
+        wait_for("a watcher's copy", lambda node=node, state=state: clients.errors or clients.copies[node] == state)
+    assert not clients.errors, clients.errors
+    print(f"{len(clients.acknowledged)} writes from 1 to 5 to 3 nodes: none lost or doubled, and all copies are equal")
 
 
 def main():
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(sys.argv[1], directory)
+        cluster = Cluster(sys.argv[1], Path(directory))
         try:
-            check(cluster)
+            check(cluster, sys.argv[2])
+        except Exception:
+            for log in sorted(cluster.root.glob("*.log")):
+                print(log.name, *log.read_text().splitlines()[-20:], sep="\n")
+            raise
         finally:
             for node in cluster.processes:
                 cluster.kill(node)

@@ -73,8 +73,9 @@ pub(crate) struct Application {
     pub(crate) cluster: Option<u128>,
     pub(crate) term: Term,
     pub(crate) can_do: Version,
-    /// The address at which the node wants to be a voter. `None` if it wants to leave.
-    pub(crate) address: Option<String>,
+    /// The node's address according to its settings. It may be empty if the node leaves.
+    pub(crate) address: String,
+    pub(crate) is_leaving: bool,
     /// Whether the directory is empty only because self-repair has moved its files aside.
     pub(crate) has_lost_data: bool,
 }

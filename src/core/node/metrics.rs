@@ -112,6 +112,20 @@ impl Page {
         );
     }
 
+    pub fn certificates(&mut self, dates: impl IntoIterator<Item = (&'static str, u64)>, is_failing: bool) {
+        self.by(
+            "quorate_tls_certificate_not_after_seconds",
+            "The Unix time at which this node's certificate expires, by use: client or peer.",
+            "use",
+            dates,
+        );
+        self.one(
+            "quorate_tls_reload_failing",
+            "Whether the certificate files cannot be loaded at present.",
+            u8::from(is_failing),
+        );
+    }
+
     pub fn table<T>(&mut self, specs: &[MetricSpec<T>], source: &T) {
         specs.iter().for_each(|(name, help, value)| self.one(name, help, value(source)));
     }

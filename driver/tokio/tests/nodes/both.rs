@@ -8,7 +8,8 @@ use std::sync::{Arc, mpsc};
 
 use quorate_core::node::Fault;
 use quorate_tokio::{
-    CallError, Config, Failure, Files, Refused, Role, RoleChange, StartError, Typed, restore,
+    Applied, CallError, Config, Failure, Files, Freshness, Refused, Role, RoleChange, StartError, Typed,
+    WatchError, restore,
 };
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -86,6 +87,42 @@ async fn new_member_catches_up_on_more_than_its_socket_takes_at_once() {
     assert_eq!(value(&second).await.len(), 8 << 20);
     first.remove(2).await.unwrap();
     assert!(matches!(second.ended().await, Err(Failure::Halted(Fault::Fenced(_)))));
+}
+
+#[tokio::test]
+async fn node_joins_through_a_follower_is_watched_and_leaves() {
+    let site = Site::of(1);
+    let start = |id| {
+        let mut config = if id == 1 {
+            site.config(1)
+        } else {
+            Config::joining(id, site.address(id), [site.address(id - 1)])
+        };
+        (config.admits_joiners, config.call_timeout, config.node.segment_bytes) =
+            (true, site.config(1).call_timeout, 64 << 10);
+        spawn::<Typed<Store>>(config, site.files(id), tcp(site.port(id))).unwrap()
+    };
+    let [first, _second, third] = [1, 2, 3].map(start);
+    first.write(append("a")).await.unwrap();
+    let (copy, mut changes) = third.watch(|store| store.values["k"].clone()).await.unwrap();
+    first.write(append("b")).await.unwrap();
+    assert!(
+        copy == "a" && matches!(changes.recv().await, Ok(Applied::Command { reply: Reply::Length(2), .. }))
+    );
+    assert_eq!(
+        first.read_local("k".into(), Freshness::MinIndex(changes.index())).await,
+        Ok(Reply::Value(Some("ab".into())))
+    );
+    third.snapshot().await.unwrap();
+    let metrics = third.metrics().await.unwrap();
+    assert!(
+        metrics.contains("\nquorate_snapshots_saved_total 1\n")
+            && metrics.contains("quorate_log_sync_duration"),
+        "{metrics}"
+    );
+
+    assert_eq!([third.leave().await, third.leave().await, start(3).leave().await], [Ok(()), Ok(()), Ok(())]);
+    assert_eq!((third.ended().await, changes.recv().await.err()), (Ok(()), Some(WatchError::Stopped)));
 }
 
 #[tokio::test]

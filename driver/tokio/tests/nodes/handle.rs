@@ -134,6 +134,17 @@ async fn membership_changes_replace_the_leader_with_a_new_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn node_that_knows_only_a_follower_can_be_added() {
+    let (site, nodes) = Site::of(3);
+    let at = leader(&nodes).await;
+    let follower = nodes[(at + 1) % 3].id().0;
+    let new: Node =
+        spawn(config(4, [(follower, follower)]), site.disks[3].clone(), site.network.bind(4)).unwrap();
+    nodes[at].add_learner(4, 4).await.unwrap();
+    assert_eq!(new.write(append("a")).await, Ok(Reply::Length(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
     let (mut site, nodes) = Site::of(3);
     nodes[2].write(append("a")).await.unwrap();

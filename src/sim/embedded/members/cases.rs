@@ -97,6 +97,9 @@ fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
         assert!(stays_outside(&mut world, 2).contains("has not reached this node at \"4\""));
         world.plan(4).id = 1;
         assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
+        world.start(4);
+        world.finish_order(4, Machine::leave).expect("it is no member");
+        assert_eq!(hosts_of(&world.committed.1, true), [0, 1]);
     });
 }
 

@@ -11,6 +11,9 @@ use crate::node::embedded::Embedded;
 use crate::raft::{Change, Configuration, Member, MemberChange, NodeId};
 use crate::replica::{Refused, Request, StateMachine};
 
+const ADMITS_NONE: &str = "the leader admits no nodes; restart the members with Config::admits_joiners, or call \
+    Handle::add_learner and promote";
+
 /// What the leader does next for an applicant.
 #[derive(Debug)]
 enum Step {
@@ -30,36 +33,36 @@ fn wait(text: impl Into<String>) -> Decision {
 
 /// Returns the next step for an application. The log must hold no change to `members` or `bars` that is not applied.
 fn next_step(application: &Application, members: &Configuration, bars: &Bars, admits: bool) -> Step {
-    let &Application { node: id, disk, cluster, has_lost_data, ref address, .. } = application;
-    let is_member = members.names(id, disk);
-    let has_left = bars.has(id, Some(disk)) && !planted!("node-that-has-left-is-admitted");
+    let &Application { node: id, disk, cluster, is_leaving, has_lost_data, ref address, .. } = application;
+    let is_barred = bars.has(id, Some(disk));
+    let has_left = is_barred && !planted!("node-that-has-left-is-admitted");
     let is_removed = bars.has(id, None) && !planted!("removed-id-is-admitted");
-    Step::Answer(match (address, members.members.get(&id)) {
-        (None, _) if is_member => return if bars.has(id, Some(disk)) { Step::Remove } else { Step::Bar },
-        (Some(_), _) if is_member && (members.is_voter(id) || is_removed) => Decision::Settled,
-        (Some(_), _) if is_member && admits => return Step::Promote,
-        _ if !is_member && (has_left || (is_removed && cluster.is_some())) => Decision::Removed,
-        (Some(address), Some(other)) if !is_member && other.peer_address != *address => {
-            Decision::Rejected(format!(
-                "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory and an \
-             id of its own. If the other node is gone for good, call Handle::remove({id}) at any member",
-                other.peer_address
-            ))
-        }
-        (_, Some(_)) if !is_member => return Step::AwaitRepair,
+    let if_admitted = |step| if admits { step } else { Step::Answer(wait(ADMITS_NONE)) };
+    if members.names(id, disk) {
+        return match is_leaving {
+            true if is_barred => Step::Remove,
+            true => Step::Bar,
+            false if members.is_voter(id) || is_removed => Step::Answer(Decision::Settled),
+            false => if_admitted(Step::Promote),
+        };
+    }
+    match members.members.get(&id) {
+        _ if has_left || (is_removed && cluster.is_some()) => Step::Answer(Decision::Removed),
+        Some(lost) if lost.peer_address == *address || address.is_empty() => Step::AwaitRepair,
         // An earlier application to join may still be on its way.
-        (None, _) if admits && !is_removed && !bars.has(id, Some(disk)) => return Step::Bar,
-        (None, _) => Decision::Removed,
-        (Some(address), None) if is_removed || (has_lost_data && bars.mention(id)) => wait(format!(
+        _ if is_leaving && admits && !is_removed && !is_barred => Step::Bar,
+        _ if is_leaving => Step::Answer(Decision::Removed),
+        Some(other) => Step::Answer(Decision::Rejected(format!(
+            "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory and an \
+             id of its own. If the other node is gone for good, call Handle::remove({id}) at any member",
+            other.peer_address
+        ))),
+        None if is_removed || (has_lost_data && bars.mention(id)) => Step::Answer(wait(format!(
             "node {id} was removed from the cluster; to bring it back, call Handle::add_learner({id}, {address:?}) and \
              promote at any member, or give it a new id and an empty directory"
-        )),
-        (Some(address), _) if admits => return Step::Add(address.clone()),
-        (Some(_), _) => wait(
-            "the leader admits no nodes; restart the members with Config::admits_joiners, or call Handle::add_learner \
-             and promote",
-        ),
-    })
+        ))),
+        None => if_admitted(Step::Add(address.clone())),
+    }
 }
 
 impl<S: StateMachine, T> Embedded<S, T> {
@@ -74,7 +77,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// a member that it cannot reach.
     pub(super) fn take_verification(&mut self, id: NodeId, address: &str, answer: Answer) {
         let why = match letter_in(answer) {
-            Ok(Content::Application(it)) if it.address.as_deref() == Some(address) => {
+            Ok(Content::Application(it)) if it.address == address => {
                 return drop(self.decide(&it, true));
             }
             Ok(_) => "another node answers".into(),

@@ -124,13 +124,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// been removed, and all the peers that it knows may be gone.
     pub(super) fn application(&self) -> Option<Application> {
         let (node, facts) = (&self.node, self.node.facts()?);
-        let address = match self.stage {
-            Stage::Leaving => None,
-            Stage::Serving if self.obstacle().is_some() || node.is_cut_off() => {
-                Some(self.members.applicant.joining.as_ref()?.address.clone())
-            }
-            Stage::Serving | Stage::Finishing(_) | Stage::Stopping | Stage::Ended => return None,
-        };
+        let (joining, is_leaving) = (self.members.applicant.joining.as_ref(), self.stage == Stage::Leaving);
+        let is_outside = self.obstacle().is_some() || (joining.is_some() && node.is_cut_off());
+        if !(is_leaving || (self.stage == Stage::Serving && is_outside)) {
+            return None;
+        }
+        let as_founder = node.config.founders.get(&facts.node).map(|it| &it.peer);
+        let address = joining.map(|it| &it.address).or(as_founder).cloned().unwrap_or_default();
         let (term, can_do, has_lost_data) = (node.term, node.can_do(), node.has_files_aside());
         Some(Application {
             node: facts.node,
@@ -139,6 +139,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             term,
             can_do,
             address,
+            is_leaving,
             has_lost_data,
         })
     }
@@ -161,7 +162,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             obstacle: NO_ANSWER.into(),
             error: CallError::TimedOut,
         });
-        let is_leaving = application.address.is_none();
+        let is_leaving = application.is_leaving;
         if effort.warns_at <= now {
             effort.warns_at = now.saturating_add(WARNING_INTERVAL);
             let aim = if is_leaving { "leave" } else { "join" };
@@ -204,7 +205,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     /// Handles the answer of the node at `address` to the application `sent`.
     pub(super) fn take_decision(&mut self, sent: &Application, address: &str, answer: Answer) {
-        if self.application().is_none_or(|it| (it.disk, &it.address) != (sent.disk, &sent.address)) {
+        if self.application().is_none_or(|it| (it.disk, it.is_leaving) != (sent.disk, sent.is_leaving)) {
             return;
         }
         let decision = match letter_in(answer) {
