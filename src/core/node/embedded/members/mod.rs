@@ -21,13 +21,13 @@
 //! | `applying.rs` | the side of the node that joins or leaves |
 //! | `admission.rs` | the leader's side |
 //! | `bars.rs` | the replicated list of the nodes that must not join |
-//! | `errands.rs` | the program's own changes, transfers and upgrades, at any member |
+//! | `orders.rs` | the program's own changes, transfers and upgrades, at any member |
 //! | `probes.rs` | connections for one question and its answer, to nodes that are no peers |
 
 mod admission;
 mod applying;
 mod bars;
-mod errands;
+mod orders;
 mod probes;
 
 use alloc::boxed::Box;
@@ -50,7 +50,7 @@ const PAUSE: Micros = 20_000;
 pub(super) struct Members<T> {
     admits_joiners: bool,
     applicant: applying::Applicant<T>,
-    errands: Vec<errands::Errand<T>>,
+    orders: Vec<orders::OpenOrder<T>>,
     probes: Vec<probes::Probe>,
     pub(super) wake_at: Option<Micros>,
 }
@@ -62,13 +62,13 @@ impl<T> Members<T> {
             admits_joiners,
             wake_at: applicant.wake_at(),
             applicant,
-            errands: Vec::new(),
+            orders: Vec::new(),
             probes: Vec::new(),
         }
     }
 
-    pub(super) fn has_errands(&self) -> bool {
-        !self.errands.is_empty()
+    pub(super) fn has_orders(&self) -> bool {
+        !self.orders.is_empty()
     }
 }
 
@@ -99,11 +99,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 Purpose::Greet(id) => self.take_greeting(id, &address, answer),
             }
         }
-        self.tend_errands();
+        self.tend_orders();
         self.tend_applicant();
-        let Members { applicant, errands, probes, wake_at, .. } = &mut self.members;
-        let errands = errands.first().map(|_| self.now.mono.saturating_add(PAUSE));
-        *wake_at = earliest([errands, applicant.wake_at(), probes.first().map(probes::Probe::deadline)]);
+        let Members { applicant, orders, probes, wake_at, .. } = &mut self.members;
+        let orders = orders.first().map(|_| self.now.mono.saturating_add(PAUSE));
+        *wake_at = earliest([orders, applicant.wake_at(), probes.first().map(probes::Probe::deadline)]);
     }
 
     fn read_letter(&mut self, link: LinkId, content: Content) {

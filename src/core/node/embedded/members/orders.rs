@@ -1,7 +1,7 @@
 //! Carries out the program's membership changes, transfers and upgrades at any member.
 //!
-//! Each such call is an *errand*. A follower sends its order to the leader, where it becomes an errand too. The change
-//! itself often destroys the answer, for example if it removes the leader. The errand is then *in doubt*, and is
+//! Each such call is an *order*. A follower sends it to the leader, which treats it like an order of its own. The change
+//! itself often destroys the answer, for example if it removes the leader. The order is then *in doubt*, and is
 //! repeated. A refusal such as "node 3 is not a member" shows that the earlier attempt has succeeded.
 
 use alloc::format;
@@ -21,13 +21,13 @@ use crate::raft::{Change, ChangeRefused, Member, MemberChange, NodeId, Term, Tra
 use crate::replica::{Outcome, RaiseRefused, Refused, Request, StateMachine};
 use crate::time::Micros;
 
-/// The number of errands that may be in progress at once.
-const MAX_ERRANDS: usize = 1024;
+/// The number of orders that may be in progress at once.
+const MAX_ORDERS: usize = 1024;
 
 /// The time between two attempts to reach a new learner.
 const GREETING_PAUSE: Micros = 200_000;
 
-pub(super) struct Errand<T> {
+pub(super) struct OpenOrder<T> {
     caller: Caller<T>,
     order: Order,
     /// The end of the timeout, which the next step sets for a new call.
@@ -54,7 +54,7 @@ enum Progress {
     Answered(Receipt),
 }
 
-impl<T> Errand<T> {
+impl<T> OpenOrder<T> {
     const fn new(caller: Caller<T>, order: Order, deadline: Option<Micros>, term: Term) -> Self {
         Self {
             caller,
@@ -82,15 +82,15 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// The call fails unless a node with that id and an empty directory answers the leader at `address` within the call
     /// timeout.
     pub fn add_learner(&mut self, tag: T, id: NodeId, address: String) {
-        self.begin_errand(tag, Order::AddLearner { id, address });
+        self.begin_order(tag, Order::AddLearner { id, address });
     }
 
     #[cold]
-    pub(in crate::node::embedded) fn begin_errand(&mut self, tag: T, order: Order) {
+    pub(in crate::node::embedded) fn begin_order(&mut self, tag: T, order: Order) {
         match () {
             () if self.stage != Stage::Serving => self.early.push(refusal(tag, Refused::Stopping)),
-            () if self.members.errands.len() >= MAX_ERRANDS => self.early.push(refusal(tag, Refused::Busy)),
-            () => self.members.errands.push(Errand::new(Caller::Program(tag), order, None, 0)),
+            () if self.members.orders.len() >= MAX_ORDERS => self.early.push(refusal(tag, Refused::Busy)),
+            () => self.members.orders.push(OpenOrder::new(Caller::Program(tag), order, None, 0)),
         }
         self.members.wake_at = Some(0);
     }
@@ -102,48 +102,45 @@ impl<S: StateMachine, T> Embedded<S, T> {
         timeout: Micros,
         order: Order,
     ) {
-        let errand =
-            Errand::new(Caller::Peer(link, id), order, Some(self.now.mono.saturating_add(timeout)), term);
-        match self.members.errands.len() < MAX_ERRANDS {
-            true => self.members.errands.push(errand),
-            false => self.end_errand(errand, Receipt::Refused(Refused::Busy)),
+        let open =
+            OpenOrder::new(Caller::Peer(link, id), order, Some(self.now.mono.saturating_add(timeout)), term);
+        match self.members.orders.len() < MAX_ORDERS {
+            true => self.members.orders.push(open),
+            false => self.end_order(open, Receipt::Refused(Refused::Busy)),
         }
     }
 
     /// Takes the result of the attempt with this `number`, from the leader or from this node.
     pub(in crate::node::embedded) fn take_receipt(&mut self, number: u64, receipt: Receipt) {
-        let is_it = |it: &&mut Errand<T>| matches!(it.progress, Progress::Sent(sent, _) if sent == number);
-        if let Some(errand) = self.members.errands.iter_mut().find(is_it) {
-            (errand.progress, self.members.wake_at) = (Progress::Answered(receipt), Some(0));
+        let is_it = |it: &&mut OpenOrder<T>| matches!(it.progress, Progress::Sent(sent, _) if sent == number);
+        if let Some(open) = self.members.orders.iter_mut().find(is_it) {
+            (open.progress, self.members.wake_at) = (Progress::Answered(receipt), Some(0));
         }
     }
 
-    pub(super) fn tend_errands(&mut self) {
-        for mut errand in mem::take(&mut self.members.errands) {
-            match self.advance_errand(&mut errand) {
-                Some(receipt) => self.end_errand(errand, receipt),
-                None => self.members.errands.push(errand),
+    pub(super) fn tend_orders(&mut self) {
+        for mut open in mem::take(&mut self.members.orders) {
+            match self.advance_order(&mut open) {
+                Some(receipt) => self.end_order(open, receipt),
+                None => self.members.orders.push(open),
             }
         }
     }
 
-    /// Ends all errands, because the node has ended.
-    pub(in crate::node::embedded) fn abort_errands(&mut self) {
-        for mut errand in mem::take(&mut self.members.errands) {
-            errand.is_in_doubt |= matches!(errand.progress, Progress::Sent(..));
-            errand.refusal = Refused::Stopping;
-            let answered = if let Progress::Answered(it) = errand.progress {
-                self.conclude(&mut errand, it)
-            } else {
-                None
-            };
-            let receipt = answered.or_else(|| self.observed_success(&errand)).unwrap_or(errand.failure());
-            self.end_errand(errand, receipt);
+    /// Ends all orders, because the node has ended.
+    pub(in crate::node::embedded) fn abort_orders(&mut self) {
+        for mut open in mem::take(&mut self.members.orders) {
+            open.is_in_doubt |= matches!(open.progress, Progress::Sent(..));
+            open.refusal = Refused::Stopping;
+            let answered =
+                if let Progress::Answered(it) = open.progress { self.conclude(&mut open, it) } else { None };
+            let receipt = answered.or_else(|| self.observed_success(&open)).unwrap_or(open.failure());
+            self.end_order(open, receipt);
         }
     }
 
-    fn end_errand(&mut self, errand: Errand<T>, receipt: Receipt) {
-        let tag = match errand.caller {
+    fn end_order(&mut self, open: OpenOrder<T>, receipt: Receipt) {
+        let tag = match open.caller {
             Caller::Program(tag) => tag,
             Caller::Peer(link, id) => return self.send_frame(link, seal(Content::Receipt { id, receipt })),
         };
@@ -157,37 +154,36 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.early.push(Action::Done { tag, result });
     }
 
-    /// Returns the result of `errand`, or `None` if it goes on.
-    fn advance_errand(&mut self, errand: &mut Errand<T>) -> Option<Receipt> {
+    /// Returns the result of `open`, or `None` if it goes on.
+    fn advance_order(&mut self, open: &mut OpenOrder<T>) -> Option<Receipt> {
         let (now, node) = (self.now.mono, &self.node);
-        let deadline = *errand.deadline.get_or_insert(now.saturating_add(self.call_timeout));
-        let is_lost = |link| {
-            node.links.peer_of(link).is_none() || (node.term != errand.term && node.leader().is_some())
-        };
+        let deadline = *open.deadline.get_or_insert(now.saturating_add(self.call_timeout));
+        let is_lost =
+            |link| node.links.peer_of(link).is_none() || (node.term != open.term && node.leader().is_some());
         let is_overdue = deadline.saturating_add(node.config.raft.election_timeout) <= now;
-        let is_deposed = !node.leads() || node.term != errand.term;
-        match errand.progress {
+        let is_deposed = !node.leads() || node.term != open.term;
+        match open.progress {
             Progress::Sent(_, link) if is_overdue || link.is_some_and(is_lost) => {
-                self.conclude(errand, Receipt::Undetermined)
+                self.conclude(open, Receipt::Undetermined)
             }
-            Progress::Answered(receipt) => self.conclude(errand, receipt),
-            Progress::Due(_) if self.observed_success(errand).is_some() => self.observed_success(errand),
-            Progress::Due(_) if deadline <= now => Some(errand.failure()),
+            Progress::Answered(receipt) => self.conclude(open, receipt),
+            Progress::Due(_) if self.observed_success(open).is_some() => self.observed_success(open),
+            Progress::Due(_) if deadline <= now => Some(open.failure()),
             // The follower finds the next leader itself.
-            Progress::Due(_) if matches!(errand.caller, Caller::Peer(link, _) if is_deposed || is_lost(link)) =>
+            Progress::Due(_) if matches!(open.caller, Caller::Peer(link, _) if is_deposed || is_lost(link)) =>
             {
-                errand.refusal = Refused::NoLeader;
-                Some(errand.failure())
+                open.refusal = Refused::NoLeader;
+                Some(open.failure())
             }
             Progress::Due(at) if at <= now => {
-                let why = self.attempt_errand(errand, deadline).err()?;
-                self.conclude(errand, Receipt::Refused(why))
+                let why = self.attempt_order(open, deadline).err()?;
+                self.conclude(open, Receipt::Refused(why))
             }
             Progress::Due(_) | Progress::Sent(..) => None,
         }
     }
 
-    fn attempt_errand(&mut self, errand: &mut Errand<T>, deadline: Micros) -> Result<(), Refused> {
+    fn attempt_order(&mut self, open: &mut OpenOrder<T>, deadline: Micros) -> Result<(), Refused> {
         let (leader, term) = (self.node.leader().ok_or(Refused::NoLeader)?, self.node.term);
         if !self.node.leads() {
             let route = self.node.links.route_to(leader).ok_or(Refused::NoLeader)?;
@@ -195,45 +191,43 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 return Err(Refused::NotLeader(leader));
             }
             let (id, timeout) = (self.next_number(), deadline - self.now.mono);
-            let frame = seal(Content::Order { id, term, timeout, order: errand.order.clone() });
+            let frame = seal(Content::Order { id, term, timeout, order: open.order.clone() });
             if frame.wire_len() > MAX_HEADER {
                 return Err(Refused::TooLarge);
             }
             self.send_frame(route.link, frame);
-            (errand.progress, errand.term) = (Progress::Sent(id, Some(route.link)), term);
+            (open.progress, open.term) = (Progress::Sent(id, Some(route.link)), term);
             return Ok(());
         }
-        let request = match errand.order.clone() {
+        let request = match open.order.clone() {
             Order::AddLearner { id, address } => return Err(self.greet(id, address)),
-            Order::Change(change) => {
-                self.bar_before(errand, &change).map(|()| Request::Reconfigure(change))?
-            }
+            Order::Change(change) => self.bar_before(open, &change).map(|()| Request::Reconfigure(change))?,
             Order::Transfer(to) => Request::Transfer(to),
             Order::Raise(version) => Request::Raise(version),
         };
-        (errand.progress, errand.term) = (Progress::Sent(self.ask_node(request, deadline), None), term);
+        (open.progress, open.term) = (Progress::Sent(self.ask_node(request, deadline), None), term);
         Ok(())
     }
 
-    /// Handles the result of an attempt. Returns the result of the errand, or schedules another attempt.
-    fn conclude(&self, errand: &mut Errand<T>, receipt: Receipt) -> Option<Receipt> {
-        let was_sent = !matches!(errand.progress, Progress::Due(_));
-        let is_greeting = matches!(errand.order, Order::AddLearner { .. }) && self.node.leads();
-        errand.progress =
+    /// Handles the result of an attempt. Returns the result of the order, or schedules another attempt.
+    fn conclude(&self, open: &mut OpenOrder<T>, receipt: Receipt) -> Option<Receipt> {
+        let was_sent = !matches!(open.progress, Progress::Due(_));
+        let is_greeting = matches!(open.order, Order::AddLearner { .. }) && self.node.leads();
+        open.progress =
             Progress::Due(self.now.mono.saturating_add(if is_greeting { GREETING_PAUSE } else { PAUSE }));
         let may_help = match receipt {
             Receipt::Undetermined => {
-                errand.is_in_doubt = true;
+                open.is_in_doubt = true;
                 true
             }
             Receipt::Refused(why) => {
-                errand.refusal = why;
+                open.refusal = why;
                 match why {
                     Refused::NotLeader(named) => {
-                        was_sent && errand.term != self.node.term || Some(named) != self.node.leader()
+                        was_sent && open.term != self.node.term || Some(named) != self.node.leader()
                     }
                     Refused::Change(why) => why.is_temporary(),
-                    Refused::Transfer(TransferFailed::UnderWay(_)) => errand.is_in_doubt,
+                    Refused::Transfer(TransferFailed::UnderWay(_)) => open.is_in_doubt,
                     Refused::NoLeader
                     | Refused::Stopping
                     | Refused::TimedOut
@@ -244,19 +238,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
             }
             Receipt::Reconfigured(_) | Receipt::Transferred | Receipt::Raised(_) => return Some(receipt),
         };
-        self.observed_success(errand).or((!may_help).then(|| errand.failure()))
+        self.observed_success(open).or((!may_help).then(|| open.failure()))
     }
 
-    /// Returns the result of an errand in doubt, if its aim is known to be reached.
-    fn observed_success(&self, errand: &Errand<T>) -> Option<Receipt> {
+    /// Returns the result of an order in doubt, if its aim is known to be reached.
+    fn observed_success(&self, open: &OpenOrder<T>) -> Option<Receipt> {
         use {ChangeRefused as Is, MemberChange as Step};
-        let (node, raft) = (&self.node, self.node.replica().filter(|_| errand.is_in_doubt)?.raft());
+        let (node, raft) = (&self.node, self.node.replica().filter(|_| open.is_in_doubt)?.raft());
         let is_at = |id, address: &str| {
             raft.configuration().members.get(&id).is_some_and(|it| it.peer_address == address)
         };
-        let is_done = match (&errand.order, errand.steps(), errand.refusal) {
+        let is_done = match (&open.order, open.steps(), open.refusal) {
             (Order::Transfer(to), ..) => {
-                let has_moved = to.map_or(node.term > errand.term, |to| node.leader() == Some(to));
+                let has_moved = to.map_or(node.term > open.term, |to| node.leader() == Some(to));
                 return has_moved.then_some(Receipt::Transferred);
             }
             (Order::Raise(_), _, Refused::Raise(RaiseRefused::Newest(version))) => {
@@ -281,7 +275,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Bars the nodes that `change` removes or demotes. Returns a temporary refusal until the bars are applied.
-    fn bar_before(&mut self, errand: &mut Errand<T>, change: &Change) -> Result<(), Refused> {
+    fn bar_before(&mut self, open: &mut OpenOrder<T>, change: &Change) -> Result<(), Refused> {
         let (node, bars) = (&self.node, self.node.bars());
         let raft = node.replica().ok_or(Refused::NoLeader)?.raft();
         let unbarred = change.steps.iter().filter_map(|step| match *step {
@@ -297,7 +291,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             matches!(verdict, Err(ChangeRefused::NotMember(id)) if node.repaired_node() == Some(id));
         match verdict {
             _ if ids.is_empty() || (node.is_settled_leader() && !node.version().has_bars()) => {
-                errand.is_in_doubt |=
+                open.is_in_doubt |=
                     node.repaired_node().is_some_and(|id| change.steps == [MemberChange::Remove(id)]);
                 return Ok(());
             }
@@ -332,28 +326,29 @@ impl<S: StateMachine, T> Embedded<S, T> {
         Refused::Change(ChangeRefused::Unreachable(id))
     }
 
-    /// Turns the errands that add the node `id` at `address` into changes, if the `answer` is that node's.
+    /// Turns the orders that add the node `id` at `address` into changes, if the `answer` is that node's.
     pub(super) fn take_greeting(&mut self, id: NodeId, address: &str, answer: Answer) {
         let (now, order) = (self.now.mono, Order::AddLearner { id, address: address.into() });
-        let is_waiting = |it: &&mut Errand<T>| it.order == order && matches!(it.progress, Progress::Due(_));
-        let errands = self.members.errands.iter_mut().filter(is_waiting);
+        let is_waiting =
+            |it: &&mut OpenOrder<T>| it.order == order && matches!(it.progress, Progress::Due(_));
+        let orders = self.members.orders.iter_mut().filter(is_waiting);
         let why = match answer
             .map(|it| (PeerMessage::open(&it).map(|it| it.0), Announcement::read(&it).can_do))
         {
             Ok((Ok(PeerMessage::Welcome(facts)), _)) if facts.node != id => {
                 // Each further greeting would replace the link to that node.
-                errands.for_each(|it| it.deadline = Some(now));
+                orders.for_each(|it| it.deadline = Some(now));
                 format!("node {} answers there", facts.node)
             }
             Ok((Ok(PeerMessage::Welcome(_)), can_do)) if !can_do.covers(&self.node.version()) => {
                 let receipt = Receipt::Refused(Refused::Raise(RaiseRefused::Outdated(id, can_do)));
-                return errands.for_each(|it| it.progress = Progress::Answered(receipt));
+                return orders.for_each(|it| it.progress = Progress::Answered(receipt));
             }
             Ok((Ok(PeerMessage::Welcome(facts)), _)) => {
                 let member =
                     Member { disk: facts.disk, peer_address: address.into(), client_address: String::new() };
                 let change = Order::Change(Change::one(MemberChange::AddLearner { id, member }));
-                return errands.for_each(|it| (it.order, it.progress) = (change.clone(), Progress::Due(0)));
+                return orders.for_each(|it| (it.order, it.progress) = (change.clone(), Progress::Due(0)));
             }
             Ok((Ok(PeerMessage::Refuse { text, .. }), _)) => text,
             Ok(_) => "its answer cannot be read".into(),
