@@ -17,8 +17,9 @@ use quorate_core::typed::{self, TypedMachine};
 
 use crate::lock;
 
-/// The number of changes after which a watcher lets other tasks run, among them the node's.
-const RUN: u32 = 1024;
+/// The number of changes that all watchers together receive before they let other tasks run, among them the node's. Each
+/// receives at least one.
+const RUN: usize = 2048;
 
 /// A change of the replicated state, with the command type `C` and the reply type `R`. Nothing else changes a state, so a
 /// copy that repeats these calls stays equal to it.
@@ -72,7 +73,10 @@ type Next<S> = Result<Applied<<S as TypedMachine>::Command, <S as TypedMachine>:
 
 /// The changes that a node applies, in order and without a gap. [`Handle::watch`](crate::Handle::watch) makes it.
 ///
-/// A watch never delays its node, and does not keep it running. It is silent while the node is cut off, which
+/// The node never waits for a watch, and no watch keeps it running. Each watch decodes each change, so on tokio, give
+/// thousands of them another runtime than the node's.
+///
+/// A watch is silent while the node is cut off, which
 /// [`Handle::health`](crate::Handle::health) shows. As a [`Stream`](futures_core::Stream), it ends after its first error.
 ///
 /// ```
@@ -95,7 +99,9 @@ pub struct Watch<S> {
     id: u64,
     cursor: Result<Cursor, WatchError>,
     index: LogIndex,
-    run: u32,
+    /// The number of changes since this watch has last yielded, and its share of `RUN`.
+    run: usize,
+    share: usize,
     state: PhantomData<fn() -> S>,
 }
 
@@ -132,20 +138,23 @@ impl<S: TypedMachine> Watch<S> {
 
     fn poll_recv(&mut self, cx: &mut task::Context<'_>) -> Poll<Next<S>> {
         let cursor = self.cursor.as_mut().map_err(|it| it.clone())?;
-        self.run = (self.run + 1) % RUN;
-        if self.run == 0 {
+        self.run += 1;
+        if self.run > self.share {
+            self.run = 0;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         let next = loop {
             if let Some(change) = cursor.pop() {
-                break decode::<S>(change).inspect(|_| self.index = change.index());
+                break decode::<S>(&change).inspect(|_| self.index = change.index());
             }
             let mut shared = lock(&self.watchers.0);
+            self.share = RUN.div_ceil(shared.feed.readers());
             match shared.feed.refill(cursor) {
                 true => {}
                 false if shared.has_ended => break Err(WatchError::Stopped),
                 false => {
+                    self.run = 0;
                     let earlier = shared.waiting.insert(self.id, cx.waker().clone());
                     drop((shared, earlier));
                     return Poll::Pending;
@@ -214,7 +223,7 @@ impl Watchers {
         let mut shared = lock(&self.0);
         shared.last_id += 1;
         let (id, cursor) = (shared.last_id, Ok(shared.feed.open()));
-        Watch { watchers: Arc::clone(self), id, cursor, index: 0, run: 0, state: PhantomData }
+        Watch { watchers: Arc::clone(self), id, cursor, index: 0, run: 0, share: 1, state: PhantomData }
     }
 
     /// Returns `false` if no watch is left.

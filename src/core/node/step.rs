@@ -24,13 +24,13 @@ impl<S: StateMachine> Node<S> {
     /// everything else.
     pub(super) fn handle_event(&mut self, event: Event<S>, out: &mut Actions<S>) {
         if self.phase == Phase::Halted || self.fault.is_some() {
-            return refuse_while_halted(&event, out);
+            return self.handle_while_halted(event, out);
         }
         if self.promises.is_halting() || self.verdict.is_some() {
             return match (event, self.verdict) {
                 (Event::JobDone(job), Some(verdict)) => self.job_done_while_condemned(verdict, job, out),
                 (Event::JobDone(job), None) => self.job_done(job, out),
-                (event, _) => refuse_while_halted(&event, out),
+                (event, _) => self.handle_while_halted(event, out),
             };
         }
         match event {
@@ -370,15 +370,22 @@ impl<S: StateMachine> Node<S> {
             out.push(Action::Halt(fault));
         }
     }
-}
 
-/// Refuses `event` if it is a request. `Request::Unblock` gets no reply, because it carries the id of the blocked
-/// request, which the halt itself answers.
-#[cold]
-fn refuse_while_halted<S: StateMachine>(event: &Event<S>, out: &mut Actions<S>) {
-    if let Event::Request { id, request, .. } = event
-        && !matches!(request, replica::Request::Unblock)
-    {
-        out.push(Action::Reply { request: *id, outcome: Outcome::Refused(Refused::Stopping) });
+    /// Refuses a request, and counts finished work without using its result. A node that starts over waits for that work.
+    #[cold]
+    fn handle_while_halted(&mut self, event: Event<S>, out: &mut Actions<S>) {
+        match event {
+            // This carries the id of the blocked request, which the halt itself answers.
+            Event::Request { request: replica::Request::Unblock, .. } => {}
+            Event::Request { id, .. } => {
+                out.push(Action::Reply { request: id, outcome: Outcome::Refused(Refused::Stopping) })
+            }
+            _ if planted!("halting-node-forgets-finished-work") => {}
+            Event::DiskDone { batch, .. } => _ = self.disk.complete(batch),
+            Event::ScriptDone(_) | Event::TaskDone(_) => {
+                self.background_tasks = self.background_tasks.saturating_sub(1)
+            }
+            _ => {}
+        }
     }
 }

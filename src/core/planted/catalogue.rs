@@ -221,6 +221,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("overflow-is-skipped-in-silence", Node, "a slow watcher misses changes, and is not told", "embedded"),
     bug("watcher-hears-of-a-retry", Replica, "a write that was sent twice and ran once reaches watchers twice", "embedded"),
     bug("snapshot-is-skipped-in-silence", Replica, "a watcher is not told that a snapshot has replaced the state", "embedded"),
+    bug("halting-node-forgets-finished-work", Node, "self-repair waits for ever for a task that has ended", "embedded"),
     bug("stop-refuses-queued-calls", Node, "a shutdown refuses calls in progress at once", "embedded"),
     bug("change-before-an-own-entry", Raft, "a leader changes the membership before it knows what is committed", "trap 15"),
     bug("joint-is-not-left", Raft, "a joint configuration stays for ever", "trap 17"),

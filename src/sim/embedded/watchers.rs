@@ -6,12 +6,12 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::calls::Op;
 use super::cases::{check, is_done, ready};
-use super::ledger::Command;
+use super::ledger::{Command, Query};
 use super::world::{Host, World};
 use super::{MS, SECOND};
-use crate::clerk::Call;
-use crate::node::embedded::{Cursor, Feed};
-use crate::replica::{Journaled, Outcome, Request};
+use crate::clerk::{Call, CallError};
+use crate::node::embedded::{Cursor, Feed, Freshness};
+use crate::replica::{Journaled, Outcome, Refused, Request};
 use crate::typed::{decode, encode_checked};
 
 type Writes = BTreeMap<usize, usize>;
@@ -44,7 +44,7 @@ impl Watcher {
         let Some(copy) = &mut self.copy else { return true };
         while feed.refill(&mut self.cursor) {
             while let Some(change) = self.cursor.pop() {
-                let Journaled::Command(_, command, reply) = change else { return false };
+                let Journaled::Command(_, command, reply) = &change else { return false };
                 let (Command::Quick(id) | Command::Costly(id, _)) = decode(command).expect("a command");
                 assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
                 assert_eq!(decode(reply).ok(), Some((copy.len(), false)), "a watcher has missed a write");
@@ -170,4 +170,19 @@ fn age_of_a_state_includes_the_way_from_the_leader() {
         world.finish_calls();
         assert!(world.calls.all.iter().all(is_done));
     });
+}
+
+#[test]
+fn excess_of_slow_local_reads_is_refused_early_and_holds_up_no_other_read() {
+    let (mut world, [leader, ..]) = ready(100);
+    let query = encode_checked(&Query::Count(20 * MS)).expect("it can be encoded");
+    (0..2_000)
+        .for_each(|_| _ = world.order(leader, |it, tag| it.read_local(tag, query.clone(), Freshness::Any)));
+    let other = world.call(leader, Op::Read(0));
+    world.run_for(SECOND);
+    let is_busy = |it: &&Option<_>| **it == Some(Err(CallError::Refused(Refused::Busy)));
+    assert!(is_done(&world.calls.all[other]) && world.calls.orders.iter().filter(is_busy).count() > 1_700);
+    world.run_for(5 * SECOND);
+    assert!(world.calls.orders.iter().all(|it| is_busy(&it) || matches!(it, Some(Ok(_)))));
+    assert!(world.calls.orders.iter().filter(is_busy).count() < 1_800);
 }

@@ -170,6 +170,13 @@ async fn mistakes_are_explained_and_write_nothing() {
     refuses(&[&other], &new, 1, "is in use");
     running.shutdown().await.unwrap();
 
+    set_aside(&other);
+    fs::rename(other.join("damaged"), old.join("damaged")).unwrap();
+    assert!(
+        Recovery::<State>::read([&old]).unwrap().report().to_string().contains("belongs to another cluster")
+    );
+    fs::remove_dir_all(old.join("damaged")).unwrap();
+
     fs::write(old.join(FileName::Diverged { index: 3 }.to_string()), "").unwrap();
     refuses(&[&old], &new, 1, "has differed from the majority's");
     set_aside(&old);

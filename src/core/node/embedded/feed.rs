@@ -4,11 +4,13 @@
 //! reader. If the queue is too long, its oldest changes go, and only the readers that lack them are told so.
 
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::raft::LogIndex;
 use crate::replica::Journaled;
+
+/// The bytes that a reader takes beyond its next change. A stalled reader holds no more outside the queue.
+const PORTION: usize = 8 << 10;
 
 /// The queue between [`Action::Changed`](super::Action::Changed) and any number of readers.
 #[derive(Debug)]
@@ -24,9 +26,9 @@ pub struct Feed {
 /// The changes of one step.
 #[derive(Debug)]
 struct Chunk {
-    changes: Arc<Vec<Journaled>>,
+    changes: Vec<Journaled>,
     bytes: usize,
-    /// The number of readers that have yet to take this chunk.
+    /// The number of readers that have yet to finish this chunk.
     unread: usize,
 }
 
@@ -36,17 +38,16 @@ pub struct Cursor {
     /// The index of the state that the reader has begun with. Set this before the first [`pop`](Self::pop).
     pub start: LogIndex,
     next_chunk: u64,
-    taken: Arc<Vec<Journaled>>,
+    /// The position within that chunk.
     at: usize,
+    taken: VecDeque<Journaled>,
 }
 
 impl Cursor {
-    /// Returns the next change of the chunk that this reader has taken.
-    pub fn pop(&mut self) -> Option<&Journaled> {
-        let is_new =
-            |it: &Journaled| it.index() > self.start || planted!("watcher-repeats-changes-of-its-state");
-        self.at += self.taken.get(self.at..)?.iter().position(is_new)? + 1;
-        self.taken.get(self.at - 1)
+    /// Returns the next of the changes that this reader has taken.
+    pub fn pop(&mut self) -> Option<Journaled> {
+        core::iter::from_fn(|| self.taken.pop_front())
+            .find(|it| it.index() > self.start || planted!("watcher-repeats-changes-of-its-state"))
     }
 }
 
@@ -59,7 +60,7 @@ impl Feed {
     /// Adds a reader. Do this before it [takes its state](super::Embedded::watch).
     pub fn open(&mut self) -> Cursor {
         self.readers += 1;
-        Cursor { start: 0, next_chunk: self.first + self.chunks.len() as u64, taken: Arc::default(), at: 0 }
+        Cursor { start: 0, next_chunk: self.first + self.chunks.len() as u64, taken: VecDeque::new(), at: 0 }
     }
 
     /// Removes a reader.
@@ -77,23 +78,39 @@ impl Feed {
         changes.shrink_to_fit();
         let bytes = changes.iter().map(Journaled::memory).sum::<usize>() + 4 * size_of::<Chunk>();
         self.bytes += bytes;
-        self.chunks.push_back(Chunk { changes: changes.into(), bytes, unread: self.readers });
+        self.chunks.push_back(Chunk { changes, bytes, unread: self.readers });
         self.trim();
         self.readers > 0
     }
 
-    /// Gives the next chunk to a reader that has used up its last. Returns `false` if there is none yet.
+    /// Gives the next changes to a reader that has used up its last. Returns `false` if there are none yet.
     pub fn refill(&mut self, cursor: &mut Cursor) -> bool {
         planted!("overflow-is-skipped-in-silence" => cursor.next_chunk = cursor.next_chunk.max(self.first));
         let Some(at) = cursor.next_chunk.checked_sub(self.first) else {
-            (cursor.taken, cursor.at) = (Arc::new([Journaled::Gap(LogIndex::MAX)].into()), 0);
+            cursor.taken.push_back(Journaled::Gap(LogIndex::MAX));
             return true;
         };
         let Some(chunk) = self.chunks.get_mut(at as usize) else { return false };
-        chunk.unread -= 1;
-        (cursor.taken, cursor.at, cursor.next_chunk) = (Arc::clone(&chunk.changes), 0, cursor.next_chunk + 1);
-        self.trim();
+        let (mut rest, mut bytes) = (chunk.changes.iter().skip(cursor.at), 0);
+        cursor.taken.extend(rest.next().cloned());
+        cursor.taken.extend(
+            rest.take_while(|it| {
+                bytes += it.memory();
+                bytes <= PORTION
+            })
+            .cloned(),
+        );
+        cursor.at += cursor.taken.len();
+        if cursor.at >= chunk.changes.len() {
+            (cursor.at, cursor.next_chunk, chunk.unread) = (0, cursor.next_chunk + 1, chunk.unread - 1);
+            self.trim();
+        }
         true
+    }
+
+    /// Returns the number of readers.
+    pub const fn readers(&self) -> usize {
+        self.readers
     }
 
     fn trim(&mut self) {
@@ -112,12 +129,22 @@ mod tests {
     use crate::replica::Context;
 
     #[test]
+    fn stalled_reader_keeps_no_long_change_alive() {
+        let (mut feed, long) = (Feed::new(0), bytes::Bytes::from(alloc::vec![0; 1 << 20]));
+        let mut stalled = feed.open();
+        feed.push([1, 2].map(|at| Journaled::Command(Context::at(at, 0), long.clone(), "".into())).into());
+        assert!(feed.refill(&mut stalled) && stalled.pop().is_some() && !long.is_unique());
+        feed.push([Journaled::Expiry(Context::at(3, 0))].into());
+        assert!(long.is_unique());
+    }
+
+    #[test]
     fn slow_reader_alone_misses_changes_and_nothing_is_kept_without_it() {
         let mut feed = Feed::new(1_000);
         let [mut quick, mut slow] = [feed.open(), feed.open()];
         for index in 1..100 {
             assert!(feed.push([Journaled::Expiry(Context::at(index, 0))].into()) && feed.refill(&mut quick));
-            assert_eq!(quick.pop().map(Journaled::index), Some(index));
+            assert_eq!(quick.pop().map(|it| it.index()), Some(index));
             assert!((1..=1_000).contains(&feed.bytes) && quick.pop().is_none() && !feed.refill(&mut quick));
         }
         assert!(feed.refill(&mut slow) && matches!(slow.pop(), Some(Journaled::Gap(_))));

@@ -56,6 +56,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));
+        let moved = self.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, turn Config::admits_joiners on, or call \
+                 Handle::change_members with MemberChange::Readdress"));
+        let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         Health {
             not_ready: self.why_not_ready(),
             lag: node.replica().map_or(0, |it| it.status().commit.saturating_sub(self.applied())),
@@ -63,17 +66,23 @@ impl<S: StateMachine, T> Embedded<S, T> {
             last_contact: self.contact_at.map(since),
             failed_snapshots: node.counters.snapshots_failed,
             has_diverged: node.differences().next().is_some(),
-            warnings: node.warnings(),
+            warnings: node.warnings().into_iter().chain(moved).chain(repair).collect(),
         }
     }
 
     fn why_not_ready(&self) -> Option<String> {
         let (node, id) = (&self.node, self.node.config.raft.id);
         if self.stage == Stage::Serving && !node.is_recovering() {
-            if let Some(obstacle) = self.obstacle() {
-                return Some(format!("it joins its cluster: {obstacle}"));
-            } else if let Some(repair) = node.own_repair() {
-                return Some(format!("it replaces its lost data: {}", repair.stage));
+            match (node.own_repair(), self.obstacle()) {
+                (Some(repair), obstacle) => {
+                    let (stage, more) =
+                        (repair.stage, obstacle.map(|it| format!("; {it}")).unwrap_or_default());
+                    return Some(format!(
+                        "it has lost its data, and needs a majority without it: {stage}{more}"
+                    ));
+                }
+                (None, Some(obstacle)) => return Some(format!("it joins its cluster: {obstacle}")),
+                (None, None) => {}
             }
         }
         let is_stale = |at: u64| self.now.mono - at > self.call_timeout.saturating_add(INTERVAL);

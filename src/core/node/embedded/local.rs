@@ -23,12 +23,15 @@ pub(super) const INTERVAL: Micros = 1_000_000;
 /// The pause after a barrier that has failed.
 const PAUSE: Micros = 20_000;
 
-/// The most reads that wait, and their most bytes.
+/// The most reads that wait, and their most bytes. Reads that need a fresher state get only half.
 const MAX_READS: usize = 1 << 16;
 const MAX_BYTES: usize = 64 << 20;
 
-/// The most reads that the replica gets at once. They go before its other reads, which get their turn between two waves.
-const WAVE: usize = 256;
+/// The most reads that the replica gets at once. Its other reads get their turn between two waves.
+const WAVE: u64 = 256;
+
+/// The time that a wave should take at most.
+const WAVE_TIME: Micros = 50_000;
 
 /// How stale the state of a local read may be. The read waits until this node's state is fresh enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +70,8 @@ pub(super) struct LocalReads<T> {
     ready: BTreeSet<u64>,
     bytes: usize,
     sent: BTreeMap<u64, T>,
+    /// A recent time since which reads have waited for each other, and the number that were sent since.
+    backlog: (Micros, u64),
 }
 
 impl<T> LocalReads<T> {
@@ -85,6 +90,7 @@ impl<T> LocalReads<T> {
             ready,
             bytes,
             sent,
+            backlog: (0, 0),
         }
     }
 
@@ -141,26 +147,26 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     fn admit_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
         let (now, deadline) = (self.now.mono, self.now.mono.saturating_add(self.call_timeout));
-        let oldest = self.local.ready.first().and_then(|it| self.local.waiting.get(it));
-        let is_overloaded = oldest.is_some_and(|it| deadline - it.deadline > self.call_timeout / 2);
+        let applied = self.node.replica().map(|it| it.applied().index);
         for (tag, query, freshness) in core::mem::take(&mut self.local.arrived) {
             let (number, local) = (self.next_number(), &mut self.local);
-            if is_overloaded || local.waiting.len() >= MAX_READS || local.bytes >= MAX_BYTES {
-                out.push(refusal(tag, Refused::Busy));
-                continue;
-            }
-            let (queue, need) = match freshness {
-                Freshness::Any => (&mut local.by_index, 0),
-                Freshness::MinIndex(index) => (&mut local.by_index, index),
+            let (queue, reached, need) = match freshness {
+                Freshness::Any => (&mut local.by_index, applied, 0),
+                Freshness::MinIndex(index) => (&mut local.by_index, applied, index),
                 Freshness::MaxAge(age) => {
                     let age = Micros::try_from(age.as_micros()).unwrap_or(Micros::MAX);
                     // Renew the confirmation at half of the age, so that steady readers never wait.
                     let latest = local.barrier.map(|it| it.1).or(local.confirmed_at).unwrap_or(0);
                     local.barrier_at = local.barrier_at.min(latest.saturating_add(age / 2));
                     // A barrier of an earlier step can have the same time, but has begun before this call.
-                    (&mut local.by_time, now.saturating_add(1).saturating_sub(age))
+                    (&mut local.by_time, local.confirmed_at, now.saturating_add(1).saturating_sub(age))
                 }
             };
+            let share = if Some(need) <= reached { 1 } else { 2 };
+            if local.waiting.len() >= MAX_READS / share || local.bytes >= MAX_BYTES / share {
+                out.push(refusal(tag, Refused::Busy));
+                continue;
+            }
             queue.insert((need, number));
             local.bytes += query.len();
             local.waiting.insert(number, Read { tag, query, deadline, need });
@@ -179,7 +185,35 @@ impl<S: StateMachine, T> Embedded<S, T> {
         {
             out.extend(local.remove(number).map(|it| refusal(it.tag, Refused::TimedOut)));
         }
-        for _ in 0..if local.sent.is_empty() { WAVE } else { 0 } {
+        if local.sent.is_empty() {
+            self.send_wave(out);
+        }
+    }
+
+    /// Sends the next reads to the replica, and refuses those that would wait for more than half of their timeout.
+    fn send_wave(&mut self, out: &mut Vec<Action<S, T>>) {
+        let (now, local) = (self.now.mono, &mut self.local);
+        let (since, count) = Some(local.backlog).filter(|it| it.1 > 0).unwrap_or((now, 0));
+        let within = |time: Micros| count.saturating_mul(time) / (now - since).max(1);
+        while now - since > self.call_timeout / 40
+            && local.ready.len() as u64 > within(self.call_timeout / 2).max(1)
+        {
+            out.extend(
+                local
+                    .ready
+                    .last()
+                    .copied()
+                    .and_then(|it| local.remove(it))
+                    .map(|it| refusal(it.tag, Refused::Busy)),
+            );
+        }
+        let wave = within(WAVE_TIME).min(4 * count).clamp(1, WAVE);
+        local.backlog = match () {
+            () if wave >= local.ready.len() as u64 => (now, 0),
+            () if now - since > self.call_timeout / 4 => (since.midpoint(now), count / 2 + wave),
+            () => (since, count + wave),
+        };
+        for _ in 0..wave {
             let Some(read) = self.local.ready.first().copied().and_then(|it| self.local.remove(it)) else {
                 break;
             };

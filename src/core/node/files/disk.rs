@@ -89,7 +89,7 @@ impl DiskWork {
     /// Marks all log batches up to and including `batch` as completed. Returns the id of the newest `Persist`
     /// request of the Raft core among them.
     #[inline]
-    fn complete(&mut self, batch: BatchId) -> Option<PersistId> {
+    pub(in crate::node) fn complete(&mut self, batch: BatchId) -> Option<PersistId> {
         let mut persisted = None;
         while let Some((_, persist)) = self.in_flight.front().filter(|(id, _)| *id <= batch) {
             persisted = persist.or(persisted);

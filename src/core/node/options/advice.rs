@@ -10,7 +10,8 @@ use crate::node::Addresses;
 use crate::raft::NodeId;
 use crate::storage::OpenError;
 
-const RESTORE: &str = "call recover with the directories of all nodes, or restore with a backup";
+const RESTORE: &str = "call restore with a backup from Handle::backup or backup_local, or for a state in memory call recover with the \
+     directories of all nodes";
 
 /// The means that the reader of a message has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,7 +69,7 @@ impl Advice {
     pub(in crate::node) fn may_found(self, may_found: bool) -> &'static str {
         match may_found {
             true => self.choose("--may-found yes", "Config::may_found = true"),
-            false => self.choose("--may-found no", "Config::may_found = false"),
+            false => self.choose("--may-found no", "Config::joining, or Config::may_found = false"),
         }
     }
 
@@ -91,8 +92,8 @@ impl Advice {
     pub(in crate::node) fn explain(self, error: &OpenError) -> String {
         match self {
             Self::Methods if error.is_loss() => format!(
-                "{}; this disk lost synced data: start the node with Config::self_repair, or call Handle::remove for \
-                 it and add it again with an empty directory; if no majority is left, keep the directory, and {RESTORE}",
+                "{}; this disk lost synced data: call Handle::remove for this node, and add it again with an empty \
+                 directory, which Config::self_repair does for a state in memory; if no majority is left, keep the directory, and {RESTORE}",
                 error.finding()
             ),
             Self::Methods | Self::Commands => error.to_string(),

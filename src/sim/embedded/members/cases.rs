@@ -1,5 +1,6 @@
 //! Single situations of joining and leaving. Each test also fails with the planted bugs that it names.
 
+use super::super::calls::Op;
 use super::super::cases::check;
 use super::super::world::{Machine, World};
 use super::super::{MS, SECOND};
@@ -94,11 +95,11 @@ fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
     check(&["joiner-is-added-at-any-address"], || {
         let mut world = grown(2);
         world.plan(2).address = 3;
-        assert!(stays_outside(&mut world, 2).contains("has not reached this node at \"4\""));
+        assert!(stays_outside(&mut world, 2).contains("has not added this node at \"4\": refused"));
         world.plan(4).id = 1;
         assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
         world.start(4);
-        world.finish_order(4, Machine::leave).expect("it is no member");
+        world.finish_order(4, Machine::leave).expect_err("its id stays a member");
         assert_eq!(hosts_of(&world.committed.1, true), [0, 1]);
     });
 }
@@ -132,4 +133,52 @@ fn cluster_shrinks_through_its_followers_down_to_its_last_voter() {
     let refusal = Refused::Change(ChangeRefused::Invalid(ConfigurationError::NoVoters));
     assert_eq!(world.finish_order(last, Machine::leave), Err(CallError::Refused(refusal)));
     world.judge_members(&[last]);
+}
+
+#[test]
+fn node_that_was_restored_from_a_copy_repairs_itself_while_it_replays_its_log() {
+    check(&["halting-node-forgets-finished-work"], || {
+        let mut world = grown(3);
+        for cost in [11, 14] {
+            (0..20).for_each(|_| _ = world.call(0, Op::Write(cost * MS)));
+            world.run_for(3 * SECOND);
+            let copy = world.hosts[2].disk.clone();
+            world.call(0, Op::Write(0));
+            world.run_for(3 * SECOND);
+            world.crash(2);
+            world.hosts[2].disk = copy;
+            world.start(2);
+            // A task ends while the node records the rollback on its slow disk.
+            for _ in 0..20 {
+                world.hosts[2].disk_free_at = world.now + 30 * MS;
+                world.run_for(30 * MS);
+            }
+            join(&mut world, 2);
+        }
+        world.judge_members(&[0, 1, 2]);
+    });
+}
+
+#[test]
+fn members_move_to_new_addresses_one_after_the_other() {
+    let mut world = grown(3);
+    for (old, new) in [(0, 3), (1, 4), (2, 5)] {
+        world.crash(old);
+        world.hosts[new].disk = std::mem::take(&mut world.hosts[old].disk);
+        world.plan(new).id = world.plan(old).id;
+        join(&mut world, new);
+    }
+    world.judge_members(&[3, 4, 5]);
+}
+
+#[test]
+fn new_id_at_the_address_of_a_member_waits_for_its_removal() {
+    let mut world = grown(3);
+    world.wipe(2);
+    world.plan(2).id = 9;
+    world.start(2);
+    world.run_for(5 * SECOND);
+    assert!(world.machine(2).is_some_and(|it| it.health().to_string().contains("Handle::remove(3)")));
+    world.finish_order(1, change(MemberChange::Remove(NodeId(3)))).expect("it is removed");
+    join(&mut world, 2);
 }

@@ -8,7 +8,7 @@ use super::probes::{Answer, Purpose, letter_in};
 use super::seal;
 use crate::codec::letter::{Application, Content, Decision};
 use crate::node::embedded::Embedded;
-use crate::raft::{Change, Configuration, Member, MemberChange, NodeId};
+use crate::raft::{Change, ChangeRefused, Configuration, Member, MemberChange, NodeId};
 use crate::replica::{Refused, Request, StateMachine};
 
 const ADMITS_NONE: &str = "the leader admits no nodes; restart the members with Config::admits_joiners, or call \
@@ -22,6 +22,8 @@ enum Step {
     AwaitRepair,
     /// Add the applicant at this address, once it has answered there.
     Add(String),
+    /// The same for a member that has moved.
+    Readdress(String),
     Promote,
     Bar,
     Remove,
@@ -38,10 +40,12 @@ fn next_step(application: &Application, members: &Configuration, bars: &Bars, ad
     let has_left = is_barred && !planted!("node-that-has-left-is-admitted");
     let is_removed = bars.has(id, None) && !planted!("removed-id-is-admitted");
     let if_admitted = |step| if admits { step } else { Step::Answer(wait(ADMITS_NONE)) };
-    if members.names(id, disk) {
+    let occupant = members.members.iter().find(|it| *it.0 != id && it.1.peer_address == *address);
+    if let Some(member) = members.members.get(&id).filter(|it| it.disk == disk) {
         return match is_leaving {
             true if is_barred => Step::Remove,
             true => Step::Bar,
+            false if admits && member.peer_address != *address => Step::Readdress(address.clone()),
             false if members.is_voter(id) || is_removed => Step::Answer(Decision::Settled),
             false => if_admitted(Step::Promote),
         };
@@ -49,6 +53,10 @@ fn next_step(application: &Application, members: &Configuration, bars: &Bars, ad
     match members.members.get(&id) {
         _ if has_left || (is_removed && cluster.is_some()) => Step::Answer(Decision::Removed),
         Some(lost) if lost.peer_address == *address || address.is_empty() => Step::AwaitRepair,
+        // The id stays a member, so the caller must not believe that it has left.
+        Some(_) if is_leaving && !(has_lost_data && bars.mention(id)) => {
+            Step::Answer(Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id))))
+        }
         // An earlier application to join may still be on its way.
         _ if is_leaving && admits && !is_removed && !is_barred => Step::Bar,
         _ if is_leaving => Step::Answer(Decision::Removed),
@@ -61,7 +69,13 @@ fn next_step(application: &Application, members: &Configuration, bars: &Bars, ad
             "node {id} was removed from the cluster; to bring it back, call Handle::add_learner({id}, {address:?}) and \
              promote at any member, or give it a new id and an empty directory"
         ))),
-        None => if_admitted(Step::Add(address.clone())),
+        None => match occupant {
+            Some((other, _)) => Step::Answer(wait(format!(
+                "the member {other} has the address {address:?} too; if this node replaces it, call \
+                 Handle::remove({other}) at any member"
+            ))),
+            None => if_admitted(Step::Add(address.clone())),
+        },
     }
 }
 
@@ -77,9 +91,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// a member that it cannot reach.
     pub(super) fn take_verification(&mut self, id: NodeId, address: &str, answer: Answer) {
         let why = match letter_in(answer) {
-            Ok(Content::Application(it)) if it.address == address => {
-                return drop(self.decide(&it, true));
-            }
+            Ok(Content::Application(it)) if it.address == address => match self.decide(&it, true) {
+                Decision::Refused(why) => format!("{why}"),
+                _ => return,
+            },
             Ok(_) => "another node answers".into(),
             Err(why) => why,
         };
@@ -88,6 +103,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Some(id),
             &format!("it asks to join at {address:?}: {why}"),
         ));
+        self.members.unreached = Some((address.into(), why));
     }
 
     fn is_ours(&self, application: &Application) -> bool {
@@ -107,6 +123,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 node.leader().filter(|_| !node.leads()).map_or(Refused::NoLeader, Refused::NotLeader),
             ),
             () if !node.is_settled_leader() => wait("the leader waits for a change to be committed"),
+            // A new cluster is about to upgrade itself.
+            () if !node.version().has_bars()
+                && application.is_leaving
+                && node.startup.raised_in_term.is_none() =>
+            {
+                Decision::Refused(Refused::NotRaised)
+            }
             () if !node.version().has_bars() => {
                 wait("the cluster has the formats of an older release; call Handle::upgrade")
             }
@@ -133,18 +156,35 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Step::Answer(decision) => return Ok(decision),
             Step::AwaitRepair => {
                 self.node.links.dial_now(id, self.now.mono);
-                return Ok(wait("the cluster knows this id with another disk, and awaits its self-repair"));
+                return Ok(wait(match self.node.led_repair() {
+                    Some(other) => format!("the leader first repairs node {}: {}", other.node, other.stage),
+                    None => "the cluster knows this id with another disk, and awaits its self-repair".into(),
+                }));
             }
-            Step::Add(address) => {
-                let member = Member { disk, peer_address: address.clone(), client_address: String::new() };
-                let request = check(MemberChange::AddLearner { id, member })?;
-                if !is_verified && !planted!("joiner-is-added-at-any-address") {
-                    let text =
-                        format!("the leader has not reached this node at {address:?}; see the leader's log");
-                    self.probe(Purpose::Verify(id), (id, address), seal(Content::WhoIsThere));
-                    return Ok(wait(text));
-                }
-                self.node.propose(request, format!("node {id} at {address:?} has joined as a learner"));
+            Step::Add(address) | Step::Readdress(address)
+                if !is_verified && !planted!("joiner-is-added-at-any-address") =>
+            {
+                let why = self
+                    .members
+                    .unreached
+                    .as_ref()
+                    .filter(|it| it.0 == address)
+                    .map_or("no answer yet", |it| &it.1);
+                let text = format!("the leader has not added this node at {address:?}: {why}");
+                self.probe(Purpose::Verify(id), (id, address), seal(Content::WhoIsThere));
+                return Ok(wait(text));
+            }
+            Step::Add(peer_address) => {
+                let note = format!("node {id} at {peer_address:?} has joined as a learner");
+                let member = Member { disk, peer_address, client_address: String::new() };
+                self.node.propose(check(MemberChange::AddLearner { id, member })?, note);
+            }
+            Step::Readdress(peer_address) => {
+                let note = format!("node {id} has moved to {peer_address:?}");
+                self.node.propose(
+                    check(MemberChange::Readdress { id, peer_address, client_address: String::new() })?,
+                    note,
+                );
             }
             Step::Promote => {
                 let request = check(MemberChange::Promote(id));

@@ -114,10 +114,24 @@ impl<S: StateMachine, T> Embedded<S, T> {
             let (id, committed) =
                 (self.node.config.raft.id, raft.configurations(raft.status().commit).next());
             committed.is_some_and(|it| {
-                it.names(id, raft.disk()) && (it.is_voter(id) || *settled == Some(raft.disk()))
+                it.names(id, raft.disk())
+                    && ((it.is_voter(id) && self.outdated_address().is_none())
+                        || *settled == Some(raft.disk()))
             })
         });
         (joining.is_some() && !has_joined).then(|| effort.as_ref().map_or(NO_ANSWER, |it| &it.obstacle))
+    }
+
+    /// Returns the address under which the cluster knows this node, if the node's settings name another.
+    pub(in crate::node::embedded) fn outdated_address(&self) -> Option<&str> {
+        let raft = self.node.replica()?.raft();
+        let listed = &raft
+            .configurations(raft.status().commit)
+            .next()?
+            .members
+            .get(&self.node.config.raft.id)?
+            .peer_address;
+        (self.members.applicant.joining.as_ref()?.address != *listed).then_some(listed)
     }
 
     /// Returns what this node asks for, if anything. A member that has long had no leader asks too, because it may have
@@ -184,7 +198,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         } else if let Some(contact) = self.next_contact() {
             self.probe(Purpose::Apply(application.clone()), contact, seal(Content::Application(application)));
         } else {
-            self.follow(Decision::Refused(Refused::NoLeader), "this node");
+            self.follow(
+                Decision::Wait("it knows no other node; give it a member as its seed".into()),
+                "this node",
+            );
         }
     }
 
@@ -221,7 +238,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     fn follow(&mut self, decision: Decision, source: &str) {
-        let (node, now) = (&mut self.node, self.now.mono);
+        let (patience, node, now) = (self.finishing_time(), &mut self.node, self.now.mono);
         let (id, disk) = (node.config.raft.id, node.identity.map(|it| it.disk));
         // A leader's contact shows that a late answer is outdated.
         let is_in = node.leader().is_some() && disk.is_some_and(|it| node.roster.configuration.names(id, it));
@@ -233,15 +250,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if let Decision::Refused(why @ (Refused::Change(_) | Refused::DiskFull)) = decision {
             effort.error = CallError::Refused(why);
         }
+        // A new leader needs a moment to hear from its followers.
+        let is_final = |why| match why {
+            Refused::Change(ChangeRefused::CouldNotCommit { .. }) => now - effort.since > 2 * patience,
+            Refused::Change(why) => !why.is_temporary(),
+            other => matches!(other, Refused::NotRaised | Refused::DiskFull),
+        };
         let obstacle = match decision {
             Decision::Removed | Decision::Rejected(_) if is_in => return,
             Decision::Removed => return node.halt_as_removed(),
             Decision::Rejected(text) => return node.fault = Some(Fault::Fenced(plain(text))),
             Decision::Settled => return *settled = disk,
             Decision::Refused(Refused::NotLeader(_)) => return,
-            Decision::Refused(why @ Refused::Change(ChangeRefused::Invalid(_)))
-                if self.stage == Stage::Leaving =>
-            {
+            Decision::Refused(why) if self.stage == Stage::Leaving && is_final(why) => {
                 return self.end_leaving(CallError::Refused(why));
             }
             Decision::Refused(Refused::Change(ChangeRefused::NotCaughtUp { matched, last, .. })) => {

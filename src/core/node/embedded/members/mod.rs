@@ -7,6 +7,7 @@
 //! | the applicant wants to | and is | the leader |
 //! | --- | --- | --- |
 //! | join | no member | checks that it answers at its address, and adds it as a learner |
+//! | join | a member at another address | checks the new address, and stores it |
 //! | join | a learner | promotes it, if it has caught up |
 //! | leave | not barred | *bars* its disk |
 //! | leave | a barred member | removes it |
@@ -31,6 +32,7 @@ mod orders;
 mod probes;
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -49,6 +51,8 @@ const PAUSE: Micros = 20_000;
 
 pub(super) struct Members<T> {
     admits_joiners: bool,
+    /// The last address at which this leader has failed to add an applicant, and the reason.
+    unreached: Option<(String, String)>,
     applicant: applying::Applicant<T>,
     orders: Vec<orders::OpenOrder<T>>,
     probes: Vec<probes::Probe>,
@@ -62,6 +66,7 @@ impl<T> Members<T> {
             admits_joiners,
             wake_at: applicant.wake_at(),
             applicant,
+            unreached: None,
             orders: Vec::new(),
             probes: Vec::new(),
         }

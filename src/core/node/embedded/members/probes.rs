@@ -19,7 +19,7 @@ use crate::time::Micros;
 /// The number of probes in progress from which the oldest is given up.
 const MAX_PROBES: usize = 64;
 
-const HAS_CLOSED: &str = "it has closed the connection without an answer; see its log";
+const HAS_CLOSED: &str = "it has closed the connection without an answer, as a node of release 0.1.7 or with other TLS settings does";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
