@@ -86,7 +86,8 @@
 //!
 //! **8. A rejection by such a node halts no peer that it has not met as a member since its start.** A node
 //! normally halts when it learns that it was removed from the cluster. Here the healthy members would halt,
-//! and the rolled-back node would survive. (`sole-voter-stops-its-witnesses`)
+//! and the rolled-back node would survive. The price is that a removed node which hears only from a sole voter
+//! may keep running, without serving. (`sole-voter-stops-its-witnesses`)
 //!
 //! ## A wiped or copied directory
 //!
@@ -104,6 +105,9 @@
 //! Detection needs a reachable node that knows better. Records are sent and stored once a second, outside the
 //! path of a write, so a rollback by a very short time can go unnoticed. `docs/guarantees.md` lists all cases
 //! in which a write can then be lost.
+//!
+//! A copy that knows only peers which have since left the cluster is never told that it is out of date. It
+//! finds no leader, and so accepts no writes.
 //!
 //! # The rejected alternatives
 //!
