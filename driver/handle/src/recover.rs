@@ -207,22 +207,23 @@ fn scan(paths: &[PathBuf]) -> Result<(Salvage, Vec<Input>), RecoveryError> {
         all.push(input);
     }
     let (mut inputs, mut scans, mut left_out) = (Vec::new(), Vec::new(), Vec::new());
-    let mut cluster = None;
+    let mut clusters = Vec::<(PathBuf, _)>::new();
     for mut input in all {
         let diverged =
             |_| RecoveryError::Empty(format!("the state in {} has diverged", input.path.display()));
         // Only self-repair excuses a directory without data. Any other may be a volume that is not mounted.
         let is_excused = !paths.contains(&input.path) || !other_folders(&input.path, &[]).is_empty();
+        // Only a folder's own directory is known to be newer than the folder. Any other directory may be the older one.
+        let is_parent = |path| !paths.contains(&input.path) && input.path.ancestors().nth(2) == Some(path);
+        let owner = clusters.iter().find(|it| is_parent(&it.0)).map(|it| it.1);
         match refuse_diverged(&input.path).map_err(diverged).and_then(|()| input.scan()) {
             // A node keeps the folders of the cluster that it was in before an earlier recovery.
-            Ok(scan)
-                if !paths.contains(&input.path) && cluster.is_some_and(|it| it != scan.identity.cluster) =>
-            {
+            Ok(scan) if owner.is_some_and(|it| it != scan.identity.cluster) => {
                 input.notes = vec![format!("{} belongs to another cluster", input.path.display())];
                 left_out.push(input);
             }
             Ok(scan) => {
-                cluster = paths.contains(&input.path).then_some(scan.identity.cluster).or(cluster);
+                clusters.push((input.path.clone(), scan.identity.cluster));
                 scans.push(scan);
                 inputs.push(input);
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{self, Poll, Waker};
 use std::{fmt, mem};
@@ -17,9 +18,11 @@ use quorate_core::typed::{self, TypedMachine};
 
 use crate::lock;
 
-/// The number of changes that all watchers together receive before they let other tasks run, among them the node's. Each
-/// receives at least one.
-const RUN: usize = 2048;
+/// The most watchers that one turn of the node wakes. A runtime would run thousands of them before the node's next turn.
+const WOKEN: usize = 32;
+
+/// The number of changes after which a watcher lets other tasks run.
+const RUN: usize = 64;
 
 /// A change of the replicated state, with the command type `C` and the reply type `R`. Nothing else changes a state, so a
 /// copy that repeats these calls stays equal to it.
@@ -99,9 +102,8 @@ pub struct Watch<S> {
     id: u64,
     cursor: Result<Cursor, WatchError>,
     index: LogIndex,
-    /// The number of changes since this watch has last yielded, and its share of `RUN`.
+    /// The number of changes since this watch has last yielded.
     run: usize,
-    share: usize,
     state: PhantomData<fn() -> S>,
 }
 
@@ -118,9 +120,9 @@ impl<S> Watch<S> {
 
     fn close(&mut self, why: WatchError) {
         if let Ok(cursor) = mem::replace(&mut self.cursor, Err(why)) {
-            let mut shared = lock(&self.watchers.0);
+            let mut shared = lock(&self.watchers.shared);
             shared.feed.close(cursor);
-            let waker = shared.waiting.remove(&self.id);
+            let waker = (shared.waiting.remove(&self.id), shared.due.remove(&self.id));
             drop((shared, waker));
         }
     }
@@ -139,17 +141,16 @@ impl<S: TypedMachine> Watch<S> {
     fn poll_recv(&mut self, cx: &mut task::Context<'_>) -> Poll<Next<S>> {
         let cursor = self.cursor.as_mut().map_err(|it| it.clone())?;
         self.run += 1;
-        if self.run > self.share {
+        if self.run > RUN {
             self.run = 0;
-            cx.waker().wake_by_ref();
+            self.watchers.queue(self.id, cx.waker());
             return Poll::Pending;
         }
         let next = loop {
             if let Some(change) = cursor.pop() {
                 break decode::<S>(&change).inspect(|_| self.index = change.index());
             }
-            let mut shared = lock(&self.watchers.0);
-            self.share = RUN.div_ceil(shared.feed.readers());
+            let mut shared = lock(&self.watchers.shared);
             match shared.feed.refill(cursor) {
                 true => {}
                 false if shared.has_ended => break Err(WatchError::Stopped),
@@ -200,46 +201,97 @@ impl<S> fmt::Debug for Watch<S> {
 }
 
 /// What a node shares with its watches. Wakers are woken and dropped outside the lock, because they may own a watch.
-pub(crate) struct Watchers(Mutex<Shared>);
+pub(crate) struct Watchers {
+    shared: Mutex<Shared>,
+    /// Whether `due` may have a watcher, so that a turn without any needs no lock.
+    is_any_due: AtomicBool,
+    node: Waker,
+}
 
 struct Shared {
     feed: Feed,
+    /// The watchers that wait for a change, and those that have changes to read, by their ids.
     waiting: BTreeMap<u64, Waker>,
+    due: BTreeMap<u64, Waker>,
+    last_woken: u64,
     last_id: u64,
     has_ended: bool,
 }
 
+impl Shared {
+    /// Takes the next due watcher. Each gets its turn, in the order of the ids.
+    fn next_due(&mut self) -> Option<Waker> {
+        self.last_woken = *self.due.range(self.last_woken + 1..).chain(&self.due).next()?.0;
+        self.due.remove(&self.last_woken)
+    }
+}
+
 impl Watchers {
-    pub(crate) const fn new(max_bytes: usize) -> Self {
-        Self(Mutex::new(Shared {
-            feed: Feed::new(max_bytes),
-            waiting: BTreeMap::new(),
-            last_id: 0,
-            has_ended: false,
-        }))
+    pub(crate) fn new(max_bytes: usize, node: Waker) -> Self {
+        let (waiting, due, last_woken, last_id, has_ended, is_any_due) = Default::default();
+        Self {
+            shared: Mutex::new(Shared {
+                feed: Feed::new(max_bytes),
+                waiting,
+                due,
+                last_woken,
+                last_id,
+                has_ended,
+            }),
+            is_any_due,
+            node,
+        }
     }
 
     pub(crate) fn open<S>(self: &Arc<Self>) -> Watch<S> {
-        let mut shared = lock(&self.0);
+        let mut shared = lock(&self.shared);
         shared.last_id += 1;
         let (id, cursor) = (shared.last_id, Ok(shared.feed.open()));
-        Watch { watchers: Arc::clone(self), id, cursor, index: 0, run: 0, share: 1, state: PhantomData }
+        Watch { watchers: Arc::clone(self), id, cursor, index: 0, run: 0, state: PhantomData }
     }
 
     /// Returns `false` if no watch is left.
     pub(crate) fn publish(&self, changes: Vec<Journaled>) -> bool {
-        self.change(|it| it.feed.push(changes))
+        let mut shared = lock(&self.shared);
+        let waiting = mem::take(&mut shared.waiting).into_iter();
+        let replaced: Vec<_> = waiting.filter_map(|(id, waker)| shared.due.insert(id, waker)).collect();
+        let is_read = shared.feed.push(changes);
+        self.is_any_due.store(true, SeqCst);
+        drop((shared, replaced));
+        is_read
+    }
+
+    /// Lets a watcher go on after the others have had their turn.
+    fn queue(&self, id: u64, waker: &Waker) {
+        let mut shared = lock(&self.shared);
+        if shared.has_ended || shared.feed.readers() <= WOKEN {
+            drop(shared);
+            return waker.wake_by_ref();
+        }
+        let (earlier, is_known) = (shared.due.insert(id, waker.clone()), self.is_any_due.swap(true, SeqCst));
+        drop((shared, earlier));
+        if !is_known {
+            self.node.wake_by_ref();
+        }
+    }
+
+    /// Wakes the next due watchers, and asks for another turn of the node if more are due.
+    pub(crate) fn wake_some(&self) {
+        if self.is_any_due.load(SeqCst) {
+            let mut shared = lock(&self.shared);
+            let mut wakers: Vec<_> = std::iter::from_fn(|| shared.next_due()).take(WOKEN).collect();
+            wakers.extend((!shared.due.is_empty()).then(|| self.node.clone()));
+            self.is_any_due.store(!shared.due.is_empty(), SeqCst);
+            drop(shared);
+            wakers.into_iter().for_each(Waker::wake);
+        }
     }
 
     pub(crate) fn end(&self) {
-        self.change(|it| it.has_ended = true);
-    }
-
-    fn change<T>(&self, change: impl FnOnce(&mut Shared) -> T) -> T {
-        let mut shared = lock(&self.0);
-        let (result, waiting) = (change(&mut shared), mem::take(&mut shared.waiting));
+        let mut shared = lock(&self.shared);
+        shared.has_ended = true;
+        let all = [mem::take(&mut shared.waiting), mem::take(&mut shared.due)];
         drop(shared);
-        waiting.into_values().for_each(Waker::wake);
-        result
+        all.into_iter().flat_map(BTreeMap::into_values).for_each(Waker::wake);
     }
 }

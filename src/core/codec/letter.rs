@@ -71,6 +71,7 @@ pub(crate) struct Application {
     pub(crate) disk: DiskId,
     /// `None` while the node's directory is empty.
     pub(crate) cluster: Option<u128>,
+    pub(crate) process: u64,
     pub(crate) term: Term,
     pub(crate) can_do: Version,
     /// The node's address according to its settings. It may be empty if the node leaves.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::node::Fault;
 use quorate_core::raft::ChangeRefused;
 use quorate_core::replica::{RaiseRefused, Refused, SessionError};
-use quorate_tokio::{CallError, Config, Failure, NodeId, Role, StartError, memory, spawn};
+use quorate_tokio::{Applied, CallError, Config, Failure, NodeId, Role, StartError, memory, spawn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -142,6 +142,25 @@ async fn node_that_knows_only_a_follower_can_be_added() {
         spawn(config(4, [(follower, follower)]), site.disks[3].clone(), site.network.bind(4)).unwrap();
     nodes[at].add_learner(4, 4).await.unwrap();
     assert_eq!(new.write(append("a")).await, Ok(Reply::Length(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_many_watchers_gets_every_change() {
+    let ((_site, nodes), mut tasks) = (Site::of(1), JoinSet::new());
+    for _ in 0..100 {
+        let ((), mut changes) = nodes[0].watch(|_| ()).await.unwrap();
+        tasks.spawn(async move {
+            for length in 1..=300 {
+                assert!(matches!(changes.recv().await, Ok(Applied::Command { reply, .. }) if reply == Reply::Length(length)));
+            }
+        });
+    }
+    for node in std::iter::repeat_n(nodes[0].clone(), 300) {
+        tasks.spawn(async move { drop(node.write(append("x")).await.unwrap()) });
+    }
+    tokio::time::timeout(Duration::from_millis(100), tasks.join_all())
+        .await
+        .expect("no watcher waits for a timer");
 }
 
 #[tokio::test(start_paused = true)]

@@ -171,6 +171,7 @@ async fn mistakes_are_explained_and_write_nothing() {
     running.shutdown().await.unwrap();
 
     set_aside(&other);
+    refuses(&[&old, &other], &new, 1, "belong to different clusters");
     fs::rename(other.join("damaged"), old.join("damaged")).unwrap();
     assert!(
         Recovery::<State>::read([&old]).unwrap().report().to_string().contains("belongs to another cluster")

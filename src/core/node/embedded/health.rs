@@ -56,7 +56,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));
-        let moved = self.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, turn Config::admits_joiners on, or call \
+        let moved = self.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
                  Handle::change_members with MemberChange::Readdress"));
         let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         Health {

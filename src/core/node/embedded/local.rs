@@ -195,7 +195,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let (now, local) = (self.now.mono, &mut self.local);
         let (since, count) = Some(local.backlog).filter(|it| it.1 > 0).unwrap_or((now, 0));
         let within = |time: Micros| count.saturating_mul(time) / (now - since).max(1);
-        while now - since > self.call_timeout / 40
+        // A few reads give no rate, because one of them may have met a pause.
+        while now - since > self.call_timeout / if count < 32 { 5 } else { 40 }
             && local.ready.len() as u64 > within(self.call_timeout / 2).max(1)
         {
             out.extend(

@@ -182,3 +182,13 @@ fn new_id_at_the_address_of_a_member_waits_for_its_removal() {
     world.finish_order(1, change(MemberChange::Remove(NodeId(3)))).expect("it is removed");
     join(&mut world, 2);
 }
+
+#[test]
+fn copy_of_a_running_member_does_not_take_its_address() {
+    let mut world = grown(3);
+    world.run_for(3 * SECOND);
+    (world.hosts[3].disk, world.plan(3).id) = (world.hosts[2].disk.clone(), 3);
+    let before = world.committed.clone();
+    world.hosts[2].cut_until = world.now + 100 * MS;
+    assert!(stays_outside(&mut world, 3).contains("running already") && world.committed == before);
+}

@@ -152,6 +152,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
             raft.check_change(&change).map_err(Refused::Change)?;
             if is_full { Err(Refused::DiskFull) } else { Ok(Request::Reconfigure(change)) }
         };
+        let connected =
+            self.node.links.link_of(id).and_then(|_| self.node.links.incarnation(id)?.announcement.process);
+        let running = if id == self.node.config.raft.id { Some(self.node.process_number) } else { connected };
         match next_step(application, raft.configuration(), &bars, self.members.admits_joiners) {
             Step::Answer(decision) => return Ok(decision),
             Step::AwaitRepair => {
@@ -160,6 +163,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
                     Some(other) => format!("the leader first repairs node {}: {}", other.node, other.stage),
                     None => "the cluster knows this id with another disk, and awaits its self-repair".into(),
                 }));
+            }
+            Step::Readdress(_) if running.is_some_and(|it| it != application.process) => {
+                return Ok(wait("another process runs with a copy of this node's directory"));
             }
             Step::Add(address) | Step::Readdress(address)
                 if !is_verified && !planted!("joiner-is-added-at-any-address") =>

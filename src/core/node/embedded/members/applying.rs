@@ -8,6 +8,7 @@ use super::probes::{Answer, Purpose, letter_in};
 use super::{PAUSE, seal};
 use crate::clerk::CallError;
 use crate::codec::letter::{Application, Content, Decision};
+use crate::codec::peer::LETTER_LEVEL;
 use crate::node::Fault;
 use crate::node::embedded::dialling::PATIENCE;
 use crate::node::embedded::{Action, Embedded, Stage, refusal};
@@ -110,13 +111,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns what a node that joins is waiting for, or `None` if this node has all that it wants.
     pub(in crate::node::embedded) fn obstacle(&self) -> Option<&str> {
         let Applicant { joining, settled, effort, .. } = &self.members.applicant;
+        let must_move = self.node.version().has_bars() && self.outdated_address().is_some();
         let has_joined = self.node.replica().map(|it| it.raft()).is_some_and(|raft| {
             let (id, committed) =
                 (self.node.config.raft.id, raft.configurations(raft.status().commit).next());
             committed.is_some_and(|it| {
                 it.names(id, raft.disk())
-                    && ((it.is_voter(id) && self.outdated_address().is_none())
-                        || *settled == Some(raft.disk()))
+                    && ((it.is_voter(id) && !must_move) || *settled == Some(raft.disk()))
             })
         });
         (joining.is_some() && !has_joined).then(|| effort.as_ref().map_or(NO_ANSWER, |it| &it.obstacle))
@@ -152,6 +153,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             cluster: facts.cluster,
             term,
             can_do,
+            process: node.process_number,
             address,
             is_leaving,
             has_lost_data,
@@ -192,7 +194,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
             return applicant.asks_at = now.saturating_add(PAUSE);
         }
         effort.error = CallError::Undetermined;
-        if self.node.leads() {
+        let route = self.node.leader().and_then(|it| self.node.links.route_to(it));
+        if route.is_some_and(|it| it.level < LETTER_LEVEL) {
+            self.follow(Decision::Refused(Refused::NotRaised), "this node");
+        } else if self.node.leads() {
             let decision = self.decide(&application, false);
             self.follow(decision, "this node");
         } else if let Some(contact) = self.next_contact() {
