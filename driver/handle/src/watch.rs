@@ -76,8 +76,8 @@ type Next<S> = Result<Applied<<S as TypedMachine>::Command, <S as TypedMachine>:
 
 /// The changes that a node applies, in order and without a gap. [`Handle::watch`](crate::Handle::watch) makes it.
 ///
-/// The node never waits for a watch, and no watch keeps it running. Each watch decodes each change, so on tokio, give
-/// thousands of them another runtime than the node's.
+/// The node never waits for a watch, and no watch keeps it running. Each watch decodes each change, so thousands of
+/// them can fall behind a busy node.
 ///
 /// A watch is silent while the node is cut off, which
 /// [`Handle::health`](crate::Handle::health) shows. As a [`Stream`](futures_core::Stream), it ends after its first error.
