@@ -1,7 +1,7 @@
 //! Records what changes the state, for the watchers of an embedded node.
 //!
-//! The log does not tell that: a retried command has two entries and runs once, and an expiry has no entry of its own.
-//! So the machine keeps a *journal* while it applies entries. The journal travels with a lent state, and the replica
+//! The log alone is not enough: a retried command has two entries and runs once, and an expiry has no entry of its own.
+//! The machine therefore keeps a *journal*. If another thread applies entries, it gets the journal too, and the replica
 //! collects it when the state is back. A batch that a database fails to commit is therefore never reported.
 
 use alloc::vec::Vec;

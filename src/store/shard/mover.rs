@@ -89,7 +89,7 @@
 //! next five rules.
 //!
 //! **5. The target accepts a chunk only at its cursor.** Otherwise it answers with the cursor, as in step 6.
-//! So a repeated or late chunk, even from a deposed leader, can neither skip keys nor move the cursor back to
+//! A repeated or late chunk, even from a deposed leader, can thus neither skip keys nor move the cursor back to
 //! an earlier batch. (`piece-ignores-the-cursor`)
 //!
 //! **6. A batch counts only if its chunks fit together.** An old and a new leader may both be sending, and

@@ -13,7 +13,7 @@ use crate::driver::Driver;
 ///
 /// Any member takes these calls. They fail with [`Refused::NotLeader`] only if the leader runs release 0.1.7, or if
 /// forwarding is turned off. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the
-/// change was made.
+/// change was made. A node takes 1,024 such calls at once, and refuses further calls with [`Refused::Busy`].
 impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// Removes this node from its cluster, stops it, and waits until its port and its directory are released. Other calls
     /// are refused meanwhile, and those in progress get two election timeouts to finish.

@@ -90,7 +90,7 @@
 //! waiter that stayed could run twice. (`blocked-command-outlives-its-term`)
 //!
 //! **8. A leader ends the waiters of a node whose connection has closed, or that has stopped answering.**
-//! That node's clients would not receive what their waiters take. A node that is still alive sends its
+//! A value that such a waiter pops would never reach its client. A node that is still alive sends its
 //! waiters again. A leader has only one link to a peer at a time, so no old waiter can run after the marker
 //! on a new link. (`node/requests.rs`, `node/requests/redis/blocked.rs`; `closed-link-is-served`,
 //! `silent-node-is-served`)

@@ -12,7 +12,7 @@
 //! clients could both take the last item of a stock. If the leader waited for them, each script would need a
 //! round of commits to itself.
 //!
-//! So the leader runs the script on a *fork*: a copy of the state to which it has also applied the
+//! The leader therefore runs the script on a *fork*: a copy of the state to which it has also applied the
 //! uncommitted end of its log. Every data structure of the store is copy-on-write, so taking a fork needs
 //! constant time.
 //!

@@ -22,7 +22,7 @@ enum Step {
     AwaitRepair,
     /// Add the applicant at this address, once it has answered there.
     Add(String),
-    /// The same for a member that has moved.
+    /// Store this new address of a member, once the member has answered there.
     Readdress(String),
     Promote,
     Bar,
@@ -123,7 +123,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 node.leader().filter(|_| !node.leads()).map_or(Refused::NoLeader, Refused::NotLeader),
             ),
             () if !node.is_settled_leader() => wait("the leader waits for a change to be committed"),
-            // A new cluster is about to upgrade itself.
+            // Only an old cluster refuses. A new cluster is about to upgrade itself, so its applicant waits.
             () if !node.version().has_bars()
                 && application.is_leaving
                 && node.startup.raised_in_term.is_none() =>
