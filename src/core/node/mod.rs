@@ -187,6 +187,8 @@ pub struct Node<S: StateMachine> {
     config: Config,
     options: Options,
     embedding: Option<embedded::Embedding>,
+    /// The highest feature level that the state machine supports.
+    feature_level: u64,
     now: Now,
     phase: Phase,
     /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
@@ -296,6 +298,7 @@ impl<S: StateMachine> Node<S> {
             config,
             options: Options::default(),
             embedding: None,
+            feature_level: S::feature_level(),
             now,
             phase: Phase::Recovering,
             fault: None,

@@ -374,7 +374,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         if form >= RAISED {
             let cluster = fields.u32()?;
             self.version = Version::new(u16::try_from(cluster).unwrap_or(u16::MAX), fields.u64()?);
-            if !Version::new(CLUSTER_VERSION, S::LEVEL).covers(&self.version) {
+            if !Version::new(CLUSTER_VERSION, S::feature_level()).covers(&self.version) {
                 return Err(RestoreError::Version(cluster));
             }
         }

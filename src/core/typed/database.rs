@@ -77,8 +77,7 @@ pub struct OnDisk<D: Database> {
     error: Cell<Option<StateError>>,
 }
 
-const MISSING: &str =
-    "this node has no database: start it with Node::open, spawn_on_disk or Cluster::on_disk";
+const MISSING: &str = "this node has no database: start it with Node::open, spawn_on_disk, Cluster::on_disk or Scenario::on_disk";
 
 impl<D: Database> OnDisk<D> {
     fn new(database: Option<D>) -> Self {

@@ -22,7 +22,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the newest cluster version that this build supports, including the feature level of its state
     /// machine.
     pub const fn can_do(&self) -> Version {
-        Version::new(CLUSTER_VERSION, S::LEVEL)
+        Version::new(CLUSTER_VERSION, self.feature_level)
     }
 
     /// Returns the version to which this leader may upgrade the cluster: the highest version up to `wanted`

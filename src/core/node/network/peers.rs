@@ -60,7 +60,8 @@ impl<S: StateMachine> Node<S> {
 
     pub(in crate::node) fn seal_handshake(&self, message: &PeerMessage) -> Frame {
         let (process, amendment) = (self.name_process(), self.newest_amendment());
-        let announcement = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
+        let announcement =
+            Announcement { amendment, ..Announcement::of_this_build(process, S::feature_level()) };
         announcement.seal_applying(message, self.applies())
     }
 

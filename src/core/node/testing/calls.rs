@@ -22,8 +22,18 @@ pub(super) type CallId = u64;
 /// A handle to a call that has been started. [`Cluster::finish`] waits for the call's result, of type `T`.
 #[derive(Debug)]
 pub struct Ticket<T> {
-    id: CallId,
+    /// The error is that of a call that could not begin.
+    id: Result<CallId, CallError>,
     decode: fn(Outcome) -> Result<T, CallError>,
+}
+
+/// A call that the test has made.
+#[derive(Debug)]
+pub(super) struct Made {
+    pub(super) node: NodeId,
+    pub(super) call: Call,
+    pub(super) began: Micros,
+    pub(super) end: Option<(Micros, Result<Outcome, CallError>)>,
 }
 
 #[derive(Debug, Default)]
@@ -35,11 +45,10 @@ pub(super) struct Callers {
     /// Whether calls are made within the node `current`, and not by its clerk on the network.
     is_within: bool,
     nodes: Vec<NodeId>,
-    last_call: CallId,
+    pub(super) made: BTreeMap<CallId, Made>,
     /// The calls in progress. Each is stored with the highest log index that any caller had seen acknowledged
     /// when the call began, which the linearizability check needs.
-    pub(super) open: BTreeMap<CallId, (Call, LogIndex)>,
-    results: BTreeMap<CallId, Result<Outcome, CallError>>,
+    pub(super) open: BTreeMap<CallId, LogIndex>,
     last_request: u64,
     /// The clerk requests that a node has received but not yet answered, each with its sender and attempt id.
     received: BTreeMap<RequestId, (Party, AttemptId)>,
@@ -73,11 +82,6 @@ impl Callers {
         network.push(Party::Node(node), clerk, Message::Reply(outcome.clone()), Route::Attempt(attempt, 0));
         true
     }
-
-    fn ticket<T>(&mut self, decode: fn(Outcome) -> Result<T, CallError>) -> Ticket<T> {
-        self.last_call += 1;
-        Ticket { id: self.last_call, decode }
-    }
 }
 
 /// Calls whose commands and replies are raw bytes. These methods work with any state machine.
@@ -95,7 +99,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Begins a call, but does not run the cluster. Any number of calls may be in progress.
     pub fn begin(&mut self, call: Call) -> Ticket<Outcome> {
-        self.begin_with(Ok(call), Ok)
+        Ticket { id: Ok(self.begin_call(call)), decode: Ok }
     }
 
     /// Runs the cluster until the call of `ticket` has ended, and returns its result.
@@ -105,13 +109,13 @@ impl<S: StateMachine> Cluster<S> {
     /// As for [`call`](Self::call).
     pub fn finish<T>(&mut self, ticket: Ticket<T>) -> Result<T, CallError> {
         self.run_until(|cluster| cluster.is_finished(&ticket));
-        let result = self.callers.results.remove(&ticket.id);
-        result.expect("the ticket is one of this cluster").and_then(ticket.decode)
+        let end = self.callers.made.get(&ticket.id?).and_then(|it| it.end.clone());
+        end.expect("the ticket is one of this cluster").1.and_then(ticket.decode)
     }
 
     /// Returns whether the call that `ticket` refers to has completed, successfully or not.
     pub fn is_finished<T>(&self, ticket: &Ticket<T>) -> bool {
-        !self.callers.open.contains_key(&ticket.id)
+        !ticket.id.as_ref().is_ok_and(|id| self.callers.open.contains_key(id))
     }
 
     /// Routes later calls through the clerk of node `id`. By default, calls use the clerk of node 1.
@@ -147,32 +151,23 @@ impl<S: StateMachine> Cluster<S> {
         self.flights().iter().position(|flight| matches!(flight.message, Message::Reply(Outcome::Reply(_))))
     }
 
-    fn begin_with<T>(
-        &mut self,
-        call: Result<Call, CallError>,
-        decode: fn(Outcome) -> Result<T, CallError>,
-    ) -> Ticket<T> {
-        let ticket = self.callers.ticket(decode);
-        match call {
-            Err(error) => _ = self.callers.results.insert(ticket.id, Err(error)),
-            Ok(call) => {
-                match &call {
-                    Call::Write(command) | Call::WriteUntilKnown(command) => self.history.note_write(command),
-                    Call::Other(request) => self.history.note_request(request),
-                    Call::Read(_) => {}
-                }
-                self.callers.open.insert(ticket.id, (call.clone(), self.history.acknowledged));
-                let clerk = self.callers.current.unwrap_or(NodeId(1));
-                if !self.callers.is_within {
-                    self.step_clerk(clerk, clerk::Event::Call { tag: ticket.id, call });
-                } else if self.is_up(clerk) {
-                    self.call_within(clerk, ticket.id, call);
-                } else {
-                    self.end_call(ticket.id, Err(CallError::Refused(Refused::Stopping)));
-                }
-            }
+    pub(super) fn begin_call(&mut self, call: Call) -> CallId {
+        match &call {
+            Call::Write(command) | Call::WriteUntilKnown(command) => self.checker.note_write(command),
+            Call::Other(request) => self.checker.note_request(request),
+            Call::Read(_) => {}
         }
-        ticket
+        let (id, node) = (self.callers.made.len() as CallId + 1, self.callers.current.unwrap_or(NodeId(1)));
+        self.callers.made.insert(id, Made { node, call: call.clone(), began: self.now, end: None });
+        self.callers.open.insert(id, self.checker.acknowledged);
+        if !self.callers.is_within {
+            self.step_clerk(node, clerk::Event::Call { tag: id, call });
+        } else if self.is_up(node) {
+            self.call_within(node, id, call);
+        } else {
+            self.end_call(id, Err(CallError::Refused(Refused::Stopping)));
+        }
+        id
     }
 
     pub(super) fn wake_clerk(&mut self, id: NodeId) {
@@ -204,25 +199,26 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(super) fn end_call(&mut self, id: CallId, result: Result<Outcome, CallError>) {
-        let (call, floor) = self.callers.open.remove(&id).expect("a clerk ends each call once");
-        match (&call, &result) {
+        let floor = self.callers.open.remove(&id).expect("a clerk ends each call once");
+        let made = self.callers.made.get_mut(&id).expect("an open call has been made");
+        match (&made.call, &result) {
             (Call::Write(command) | Call::WriteUntilKnown(command), Ok(Outcome::Reply(reply))) => {
-                self.history.check_write(command, reply, floor)
+                self.checker.check_write(command, reply, floor)
             }
             (Call::Write(command) | Call::WriteUntilKnown(command), Err(error)) if !error.may_have_run() => {
-                self.history.check_refused_write(command)
+                self.checker.check_refused_write(command)
             }
-            (Call::Read(query), Ok(Outcome::Reply(reply))) => self.history.check_read(query, reply, floor),
+            (Call::Read(query), Ok(Outcome::Reply(reply))) => self.checker.check_read(query, reply, floor),
             _ => {}
         }
-        self.callers.results.insert(id, result);
+        made.end = Some((self.now, result));
     }
 
     /// Delivers a message between a clerk and a node.
     pub(super) fn arrive_for_call(&mut self, flight: Flight) -> Vec<Effect> {
         let Route::Attempt(attempt, timeout) = flight.route else { return Vec::new() };
         match (flight.from, flight.to, flight.message) {
-            (clerk, Party::Node(node), Message::Request(request)) if self.is_up(node) => {
+            (clerk, Party::Node(node), Message::Request(request)) if self.has(node) && self.is_up(node) => {
                 self.callers.last_request += 1;
                 let id = RequestId { connection: FIRST_CONNECTION + self.callers.last_request, number: 1 };
                 self.callers.received.insert(id, (clerk, attempt));
@@ -270,11 +266,16 @@ impl<S: TypedMachine> Cluster<S> {
             needed if needed > S::LEVEL => Err(CallError::NotUpgraded { needed, cluster: S::LEVEL }),
             _ => typed::encode_checked(&command).map(Call::Write),
         };
-        self.begin_with(call, typed::decode_reply)
+        self.begin_typed(call)
     }
 
     /// Begins a [`read`](Self::read), but does not run the cluster.
     pub fn begin_read(&mut self, query: S::Query) -> Ticket<S::Reply> {
-        self.begin_with(typed::encode_checked(&query).map(Call::Read), typed::decode_reply)
+        self.begin_typed(typed::encode_checked(&query).map(Call::Read))
+    }
+
+    fn begin_typed(&mut self, call: Result<Call, CallError>) -> Ticket<S::Reply> {
+        self.checker.is_typed = true;
+        Ticket { id: call.map(|it| self.begin_call(it)), decode: typed::decode_reply }
     }
 }

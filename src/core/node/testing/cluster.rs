@@ -5,6 +5,8 @@
 //! `cluster/driver.rs`).
 
 mod driver;
+#[cfg(feature = "testing")]
+mod hosts;
 mod steps;
 
 use alloc::boxed::Box;
@@ -16,7 +18,7 @@ use core::fmt;
 
 use self::driver::Input;
 use super::calls::{CallId, Callers};
-use super::history::History;
+use super::checker::Checker;
 use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
 use crate::node::embedded::{self, Embedded};
@@ -28,8 +30,10 @@ use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskOp};
 use crate::time::{Micros, Millis, Now};
 
-/// The wall-clock time at the start of a test, in Unix milliseconds: 2024-01-01.
-const WALL: Millis = 1_704_067_200_000;
+/// Returns the wall-clock time at the simulated time `now`, in Unix milliseconds. A test begins on 2024-01-01.
+pub(super) const fn wall(now: Micros) -> Millis {
+    1_704_067_200_000 + now / 1000
+}
 
 /// The simulated time after which [`Cluster::run_until`] gives up: one minute.
 const PATIENCE: Micros = 60_000_000;
@@ -89,12 +93,14 @@ pub struct Cluster<S: StateMachine> {
     /// The number of starts of all nodes, which gives each process its own session.
     starts: u64,
     pub(super) callers: Callers,
-    pub(super) history: History,
+    pub(super) checker: Checker,
     /// The number of bytes that trial snapshots may still take, which keeps them cheap for a large state. `None`
     /// until the test makes a typed call.
     pub(super) trial_bytes: Option<i64>,
     options: Options,
     start: Start<Recorded<S>>,
+    /// Is told which node runs next. A scenario selects that node's build by it.
+    enter: fn(NodeId),
 }
 
 impl<S: StateMachine> fmt::Debug for Cluster<S> {
@@ -142,7 +148,7 @@ impl<S: StateMachine> Cluster<S> {
     /// Like [`with`](Self::with), but the nodes have the given `options`. With [`Options::embedded`], they behave as
     /// under the drivers. The cluster neither runs tasks nor asks for chunks, so it turns those two options off.
     pub fn with_options(size: u64, options: Options, configure: impl FnMut(&mut Config)) -> Self {
-        Self::started_by(Box::new(Node::new), size, options, configure)
+        Self::started_by(Box::new(Node::new), drop, size, options, configure)
     }
 
     /// Like [`with`](Self::with), but for a state [on disk](Durable). `open` is called at each start of a node. It
@@ -163,11 +169,12 @@ impl<S: StateMachine> Cluster<S> {
             let state = Recorded::new(open(config.raft.id));
             Node::open(config, state, now, out)
         };
-        Self::started_by(Box::new(start), size, Options::default().keep_alive(true), configure)
+        Self::started_by(Box::new(start), drop, size, Options::default().keep_alive(true), configure)
     }
 
-    fn started_by(
+    pub(super) fn started_by(
         start: Start<Recorded<S>>,
+        enter: fn(NodeId),
         size: u64,
         options: Options,
         mut configure: impl FnMut(&mut Config),
@@ -181,10 +188,11 @@ impl<S: StateMachine> Cluster<S> {
             notices: VecDeque::new(),
             starts: 0,
             callers: Callers::default(),
-            history: History::default(),
+            checker: Checker::default(),
             trial_bytes: None,
             options,
             start,
+            enter,
         };
         for &id in founders.keys() {
             let mut config = Config::new(id, founders.clone(), disk(id), 1);
@@ -253,12 +261,22 @@ impl<S: StateMachine> Cluster<S> {
         self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"))
     }
 
+    pub(super) fn has(&self, id: NodeId) -> bool {
+        self.machines.contains_key(&id)
+    }
+
+    pub(super) fn assert_none_has_halted(&self) {
+        if let Some((id, fault)) = self.machines.iter().find_map(|(id, it)| Some((id, it.fault.as_ref()?))) {
+            self.checker.fail(format!("halt: node {id} has halted: {fault}"));
+        }
+    }
+
     pub(super) fn running(&self) -> impl Iterator<Item = &Node<Recorded<S>>> {
         self.machines.values().filter_map(|machine| Some(machine.process.as_ref()?.embedded.node()))
     }
 
     fn clock(&self) -> Now {
-        Now::new(self.now, WALL + self.now / 1000)
+        Now::new(self.now, wall(self.now))
     }
 }
 
@@ -370,6 +388,7 @@ impl<S: StateMachine> Cluster<S> {
             return;
         }
         self.starts += 1;
+        (self.enter)(id);
         let (now, node) = (self.clock(), self.machine(id).config.clone());
         let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
         (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));

@@ -1,23 +1,16 @@
 //! Turns arbitrary bytes into calls and faults, so that a fuzzer can steer a whole cluster.
 
+use alloc::format;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::Cluster;
+use super::checker::Played;
+use super::moves::{Move, UNIT};
+use super::observation::{CAUSES, Observer};
 use crate::clerk::Call;
-use crate::node::{Event, Node};
-use crate::raft::NodeId;
-use crate::replica::{Context, Replica, Request, StateMachine};
-use crate::time::Micros;
+use crate::node::Node;
+use crate::replica::{Context, Replica, StateMachine};
 use crate::typed::{self, TypedMachine};
-
-/// The maximum number of concurrent calls. A higher limit would only slow the fuzzer down.
-const MAX_OPEN: usize = 32;
-
-/// The unit of the fuzzer's delays and waits: 50 ms. The longest delay, 16 units, spans several election
-/// timeouts.
-const UNIT: Micros = 50_000;
 
 impl<S: StateMachine> Cluster<S> {
     /// Runs one fuzz input. Each byte of `moves` begins one of `calls`, lets the cluster run, or injects a
@@ -32,87 +25,74 @@ impl<S: StateMachine> Cluster<S> {
     /// # Panics
     ///
     /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover. All
-    /// nodes must be members of the cluster, because a removed node halts.
+    /// nodes must be members of the cluster, because a removed node halts. The message lists the moves.
     pub fn play_calls(&mut self, moves: &[u8], calls: &[Call]) {
+        self.play_with(moves, calls, Observer::raw());
+    }
+
+    fn play_with(&mut self, moves: &[u8], calls: &[Call], mut observer: Observer) {
         let ids: Vec<_> = self.ids().collect();
         let mut moves = moves.iter().copied();
         while let Some(byte) = moves.next() {
             let argument = usize::from(byte >> 4);
             let node = ids[argument % ids.len()];
-            let flight = argument.checked_rem(self.flights().len());
-            match (byte % 16, flight) {
+            let next = match (byte % 16, argument.checked_rem(self.flights().len())) {
                 (0..=2, _) => {
                     let position = usize::from(moves.next().unwrap_or(0)).checked_rem(calls.len());
-                    self.begin_unless_busy(node, position.map(|it| calls[it].clone()));
+                    if let Some(call) = position.filter(|_| !self.is_busy()).map(|it| &calls[it]) {
+                        self.checker.played.push(Played::Call(node, call.clone()));
+                        self.via(node).begin(call.clone());
+                    }
+                    continue;
                 }
-                (3, Some(position)) => _ = self.deliver(position),
-                (4, Some(position)) => self.lose(position),
-                (5, Some(position)) => self.delay(position, 16 * UNIT),
-                (6, _) => self.lose_a_reply_soon(),
-                (7, _) if self.is_up(node) => self.crash_torn(node, byte.into()),
-                (7, _) => self.start(node),
-                (8, _) if argument < 8 => self.isolate(node),
-                (8, _) => self.cut(node, ids[(argument + 1) % ids.len()]),
-                (9, _) => self.end_faults(),
-                (10, _) if argument < 12 => _ = self.step(node, Event::TakeSnapshot),
-                (10, _) => self.begin_unless_busy(node, Some(Call::Other(Request::Transfer(None)))),
-                (11, _) => self.stall_disk(node, argument < 8),
-                (12, _) => self.run_for((argument as u64 + 1) * UNIT),
-                _ => (0..=argument).for_each(|_| self.advance(self.now + UNIT)),
-            }
-            self.assert_none_has_halted();
+                (3, Some(position)) => Move::Deliver(position),
+                (4, Some(position)) => Move::Lose(position),
+                (5, Some(position)) => Move::Delay(position),
+                (6, _) => Move::LoseReply,
+                (7, _) if self.is_up(node) => Move::Crash(node, byte.into()),
+                (7, _) => Move::Start(node),
+                (8, _) if argument < 8 => Move::Isolate(node),
+                (8, _) => Move::Cut(node, ids[(argument + 1) % ids.len()]),
+                (9, _) => Move::Heal,
+                (10, _) if argument < 12 => Move::Snapshot(node),
+                (10, _) => Move::Transfer(node),
+                (11, _) if argument < 8 => Move::Stall(node),
+                (11, _) => Move::Resume(node),
+                (12, _) => Move::Wait((argument as u64 + 1) * UNIT / 1000),
+                _ => Move::Steps(argument + 1),
+            };
+            self.play_move(next);
         }
-        self.recover(calls);
+        let query = |call: &Call| if let Call::Read(it) = call { Some(it.clone()) } else { None };
+        observer.queries = calls.iter().filter_map(query).collect();
+        self.recover(calls, &observer);
     }
 
-    fn begin_unless_busy(&mut self, node: NodeId, call: Option<Call>) {
-        if let Some(call) = call.filter(|_| self.callers.open.len() < MAX_OPEN) {
-            self.via(node).begin(call);
-        }
+    fn play_move(&mut self, next: Move) {
+        self.checker.played.push(Played::Move(next));
+        self.make(next);
+        self.assert_none_has_halted();
     }
 
-    /// Runs up to 64 steps until a reply to a clerk is in flight, and drops that reply. Lost replies are what
-    /// tests exactly-once execution, and dropping a random message would rarely hit a reply.
-    fn lose_a_reply_soon(&mut self) {
-        for _ in 0..64 {
-            if let Some(position) = self.next_reply() {
-                return self.lose(position);
-            }
-            self.advance(self.now);
-        }
-    }
-
-    fn end_faults(&mut self) {
-        self.heal();
-        for id in self.ids() {
-            self.stall_disk(id, false);
-            self.start(id);
-        }
-    }
-
-    fn assert_none_has_halted(&self) {
-        for id in self.ids() {
-            assert!(self.fault(id).is_none(), "node {id} has halted:\n{self:?}");
-        }
-    }
-
-    fn recover(&mut self, calls: &[Call]) {
-        self.end_faults();
+    fn recover(&mut self, calls: &[Call], observer: &Observer) {
+        self.play_move(Move::Heal);
         self.run_until(|cluster| cluster.callers.open.is_empty());
         // Compare the states before the final calls as well as after them, because those calls could overwrite
         // a value on which the nodes differ.
-        self.compare_states(calls);
+        self.compare_states(observer);
         for call in calls.iter().filter(|call| matches!(call, Call::Write(_) | Call::Read(_))) {
             let result = self.call(call.clone());
             self.assert_none_has_halted();
-            assert!(result.is_ok(), "liveness: without faults, {call:?} fails with {result:?}:\n{self:?}");
+            if let Err(error) = result {
+                let call = self.checker.show_call(call);
+                self.checker.fail(format!("liveness: without faults, {call} fails: {error}\n{self:?}"));
+            }
         }
-        self.compare_states(calls);
+        self.compare_states(observer);
     }
 
-    /// Waits until all nodes have applied the whole log, then asserts that they have equal digests and give
-    /// equal answers to the queries in `calls`.
-    fn compare_states(&mut self, calls: &[Call]) {
+    /// Waits until all nodes have applied the whole log, and compares their states.
+    fn compare_states(&mut self, observer: &Observer) {
         self.run_until(|cluster| {
             cluster.assert_none_has_halted();
             let last = cluster.leader().and_then(|id| Some(cluster.node(id).replica()?.raft().last_id()));
@@ -125,31 +105,27 @@ impl<S: StateMachine> Cluster<S> {
         // depend on the time.
         let latest = replicas.iter().map(|it| it.context()).max_by_key(|it| it.now_ms).expect("a node leads");
         let context = Context::at(latest.index, latest.now_ms);
-        let queries = calls.iter().filter_map(|call| if let Call::Read(it) = call { Some(it) } else { None });
-        for pair in replicas.windows(2) {
-            assert_eq!(
-                pair[0].digest(),
-                pair[1].digest(),
-                "determinism: two nodes end with different digests"
-            );
-            for query in queries.clone() {
-                let [one, other] = [pair[0], pair[1]].map(|replica| {
-                    let mut reply = Vec::new();
-                    S::query(replica.state(), context, query, &mut reply);
-                    Bytes::from(reply)
-                });
-                assert_eq!(
-                    one, other,
-                    "determinism: two nodes have applied the same log, and answer {query:?} differently. Does the \
-                     state machine leave something out of its snapshot?"
-                );
+        let observe = |id| {
+            let unfit = |why| self.checker.fail(format!("snapshot: node {id} cannot save its state: {why}"));
+            (id, observer.observe(self.state(id), context).unwrap_or_else(unfit))
+        };
+        let mut observations = self.ids().map(observe);
+        let (one, expected) = observations.next().expect("a node leads");
+        for ((other, found), replica) in observations.zip(&replicas[1..]) {
+            let digests =
+                (replica.digest() != replicas[0].digest()).then(|| "they have different digests".into());
+            if let Some(difference) = observer.difference(&expected, &found).or(digests) {
+                self.checker.fail(format!(
+                    "determinism: nodes {one} and {other} have applied the same log, but {difference}. {CAUSES}"
+                ));
             }
         }
     }
 }
 
 impl<S: TypedMachine> Cluster<S> {
-    /// Like [`play_calls`](Self::play_calls), but with typed commands and queries.
+    /// Like [`play_calls`](Self::play_calls), but with typed commands and queries. The states of a
+    /// [`Model`](crate::Model) are also compared field by field. A `Scenario` checks more, and shrinks a failure.
     ///
     /// ```text
     /// fuzz_target!(|moves: &[u8]| {
@@ -166,6 +142,7 @@ impl<S: TypedMachine> Cluster<S> {
         let writes = commands.iter().map(|command| typed::encode_checked(command).map(Call::Write));
         let reads = queries.iter().map(|query| typed::encode_checked(query).map(Call::Read));
         let calls: Result<Vec<_>, _> = writes.chain(reads).collect();
-        self.play_calls(moves, &calls.unwrap_or_else(|error| panic!("{error}")));
+        self.checker.is_typed = true;
+        self.play_with(moves, &calls.unwrap_or_else(|error| panic!("{error}")), Observer::typed::<S>());
     }
 }

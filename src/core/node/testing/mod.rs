@@ -14,6 +14,9 @@
 //! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver) and [`sync`](Cluster::sync) step
 //!   one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
 //!
+//! With the feature `testing`, a `Scenario` chooses the calls and faults itself, checks your invariant after every
+//! command, and shrinks a failure to a few moves.
+//!
 //! This example follows one write, step by step:
 //!
 //! ```
@@ -52,19 +55,30 @@
 //! | `effect` | actions and messages in a form that can be compared |
 //! | `calls` | the clerks, and the methods that make calls through them |
 //! | `recorded` | records the commands and queries that each state machine runs |
-//! | `history` | checks those records against the replies that the callers received |
-//! | `fuzz` | turns a fuzzer's bytes into calls and faults |
+//! | `history` | decodes calls and replies for the test |
+//! | `checker` | checks the records against the replies that the callers received |
+//! | `observation`, `difference` | compare two states, and name the field that differs |
+//! | `notation` | writes values as text |
+//! | `moves`, `fuzz` | the faults of a run; turns a fuzzer's bytes into calls and faults |
+//! | `scenario/` | searches for a run that breaks the user's state, and shrinks it |
 //! | `conformance` | checks a state on disk against its contract, without a cluster |
 //! | `tests` | tests of the test cluster itself |
 
 mod calls;
+mod checker;
 mod cluster;
 mod conformance;
+mod difference;
 mod effect;
 mod fuzz;
 mod history;
+mod moves;
 mod network;
+mod notation;
+mod observation;
 mod recorded;
+#[cfg(feature = "testing")]
+mod scenario;
 #[cfg(test)]
 mod tests;
 
@@ -72,5 +86,8 @@ pub use calls::Ticket;
 pub use cluster::Cluster;
 pub use conformance::{check_database, check_durable};
 pub use effect::{Effect, Message};
+pub use history::{Applied, Called, History};
 pub use network::{Flight, Party};
 pub use recorded::{Recorded, RecordedRestorer};
+#[cfg(feature = "testing")]
+pub use scenario::{Failure, Scenario};

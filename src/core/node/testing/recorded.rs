@@ -25,7 +25,7 @@ pub(super) enum Record {
     /// An applied command. `reply` is `None` if the node did not ask for a complete reply, in which case the
     /// state machine may not have produced it.
     Command {
-        index: LogIndex,
+        context: Context,
         command: Bytes,
         reply: Option<Bytes>,
     },
@@ -55,7 +55,7 @@ impl<S> Recorded<S> {
 
     fn record_command(&mut self, context: Context, command: &[u8], reply: Option<&[u8]>) {
         let (command, reply) = (Bytes::copy_from_slice(command), reply.map(Bytes::copy_from_slice));
-        self.records.get_mut().push(Record::Command { index: context.index, command, reply });
+        self.records.get_mut().push(Record::Command { context, command, reply });
     }
 
     fn record_query(&self, context: Context, query: &[u8], reply: &[u8]) {
@@ -177,6 +177,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
     }
 
     forward! { static
+        feature_level() -> u64;
         prolongs(command: &[u8]) -> bool;
         words(command: &[u8]) -> Vec<Bytes>;
         is_script(command: &[u8]) -> bool;

@@ -119,8 +119,8 @@ impl<S: StateMachine> Cluster<S> {
             }
             Action::Note(text) | Action::Warn(text) => machine.notes.push(text),
             Action::Ended(end) => {
-                if let Err(fault) = &end {
-                    assert!(fault.exit_code() != Fault::BROKEN, "Raft invariant: node {id}: {fault}");
+                if let Some(fault) = end.as_ref().err().filter(|it| it.exit_code() == Fault::BROKEN) {
+                    self.checker.fail(format_args!("Raft invariant: node {id}: {fault}"));
                 }
                 machine.fault = end.clone().err();
                 self.end_process(id);

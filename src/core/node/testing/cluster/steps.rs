@@ -1,6 +1,7 @@
 //! Steps the nodes of a test cluster, one at a time or all together, and checks each step.
 
-use alloc::string::{String, ToString};
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -9,9 +10,10 @@ use crate::clerk::Call;
 use crate::node::Event;
 use crate::node::testing::calls::CallId;
 use crate::node::testing::network::Route;
+use crate::node::testing::observation::save;
 use crate::node::testing::{Effect, Flight, Message, Party, Recorded};
 use crate::raft::NodeId;
-use crate::replica::{StateMachine, View};
+use crate::replica::StateMachine;
 use crate::time::Micros;
 
 /// The simulated time that one message delivery or one fsync takes, in microseconds.
@@ -27,10 +29,7 @@ fn try_snapshot<S: StateMachine>(state: &S, allowance: &mut i64) -> Option<Strin
     if *allowance <= 0 {
         return None;
     }
-    let (mut view, mut bytes) = (state.view(), Vec::new());
-    while view.read(64 << 10, &mut bytes) {}
-    *allowance -= bytes.len() as i64;
-    view.take_error().map(|error| error.to_string())
+    save(state).map(|bytes| *allowance -= bytes.len() as i64).err()
 }
 
 /// Methods that step one node. Each returns the node's actions, or an empty list if the node is down.
@@ -40,7 +39,7 @@ impl<S: StateMachine> Cluster<S> {
     /// them.
     pub fn step(&mut self, id: NodeId, event: Event<Recorded<S>>) -> Vec<Effect> {
         if let Event::Request { request, .. } = &event {
-            self.history.note_request(request);
+            self.checker.note_request(request);
         }
         self.step_events(id, [event].into())
     }
@@ -71,6 +70,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Completes the log writes and disk jobs that a node has asked for so far.
     pub fn sync(&mut self, id: NodeId) -> Vec<Effect> {
+        (self.enter)(id);
         let Machine { disk, process: Some(process), .. } = self.machine_mut(id) else { return Vec::new() };
         let written = mem::take(&mut process.batches).into_iter();
         let mut events: Vec<_> = written
@@ -111,6 +111,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     fn step_and_check(&mut self, id: NodeId, input: Input<S>) -> Vec<Effect> {
+        (self.enter)(id);
         let now = self.clock();
         let machine = self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"));
         let Some(process) = &mut machine.process else { return Vec::new() };
@@ -118,15 +119,15 @@ impl<S: StateMachine> Cluster<S> {
         let actions = process.embedded.step(now);
         let (node, applied) = (process.embedded.node(), &mut process.applied);
         if node.leads() {
-            self.history.note_leader(id, node.term);
+            self.checker.note_leader(id, node.term);
         }
         if let Some(replica) = node.replica() {
             if let Err(fault) = replica.raft().check_invariants() {
-                panic!("Raft invariant: node {id}: {fault}");
+                self.checker.fail(format!("Raft invariant: node {id}: {fault}"));
             }
             let before = *applied;
             for record in replica.state().take_records() {
-                self.history.check(id, applied, record);
+                self.checker.check(id, applied, record);
             }
             let is_changed = *applied != before && node.leads() && !node.has_database();
             let trial = self
@@ -135,9 +136,9 @@ impl<S: StateMachine> Cluster<S> {
                 .filter(|_| is_changed)
                 .and_then(|it| try_snapshot(replica.state(), it));
             if let Some(why) = trial.or_else(|| node.disk.view_error.clone()) {
-                panic!(
+                self.checker.fail(format!(
                     "snapshot: node {id} cannot save its state after the command at index {applied}: {why}"
-                );
+                ));
             }
         }
         self.perform(id, actions)
@@ -180,7 +181,9 @@ impl<S: StateMachine> Cluster<S> {
     pub fn run_until(&mut self, mut is_reached: impl FnMut(&Self) -> bool) {
         let end = self.now.saturating_add(PATIENCE);
         while !is_reached(self) {
-            assert!(self.now < end, "it has not happened within a minute:\n{self:?}");
+            if self.now >= end {
+                self.checker.fail(format!("liveness: it has not happened within a minute:\n{self:?}"));
+            }
             self.advance(end);
         }
     }

@@ -1,0 +1,176 @@
+//! Finds the first place at which two serialized values differ, and accepts maps and sets in any order.
+//!
+//! CBOR writes a `HashSet` and a `Vec` alike, but only the order of the `Vec` matters. So if two arrays differ in their
+//! order alone, the user's type is asked: one element is doubled, and the value is deserialized and serialized again. A
+//! set drops the duplicate, while a list keeps it and a tuple refuses it.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cell::RefCell;
+
+use ciborium::Value;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::notation::{Text, brief, encode, name};
+
+/// Compares the values of one Rust type.
+pub(super) struct Comparer {
+    /// Deserializes a value as that type, and serializes it again.
+    round_trip: fn(Value) -> Option<Value>,
+    /// Whether the array at a path is a set, for the paths that have been tried.
+    sets: RefCell<BTreeMap<String, bool>>,
+}
+
+impl Comparer {
+    pub(super) const fn new(round_trip: fn(Value) -> Option<Value>) -> Self {
+        Self { round_trip, sets: RefCell::new(BTreeMap::new()) }
+    }
+
+    /// Returns the first difference, such as "`state.total` is 3 and 4" if `root` is "state".
+    pub(super) fn difference(&self, root: &str, one: &Value, other: &Value) -> Option<String> {
+        let mut walk = Walk { comparer: self, root: one, path: Vec::new() };
+        walk.compare(one, other).map(|it| format!("`{root}{it}"))
+    }
+}
+
+/// Returns a hash that ignores the order of all maps and arrays.
+fn fingerprint(value: &Value) -> u64 {
+    let mix = |kind, hash: u64| xxh3_64_with_seed(&hash.to_le_bytes(), kind);
+    match value {
+        Value::Array(items) => mix(1, items.iter().map(fingerprint).fold(0, u64::wrapping_add)),
+        Value::Map(pairs) => {
+            pairs.iter().map(|(key, it)| mix(fingerprint(key), fingerprint(it))).fold(2, u64::wrapping_add)
+        }
+        Value::Tag(tag, it) => mix(*tag, fingerprint(it)),
+        scalar => xxh3_64_with_seed(&encode(scalar), 0),
+    }
+}
+
+struct Walk<'a> {
+    comparer: &'a Comparer,
+    root: &'a Value,
+    /// The way from the root to the current value. Each step has a position, and within a map also its key.
+    path: Vec<(usize, Option<&'a Value>)>,
+}
+
+impl<'a> Walk<'a> {
+    fn compare(&mut self, one: &'a Value, other: &Value) -> Option<String> {
+        match (one, other) {
+            _ if one == other => None,
+            (Value::Map(ones), Value::Map(others)) => self.compare_maps(ones, others),
+            (Value::Array(ones), Value::Array(others)) if ones.len() == others.len() => {
+                let mut pairs = ones.iter().zip(others).enumerate();
+                let first = pairs.find_map(|(at, (one, other))| self.descend((at, None), one, other))?;
+                if self.is_set() {
+                    (!self.are_equal_sets(ones, others)).then(|| self.describe(Some(one), Some(other)))
+                } else {
+                    Some(first)
+                }
+            }
+            // A NaN is not equal to itself.
+            _ if fingerprint(one) == fingerprint(other) => None,
+            _ => Some(self.describe(Some(one), Some(other))),
+        }
+    }
+
+    fn descend(&mut self, step: (usize, Option<&'a Value>), one: &'a Value, other: &Value) -> Option<String> {
+        self.path.push(step);
+        let difference = self.compare(one, other);
+        self.path.pop();
+        difference
+    }
+
+    fn compare_maps(&mut self, ones: &'a [(Value, Value)], others: &[(Value, Value)]) -> Option<String> {
+        let mut others: BTreeMap<_, _> = others.iter().map(|pair| (encode(&pair.0), pair)).collect();
+        for (at, (key, one)) in ones.iter().enumerate() {
+            let Some((_, other)) = others.remove(&encode(key)) else {
+                return Some(describe(&(self.place() + &field(key)), Some(one), None));
+            };
+            if let Some(difference) = self.descend((at, Some(key)), one, other) {
+                return Some(difference);
+            }
+        }
+        others
+            .into_values()
+            .next()
+            .map(|(key, other)| describe(&(self.place() + &field(key)), None, Some(other)))
+    }
+
+    fn are_equal_sets(&mut self, ones: &'a [Value], others: &[Value]) -> bool {
+        let mut candidates = BTreeMap::<u64, Vec<&Value>>::new();
+        others.iter().for_each(|it| candidates.entry(fingerprint(it)).or_default().push(it));
+        ones.iter().enumerate().all(|(at, one)| {
+            let alike = candidates.entry(fingerprint(one)).or_default();
+            let found = alike.iter().position(|other| self.descend((at, None), one, other).is_none());
+            found.map(|at| alike.swap_remove(at)).is_some()
+        })
+    }
+
+    /// Returns whether the current value, an array with at least one element, is a set.
+    fn is_set(&self) -> bool {
+        *self.comparer.sets.borrow_mut().entry(self.place()).or_insert_with(|| {
+            let mut root = self.root.clone();
+            let array = self.path.iter().fold(&mut root, |value, (at, _)| match value {
+                Value::Array(items) => &mut items[*at],
+                Value::Map(pairs) => &mut pairs[*at].1,
+                other => other,
+            });
+            array.as_array_mut().into_iter().for_each(|items| items.push(items[0].clone()));
+            (self.comparer.round_trip)(root).is_some_and(|it| fingerprint(&it) == fingerprint(self.root))
+        })
+    }
+
+    fn place(&self) -> String {
+        self.path.iter().map(|(at, key)| key.map_or_else(|| format!("[{at}]"), field)).collect()
+    }
+
+    fn describe(&self, one: Option<&Value>, other: Option<&Value>) -> String {
+        describe(&self.place(), one, other)
+    }
+}
+
+fn field(key: &Value) -> String {
+    name(key).map_or_else(|| format!("[{}]", Text(key)), |name| format!(".{name}"))
+}
+
+fn describe(place: &str, one: Option<&Value>, other: Option<&Value>) -> String {
+    let [one, other] = [one, other].map(|it| it.map_or_else(|| "missing".into(), |it| brief(Text(it))));
+    format!("{place}` is {one} and {other}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use ciborium::cbor;
+
+    use super::*;
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Graph {
+        edges: BTreeSet<(u8, u8)>,
+        queues: BTreeMap<u8, Vec<u8>>,
+    }
+
+    fn difference(edges: [(u8, u8); 3], queues: Value) -> Option<String> {
+        let comparer = Comparer::new(|it| Value::serialized(&it.deserialized::<Graph>().ok()?).ok());
+        let one = cbor!({ "edges" => [[1, 2], [2, 1], [3, 4]], "queues" => { 1 => [5, 6], 2 => [] } });
+        comparer.difference("state", &one.unwrap(), &cbor!({ "edges" => edges, "queues" => queues }).unwrap())
+    }
+
+    #[test]
+    fn order_matters_in_lists_and_tuples_but_not_in_sets_and_maps() {
+        let (edges, queues) = ([(2, 1), (3, 4), (1, 2)], cbor!({ 2 => [], 1 => [5, 6] }).unwrap());
+        assert_eq!(difference(edges, queues.clone()), None);
+        assert!(difference([(2, 1), (4, 3), (1, 2)], queues).unwrap().starts_with("`state.edges` is"));
+        for (queues, expected) in [
+            (cbor!({ 1 => [6, 5], 2 => [] }), "`state.queues[1][0]` is 5 and 6"),
+            (cbor!({ 1 => [5, 6] }), "`state.queues[2]` is [] and missing"),
+            (cbor!({ 1 => [5, 6], 2 => [], 3 => [7] }), "`state.queues[3]` is missing and [7]"),
+        ] {
+            assert_eq!(difference(edges, queues.unwrap()).unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! One version of the user's program, with its types erased.
+//!
+//! A node is generic over its state, and takes long to compile. Behind a trait object, all scenarios share one
+//! compiled node, and one cluster can run two versions of the state.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::any::Any;
+use core::fmt::Debug;
+
+use bytes::Bytes;
+
+use crate::node::testing::observation::{self, Observation, Observer};
+use crate::replica::{Context, Durable, StateMachine};
+use crate::rng::Rng;
+use crate::time::Millis;
+use crate::typed::{self, TypedMachine};
+
+/// The methods of `StateMachine` that a typed state can implement.
+pub(super) trait State: Any + Send + Debug {
+    fn run_command(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>);
+    fn run_expiry(&mut self, context: Context, most: usize);
+    fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
+    fn raise(&mut self, level: u64);
+    fn deadline(&self) -> Option<Millis>;
+    fn save(&self) -> Result<Vec<u8>, String>;
+    fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String>;
+}
+
+impl<S: StateMachine + Debug> State for S {
+    fn run_command(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        assert!(self.try_apply(context, command, out), "this build does not understand the command");
+    }
+
+    fn run_expiry(&mut self, context: Context, most: usize) {
+        self.expire(context, most);
+    }
+
+    fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
+        self.query(context, query, out);
+    }
+
+    fn raise(&mut self, level: u64) {
+        self.raised(level);
+    }
+
+    fn deadline(&self) -> Option<Millis> {
+        self.next_deadline()
+    }
+
+    fn save(&self) -> Result<Vec<u8>, String> {
+        observation::save(self)
+    }
+
+    fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String> {
+        observer.observe(self, context)
+    }
+}
+
+pub(super) fn downcast<S: 'static>(state: &dyn State) -> &S {
+    (state as &dyn Any).downcast_ref().expect("a state has the type of its build")
+}
+
+pub(super) type Invariant = Box<dyn Fn(&dyn State, Context)>;
+pub(super) type Generator = Box<dyn Fn(&mut Rng, &dyn State) -> Bytes>;
+type Open = Box<dyn Fn(&dyn Any) -> Box<dyn State>>;
+type Load = fn(&[u8]) -> Result<Box<dyn State>, String>;
+
+/// A source of commands.
+pub(super) enum Supply {
+    List(Vec<Bytes>),
+    Generator(Generator),
+    /// Returns the command that random bytes stand for, if any.
+    Arbitrary(fn(&[u8]) -> Option<Bytes>),
+}
+
+/// What a state on disk needs in addition.
+pub(super) struct Storage {
+    pub(super) create: Box<dyn Fn() -> Box<dyn Any>>,
+    pub(super) open: Open,
+    pub(super) durable: fn(&dyn State) -> &dyn Durable,
+    pub(super) durable_mut: fn(&mut dyn State) -> &mut dyn Durable,
+}
+
+pub(super) struct Build {
+    pub(super) level: u64,
+    pub(super) empty: fn(u128) -> Box<dyn State>,
+    pub(super) load: Load,
+    /// Returns the feature level of a command, or why this build cannot decode it.
+    pub(super) level_of: fn(&[u8]) -> Result<u64, String>,
+    pub(super) check_query: fn(&[u8]) -> Result<(), String>,
+    pub(super) observer: Observer,
+    pub(super) storage: Option<Storage>,
+    pub(super) setup: Vec<Bytes>,
+    pub(super) supplies: Vec<Supply>,
+    pub(super) invariants: Vec<Invariant>,
+}
+
+impl Build {
+    pub(super) fn of<S: TypedMachine + Debug>() -> Self {
+        Self {
+            level: S::LEVEL,
+            empty: |seed| Box::new(S::empty(seed)),
+            load: |snapshot| Ok(Box::new(observation::load::<S>(snapshot)?)),
+            level_of: |command| typed::decode_checked(command).map(|it| S::level(&it)),
+            check_query: |query| typed::decode_checked::<S::Query>(query).map(drop),
+            observer: Observer::typed::<S>(),
+            storage: None,
+            setup: Vec::new(),
+            supplies: Vec::new(),
+            invariants: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The only part of the test kit that needs an operating system: it catches panics, finds the current run through a
+//! thread-local variable, and lets real time pass. No result depends on a clock unless the user's state reads one.
+
+use alloc::boxed::Box;
+use alloc::rc::Rc;
+use alloc::string::{String, ToString};
+use core::cell::RefCell;
+use core::time::Duration;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
+
+use super::referee::Referee;
+use crate::time::Millis;
+
+std::thread_local! {
+    /// A node creates its states through functions without arguments, so they cannot be handed their referee.
+    static REFEREE: RefCell<Option<Rc<Referee>>> = const { RefCell::new(None) };
+    static LOCATION: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+pub(super) struct Panic {
+    pub(super) message: String,
+    /// The file, line and column. Empty if the test has replaced the panic hook since the first run.
+    pub(super) location: String,
+}
+
+pub(super) fn referee() -> Rc<Referee> {
+    REFEREE.with_borrow(Clone::clone).expect("a scenario runs on this thread")
+}
+
+/// Calls `run` under `referee`, and catches its panic.
+///
+/// The panic does not reach the previous hook, which would print each attempt of the shrinker or, under libFuzzer,
+/// abort the process. Panics outside a run are passed on.
+pub(super) fn catch(referee: &Rc<Referee>, run: impl FnOnce()) -> Result<(), Panic> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |info| match REFEREE.try_with(|it| it.borrow().is_some()) {
+            Ok(true) if cfg!(panic = "unwind") => {
+                LOCATION.set(info.location().map(ToString::to_string).unwrap_or_default());
+            }
+            _ => previous(info),
+        }));
+    });
+    let outer = REFEREE.replace(Some(Rc::clone(referee)));
+    let result = panic::catch_unwind(AssertUnwindSafe(run));
+    REFEREE.set(outer);
+    result.map_err(|payload| {
+        let text = payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
+        Panic { message: text.unwrap_or("a panic without a message").into(), location: LOCATION.take() }
+    })
+}
+
+pub(super) fn sleep(time: Millis) {
+    std::thread::sleep(Duration::from_millis(time));
+}
+
+/// Calls code of the user outside a run, and returns `None` if it panics.
+pub(super) fn quietly<T>(call: impl FnOnce() -> T) -> Option<T> {
+    let mut result = None;
+    catch(&Rc::default(), || result = Some(call())).ok().and(result)
+}

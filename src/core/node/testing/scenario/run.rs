@@ -1,0 +1,300 @@
+//! One run of a scenario: makes the moves on a test cluster, and ends with a calm cluster of the newest build.
+
+use alloc::boxed::Box;
+use alloc::rc::Rc;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::build::{Build, State};
+use super::clock::START;
+use super::host;
+use super::referee::Referee;
+use super::script::Line;
+use super::subject::Subject;
+use crate::clerk::{Call, CallError};
+use crate::node::testing::calls::CallId;
+use crate::node::testing::moves::{Move, UNIT};
+use crate::node::testing::notation::show;
+use crate::node::testing::{Cluster, Recorded};
+use crate::node::{Actions, Config, Event, Node, Options};
+use crate::raft::{
+    CLUSTER_VERSION, Change, ConfigError, Configuration, LogIndex, MemberChange, NodeId, Version,
+};
+use crate::replica::{Outcome, Replica, Request};
+use crate::time::{Micros, Millis, Now};
+
+/// The time for which a write waits for its reply, which is enough for one election.
+const WAIT: Micros = 14 * UNIT;
+
+/// A deadline that is further away than this century stands for "never".
+const FARTHEST: Millis = 100 * 365 * 86_400_000;
+
+/// The number of times that an operator's request is made before the run fails.
+const ATTEMPTS: usize = 100;
+
+pub(super) struct Run {
+    pub(super) referee: Rc<Referee>,
+    pub(super) cluster: Cluster<Subject>,
+    /// The moves so far, each with the call that it has begun.
+    pub(super) lines: Vec<(Line, Option<CallId>)>,
+    /// Whether the moves are over.
+    pub(super) is_ending: bool,
+    is_upgraded: bool,
+}
+
+fn start(
+    config: Config,
+    now: Now,
+    out: &mut Actions<Recorded<Subject>>,
+) -> Result<Node<Recorded<Subject>>, ConfigError> {
+    let referee = host::referee();
+    let Some(storage) = &referee.current_build().storage else { return Node::new(config, now, out) };
+    let state =
+        (storage.open)(&**referee.disks.borrow_mut().entry(config.raft.id).or_insert_with(&storage.create));
+    Node::open(config, Recorded::new(Subject::new(state)), now, out)
+}
+
+impl Run {
+    pub(super) fn new(referee: Rc<Referee>) -> Self {
+        // Each start of a node reads its segments whole.
+        let configure = |config: &mut Config| config.segment_bytes = 16 << 10;
+        let mut cluster =
+            Cluster::started_by(Box::new(start), Referee::enter, 3, Options::embedded(), configure);
+        cluster.checker.is_typed = true;
+        Self { is_upgraded: referee.builds.len() == 1, referee, cluster, lines: Vec::new(), is_ending: false }
+    }
+
+    /// Runs the commands with which a build begins.
+    pub(super) fn set_up(&mut self, build: usize) {
+        for command in self.referee.builds[build].setup.clone() {
+            let leader = self.calm();
+            let result = self.cluster.at(leader).call(Call::WriteUntilKnown(command.clone()));
+            self.cluster.assert_none_has_halted();
+            result.unwrap_or_else(|error| panic!("setup: the command {} fails: {error}", show(&command)));
+        }
+        if build == 0 {
+            self.referee.checked_from.set(self.cluster.checker.acknowledged);
+        }
+    }
+
+    pub(super) fn build_of(&self, node: NodeId) -> &Build {
+        &self.referee.builds[self.referee.build_of(node)]
+    }
+
+    pub(super) const fn is_upgraded(&self) -> bool {
+        self.is_upgraded
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = &Replica<Recorded<Subject>>> {
+        self.cluster.running().filter_map(Node::replica).filter(|it| !it.is_state_lent())
+    }
+
+    /// Returns the most advanced state, of the given build or of any.
+    pub(super) fn state(&self, build: Option<usize>) -> Option<&dyn State> {
+        let fits = |it: &&Replica<Recorded<Subject>>| {
+            build.is_none_or(|build| build == it.state().build)
+                && it.applied().index >= self.referee.checked_from.get()
+        };
+        self.replicas().filter(fits).max_by_key(|it| it.applied().index).map(|it| &*it.state().state)
+    }
+
+    /// Returns the result of a call, for the comment on its line.
+    pub(super) fn result(&self, call: CallId) -> Option<String> {
+        match &self.cluster.callers.made[&call].end.as_ref()?.1 {
+            Ok(Outcome::Reply(reply)) => Some(show(reply)),
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    pub(super) fn make(&mut self, line: Line) {
+        self.lines.push((line.clone(), None));
+        match line {
+            Line::Write(node, command) => self.write(node, command, true),
+            Line::Send(node, command) => self.write(node, command, false),
+            Line::Read(node, query) => self.call(node, Call::Read(query), true),
+            Line::Fault(it @ Move::Snapshot(_)) => {
+                self.cluster.make(it);
+                self.cluster.settle();
+            }
+            Line::Fault(it) => self.cluster.make(it),
+            Line::Skip(time) => {
+                let now = self.referee.clock.borrow().now();
+                self.jump(now.checked_add(time));
+            }
+            Line::Deadline => self.jump(self.state(None).and_then(State::deadline)),
+            Line::BeforeDeadline => self.jump(self.state(None).and_then(|it| it.deadline()?.checked_sub(1))),
+            Line::Add(node) if node.0 == 0 || self.cluster.has(node) => {}
+            Line::Add(node) => self.add(node),
+            Line::Restart(node) | Line::Remove(node) | Line::LoseDisk(node) | Line::Upgrade(node)
+                if !self.cluster.has(node) => {}
+            Line::Restart(node) => self.restart(node),
+            Line::Remove(_) | Line::LoseDisk(_) if self.cluster.ids().count() < 3 => {}
+            Line::Remove(node) => self.remove(node),
+            Line::LoseDisk(node) => {
+                self.remove(node);
+                self.add(node);
+            }
+            Line::Upgrade(node) => self.upgrade(node),
+            Line::FinishUpgrade => self.finish_upgrade(),
+            Line::Sleep => host::sleep(1_001),
+        }
+        self.cluster.assert_none_has_halted();
+    }
+
+    fn write(&mut self, node: NodeId, command: Bytes, waits: bool) {
+        // A driver's handle refuses a command for which the cluster has not been upgraded.
+        let level =
+            self.referee.builds[if self.is_upgraded { self.referee.builds.len() - 1 } else { 0 }].level;
+        let build = self.build_of(node);
+        match (build.level_of)(&command) {
+            Ok(needed) if needed > build.level => panic!(
+                "upgrade: the command {} needs the level {needed}, so it would always be refused. Increase LEVEL, which \
+                 is {}.",
+                show(&command),
+                build.level
+            ),
+            Ok(needed) if needed <= level => self.call(node, Call::Write(command), waits),
+            _ => {}
+        }
+    }
+
+    fn call(&mut self, node: NodeId, call: Call, waits: bool) {
+        let cluster = &mut self.cluster;
+        if !cluster.has(node) || cluster.is_busy() {
+            return;
+        }
+        // Behind a call that is stuck, this call would only wait in vain too.
+        let is_stuck = |id| cluster.callers.made[id].began + WAIT <= cluster.now;
+        let end =
+            cluster.now + if cluster.callers.open.keys().next().is_some_and(is_stuck) { 0 } else { WAIT };
+        let id = cluster.at(node).begin_call(call);
+        self.lines.last_mut().expect("a move is being made").1 = Some(id);
+        if waits {
+            cluster.settle();
+            while cluster.callers.open.contains_key(&id) && cluster.now < end {
+                cluster.advance(end);
+            }
+        }
+    }
+
+    /// Moves the state's time to `target`.
+    fn jump(&mut self, target: Option<Millis>) {
+        let Some(target) = target.filter(|it| *it < START + FARTHEST) else { return };
+        self.referee.clock.borrow_mut().jump(self.cluster.now, target);
+        // Later entries need a later timestamp, and the leader has no timer yet for a deadline that is now due.
+        self.cluster.run_for(1_000);
+        if let Some(leader) = self.cluster.leader() {
+            self.cluster.step(leader, Event::Wake);
+        }
+        self.cluster.settle();
+    }
+
+    fn restart(&mut self, node: NodeId) {
+        self.cluster.crash(node);
+        self.cluster.start(node);
+        self.cluster.settle();
+    }
+
+    fn run_until(&mut self, is_reached: impl Fn(&Cluster<Subject>) -> bool) {
+        self.cluster.run_until(|cluster| {
+            cluster.assert_none_has_halted();
+            is_reached(cluster)
+        });
+    }
+
+    /// Ends all faults, and waits until all nodes follow one leader and have applied what it had committed.
+    fn calm(&mut self) -> NodeId {
+        self.cluster.end_faults();
+        let target = self.replicas().map(|it| it.applied().index).max();
+        let target = target.max(self.referee.last_change(LogIndex::MAX).map(|it| it.context.index));
+        self.run_until(|cluster| {
+            let leader = cluster.leader();
+            let has_caught_up = |it: &Replica<_>| !it.is_state_lent() && Some(it.applied().index) >= target;
+            leader.is_some()
+                && cluster
+                    .running()
+                    .all(|it| it.leader() == leader && it.replica().is_some_and(has_caught_up))
+        });
+        self.cluster.leader().expect("the cluster is calm")
+    }
+
+    /// Repeats an operator's request until it has taken effect at the leader.
+    fn order(&mut self, request: &Request, is_done: impl Fn(&Replica<Recorded<Subject>>) -> bool) {
+        let mut result = Err(CallError::TimedOut);
+        for _ in 0..ATTEMPTS {
+            self.run_until(|cluster| cluster.leader().is_some());
+            let leader = self.cluster.leader().expect("a node leads");
+            if self.cluster.node(leader).replica().is_some_and(&is_done) {
+                return;
+            }
+            result = self.cluster.at(leader).call(Call::Other(request.clone()));
+            if result.is_err() {
+                self.cluster.run_for(UNIT);
+            }
+        }
+        panic!("liveness: without faults, {request:?} ends with {result:?}:\n{:?}", self.cluster);
+    }
+
+    fn reconfigure(&mut self, step: MemberChange, is_done: impl Fn(&Configuration) -> bool) {
+        self.order(&Request::Reconfigure(Change::one(step)), |replica| {
+            replica.raft().configurations(replica.applied().index).all(&is_done)
+        });
+    }
+
+    fn add(&mut self, id: NodeId) {
+        let leader = self.calm();
+        let build = self.referee.build_of(leader);
+        self.referee.installed.borrow_mut().insert(id, build);
+        let member = self.cluster.add_host(id);
+        self.reconfigure(MemberChange::AddLearner { id, member }, |it| it.members.contains_key(&id));
+        self.calm();
+        self.reconfigure(MemberChange::Promote(id), |it| it.is_voter(id));
+    }
+
+    fn remove(&mut self, id: NodeId) {
+        self.calm();
+        self.cluster.destroy_host(id);
+        self.referee.disks.borrow_mut().remove(&id);
+        self.reconfigure(MemberChange::Remove(id), |it| !it.members.contains_key(&id));
+    }
+
+    fn upgrade(&mut self, node: NodeId) {
+        if !self.is_upgraded && self.referee.build_of(node) == 0 {
+            self.referee.installed.borrow_mut().insert(node, 1);
+            self.restart(node);
+        }
+    }
+
+    fn finish_upgrade(&mut self) {
+        if self.is_upgraded {
+            return;
+        }
+        for node in self.cluster.ids() {
+            self.upgrade(node);
+            self.calm();
+        }
+        self.referee.has_old_nodes.set(false);
+        let newest = Version::new(CLUSTER_VERSION, self.referee.builds[1].level);
+        self.order(&Request::Raise(newest), |it| it.version() == newest);
+        self.is_upgraded = true;
+        self.set_up(1);
+    }
+
+    /// Ends the faults, the calls and the upgrade, and checks each node once more.
+    pub(super) fn end(&mut self) {
+        self.is_ending = true;
+        self.cluster.end_faults();
+        self.run_until(|cluster| cluster.callers.open.is_empty());
+        self.finish_upgrade();
+        self.calm();
+        // A database may have been opened or imported since its last command.
+        for replica in self.replicas().filter(|_| self.referee.builds[0].storage.is_some()) {
+            if let Some(change) = self.referee.last_change(replica.applied().index) {
+                self.referee.check(replica.state(), &change);
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The state machine that the nodes of a scenario run. It holds the user's state, and shows each change to the referee.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::build::State;
+use super::host::referee;
+use super::referee::{Cause, Change};
+use crate::raft::NodeId;
+use crate::replica::{Context, Durable, Export, Import, RestoreError, StateError, StateMachine, Whole};
+use crate::time::Millis;
+
+pub(super) struct Subject {
+    pub(super) node: NodeId,
+    /// The position of the state's build among the referee's builds.
+    pub(super) build: usize,
+    pub(super) state: Box<dyn State>,
+    /// A state that was loaded from the snapshot of `state`, and must behave like it at the next change.
+    pub(super) copy: Option<Box<dyn State>>,
+    /// The last change within the open transaction of a database.
+    pub(super) uncommitted: Option<Change>,
+}
+
+impl Subject {
+    pub(super) fn new(state: Box<dyn State>) -> Self {
+        let (node, build) = referee().current();
+        Self { node, build, state, copy: None, uncommitted: None }
+    }
+
+    fn states(&mut self) -> impl Iterator<Item = &mut Box<dyn State>> {
+        [&mut self.state].into_iter().chain(&mut self.copy)
+    }
+
+    fn durable(&self) -> &dyn Durable {
+        (referee().builds[self.build].storage.as_ref().expect("a database").durable)(&*self.state)
+    }
+
+    fn durable_mut(&mut self) -> &mut dyn Durable {
+        (referee().builds[self.build].storage.as_ref().expect("a database").durable_mut)(&mut *self.state)
+    }
+}
+
+// The digest stays 0, because the referee compares the digests sooner than the nodes would, and explains more.
+impl StateMachine for Subject {
+    type View = Vec<u8>;
+    type Restorer = Whole<Self>;
+
+    const WRITES_EVERY_REPLY: bool = true;
+
+    fn feature_level() -> u64 {
+        referee().current_build().level
+    }
+
+    fn empty(seed: u128) -> Self {
+        Self::new((referee().current_build().empty)(seed))
+    }
+
+    fn raised(&mut self, level: u64) {
+        self.states().for_each(|it| it.raise(level));
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        let referee = referee();
+        let context = referee.clock.borrow_mut().context(context);
+        out.extend(
+            referee.change(self, Change { context, cause: Cause::Command(Bytes::copy_from_slice(command)) }),
+        );
+    }
+
+    fn next_deadline(&self) -> Option<Millis> {
+        self.state.deadline().and_then(|at| referee().clock.borrow().timestamp_of(at))
+    }
+
+    fn expire(&mut self, context: Context, most: usize) {
+        let referee = referee();
+        let context = referee.clock.borrow_mut().context(context);
+        if most > 0 && self.state.deadline().is_some_and(|at| at <= context.unix_ms) {
+            referee.change(self, Change { context, cause: Cause::Expiry(most) });
+        } else {
+            self.states().for_each(|it| it.run_expiry(context, most));
+        }
+    }
+
+    fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
+        let (referee, context) = (referee(), referee().clock.borrow_mut().context(context));
+        let now_ms = referee.clock.borrow().now();
+        self.state.run_query(Context { now_ms, ..context }, query, out);
+    }
+
+    fn view(&self) -> Vec<u8> {
+        referee().save(self)
+    }
+
+    fn restorer() -> Whole<Self> {
+        Whole::default()
+    }
+}
+
+impl TryFrom<Vec<u8>> for Subject {
+    type Error = RestoreError;
+
+    fn try_from(snapshot: Vec<u8>) -> Result<Self, RestoreError> {
+        let referee = referee();
+        Ok(Self::new(referee.load(referee.current().1, &snapshot)))
+    }
+}
+
+impl Durable for Subject {
+    fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
+        self.durable().records()
+    }
+
+    fn begin(&mut self) -> Result<(), StateError> {
+        self.durable_mut().begin()
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        self.durable_mut().commit(records)?;
+        if let Some(change) = self.uncommitted.take() {
+            referee().check(self, &change);
+        }
+        self.take_error().map_or(Ok(()), Err)
+    }
+
+    fn sync(&mut self) -> Result<(), StateError> {
+        self.durable_mut().sync()
+    }
+
+    fn export(&self) -> Result<Export, StateError> {
+        self.durable().export()
+    }
+
+    fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
+        self.durable_mut().import(step)
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.durable_mut().take_error()
+    }
+}
