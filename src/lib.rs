@@ -6,7 +6,9 @@
 /// Re-export of the `bytes` crate, whose byte strings appear in this library's API.
 pub use bytes;
 #[doc(inline)]
-pub use quorate_core::{budget, clerk, codec, node, raft, redis, replica, rng, storage, time, typed};
+pub use quorate_core::{
+    budget, clerk, codec, contract, node, raft, redis, replica, rng, storage, time, typed,
+};
 // The paths under which these modules were released.
 #[doc(hidden)]
 pub use quorate_core::{client, pubsub};

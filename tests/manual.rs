@@ -220,3 +220,11 @@ fn rust_examples_are_only_on_pages_that_rustdoc_tests() {
         assert!(rustdoc_pages().contains(&page) || !read(&page).contains("```rust"), "{}", page.display());
     }
 }
+
+#[test]
+fn the_io_contract_has_every_rule_that_a_check_can_name() {
+    let page = read(&root().join("src/docs/library/io_contract.md"));
+    for rule in quorate::contract::Rule::ALL {
+        assert!(page.contains(&format!("`{}`", rule.name())), "the page lacks {}", rule.name());
+    }
+}

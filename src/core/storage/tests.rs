@@ -1080,3 +1080,31 @@ fn recovery_removes_leftover_files_and_reuses_spare_segments() {
     assert_eq!(disk.finish(RemoveFile::new(FileName::Spare(1))).take(), Ok(()));
     assert_eq!(disk.names().count(), 5);
 }
+
+/// The node's own storage, which loses power before each start.
+impl crate::contract::LogStore for (MemoryDisk, LogWriter) {
+    fn persist(&mut self, persist: &Persist) -> Result<(), Box<dyn core::error::Error>> {
+        let (disk, log) = self;
+        let batch = log.persist(persist, pack(&persist.entries));
+        disk.write_batch(&batch)?;
+        log.done(batch.id);
+        log.maintain(disk);
+        Ok(())
+    }
+
+    fn reopen(&mut self) -> Result<Recovered, Box<dyn core::error::Error>> {
+        self.0.lose_unsynced();
+        let Member { recovered, log, .. } = reopen(&mut self.0);
+        self.1 = log;
+        Ok(recovered)
+    }
+
+    fn save_snapshot(&mut self, point: SnapshotPoint) -> Result<SnapshotMeta, Box<dyn core::error::Error>> {
+        Ok(self.0.finish(SaveSnapshot::new(&identity(), point, Bits { left: 10 })).take()?)
+    }
+}
+
+#[test]
+fn storage_follows_the_contract_for_log_stores() {
+    crate::contract::check_log_store(&mut formed());
+}

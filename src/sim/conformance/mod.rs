@@ -27,22 +27,21 @@
 //! On failure, each function panics with the cause and a suggested fix, so one call can be the whole body of a
 //! `#[test]`.
 //!
-//! * `machine.rs` checks one state machine in isolation: determinism, snapshots, expiry and malformed input.
-//! * `disk.rs` compares a disk implementation with the simulator's disk.
-//! * `tests.rs` verifies that the checks detect deliberately broken implementations.
+//! The checks of a single machine and of a disk are in [`quorate_core::contract`].
+//! `tests.rs` verifies that the checks detect deliberately broken implementations.
 //!
 //! This file has `hunt`, which runs the state machine in simulated clusters with faults.
 
-mod disk;
-mod machine;
 #[cfg(test)]
 mod tests;
 
-pub use disk::check_disk;
-pub use machine::check_machine;
+pub use quorate_core::contract::check_disk;
 
-use std::env;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use quorate_core::contract::{Aids, check_machine_with};
 
 use super::check::Itself;
 use super::cluster::Violation;
@@ -67,6 +66,27 @@ const SHRINKING: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 })
 
 /// The environment variable that makes `hunt` run only the given seed, to reproduce a failure.
 const SEED: &str = "QUORATE_SEED";
+
+/// Checks that a state machine is deterministic, restores correctly from its snapshots, handles arbitrary bytes
+/// without a panic, makes progress when an expiry time is due, and has a cheap digest.
+///
+/// `draw` generates random client requests, both writes and reads.
+///
+/// # Panics
+///
+/// Panics if the state machine breaks a rule. The message names the rule and suggests a fix.
+pub fn check_machine<S: StateMachine>(draw: impl FnMut(&mut Rng) -> Request) {
+    let aids = Aids {
+        pause: || thread::sleep(Duration::from_millis(5)),
+        time: |work| {
+            let begun = Instant::now();
+            work();
+            begun.elapsed()
+        },
+        survives: |work| catch_unwind(AssertUnwindSafe(work)).is_ok(),
+    };
+    check_machine_with::<S>(draw, aids);
+}
 
 /// Turns a generator of command lines, written as for `redis-cli`, into a generator of requests to the service
 /// `S`.
@@ -152,13 +172,3 @@ const CURE: &str = "Run check_machine on the state machine: one that is not dete
 const CURE_FOR_CHANCE: &str = "Run check_machine on the state machine: the same run did not fail again, so something in it \
                                depends on a clock, on random numbers or on the order of a HashMap. The story is that \
                                of the second run.";
-
-/// Formats a request for an error message: as its arguments (`words`) if there are any, otherwise as escaped
-/// raw bytes.
-fn shown(bytes: &[u8], words: Vec<bytes::Bytes>) -> String {
-    if words.is_empty() {
-        return format!("'{}'", bytes.escape_ascii());
-    }
-    let words: Vec<String> = words.iter().map(|word| word.escape_ascii().to_string()).collect();
-    format!("'{}'", words.join(" "))
-}

@@ -23,6 +23,7 @@ pub struct Job<S: StateMachine> {
     /// Whether the job's latest operation is an fsync. A full disk during an fsync may lose data, so that error
     /// is classified differently.
     syncs: bool,
+    has_ended: bool,
 }
 
 /// The kinds of disk jobs. Each variant holds the job's state, and the context that is needed to handle its
@@ -94,7 +95,12 @@ pub(in crate::node) enum Work<S: StateMachine> {
 
 impl<S: StateMachine> Job<S> {
     pub(in crate::node) fn new(work: Work<S>) -> Self {
-        Self { work: Box::new(work), syncs: false }
+        Self { work: Box::new(work), syncs: false, has_ended: false }
+    }
+
+    /// Returns whether the driver has run the job to its end.
+    pub(crate) const fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// Returns a short name for the kind of job, for logs and tests.
@@ -240,6 +246,7 @@ impl<S: StateMachine> DiskJob for Job<S> {
         let last = last.map(|result| result.map_err(|error| if syncs { error.of_sync() } else { error }));
         let next = self.work.next(last);
         self.syncs = matches!(next, Some(DiskOp::Sync { .. }));
+        self.has_ended = next.is_none();
         next
     }
 }

@@ -1,13 +1,13 @@
 //! Checks that a state machine follows the rules of the [`StateMachine`] trait, by running generated requests
 //! on it without a cluster.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::thread;
-use std::time::{Duration, Instant};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::shown;
 use crate::replica::{Context, Request, Restorer, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Millis;
@@ -32,22 +32,46 @@ const PATIENCE: usize = 100;
 const SLOW_DIGEST: Duration = Duration::from_micros(20);
 
 /// Checks that a state machine is deterministic, restores correctly from its snapshots, handles arbitrary bytes
-/// without a panic, makes progress when an expiry time is due, and has a cheap digest.
+/// without a panic, and makes progress when an expiry time is due.
 ///
 /// `draw` generates random client requests, both writes and reads.
+///
+/// This crate has no clock and cannot catch a panic. `quorate::sim::check_machine` runs the same check with `std`:
+/// it also finds a slow digest, and prints the bytes at which the machine has panicked.
 ///
 /// # Panics
 ///
 /// Panics if the state machine breaks a rule. The message names the rule and suggests a fix.
-pub fn check_machine<S: StateMachine>(mut draw: impl FnMut(&mut Rng) -> Request) {
+pub fn check_machine<S: StateMachine>(draw: impl FnMut(&mut Rng) -> Request) {
+    let survives = |work: &mut dyn FnMut()| {
+        work();
+        true
+    };
+    check_machine_with::<S>(draw, Aids { pause: || {}, time: |_| Duration::ZERO, survives });
+}
+
+/// The functions that a caller with `std` lends to the check.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct Aids {
+    /// Lets the system clock advance.
+    pub pause: fn(),
+    /// Returns how long the work takes.
+    pub time: fn(&dyn Fn()) -> Duration,
+    /// Runs the work, and returns `false` if it panics.
+    pub survives: fn(&mut dyn FnMut()) -> bool,
+}
+
+#[doc(hidden)]
+pub fn check_machine_with<S: StateMachine>(mut draw: impl FnMut(&mut Rng) -> Request, aids: Aids) {
     let mut rng = Rng::new(1);
     let requests: Vec<Request> = (0..COMMANDS + AFTERWARDS).map(|_| draw(&mut rng)).collect();
     // Check this first: the other checks compute the digest after every request, so a slow digest would make
     // them take very long.
-    has_a_cheap_digest::<S>(&requests);
-    let seen = is_deterministic::<S>(&requests);
+    has_a_cheap_digest::<S>(&requests, aids);
+    let seen = is_deterministic::<S>(&requests, aids);
     comes_back::<S>(&requests, &seen);
-    takes_noise::<S>(&requests);
+    takes_noise::<S>(&requests, aids);
 }
 
 /// A state machine together with the log index and log time of the last command that it applied.
@@ -126,8 +150,8 @@ impl<S: StateMachine> Runner<S> {
 }
 
 /// Runs all requests on two fresh machines, asserts that replies and digests match, and returns them. The runs
-/// are a few milliseconds apart, so that a machine that reads the system clock is caught.
-fn is_deterministic<S: StateMachine>(requests: &[Request]) -> Vec<Seen> {
+/// have a pause between them, so that a machine that reads the system clock is caught.
+fn is_deterministic<S: StateMachine>(requests: &[Request], aids: Aids) -> Vec<Seen> {
     let run = || {
         let mut runner = Runner::<S>::new();
         let mut all = Vec::with_capacity(requests.len());
@@ -135,7 +159,7 @@ fn is_deterministic<S: StateMachine>(requests: &[Request]) -> Vec<Seen> {
         all
     };
     let first = run();
-    thread::sleep(Duration::from_millis(5));
+    (aids.pause)();
     let second = run();
     for (n, (one, other)) in first.iter().zip(&second).enumerate() {
         let what = if one.reply != other.reply { "replied differently" } else { "left another digest" };
@@ -237,14 +261,14 @@ fn read(mut view: impl View, rng: &mut Rng) -> Vec<u8> {
 
 /// Checks that malformed commands and queries do not make the machine panic. No client of this version sends
 /// such bytes, but they can still end up in the log.
-fn takes_noise<S: StateMachine>(requests: &[Request]) {
+fn takes_noise<S: StateMachine>(requests: &[Request], aids: Aids) {
     let mut rng = Rng::new(3);
     let mut runner = Runner::<S>::new();
     for n in 0..NOISE {
         let bytes = noise(&requests[n % requests.len()], &mut rng);
         let at = Context::at(runner.at.index + 1, runner.at.unix_ms);
         runner.at = at;
-        let run = AssertUnwindSafe(|| {
+        let has_survived = (aids.survives)(&mut || {
             let mut out = Vec::new();
             runner.machine.query(at, &bytes, &mut out);
             if runner.machine.understands(&bytes) {
@@ -252,7 +276,7 @@ fn takes_noise<S: StateMachine>(requests: &[Request]) {
             }
         });
         assert!(
-            catch_unwind(run).is_ok(),
+            has_survived,
             "the machine panics at the bytes {}. A panic ends the node, and the same bytes in its log end it again at \
              every start: reply with an error instead",
             shown(&bytes, Vec::new())
@@ -276,7 +300,7 @@ fn noise(request: &Request, rng: &mut Rng) -> Bytes {
 }
 
 /// Checks that `digest` is fast on a populated state, because nodes call it after every step.
-fn has_a_cheap_digest<S: StateMachine>(requests: &[Request]) {
+fn has_a_cheap_digest<S: StateMachine>(requests: &[Request], aids: Aids) {
     let mut machine = S::empty(7);
     let mut out = Vec::new();
     for (index, request) in (1..).zip(requests) {
@@ -286,12 +310,8 @@ fn has_a_cheap_digest<S: StateMachine>(requests: &[Request]) {
         }
     }
     // Use the fastest of 100 measurements, so that a stall of the test process does not fail the check.
-    let once = |machine: &S| {
-        let begun = Instant::now();
-        std::hint::black_box(machine.digest());
-        begun.elapsed()
-    };
-    let shortest = (0..100).map(|_| once(&machine)).min().unwrap_or_default();
+    let once = || _ = core::hint::black_box(machine.digest());
+    let shortest = (0..100).map(|_| (aids.time)(&once)).min().unwrap_or_default();
     assert!(
         shortest < SLOW_DIGEST,
         "digest() takes {shortest:?} after {COMMANDS} commands, and nodes ask for it after every step: update a hash \
@@ -306,6 +326,16 @@ fn named<S: StateMachine>(request: &Request) -> String {
         }
         other => format!("{other:?}"),
     }
+}
+
+/// Formats a request for an error message: as its arguments (`words`) if there are any, otherwise as escaped
+/// raw bytes.
+fn shown(bytes: &[u8], words: Vec<Bytes>) -> String {
+    if words.is_empty() {
+        return format!("'{}'", bytes.escape_ascii());
+    }
+    let words: Vec<String> = words.iter().map(|word| word.escape_ascii().to_string()).collect();
+    format!("'{}'", words.join(" "))
 }
 
 fn replies(one: &Seen, other: &Seen) -> String {

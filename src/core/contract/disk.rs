@@ -1,18 +1,24 @@
 //! Checks that a driver's disk implementation behaves as the library expects, by running the same random
-//! operations on it and on the simulator's disk and comparing the results.
+//! operations on it and on a disk in memory and comparing the results.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use bytes::Bytes;
 
+use super::Violation;
+use super::rule::require;
 use crate::rng::Rng;
-use crate::sim::disk::Disk;
+use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
 /// The number of random disk operations that `check_disk` performs.
 const OPERATIONS: usize = 4_000;
 
-/// Checks your own disk implementation against the simulator's disk.
+/// Checks your own disk implementation against a disk in memory.
 ///
-/// `perform` must execute the given operation in a directory that is initially empty. The simulator's disk
+/// `perform` must execute the given operation in a directory that is initially empty. That disk
 /// executes the same operations, and all results must be equal.
 ///
 /// This check cannot test durability across a power failure. You must ensure yourself that a
@@ -22,14 +28,21 @@ const OPERATIONS: usize = 4_000;
 ///
 /// Panics if a result differs. The message names the operation and describes its required behaviour.
 pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
+    if let Err(violation) = run(&mut perform) {
+        panic!("{violation}");
+    }
+}
+
+fn run(perform: &mut dyn FnMut(&DiskOp) -> DiskResult) -> Result<(), Violation> {
     let mut rng = Rng::new(1);
-    let mut model = Disk::new();
+    let mut model = MemoryDisk::default();
     for n in 0..OPERATIONS {
         let op = if n == 0 { DiskOp::List } else { draw(&mut rng) };
-        let expected = model.perform(&op, &mut Rng::new(0));
+        let expected = expect(&mut model, &op);
         let got = perform(&op);
-        assert!(
+        require!(
             is_alike(&got, &expected),
+            DiskOperations,
             "operation {n}, {}, returned {}, and not {}. {}",
             brief(&op),
             told(&got),
@@ -39,9 +52,10 @@ pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
         // A faulty write can still report success, so read the whole file back and compare it.
         if let Some(file) = written(&op) {
             let read = DiskOp::ReadAt { file, offset: 0, len: u64::MAX };
-            let (got, expected) = (perform(&read), model.perform(&read, &mut Rng::new(0)));
-            assert!(
+            let (got, expected) = (perform(&read), expect(&mut model, &read));
+            require!(
                 got == expected,
+                DiskOperations,
                 "after operation {n}, {}, {file} has other bytes than it should: {} and not {}. {}",
                 brief(&op),
                 told(&got),
@@ -51,13 +65,26 @@ pub fn check_disk(mut perform: impl FnMut(&DiskOp) -> DiskResult) {
         }
     }
     let list = DiskOp::List;
-    let (got, expected) = (perform(&list), model.perform(&list, &mut Rng::new(0)));
-    assert!(
+    let (got, expected) = (perform(&list), expect(&mut model, &list));
+    require!(
         got == expected,
+        DiskOperations,
         "the directory has other files in the end: {} and not {}",
         told(&got),
         told(&expected)
     );
+    Ok(())
+}
+
+/// Performs `op` on the `model`. An empty write never makes a real file longer, so the model gets it at offset 0.
+fn expect(model: &mut MemoryDisk, op: &DiskOp) -> DiskResult {
+    let mut op = op.clone();
+    match &mut op {
+        DiskOp::WriteAt { offset, data, .. } if data.iter().all(Bytes::is_empty) => *offset = 0,
+        DiskOp::Zero { offset, len: 0, .. } => *offset = 0,
+        _ => {}
+    }
+    model.perform(op)
 }
 
 /// Generates a random disk operation. Only a few file names are used, so that operations often hit the same
@@ -118,7 +145,7 @@ fn is_alike(one: &DiskResult, other: &DiskResult) -> bool {
     }
 }
 
-fn brief(op: &DiskOp) -> String {
+pub(super) fn brief(op: &DiskOp) -> String {
     match op {
         DiskOp::WriteAt { file, offset, data } => {
             let bytes: usize = data.iter().map(Bytes::len).sum();
@@ -159,6 +186,5 @@ fn rule(op: &DiskOp) -> &'static str {
         DiskOp::Rename { .. } => "Replace the target, with its bytes. NotFound if the file does not exist.",
         DiskOp::Remove { .. } => "Remove the file. One that does not exist is no error.",
         DiskOp::SetAside { .. } => "Move the file into the folder, and replace nothing there.",
-        _ => unreachable!(),
     }
 }
