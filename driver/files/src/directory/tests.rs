@@ -306,3 +306,9 @@ fn removed_segment_stays_in_the_history_and_its_name_is_free_at_once() {
     assert_eq!(kept.collect::<Vec<_>>(), [(FILE, 3)]);
     assert_eq!(disk.length(FILE), Ok(0));
 }
+
+#[test]
+fn files_follow_the_contract_for_disks() {
+    let (_dir, disk) = disk();
+    quorate_core::contract::check_disk(|op| disk.perform(op));
+}
