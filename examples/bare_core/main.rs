@@ -12,7 +12,9 @@
 //! `node.rs` is the event loop, `disk.rs` the storage and `network.rs` the TCP transport. To build your own
 //! driver, copy `node.rs` and `disk.rs`, and replace the word counts with your state. If you need sessions,
 //! exactly-once writes or faster storage, drive `quorate::node::Node` instead, which provides them.
+//! `check.rs` tests the storage against the I/O contract.
 
+mod check;
 mod disk;
 mod network;
 mod node;
@@ -125,7 +127,7 @@ fn ask(nodes: &mut [Process], line: &str) -> Result<String> {
 
 fn story() -> Result<()> {
     let directory = env::temp_dir().join(format!("bare_core-{}", std::process::id()));
-    let told = tell(&directory);
+    let told = check::log_store(&directory.join("check")).and_then(|()| tell(&directory));
     std::fs::remove_dir_all(&directory)?;
     told
 }

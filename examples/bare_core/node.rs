@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate::contract::Monitor;
 use quorate::raft::{
     Action, Config, Entries, EntryKind, Event, LogIndex, Message, NodeId, ProposalId, Raft, ReadId,
     SnapshotId, SnapshotMeta, SnapshotPoint, Term,
@@ -34,6 +35,8 @@ type WordCounts = BTreeMap<String, u64>;
 struct Node {
     raft: Raft,
     disk: Disk,
+    /// Checks that this driver follows the I/O contract.
+    monitor: Monitor,
     own: Name,
     peers: BTreeMap<NodeId, SyncSender<Message>>,
     started: Instant,
@@ -88,6 +91,7 @@ pub fn run(directory: &Path) -> io::Result<()> {
     let node = Node {
         raft,
         disk,
+        monitor: Monitor::new().watch_disk(),
         own,
         peers,
         started,
@@ -118,6 +122,7 @@ impl Node {
     fn run(mut self, inbox: &Receiver<Input>) -> io::Result<()> {
         let mut actions = self.raft.start(now(self.started));
         loop {
+            self.monitor.after_step(&actions);
             for action in actions.drain() {
                 self.perform(action)?;
             }
@@ -145,6 +150,7 @@ impl Node {
             if self.wake <= now.mono {
                 self.events.push(Event::Wake);
             }
+            self.monitor.before_step(now, &self.events).map_err(Error::other)?;
             self.raft.step_into(now, self.events.drain(..), &mut actions);
         }
     }
@@ -173,6 +179,8 @@ impl Node {
         match action {
             Action::Persist(persist) => {
                 self.disk.persist(&persist)?;
+                self.monitor.written(persist.id).map_err(Error::other)?;
+                self.monitor.synced();
                 if let Some(switch) = &persist.snapshot {
                     self.snapshot = Some(switch.snapshot.id);
                     self.drop_snapshots()?;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::mem;
 use std::ops::RangeInclusive;
 
+use quorate_core::contract::Monitor;
 use quorate_core::raft::{
     self, Configuration, DiskId, Member, Message, NodeId, Persist, Recovered, SnapshotId, SnapshotMeta,
 };
@@ -53,6 +54,8 @@ type Event = replica::Event<Typed<Counter>>;
 
 struct Group {
     replica: Replica<Typed<Counter>>,
+    /// Checks that this host follows the I/O contract, if the environment variable `GROUPS_MONITOR` is set.
+    monitor: Option<Box<Monitor>>,
     /// The time of the group's entry in the timer heap. Its entries with other times are outdated.
     wake_at: Option<Micros>,
     /// The snapshots that have been saved or received, and that the log does not have yet.
@@ -144,7 +147,9 @@ impl Host {
         let mut replica = Replica::new(config, recovered, restored, self.now)?;
         replica.sleep_after(Some(IDLE));
         let (snapshots, incoming, clients) = Default::default();
-        self.groups.insert(id, Box::new(Group { replica, wake_at: None, snapshots, incoming, clients }));
+        let monitor = std::env::var_os("GROUPS_MONITOR").map(|_| Box::default());
+        self.groups
+            .insert(id, Box::new(Group { replica, monitor, wake_at: None, snapshots, incoming, clients }));
         self.inboxes.insert(id, self.unreachable.iter().map(|&peer| Event::Unreachable { peer }).collect());
         Ok(())
     }
@@ -260,7 +265,9 @@ impl Host {
         let mut actions = Actions::new();
         for (id, events) in mem::take(&mut self.inboxes) {
             let Some(group) = self.groups.get_mut(&id) else { continue };
+            group.monitor.iter_mut().try_for_each(|it| it.before_step(self.now, &events))?;
             group.replica.step_into(self.now, events, &mut actions);
+            group.monitor.iter_mut().for_each(|it| it.after_step(actions.iter()));
             actions.drain().try_for_each(|action| self.perform(id, action, links))?;
         }
         Ok(())

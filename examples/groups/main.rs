@@ -25,7 +25,9 @@
 //! | `links.rs` | the connection to each other host, and its heartbeat |
 //! | `clients.rs` | the connections of clients |
 //! | `socket.rs` | a socket with its buffers |
+//! | `check.rs` | `groups check`, which tests the log against the I/O contract |
 
+mod check;
 mod clients;
 mod host;
 mod links;
@@ -49,8 +51,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// The id of a group. An id is never used again, because a member must not forget its votes.
 type GroupId = u64;
 
-const USAGE: &str =
-    "usage: groups init DIRECTORY ID HOSTS | groups run DIRECTORY CLIENT_ADDRESS HOST_ADDRESS...";
+const USAGE: &str = "usage: groups init DIRECTORY ID HOSTS | groups run DIRECTORY CLIENT_ADDRESS HOST_ADDRESS... | groups check";
 
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -62,6 +63,7 @@ fn main() {
             _ => Err("ID must be from 1 to HOSTS, and HOSTS at most 9".into()),
         },
         [verb, directory, client, hosts @ ..] if verb == "run" => run(Path::new(directory), client, hosts),
+        [verb] if verb == "check" => check::log_store(),
         _ => Err(USAGE.into()),
     };
     if let Err(error) = result {

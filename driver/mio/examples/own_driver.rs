@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::{collections::BTreeMap, env, io, panic, sync::mpsc, task::Waker, thread, time::Duration};
 
 use quorate_core::node::embedded::{Action, Config, Embedded};
-use quorate_core::{clerk::Call, node::Event, replica::testing::Tape};
+use quorate_core::{clerk::Call, contract::Monitor, node::Event, replica::testing::Tape};
 use quorate_files::{Clock, Files, Lanes, SUPERVISOR};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut node = Embedded::<Tape, String>::new(config, SUPERVISOR, clock.now())?;
     let mut disk = Lanes::start(&Files::open(format!("data/{id}").as_ref())?, Waker::noop())?;
     let (mut sockets, mut events, mut task) = (BTreeMap::new(), Vec::new(), None);
+    let mut monitor = Monitor::new();
     let ((typed, lines), (dialled, connections)) = (mpsc::sync_channel(1024), mpsc::channel());
     thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|it| typed.send(it)));
 
@@ -50,8 +51,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         node.wake();
 
-        // 3. Step, and 4. perform.
-        for action in node.step(clock.now()) {
+        // 3. Step, and 4. perform. The monitor is optional, and finds mistakes of this loop.
+        let now = clock.now();
+        monitor.before_embedded_step(now, &node)?;
+        let actions = node.step(now);
+        monitor.after_step(&actions);
+        for action in actions {
             match action {
                 Action::Done { tag, result } => println!("{tag}: {result:?}"),
                 Action::Node(work) => drop(disk.perform(work)),
