@@ -144,7 +144,7 @@ impl Monitor {
         now: Now,
         node: &Embedded<S, T>,
     ) -> Result<(), Violation> {
-        let Some((events, wake_at, is_woken)) = node.queued_input() else { return Ok(()) };
+        let (events, wake_at, is_woken) = node.queued_input();
         wake_at.into_iter().for_each(|at| self.ask_wake(at));
         let result = self.check_step(now.mono, is_woken, events.iter().filter(|it| observed::is_result(it)));
         // The step may move the time, and no action will tell.

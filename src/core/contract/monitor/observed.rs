@@ -206,8 +206,9 @@ impl Monitor {
     }
 
     fn link_closed(&mut self, link: LinkId) -> Result<(), Violation> {
-        require!(self.closed_links.insert(link), ReportOnce, "the end of link {link} was reported twice");
-        require!(self.open_links.remove(&link), LinkOrder, "link {link} was closed, but is not open");
+        require!(!self.closed_links.contains(&link), ReportOnce, "the end of link {link} was reported twice");
+        // The node ignores the end of a link that has never opened, as after a failed TLS handshake.
+        self.closed_links.extend(self.open_links.take(&link));
         if self.closed_links.len() > CLOSED_LINKS {
             self.closed_links.pop_first();
         }

@@ -128,7 +128,7 @@ fn wrong_events_of_links_are_named_by_their_rule() {
     let (input, closed) = (|| Event::LinkProgress { link }, || Event::LinkClosed { link, error: None });
     for (events, rule) in [
         (vec![opened(Some(peer)), input(), closed()], None),
-        (vec![Event::DialFailed { peer }], None),
+        (vec![Event::DialFailed { peer }, closed()], None),
         (vec![opened(None)], Some(Rule::EndDials)),
         (vec![Event::DialFailed { peer }, opened(Some(peer))], Some(Rule::EndDials)),
         (vec![opened(Some(peer)), closed(), closed()], Some(Rule::ReportOnce)),
