@@ -49,7 +49,7 @@ fn regression() {
 
 #[test]
 fn any_bytes_are_a_run() {
-    let seeds = std::env::var("QUORATE_SEEDS").map_or(20, |it| it.parse().unwrap());
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(300, |it| it.parse().unwrap());
     for mut rng in (0..seeds).map(Rng::new) {
         sums().fuzz(&(0..rng.below(300)).map(|_| rng.next_u64() as u8).collect::<Vec<_>>());
     }

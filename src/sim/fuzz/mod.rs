@@ -4,7 +4,8 @@
 //! disk may make the process panic or break an invariant of the core.
 //!
 //! * `acl_rules.rs` fuzzes ACL rules.
-//! * `cluster.rs` runs a whole simulated cluster with faults chosen by the input.
+//! * `cluster.rs` runs a whole simulated cluster with faults chosen by the input. One run takes a fuzzer about a
+//!   second, so cargo-fuzz has no such target, and only the corpus is replayed.
 //! * `connection.rs` fuzzes a client connection.
 //! * `decoders.rs` fuzzes the parsers.
 //! * `recovery.rs` fuzzes recovery from a data directory.

@@ -3,7 +3,7 @@
 //!
 //! A state machine sees a command as bytes and does not know its sender. Exactly-once execution is therefore
 //! checked by counting: a command may be executed at most as often as it was called, and each reply must match
-//! a separate execution (a `Run`).
+//! a separate execution.
 //!
 //! The log index puts all executions in a total order, so the linearizability check needs no search. A call
 //! must not take effect below any index that had been acknowledged when the call began.
@@ -26,8 +26,8 @@ use crate::replica::{Context, Request, SessionId};
 
 /// The execution of the command at one log index, as recorded on the first node that applied it.
 #[derive(Debug)]
-pub(super) struct Run {
-    node: NodeId,
+pub(super) struct Execution {
+    pub(super) node: NodeId,
     pub(super) context: Context,
     pub(super) command: Bytes,
     pub(super) reply: Option<Bytes>,
@@ -57,7 +57,7 @@ pub(super) struct Checker {
     pub(super) is_typed: bool,
     pub(super) played: Vec<Played>,
     leaders: BTreeMap<Term, NodeId>,
-    runs: BTreeMap<LogIndex, Run>,
+    runs: BTreeMap<LogIndex, Execution>,
     tallies: BTreeMap<Bytes, Tally>,
     /// The (session, sequence number) pairs of the `Request::Once` requests that the test has built itself.
     /// Each pair counts as one call, however often it is resent.
@@ -98,7 +98,7 @@ impl Checker {
     }
 
     /// Returns the commands that have run, in the order of the log.
-    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Execution> {
         self.runs.values()
     }
 
@@ -141,7 +141,7 @@ impl Checker {
                     ));
                 }
                 *applied = index;
-                self.check_run(index, Run { node, context, command, reply });
+                self.check_run(index, Execution { node, context, command, reply });
             }
         }
     }
@@ -149,7 +149,7 @@ impl Checker {
     /// Checks the execution of a command at log index `index`. The first node to apply an index defines its
     /// command, which counts against the number of calls. Every later node must apply the same command there
     /// and give the same reply.
-    fn check_run(&mut self, index: LogIndex, run: Run) {
+    fn check_run(&mut self, index: LogIndex, run: Execution) {
         let Some(first) = self.runs.get_mut(&index) else {
             let tally = self.tallies.entry(run.command.clone()).or_default();
             tally.runs.push(index);

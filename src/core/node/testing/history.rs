@@ -4,6 +4,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Cluster;
+use super::calls::Made;
+use super::checker::Execution;
 use super::cluster::wall;
 use crate::clerk::{Call, CallError};
 use crate::raft::NodeId;
@@ -22,9 +24,6 @@ pub struct History<C, Q, R> {
     /// The same for the reads.
     pub reads: Vec<Called<Q, R>>,
 }
-
-pub(super) type HistoryOf<S> =
-    History<<S as TypedMachine>::Command, <S as TypedMachine>::Query, <S as TypedMachine>::Reply>;
 
 /// A command that has run.
 #[derive(Debug, Clone)]
@@ -58,18 +57,35 @@ impl<S: TypedMachine> Cluster<S> {
     /// Returns all calls so far, and the commands that have run. Calls with raw bytes that are not values of these
     /// types are left out.
     pub fn history(&self) -> History<S::Command, S::Query, S::Reply> {
-        self.history_of::<S>(wall, |context| context)
+        self.records().decode::<S>(wall, |context| context)
     }
 }
 
 impl<S: StateMachine> Cluster<S> {
+    pub(super) fn records(&self) -> Records<'_> {
+        Records {
+            log: self.checker.runs().collect(),
+            calls: self.callers.made.values().collect(),
+            now: self.now,
+        }
+    }
+}
+
+/// A history whose values are still encoded.
+pub(super) struct Records<'a> {
+    pub(super) log: Vec<&'a Execution>,
+    pub(super) calls: Vec<&'a Made>,
+    pub(super) now: Micros,
+}
+
+impl Records<'_> {
     /// The functions convert a time and a context of the cluster to what the state sees.
-    pub(super) fn history_of<T: TypedMachine>(
+    pub(super) fn decode<S: TypedMachine>(
         &self,
         time: impl Fn(Micros) -> Millis,
         context: impl Fn(Context) -> Context,
-    ) -> HistoryOf<T> {
-        let log = self.checker.runs().filter_map(|run| {
+    ) -> History<S::Command, S::Query, S::Reply> {
+        let log = self.log.iter().filter_map(|run| {
             Some(Applied {
                 context: context(run.context),
                 command: typed::decode(&run.command).ok()?,
@@ -77,7 +93,7 @@ impl<S: StateMachine> Cluster<S> {
             })
         });
         let mut history = History { log: log.collect(), writes: Vec::new(), reads: Vec::new() };
-        for made in self.callers.made.values() {
+        for made in &self.calls {
             let (ended, result) = made.end.clone().unwrap_or((self.now, Err(CallError::Undetermined)));
             let (node, result) = (made.node, result.and_then(typed::decode_reply));
             let (span, unix_ms) = (made.began..ended, time(made.began)..time(ended));

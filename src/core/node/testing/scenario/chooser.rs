@@ -8,10 +8,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::build::Supply;
-use super::referee::Doing;
+use super::build::{State, Supply};
+use super::referee::{Doing, Referee};
 use super::run::Run;
 use super::script::Line;
+use super::solo::{NODE, Solo};
 use crate::node::testing::moves::Move;
 use crate::raft::NodeId;
 use crate::rng::Rng;
@@ -82,13 +83,14 @@ impl<'a> Chooser<'a> {
         Self { source: Source::Bytes(bytes), weights: WEIGHTS, commands: BTreeMap::new() }
     }
 
-    pub(super) fn of_seed(seed: u64) -> Self {
-        let (mut rng, mut weights) = (Rng::stream(seed, 1), WEIGHTS);
+    /// `number` counts the runs of the seed, from 0.
+    pub(super) fn of_seed(seed: u64, number: u64) -> Self {
+        let (mut rng, mut weights) = (Rng::stream(seed, number + 1), WEIGHTS);
         weights[1..].iter_mut().for_each(|(_, weight)| *weight *= rng.below(3));
         let mut moves = 4 + rng.below(60);
         // A few long runs reach the capacities and overflow the small counters.
-        if seed % 32 == 31 {
-            (moves, weights[0].1, weights[1].1) = (600, 400, 1600);
+        if seed % 64 == 63 - 12 * number {
+            (moves, weights[0].1, weights[1].1) = (400, 400, 1600);
         }
         let favorites = (0..rng.below(2) * (1 + rng.below(6))).map(|_| rng.next_u64()).collect();
         Self { source: Source::Seed { rng, moves, favorites }, weights, commands: BTreeMap::new() }
@@ -117,36 +119,58 @@ impl<'a> Chooser<'a> {
         items.get(self.below(items.len().max(1) as u64) as usize)
     }
 
-    /// Returns the next move, or `None` at the end of the run.
+    /// Returns the kind of the next move and a number below its weight, or `None` at the end of the run.
+    fn next_kind(&mut self) -> Option<(Kind, u64)> {
+        match &mut self.source {
+            Source::Seed { moves, .. } => *moves = moves.checked_sub(1)?,
+            Source::Bytes(bytes) => _ = bytes.first()?,
+        }
+        let mut point = self.below(self.weights.iter().map(|it| it.1).sum());
+        let (kind, _) =
+            self.weights.into_iter().find(|it| point.checked_sub(it.1).map(|rest| point = rest).is_none())?;
+        Some((kind, point))
+    }
+
     pub(super) fn next(&mut self, run: &Run) -> Option<Line> {
         loop {
-            match &mut self.source {
-                Source::Seed { moves, .. } => *moves = moves.checked_sub(1)?,
-                Source::Bytes(bytes) => _ = bytes.first()?,
-            }
-            if let Some(line) = self.choose(run) {
+            let (kind, point) = self.next_kind()?;
+            if let Some(line) = self.choose(kind, point, run) {
                 return Some(line);
             }
         }
     }
 
-    fn choose(&mut self, run: &Run) -> Option<Line> {
-        let mut point = self.below(self.weights.iter().map(|it| it.1).sum());
-        let (kind, _) =
-            self.weights.into_iter().find(|it| point.checked_sub(it.1).map(|rest| point = rest).is_none())?;
+    pub(super) fn next_solo(&mut self, solo: &Solo) -> Option<Line> {
+        loop {
+            let line = match self.next_kind()? {
+                (Kind::Time, point) => self.jump(point, Some(solo.state())),
+                _ => self.command(&solo.referee, 0, Some(solo.state())).map(|it| Line::Write(NODE, it)),
+            };
+            if line.is_some() {
+                return line;
+            }
+        }
+    }
+
+    fn jump(&mut self, point: u64, state: Option<&dyn State>) -> Option<Line> {
+        match (point % 4, state.and_then(State::deadline)) {
+            (0, Some(_)) => Some(Line::Deadline),
+            (1, Some(_)) => Some(Line::BeforeDeadline),
+            _ => self.pick(&SKIPS).map(|it| Line::Skip(*it)),
+        }
+    }
+
+    fn choose(&mut self, kind: Kind, point: u64, run: &Run) -> Option<Line> {
         let (cluster, ids) = (&run.cluster, run.cluster.ids().collect::<Vec<_>>());
         let node = *self.pick(&ids)?;
+        let build = run.referee.build_of(node);
         Some(match kind {
             _ if cluster.is_busy() => Line::Fault(if point % 2 == 0 { Move::Heal } else { Move::Wait(50) }),
             Kind::Write | Kind::Send | Kind::Read if !cluster.is_up(node) => Line::Fault(Move::Start(node)),
-            Kind::Write => Line::Write(node, self.command(run, node)?),
-            Kind::Send => Line::Send(node, self.command(run, node)?),
+            Kind::Write => Line::Write(node, self.command(&run.referee, build, run.state(Some(build)))?),
+            Kind::Send => Line::Send(node, self.command(&run.referee, build, run.state(Some(build)))?),
             Kind::Read => Line::Read(node, self.pick(&run.build_of(node).observer.queries)?.clone()),
-            Kind::Time => match (point % 4, run.state(None).and_then(|it| it.deadline())) {
-                (0, Some(_)) => Line::Deadline,
-                (1, Some(_)) => Line::BeforeDeadline,
-                _ => Line::Skip(*self.pick(&SKIPS)?),
-            },
+            Kind::Time => self.jump(point, run.state(None))?,
             Kind::Network => {
                 let number = self.below(16) as usize;
                 Line::Fault(match (point % 5, number.checked_rem(cluster.flights().len())) {
@@ -171,7 +195,7 @@ impl<'a> Chooser<'a> {
             Kind::Members if ids.len() > 3 => Line::Remove(node),
             Kind::Members => Line::Add(NodeId(ids.last()?.0 + 1)),
             Kind::Upgrade if run.is_upgraded() => return None,
-            Kind::Upgrade if run.referee.build_of(node) == 0 => Line::Upgrade(node),
+            Kind::Upgrade if build == 0 => Line::Upgrade(node),
             Kind::Upgrade => Line::FinishUpgrade,
         })
     }
@@ -187,18 +211,17 @@ impl<'a> Chooser<'a> {
         self.below(bound)
     }
 
-    fn command(&mut self, run: &Run, node: NodeId) -> Option<Bytes> {
+    fn command(&mut self, referee: &Referee, build: usize, state: Option<&dyn State>) -> Option<Bytes> {
         let mut entropy = Vec::new();
-        let command = match self.pick(&run.build_of(node).supplies)? {
+        let command = match self.pick(&referee.builds[build].supplies)? {
             Supply::List(commands) => commands[self.favorite(commands.len() as u64) as usize].clone(),
             Supply::Generator(generate) => {
-                let (mut rng, state) =
-                    (Rng::new(self.favorite(1 << 24)), run.state(Some(run.referee.build_of(node)))?);
-                run.referee.blame(Doing::Generator, || generate(&mut rng, state))
+                let (mut rng, state) = (Rng::new(self.favorite(1 << 24)), state?);
+                referee.blame(Doing::Generator, || generate(&mut rng, state))
             }
             Supply::Arbitrary(make) => {
                 entropy = self.entropy();
-                run.referee.blame(Doing::Generator, || make(&entropy))?
+                referee.blame(Doing::Generator, || make(&entropy))?
             }
         };
         self.commands.insert(command.clone(), entropy);

@@ -7,12 +7,16 @@
 
 use alloc::vec::Vec;
 
+use super::script::Line;
 use crate::node::testing::cluster::wall;
 use crate::replica::Context;
 use crate::time::{Micros, Millis};
 
 /// The state's time at the start of a run. A full second would hide mistakes in rounding.
-pub(super) const START: Millis = wall(500_000);
+const START: Millis = wall(500_000);
+
+/// A deadline that is more than a century away stands for "never".
+const END: Millis = START + 100 * 365 * 86_400_000;
 
 #[derive(Debug)]
 struct Jump {
@@ -56,7 +60,15 @@ impl Clock {
             .or_else(|| self.jumps.iter().find(|it| it.target >= deadline).map(|it| it.from))
     }
 
-    pub(super) fn jump(&mut self, now: Micros, target: Millis) {
+    /// Makes the jump of `line` at the cluster's time `now`. Returns `false` if the jump has no target.
+    pub(super) fn jump(&mut self, line: &Line, deadline: Option<Millis>, now: Micros) -> bool {
+        let target = match line {
+            Line::Skip(time) => self.now().checked_add(*time),
+            Line::BeforeDeadline => deadline.and_then(|it| it.checked_sub(1)),
+            _ => deadline,
+        };
+        let Some(target) = target.filter(|it| *it < END) else { return false };
         self.jumps.push(Jump { made_at: now, from: self.seen + 1, target: target.max(self.now()) });
+        true
     }
 }

@@ -66,7 +66,7 @@ impl Failure {
             Some(result) => format!("{line}  // {result}\n"),
             None => format!("{line}\n"),
         };
-        self.lines.iter().zip(&self.results).map(line).collect()
+        self.lines.iter().zip(self.results.iter().chain(core::iter::repeat(&None))).map(line).collect()
     }
 
     pub(super) fn new(Panic { message, mut location }: Panic, referee: &Referee, run: Option<&Run>) -> Self {

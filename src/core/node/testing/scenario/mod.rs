@@ -7,7 +7,8 @@
 //! | `referee.rs` | checks each change of a state |
 //! | `clock.rs` | lets the state's time jump |
 //! | `script.rs`, `chooser.rs`, `run.rs` | the moves with their text; chooses them; makes them |
-//! | `search.rs`, `failure.rs` | repeats and shrinks runs; reports the result |
+//! | `solo.rs` | runs a state without nodes |
+//! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
 //! | `host.rs` | catches panics |
 //!
 //! The tests are in `tests/scenarios` of the crate `quorate`.
@@ -21,6 +22,8 @@ mod referee;
 mod run;
 mod script;
 mod search;
+mod shrinker;
+mod solo;
 mod subject;
 
 use alloc::boxed::Box;
@@ -38,7 +41,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::build::{Build, Storage, Supply, downcast};
-use self::chooser::Chooser;
 pub use self::failure::Failure;
 use self::script::Line;
 use self::search::Search;
@@ -92,6 +94,12 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// States are equal if their answers to the [queries](Self::queries), their deadlines and their digests are. A
 /// [`Model`](crate::Model) is also compared field by field. The order of a map or a set does not count, even that of an
 /// `IndexMap`. Replies to commands must be equal byte for byte, as real nodes expect.
+///
+/// # Solo runs
+///
+/// Most bugs need no fault. So a state in memory also gets *solo* runs, which have the same checks but no nodes, and
+/// whose only moves are writes and jumps of the time. Each seed makes four of them, and 63 in 64 inputs of a fuzzer
+/// are solo runs. Upgrades and databases always run on a cluster.
 ///
 /// The first run wraps the panic hook, to keep the panics within runs quiet. Shrinking needs `panic = "unwind"`.
 #[must_use = "a scenario does nothing until `run`, `fuzz` or `replay` is called"]
@@ -190,11 +198,11 @@ impl<S: TypedMachine + Debug> Scenario<S> {
     /// Calls `check` at the end of each run, with the final state and the history. Use it for what no single state
     /// shows, for example that no id was handed out twice. The check fails by panicking.
     pub fn at_end(mut self, check: impl Fn(&S, &History<S::Command, S::Query, S::Reply>) + 'static) -> Self {
-        self.search.at_end.push(Box::new(move |run| {
-            let clock = &run.referee.clock;
-            let history =
-                run.cluster.history_of::<S>(|it| clock.borrow().at(it), |it| clock.borrow_mut().context(it));
-            check(downcast(run.state(None).expect("the cluster is calm")), &history);
+        self.search.at_end.push(Box::new(move |state, records, clock| {
+            check(
+                downcast(state),
+                &records.decode::<S>(|it| clock.borrow().at(it), |it| clock.borrow_mut().context(it)),
+            );
         }));
         self
     }
@@ -219,7 +227,7 @@ impl<S> Scenario<S> {
         Self { seeds, ..self }
     }
 
-    /// Makes one run for each seed. A last run takes a real second, to expose a state that reads a clock of seconds.
+    /// Runs a cluster for each seed. A last run takes a real second, to expose a state that reads a clock of seconds.
     ///
     /// # Panics
     ///
@@ -250,7 +258,7 @@ impl<S> Scenario<S> {
     #[track_caller]
     pub fn fuzz(&self, bytes: &[u8]) {
         self.validate();
-        report(self.search.explore(Chooser::of_bytes(bytes), &[]));
+        report(self.search.fuzz(bytes));
     }
 
     /// Makes the moves of a `script`, as a failure prints it. A move that is impossible at its moment does nothing. The

@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::build::{Build, State};
-use super::clock::START;
 use super::host;
 use super::referee::Referee;
 use super::script::Line;
@@ -23,13 +22,10 @@ use crate::raft::{
     CLUSTER_VERSION, Change, ConfigError, Configuration, LogIndex, MemberChange, NodeId, Version,
 };
 use crate::replica::{Outcome, Replica, Request};
-use crate::time::{Micros, Millis, Now};
+use crate::time::{Micros, Now};
 
 /// The time for which a write waits for its reply, which is enough for one election.
 const WAIT: Micros = 14 * UNIT;
-
-/// A deadline that is further away than this century stands for "never".
-const FARTHEST: Millis = 100 * 365 * 86_400_000;
 
 /// The number of times that an operator's request is made before the run fails.
 const ATTEMPTS: usize = 100;
@@ -120,12 +116,7 @@ impl Run {
                 self.cluster.settle();
             }
             Line::Fault(it) => self.cluster.make(it),
-            Line::Skip(time) => {
-                let now = self.referee.clock.borrow().now();
-                self.jump(now.checked_add(time));
-            }
-            Line::Deadline => self.jump(self.state(None).and_then(State::deadline)),
-            Line::BeforeDeadline => self.jump(self.state(None).and_then(|it| it.deadline()?.checked_sub(1))),
+            Line::Skip(_) | Line::Deadline | Line::BeforeDeadline => self.jump(&line),
             Line::Add(node) if node.0 == 0 || self.cluster.has(node) => {}
             Line::Add(node) => self.add(node),
             Line::Restart(node) | Line::Remove(node) | Line::LoseDisk(node) | Line::Upgrade(node)
@@ -180,10 +171,14 @@ impl Run {
         }
     }
 
-    /// Moves the state's time to `target`.
-    fn jump(&mut self, target: Option<Millis>) {
-        let Some(target) = target.filter(|it| *it < START + FARTHEST) else { return };
-        self.referee.clock.borrow_mut().jump(self.cluster.now, target);
+    fn jump(&mut self, line: &Line) {
+        if !self.referee.clock.borrow_mut().jump(
+            line,
+            self.state(None).and_then(State::deadline),
+            self.cluster.now,
+        ) {
+            return;
+        }
         // Later entries need a later timestamp, and the leader has no timer yet for a deadline that is now due.
         self.cluster.run_for(1_000);
         if let Some(leader) = self.cluster.leader() {

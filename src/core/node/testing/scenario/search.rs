@@ -1,40 +1,37 @@
-//! Makes runs until one fails, and shrinks that run.
-//!
-//! The shrinker deletes ever shorter stretches of moves, and then replaces moves and commands by simpler ones, for as
-//! long as the run fails in the same way. It takes commands only from the user's own supplies, because any other value
-//! could break a precondition and show a bug that does not exist.
+//! Makes runs until one fails, and confirms the failure.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::ops::Range;
 
-use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::build::{Build, Supply};
-use super::chooser::{Chooser, SKIPS};
+use super::build::{Build, State};
+use super::chooser::Chooser;
+use super::clock::Clock;
 use super::failure::Failure;
 use super::host;
 use super::referee::{Doing, Referee};
 use super::run::Run;
 use super::script::Line;
+use super::shrinker::shrink;
+use super::solo::Solo;
+use crate::node::testing::history::Records;
 use crate::raft::NodeId;
-
-/// The number of moves that the shrinker may make in all of its runs together.
-const EFFORT: usize = 60_000;
-
-/// What a run costs beyond its moves, and what a real second costs, in moves.
-const RUN_COST: usize = 20;
-const SLEEP_COST: usize = 2_500;
 
 /// How often a script is tried before it counts as passed. Two hash maps can have the same order by chance.
 const REPEATS: usize = 16;
 
-/// The number of simpler commands that are tried in the place of each command.
-const SUBSTITUTES: usize = 12;
+/// The number of solo runs of a seed.
+const SOLOS: u64 = 4;
 
-pub(super) type AtEnd = Box<dyn Fn(&Run)>;
+/// One in this many inputs of a fuzzer runs on a cluster. A hash chooses them, because the fuzzer would otherwise keep
+/// to those inputs, which cover more code.
+const CLUSTER_SHARE: u64 = 64;
+
+pub(super) type AtEnd = Box<dyn Fn(&dyn State, &Records<'_>, &RefCell<Clock>)>;
 
 /// A scenario without its types.
 pub(super) struct Search {
@@ -52,12 +49,35 @@ impl Search {
                 run.make(line);
             }
             run.end();
-            referee.blame(Doing::AtEnd, || self.at_end.iter().for_each(|check| check(run)));
+            self.check_end(&referee, run.state(None).expect("the cluster is calm"), &run.cluster.records());
         });
         result.err().map(|panic| Failure::new(panic, &referee, run.as_ref()))
     }
 
-    fn run_lines(&self, lines: &[Line], is_slow: bool, repeats: usize) -> Option<Failure> {
+    fn run_solo(&self, chooser: &mut Chooser<'_>) -> Option<Failure> {
+        let (referee, mut lines) = (Rc::new(Referee::new(self.builds.clone(), false)), Vec::new());
+        let result = host::catch(&referee, || {
+            let mut solo = Solo::new(&referee);
+            while let Some(line) = chooser.next_solo(&solo) {
+                lines.push(line.clone());
+                solo.make(&line);
+            }
+            let records =
+                Records { log: solo.log.iter().collect(), calls: solo.calls.iter().collect(), now: 0 };
+            self.check_end(&referee, solo.state(), &records);
+        });
+        let mut failure = Failure::new(result.err()?, &referee, None);
+        failure.lines = lines;
+        Some(failure)
+    }
+
+    fn check_end(&self, referee: &Referee, state: &dyn State, records: &Records<'_>) {
+        referee.blame(Doing::AtEnd, || {
+            self.at_end.iter().for_each(|check| check(state, records, &referee.clock))
+        });
+    }
+
+    pub(super) fn run_lines(&self, lines: &[Line], is_slow: bool, repeats: usize) -> Option<Failure> {
         (0..if lines.contains(&Line::Sleep) { 1 } else { repeats }).find_map(|_| {
             let mut lines = lines.iter().cloned();
             self.run(is_slow, &mut |_| lines.next())
@@ -68,171 +88,52 @@ impl Search {
         self.run_lines(lines, true, REPEATS)
     }
 
-    pub(super) fn seeds(&self, mut seeds: Range<u64>) -> Option<Failure> {
-        let with_seed = |seed| self.explore(Chooser::of_seed(seed), &[]).map(|it| it.found_by(seed));
-        seeds.find_map(with_seed).or_else(|| self.explore(Chooser::without_faults(), &LATE_NODE))
+    fn can_run_solo(&self) -> bool {
+        matches!(&self.builds[..], [build] if build.storage.is_none())
     }
 
-    /// Makes the moves of `chooser` and then those of `tail`, and shrinks a failure.
-    pub(super) fn explore(&self, mut chooser: Chooser<'_>, tail: &[Line]) -> Option<Failure> {
-        let mut tail = tail.iter().cloned();
-        let mut found = self.run(false, &mut |run| chooser.next(run).or_else(|| tail.next()))?;
+    pub(super) fn seeds(&self, mut seeds: Range<u64>) -> Option<Failure> {
+        let solos = if self.can_run_solo() { SOLOS } else { 0 };
+        let with_seed = |seed| {
+            let found =
+                (0..=solos).find_map(|number| self.explore(Chooser::of_seed(seed, number), number > 0));
+            found.map(|it| it.found_by(seed))
+        };
+        seeds.find_map(with_seed).or_else(|| {
+            let (mut chooser, mut tail) = (Chooser::without_faults(), LATE_NODE.into_iter());
+            let found = self.run(false, &mut |run| chooser.next(run).or_else(|| tail.next()))?;
+            Some(self.shrink(found, chooser))
+        })
+    }
+
+    pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {
+        self.explore(
+            Chooser::of_bytes(bytes),
+            self.can_run_solo() && !xxh3_64(bytes).is_multiple_of(CLUSTER_SHARE),
+        )
+    }
+
+    fn explore(&self, mut chooser: Chooser<'_>, is_solo: bool) -> Option<Failure> {
+        let found =
+            if is_solo { self.run_solo(&mut chooser) } else { self.run(false, &mut |run| chooser.next(run)) };
+        Some(self.shrink(found?, chooser))
+    }
+
+    fn shrink(&self, mut found: Failure, chooser: Chooser<'_>) -> Failure {
         if found.is_in_generator {
-            return Some(found);
+            return found;
         }
         // A clock of seconds may have ticked between two nodes by chance.
         let is_plain = |it: &&Line| !matches!(it, Line::Fault(_));
         let late: Vec<_> = found.lines.iter().filter(is_plain).chain(&LATE_NODE).cloned().collect();
         let Some(best) = self.replay(&found.lines).or_else(|| self.replay(&late)) else {
             found.is_elusive = true;
-            return Some(found);
+            return found;
         };
-        let mut shrinker = Shrinker { search: self, best, commands: chooser.commands, effort: EFFORT };
-        while shrinker.delete() | shrinker.simplify_moves() | shrinker.simplify_commands() {}
-        let Shrinker { best, .. } = shrinker;
-        Some(self.replay(&best.lines).filter(|it| it.is_like(&best)).unwrap_or(best))
+        let best = shrink(self, best, chooser.commands);
+        self.replay(&best.lines).filter(|it| it.is_like(&best)).unwrap_or(best)
     }
 }
 
 /// Lets a node apply the log a real second after the others, which exposes a state that reads a clock of seconds.
-const LATE_NODE: [Line; 2] = [Line::Sleep, Line::Add(NodeId(9))];
-
-struct Shrinker<'a> {
-    search: &'a Search,
-    best: Failure,
-    commands: BTreeMap<Bytes, Vec<u8>>,
-    effort: usize,
-}
-
-/// Each method returns whether it has found a simpler run.
-impl Shrinker<'_> {
-    fn attempt(&mut self, lines: &[Line]) -> bool {
-        let is_random = self.best.check() == "determinism";
-        let sleeps = lines.contains(&Line::Sleep);
-        // Without its sleep, such a run could fail only by chance.
-        if self.effort == 0 || lines == self.best.lines || sleeps != self.best.lines.contains(&Line::Sleep) {
-            return false;
-        }
-        let repeats = if is_random { 3 } else { 1 };
-        self.effort =
-            self.effort.saturating_sub(if sleeps { SLEEP_COST } else { repeats * (RUN_COST + lines.len()) });
-        let found = self.search.run_lines(lines, is_random && !sleeps, repeats);
-        let is_same = |it: &Failure| it.is_like(&self.best) && it.lines.contains(&Line::Sleep) == sleeps;
-        found.filter(is_same).map(|it| self.best = it).is_some()
-    }
-
-    fn attempt_with(&mut self, change: impl Fn(usize, &Line) -> Option<Line>) -> bool {
-        self.attempt(
-            &self.best.lines.iter().enumerate().filter_map(|(at, it)| change(at, it)).collect::<Vec<_>>(),
-        )
-    }
-
-    fn delete(&mut self) -> bool {
-        let before = self.best.lines.len();
-        // Most bugs of a state need no fault, and without faults the moves hardly depend on each other.
-        self.attempt_with(|_, line| match line {
-            Line::Write(_, command) | Line::Send(_, command) => Some(Line::Write(NodeId(1), command.clone())),
-            Line::Skip(_) | Line::Deadline | Line::BeforeDeadline | Line::FinishUpgrade => Some(line.clone()),
-            _ => None,
-        });
-        let mut len = self.best.lines.len();
-        while len > 0 {
-            len = if len > 4 { len / 2 } else { len - 1 };
-            let (mut from, count) = (0, len.max(1));
-            while from < self.best.lines.len() {
-                let keeps = |at, line: &Line| !(from..from + count).contains(&at) || LATE_NODE.contains(line);
-                if !self.attempt_with(|at, line| keeps(at, line).then(|| line.clone())) {
-                    from += if count > 3 { count } else { 1 };
-                }
-            }
-            len *= usize::from(len > 1);
-        }
-        self.best.lines.len() < before
-    }
-
-    fn simplify_moves(&mut self) -> bool {
-        let mut is_simpler = false;
-        for place in 0..self.best.lines.len() {
-            let simpler: Vec<_> = match self.best.lines.get(place) {
-                Some(Line::Write(node, command) | Line::Send(node, command)) => {
-                    [NodeId(1), *node].map(|node| Line::Write(node, command.clone())).into()
-                }
-                Some(Line::Skip(time)) => SKIPS.into_iter().filter(|it| it < time).map(Line::Skip).collect(),
-                _ => continue,
-            };
-            is_simpler |= simpler
-                .iter()
-                .any(|new| self.attempt_with(|at, old| Some(if at == place { new } else { old }.clone())));
-        }
-        is_simpler
-    }
-
-    fn simplify_commands(&mut self) -> bool {
-        let mut is_simpler = false;
-        for place in 0..if self.best.lines.contains(&Line::Sleep) { 0 } else { self.best.lines.len() } {
-            let Some(old) = self.best.lines.get(place).and_then(Line::command).cloned() else { continue };
-            // Commands that share a key stay related only if all of them change in the same way.
-            for edit in edits(self.commands[&old].len()) {
-                is_simpler |= self.edit(None, &edit) || self.edit(Some(place), &edit);
-            }
-            let Some(old) = self.best.lines.get(place).and_then(Line::command).cloned() else { continue };
-            let mut others: Vec<_> = self.listed().filter(|it| size(it) < size(&old)).cloned().collect();
-            others.sort_by(|one, other| size(one).cmp(&size(other)));
-            is_simpler |= others.into_iter().take(SUBSTITUTES).any(|new| {
-                self.commands.entry(new.clone()).or_default();
-                self.substitute(&[(old.clone(), new)].into())
-            });
-        }
-        is_simpler
-    }
-
-    fn supplies(&self) -> impl Iterator<Item = &Supply> {
-        self.search.builds.iter().flat_map(|it| &it.supplies)
-    }
-
-    fn listed(&self) -> impl Iterator<Item = &Bytes> {
-        self.supplies().filter_map(|it| if let Supply::List(list) = it { Some(list) } else { None }).flatten()
-    }
-
-    /// Zeroes a `stretch` of the bytes from which the arbitrary command at `place` was made, or those of all commands.
-    fn edit(&mut self, place: Option<usize>, stretch: &Range<usize>) -> bool {
-        let lines = self.best.lines.iter().enumerate().filter(|(at, _)| place.is_none_or(|it| it == *at));
-        let edited = lines.filter_map(|(_, line)| {
-            let old = line.command()?;
-            let mut entropy = self.commands[old].clone();
-            let make = self.supplies().find_map(|it| match it {
-                Supply::Arbitrary(make) if host::quietly(|| make(&entropy))?.as_ref() == Some(old) => {
-                    Some(make)
-                }
-                _ => None,
-            })?;
-            entropy.iter_mut().take(stretch.end).skip(stretch.start).for_each(|it| *it = 0);
-            let new = host::quietly(|| make(&entropy))?.filter(|new| size(new) < size(old))?;
-            Some(((old.clone(), new.clone()), (new, entropy)))
-        });
-        let (substitutes, made): (BTreeMap<_, _>, Vec<_>) = edited.unzip();
-        self.commands.extend(made);
-        self.substitute(&substitutes)
-    }
-
-    fn substitute(&mut self, substitutes: &BTreeMap<Bytes, Bytes>) -> bool {
-        self.attempt_with(|_, line| {
-            let mut line = line.clone();
-            if let Line::Write(_, command) | Line::Send(_, command) = &mut line {
-                *command = substitutes.get(command).unwrap_or(command).clone();
-            }
-            Some(line)
-        })
-    }
-}
-
-/// Orders commands by simplicity. CBOR gives small numbers and short strings the smaller encodings.
-fn size(command: &Bytes) -> (usize, &Bytes) {
-    (command.len(), command)
-}
-
-/// Returns the stretches of `len` bytes to zero, the long ones first.
-fn edits(len: usize) -> impl Iterator<Item = Range<usize>> {
-    let tails = (0..len).step_by(4).map(move |from| from..len);
-    tails.chain((0..len).rev().map(|at| at..at + 1))
-}
+pub(super) const LATE_NODE: [Line; 2] = [Line::Sleep, Line::Add(NodeId(9))];
