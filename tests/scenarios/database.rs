@@ -15,6 +15,7 @@ enum Mistake {
     None,
     ExportLacksACounter,
     CounterOnlyInMemory,
+    ImportAddsToOldData,
 }
 
 #[derive(Default, Clone)]
@@ -76,7 +77,8 @@ impl Durable for Counters {
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
         if let Import::Chunk(bytes) = step {
-            self.content.counters = bytes.try_into()?;
+            let old = self.content.counters[1] * u8::from(self.mistake == Mistake::ImportAddsToOldData);
+            self.content.counters = [bytes[0], bytes[1].wrapping_add(old)];
         }
         Ok(())
     }
@@ -113,4 +115,9 @@ fn export_that_lacks_a_table() {
 #[test]
 fn counter_that_is_only_in_memory() {
     finds(scenario(Mistake::CounterOnlyInMemory), "determinism", "`reply[1]` is 1 and 0");
+}
+
+#[test]
+fn import_that_keeps_old_data() {
+    finds(scenario(Mistake::ImportAddsToOldData), "determinism", "an import must remove the old data");
 }

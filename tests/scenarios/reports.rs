@@ -1,6 +1,8 @@
-//! The text of failures and scripts, and the use of a scenario by a fuzzer.
+//! The text of failures and scripts, and the use of a scenario by a fuzzer. Also mistakes with advice of their own.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed, rng::Rng};
@@ -87,4 +89,45 @@ fn any_value_survives_its_script() {
         }
     }
     finds(Scenario::<Typed<Echo>>::new().commands([odd()]), "panic", "replay(r##\"");
+}
+
+#[test]
+fn clone_that_shares_its_data() {
+    #[derive(Debug, Default, Clone, Serialize, Deserialize)]
+    #[serde(from = "u64", into = "u64")]
+    struct Shared(Arc<AtomicU64>);
+    impl From<u64> for Shared {
+        fn from(count: u64) -> Self {
+            Self(Arc::new(count.into()))
+        }
+    }
+    impl From<Shared> for u64 {
+        fn from(shared: Shared) -> Self {
+            shared.0.load(Relaxed)
+        }
+    }
+    model! { [] Shared, u64 => u64,
+        fn apply(&mut self, _: Context, count: u64) -> u64 {
+            self.0.fetch_add(count, Relaxed)
+        }
+    }
+    finds(Scenario::<Typed<Shared>>::new().commands([1]), "snapshot", "Arc::make_mut");
+}
+
+#[test]
+fn timer_without_its_period() {
+    #[derive(Debug, Default, Clone, Serialize, Deserialize)]
+    struct Timer(Option<u64>);
+    model! { [] Timer, u64 => (),
+        fn apply(&mut self, context: Context, period: u64) {
+            self.0 = Some(context.unix_ms + period);
+        }
+        fn next_deadline(&self) -> Option<u64> {
+            self.0
+        }
+        fn expire(&mut self, context: Context) {
+            self.0 = Some(context.unix_ms);
+        }
+    }
+    finds(Scenario::<Typed<Timer>>::new().commands([1000]), "deadline", "Add the period");
 }

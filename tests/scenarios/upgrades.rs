@@ -103,3 +103,26 @@ fn old_command_with_a_new_effect() {
     let recorded = upgrade!(variant "Add", level 1, after adding |it| it.before_reset = vec![0]);
     finds(recorded, "upgrade", "before_reset");
 }
+
+#[test]
+fn lease_that_gets_longer() {
+    #[derive(Debug, Default, Clone, Serialize, Deserialize)]
+    struct Lease<const TTL: u64>(Option<u64>);
+    model! { [const TTL: u64] Lease<TTL>, () => (),
+        fn apply(&mut self, context: Context, (): ()) {
+            self.0 = Some(context.unix_ms);
+        }
+        fn next_deadline(&self) -> Option<u64> {
+            self.0.map(|start| start + TTL)
+        }
+        fn expire(&mut self, _: Context) {
+            self.0 = None;
+        }
+    }
+    let old = Scenario::<Typed<Lease<30_000>>>::new().commands([()]);
+    finds(
+        Scenario::<Typed<Lease<60_000>>>::new().commands([()]).upgrading_from(old),
+        "upgrade",
+        "next_deadline()",
+    );
+}

@@ -64,6 +64,8 @@ enum Kind {
     Append,
     /// Replaces the uncommitted entries by a single entry, so that overwriting without truncating shows.
     Replace,
+    /// Replaces only the last entry, by several entries.
+    ReplaceLast,
     /// A snapshot within the log, whose later entries stay.
     Compact,
     /// A snapshot that contradicts the log, whose later entries go.
@@ -78,16 +80,31 @@ impl Kind {
         match self {
             Self::Term | Self::Vote => Rule::KeepVote,
             Self::Elect | Self::Append => Rule::KeepEntries,
-            Self::Replace => Rule::TruncateLog,
+            Self::Replace | Self::ReplaceLast => Rule::TruncateLog,
             Self::Compact | Self::Contradict | Self::Overtake => Rule::SwitchSnapshot,
         }
     }
 }
 
 fn run(store: &mut dyn LogStore, writes: &mut Vec<String>) -> Result<(), Violation> {
-    use Kind::{Append, Compact, Contradict, Elect, Overtake, Replace, Term, Vote};
-    const SCRIPT: [Kind; 12] =
-        [Elect, Append, Term, Vote, Replace, Append, Compact, Append, Contradict, Append, Overtake, Append];
+    use Kind::{Append, Compact, Contradict, Elect, Overtake, Replace, ReplaceLast, Term, Vote};
+    const SCRIPT: [Kind; 15] = [
+        Elect,
+        Append,
+        Term,
+        Vote,
+        Replace,
+        Append,
+        ReplaceLast,
+        Replace,
+        Append,
+        Compact,
+        Append,
+        Contradict,
+        Append,
+        Overtake,
+        Append,
+    ];
     let failed = |rule: Rule, call, error| rule.broken(format!("{call}() has failed: {error}"));
     let mut before = store.reopen().map_err(|error| failed(Rule::KeepEntries, "reopen", error))?;
     let (mut model, mut lives, mut rng) = (Disk::new(&before), BTreeSet::from([before.life]), Rng::new(1));
@@ -123,10 +140,14 @@ fn draw(
 ) -> Result<Persist, Box<dyn Error>> {
     let last = log.entries.last_id().map_or(base(log), |it| it.index);
     let (term, uncommitted) = (log.vote.term, log.commit + 1);
-    let (elected, candidate) = (HardState { term: term + 1, vote: None }, Some(NodeId(1 + rng.below(3))));
+    let (elected, candidate) = (HardState { term: term + 2, vote: None }, Some(NodeId(1 + rng.below(3))));
     let (many, some) = (3 + rng.below(12), if is_mixed { rng.below(3) } else { 0 });
     let within = log.entries.iter().find(|it| it.id.index == uncommitted).map(|it| it.id);
     let foreign = |index| Some((LogId::new(term + 1, index), false));
+    // A follower may have stored the new leader's term before that leader's entries arrive.
+    let last_term =
+        log.entries.last_id().or(log.snapshot.as_ref().map(|it| it.id.last)).map_or(0, |it| it.term);
+    let (deposing, far) = ((last_term == term).then_some(elected), (last + (1 << 32)) | 254);
     let (vote, switch, first, count) = match kind {
         Kind::Elect => (Some(HardState { vote: candidate, ..elected }), None, last + 1, many),
         Kind::Term => (Some(elected), None, last + 1, 0),
@@ -136,10 +157,11 @@ fn draw(
         }
         Kind::Compact if within.is_some() => (None, within.map(|it| (it, true)), last + 1, some),
         Kind::Append | Kind::Compact => (None, None, last + 1, many),
-        Kind::Replace => (Some(elected), None, uncommitted, 1),
+        Kind::Replace => (deposing, None, uncommitted, 1),
+        Kind::ReplaceLast => (deposing, None, last.max(uncommitted), many),
         Kind::Contradict => (Some(elected), foreign(uncommitted), uncommitted + 1, some),
-        // The jump takes indexes beyond one byte, where keys in the wrong byte order stop sorting.
-        Kind::Overtake => (Some(elected), foreign((last + 256) | 254), ((last + 256) | 254) + 1, some),
+        // The jump takes indexes beyond 32 bits, and over the end of a byte, where keys in the wrong byte order stop sorting.
+        Kind::Overtake => (Some(elected), foreign(far), far + 1, some),
     };
     let (mut snapshot, mut commit) = (None, log.commit + u64::from(count >= 3));
     if let Some((last, keeps_suffix)) = switch {
@@ -149,7 +171,9 @@ fn draw(
         commit = last.index;
     }
     let term = vote.map_or(term, |it| it.term);
-    let entries = (first..first + count).map(|index| entry(LogId::new(term, index), rng)).collect();
+    // A leader also sends entries of earlier terms.
+    let term_of = |index| term - u64::from(index == first && term > last_term + 1);
+    let entries = (first..first + count).map(|index| entry(LogId::new(term_of(index), index), rng)).collect();
     Ok(Persist { id: 0, vote, snapshot, entries, commit })
 }
 

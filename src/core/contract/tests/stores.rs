@@ -29,13 +29,22 @@ impl LogStore for Store {
             entries.retain(|it| keeps && it.id.index > switch.snapshot.id.last.index);
             log.snapshot = Some(switch.snapshot.clone());
         }
+        let last = entries.last().map_or(0, |it| it.id.index);
         for new in write.entries.iter() {
             match habit {
                 "only appends" => {}
+                "truncates only with a vote" if write.vote.is_none() => {}
+                "keeps the last entry" if write.entries[0].id.index == last => {}
                 "only overwrites" => entries.retain(|it| it.id.index != new.id.index),
                 _ => entries.retain(|it| it.id.index < new.id.index),
             }
-            entries.push(new.clone());
+            let id = match habit {
+                "stores the current term" => LogId::new(log.vote.term, new.id.index),
+                "stores one term for a write" => LogId::new(write.entries[0].id.term, new.id.index),
+                "stores indexes of 32 bits" => LogId::new(new.id.term, new.id.index & 0xffff_ffff),
+                _ => new.id,
+            };
+            entries.push(Entry { id, ..new.clone() });
         }
         entries.sort_by_key(|it| it.id.index);
         (log.entries, log.commit) = (entries.into(), write.commit);
@@ -80,6 +89,11 @@ fn wrong_log_stores_are_named_by_their_rule() {
         ("votes only in a new term", "keep-vote"),
         ("only appends", "truncate-log"),
         ("only overwrites", "truncate-log"),
+        ("truncates only with a vote", "truncate-log"),
+        ("keeps the last entry", "truncate-log"),
+        ("stores the current term", "keep-entries"),
+        ("stores one term for a write", "keep-entries"),
+        ("stores indexes of 32 bits", "keep-entries"),
         ("forgets the snapshot", "switch-snapshot"),
         ("keeps every suffix", "switch-snapshot"),
         ("keeps no suffix", "switch-snapshot"),

@@ -2,7 +2,8 @@
 //!
 //! CBOR writes a `HashSet` and a `Vec` alike, but only the order of the `Vec` matters. So if two arrays differ in their
 //! order alone, the user's type is asked: one element is doubled, and the value is deserialized and serialized again. A
-//! set drops the duplicate, while a list keeps it and a tuple refuses it.
+//! set drops the duplicate, while a list keeps it and a tuple refuses it. A `BinaryHeap` keeps it too, but is told by
+//! not giving a reversed array back as it was. Both count as sets here.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -110,16 +111,42 @@ impl<'a> Walk<'a> {
 
     /// Returns whether the current value, an array with at least one element, is a set.
     fn is_set(&self) -> bool {
-        *self.comparer.sets.borrow_mut().entry(self.place()).or_insert_with(|| {
-            let mut root = self.root.clone();
-            let array = self.path.iter().fold(&mut root, |value, (at, _)| match value {
-                Value::Array(items) => &mut items[*at],
-                Value::Map(pairs) => &mut pairs[*at].1,
-                other => other,
-            });
-            array.as_array_mut().into_iter().for_each(|items| items.push(items[0].clone()));
-            (self.comparer.round_trip)(root).is_some_and(|it| fingerprint(&it) == fingerprint(self.root))
-        })
+        if let Some(is_set) = self.comparer.sets.borrow().get(&self.place()) {
+            return *is_set;
+        }
+        let is_whole = |root: &Value| fingerprint(root) == fingerprint(self.root);
+        let doubled = self.round_trip(|items| items.push(items[0].clone()));
+        let is_set = doubled.as_ref().is_some_and(|it| is_whole(it) || self.is_reordered());
+        // Equal elements can make a heap look like a list, so that verdict is not kept.
+        if is_set || doubled.is_none() {
+            self.comparer.sets.borrow_mut().insert(self.place(), is_set);
+        }
+        is_set
+    }
+
+    fn is_reordered(&self) -> bool {
+        let order = |items: &mut Vec<Value>| items.iter().map(fingerprint).collect::<Vec<_>>();
+        let mut given = Vec::new();
+        let root = self.round_trip(|items| {
+            items.reverse();
+            given = order(items);
+        });
+        root.and_then(|mut it| self.array_in(&mut it).map(order)).is_some_and(|found| found != given)
+    }
+
+    /// Changes the current array, and returns what the user's type makes of the root.
+    fn round_trip(&self, change: impl FnOnce(&mut Vec<Value>)) -> Option<Value> {
+        let mut root = self.root.clone();
+        change(self.array_in(&mut root)?);
+        (self.comparer.round_trip)(root)
+    }
+
+    fn array_in<'b>(&self, root: &'b mut Value) -> Option<&'b mut Vec<Value>> {
+        let step = |value: &'b mut Value, (at, key): &(usize, Option<&Value>)| match value {
+            Value::Map(pairs) => pairs.iter_mut().find(|it| Some(&it.0) == *key).map(|it| &mut it.1),
+            other => other.as_array_mut()?.get_mut(*at),
+        };
+        self.path.iter().try_fold(root, step)?.as_array_mut()
     }
 
     fn place(&self) -> String {
@@ -142,7 +169,7 @@ fn describe(place: &str, one: Option<&Value>, other: Option<&Value>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeSet, BinaryHeap};
 
     use ciborium::cbor;
 
@@ -158,6 +185,15 @@ mod tests {
         let comparer = Comparer::new(|it| Value::serialized(&it.deserialized::<Graph>().ok()?).ok());
         let one = cbor!({ "edges" => [[1, 2], [2, 1], [3, 4]], "queues" => { 1 => [5, 6], 2 => [] } });
         comparer.difference("state", &one.unwrap(), &cbor!({ "edges" => edges, "queues" => queues }).unwrap())
+    }
+
+    #[test]
+    fn layout_of_a_heap_does_not_matter() {
+        let comparer = Comparer::new(|it| Value::serialized(&it.deserialized::<BinaryHeap<u8>>().ok()?).ok());
+        let differs = |other: [u8; 3]| {
+            comparer.difference("", &cbor!([3, 1, 2]).unwrap(), &cbor!(other).unwrap()).is_some()
+        };
+        assert!(!differs([3, 2, 1]) && differs([3, 2, 2]));
     }
 
     #[test]

@@ -22,7 +22,11 @@ pub(super) const CAUSES: &str = "Does the state machine read a clock or a global
 const MODEL: [u8; 2] = [0x82, 1];
 
 pub(super) fn save<S: StateMachine>(state: &S) -> Result<Vec<u8>, String> {
-    let (mut view, mut bytes) = (state.view(), Vec::new());
+    drain(&mut state.view())
+}
+
+pub(super) fn drain(view: &mut dyn View) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
     while view.read(64 << 10, &mut bytes) {}
     view.take_error().map_or(Ok(bytes), |error| Err(error.to_string()))
 }
@@ -109,7 +113,7 @@ impl Observer {
             .or_else(|| (one.digest != other.digest).then(digests))
     }
 
-    fn difference_of_snapshots(&self, one: &[u8], other: &[u8]) -> Option<String> {
+    pub(super) fn difference_of_snapshots(&self, one: &[u8], other: &[u8]) -> Option<String> {
         let [states, _] = self.comparers.as_ref().filter(|_| one != other)?;
         states.difference("state", &model_in(one)?, &model_in(other)?)
     }

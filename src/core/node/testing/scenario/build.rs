@@ -12,7 +12,7 @@ use core::fmt::Debug;
 use bytes::Bytes;
 
 use crate::node::testing::observation::{self, Observation, Observer};
-use crate::replica::{Context, Durable, StateMachine};
+use crate::replica::{Context, Durable, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Millis;
 use crate::typed::{self, TypedMachine};
@@ -24,7 +24,7 @@ pub(super) trait State: Any + Send + Debug {
     fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
     fn raise(&mut self, level: u64);
     fn deadline(&self) -> Option<Millis>;
-    fn save(&self) -> Result<Vec<u8>, String>;
+    fn boxed_view(&self) -> Box<dyn View>;
     fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String>;
 }
 
@@ -49,8 +49,8 @@ impl<S: StateMachine + Debug> State for S {
         self.next_deadline()
     }
 
-    fn save(&self) -> Result<Vec<u8>, String> {
-        observation::save(self)
+    fn boxed_view(&self) -> Box<dyn View> {
+        Box::new(self.view())
     }
 
     fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String> {

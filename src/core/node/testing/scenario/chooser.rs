@@ -23,7 +23,7 @@ const MINUTE: Millis = 60 * SECOND;
 const DAY: Millis = 24 * 60 * MINUTE;
 
 /// The lengths of time that programs like to use, in increasing order.
-pub(super) const SKIPS: [Millis; 14] = [
+pub(super) const SKIPS: [Millis; 13] = [
     1,
     100,
     SECOND,
@@ -37,7 +37,6 @@ pub(super) const SKIPS: [Millis; 14] = [
     DAY,
     7 * DAY,
     30 * DAY,
-    366 * DAY,
 ];
 
 /// The number of random bytes from which a seed makes an arbitrary command.
@@ -83,11 +82,11 @@ impl<'a> Chooser<'a> {
         Self { source: Source::Bytes(bytes), weights: WEIGHTS, commands: BTreeMap::new() }
     }
 
-    /// `number` counts the runs of the seed, from 0.
+    /// `number` counts the runs of the seed. Run 0 is that of the cluster, whose moves cost more.
     pub(super) fn of_seed(seed: u64, number: u64) -> Self {
         let (mut rng, mut weights) = (Rng::stream(seed, number + 1), WEIGHTS);
         weights[1..].iter_mut().for_each(|(_, weight)| *weight *= rng.below(3));
-        let mut moves = 4 + rng.below(60);
+        let mut moves = 4 + rng.below(if number == 0 { 44 } else { 60 });
         // A few long runs reach the capacities and overflow the small counters.
         if seed % 64 == 63 - 12 * number {
             (moves, weights[0].1, weights[1].1) = (400, 400, 1600);
@@ -216,7 +215,7 @@ impl<'a> Chooser<'a> {
         let command = match self.pick(&referee.builds[build].supplies)? {
             Supply::List(commands) => commands[self.favorite(commands.len() as u64) as usize].clone(),
             Supply::Generator(generate) => {
-                let (mut rng, state) = (Rng::new(self.favorite(1 << 24)), state?);
+                let (mut rng, state) = (Rng::stream(self.below(1 << 24), self.commands.len() as u64), state?);
                 referee.blame(Doing::Generator, || generate(&mut rng, state))
             }
             Supply::Arbitrary(make) => {

@@ -10,7 +10,7 @@ use super::host::Panic;
 use super::referee::{Doing, Referee};
 use super::run::Run;
 use super::script::Line;
-use crate::node::testing::notation::{Text, brief};
+use crate::node::testing::notation::{Text, brief, show};
 use crate::node::testing::observation::model_in;
 
 /// The names with which the messages of the cluster and of the referee begin.
@@ -90,10 +90,13 @@ impl Failure {
                     format!("node {node} breaks it after {change}, {cause}{}", state.unwrap_or_default()),
                 )
             }
+            (Some(Doing::Read(node, query)), _) => {
+                ("panic", format!("node {node} panics in the query {}, {cause}", show(&query)))
+            }
             (Some(Doing::AtEnd), _) => ("at end", format!("the check fails {cause}")),
             (_, Some((check, rest))) => {
                 location.clear();
-                (check, rest.to_string())
+                (check, rest.trim_end().to_string())
             }
             (Some(Doing::Generator), None) => ("panic", format!("the generator of commands panics {cause}")),
             (None, None) => ("panic", cause),
@@ -139,10 +142,7 @@ impl fmt::Display for Failure {
         if self.is_in_generator {
             return Ok(());
         } else if self.is_elusive {
-            write!(
-                f,
-                "The same moves have then passed, so they are not shrunk: the state depends on more than its log. "
-            )?;
+            write!(f, "These moves do not fail every time, so the state depends on more than its log. ")?;
         }
         let script = self.script();
         let fence = (1..).map(|count| "#".repeat(count)).find(|it| !script.contains(it)).unwrap_or_default();

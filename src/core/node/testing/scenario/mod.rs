@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `mod.rs` | the public builder |
 //! | `build.rs`, `subject.rs` | erase the user's types; wrap the user's state for the nodes |
-//! | `referee.rs` | checks each change of a state |
+//! | `referee/` | checks each change of a state |
 //! | `clock.rs` | lets the state's time jump |
 //! | `script.rs`, `chooser.rs`, `run.rs` | the moves with their text; chooses them; makes them |
 //! | `solo.rs` | runs a state without nodes |
@@ -87,13 +87,13 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// | panic | your code does not panic |
 /// | determinism | after each command, all nodes have equal states, as has a node that has just loaded a snapshot |
 /// | snapshot, encoding | states, commands and replies [come back](crate::typed#which-values-work) from CBOR |
-/// | deadline | `expire` acts on a deadline that is two seconds overdue |
+/// | deadline | `expire` acts on a deadline that is two seconds overdue, and does not set it to the current time |
 /// | upgrade | [two builds](Self::upgrading_from) read each other's commands and snapshots, and agree on the results |
 /// | halt, liveness, setup | no node halts, and the cluster serves when the faults end |
 ///
 /// States are equal if their answers to the [queries](Self::queries), their deadlines and their digests are. A
-/// [`Model`](crate::Model) is also compared field by field. The order of a map or a set does not count, even that of an
-/// `IndexMap`. Replies to commands must be equal byte for byte, as real nodes expect.
+/// [`Model`](crate::Model) is also compared field by field. The order of a map, a set or a heap does not count, even
+/// that of an `IndexMap`. Replies to commands must be equal byte for byte, as real nodes expect.
 ///
 /// # Solo runs
 ///

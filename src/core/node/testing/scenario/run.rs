@@ -47,6 +47,8 @@ fn start(
 ) -> Result<Node<Recorded<Subject>>, ConfigError> {
     let referee = host::referee();
     let Some(storage) = &referee.current_build().storage else { return Node::new(config, now, out) };
+    // An open export of the last process could keep its database locked.
+    referee.spares.borrow_mut().remove(&config.raft.id);
     let state =
         (storage.open)(&**referee.disks.borrow_mut().entry(config.raft.id).or_insert_with(&storage.create));
     Node::open(config, Recorded::new(Subject::new(state)), now, out)
@@ -252,6 +254,7 @@ impl Run {
     fn remove(&mut self, id: NodeId) {
         self.calm();
         self.cluster.destroy_host(id);
+        self.referee.spares.borrow_mut().remove(&id);
         self.referee.disks.borrow_mut().remove(&id);
         self.reconfigure(MemberChange::Remove(id), |it| !it.members.contains_key(&id));
     }

@@ -24,6 +24,9 @@ use crate::raft::NodeId;
 /// How often a script is tried before it counts as passed. Two hash maps can have the same order by chance.
 const REPEATS: usize = 16;
 
+/// How often a shrunk script must fail in a row.
+const CONFIRMATIONS: usize = 6;
+
 /// The number of solo runs of a seed.
 const SOLOS: u64 = 4;
 
@@ -123,15 +126,24 @@ impl Search {
         if found.is_in_generator {
             return found;
         }
-        // A clock of seconds may have ticked between two nodes by chance.
-        let is_plain = |it: &&Line| !matches!(it, Line::Fault(_));
-        let late: Vec<_> = found.lines.iter().filter(is_plain).chain(&LATE_NODE).cloned().collect();
-        let Some(best) = self.replay(&found.lines).or_else(|| self.replay(&late)) else {
-            found.is_elusive = true;
-            return found;
-        };
-        let best = shrink(self, best, chooser.commands);
-        self.replay(&best.lines).filter(|it| it.is_like(&best)).unwrap_or(best)
+        // A clock of seconds may have ticked between two nodes by chance. The second attempt makes sure that it does.
+        for tail in [&[][..], &LATE_NODE] {
+            let is_kept = |it: &&Line| tail.is_empty() || !matches!(it, Line::Fault(_)) && !tail.contains(it);
+            let lines: Vec<_> = found.lines.iter().filter(is_kept).chain(tail).cloned().collect();
+            // A slow run would give the clock more chances before the sleep.
+            let Some(first) = self.run_lines(&lines, !lines.contains(&Line::Sleep), REPEATS) else {
+                continue;
+            };
+            found = shrink(self, first, chooser.commands.clone());
+            let repeat = |_, _| self.replay(&found.lines).filter(|it| it.is_like(&found));
+            if found.lines.contains(&Line::Sleep) {
+                return found;
+            } else if let Some(confirmed) = (0..CONFIRMATIONS).try_fold(found.clone(), repeat) {
+                return confirmed;
+            }
+        }
+        found.is_elusive = true;
+        found
     }
 }
 

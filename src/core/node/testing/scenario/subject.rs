@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::build::State;
 use super::host::referee;
-use super::referee::{Cause, Change};
+use super::referee::{Cause, Change, Doing};
 use crate::raft::NodeId;
 use crate::replica::{Context, Durable, Export, Import, RestoreError, StateError, StateMachine, Whole};
 use crate::time::Millis;
@@ -17,8 +17,6 @@ pub(super) struct Subject {
     /// The position of the state's build among the referee's builds.
     pub(super) build: usize,
     pub(super) state: Box<dyn State>,
-    /// A state that was loaded from the snapshot of `state`, and must behave like it at the next change.
-    pub(super) copy: Option<Box<dyn State>>,
     /// The last change within the open transaction of a database.
     pub(super) uncommitted: Option<Change>,
 }
@@ -26,11 +24,7 @@ pub(super) struct Subject {
 impl Subject {
     pub(super) fn new(state: Box<dyn State>) -> Self {
         let (node, build) = referee().current();
-        Self { node, build, state, copy: None, uncommitted: None }
-    }
-
-    fn states(&mut self) -> impl Iterator<Item = &mut Box<dyn State>> {
-        [&mut self.state].into_iter().chain(&mut self.copy)
+        Self { node, build, state, uncommitted: None }
     }
 
     fn durable(&self) -> &dyn Durable {
@@ -58,7 +52,7 @@ impl StateMachine for Subject {
     }
 
     fn raised(&mut self, level: u64) {
-        self.states().for_each(|it| it.raise(level));
+        self.state.raise(level);
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -79,14 +73,16 @@ impl StateMachine for Subject {
         if most > 0 && self.state.deadline().is_some_and(|at| at <= context.unix_ms) {
             referee.change(self, Change { context, cause: Cause::Expiry(most) });
         } else {
-            self.states().for_each(|it| it.run_expiry(context, most));
+            self.state.run_expiry(context, most);
         }
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         let (referee, context) = (referee(), referee().clock.borrow_mut().context(context));
         let now_ms = referee.clock.borrow().now();
-        self.state.run_query(Context { now_ms, ..context }, query, out);
+        referee.blame(Doing::Read(self.node, query.into()), || {
+            self.state.run_query(Context { now_ms, ..context }, query, out)
+        });
     }
 
     fn view(&self) -> Vec<u8> {
@@ -119,7 +115,7 @@ impl Durable for Subject {
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         self.durable_mut().commit(records)?;
         if let Some(change) = self.uncommitted.take() {
-            referee().check(self, &change);
+            referee().check_commit(self, change)?;
         }
         self.take_error().map_or(Ok(()), Err)
     }
@@ -133,6 +129,7 @@ impl Durable for Subject {
     }
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
+        referee().spares.borrow_mut().remove(&self.node);
         self.durable_mut().import(step)
     }
 

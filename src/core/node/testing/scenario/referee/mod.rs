@@ -1,8 +1,10 @@
 //! Checks every change of every node's state, at the moment of the change.
 //!
-//! The first node to make a change defines its result, and every later node must agree. That first node also makes the
-//! change to a *copy*, which was loaded from its snapshot just before. So each command is tried after a snapshot, and
-//! the search need not place a snapshot and a restart between the right two commands.
+//! The first node to make a change defines its result, and every later node must agree. `copies.rs` has
+//! further checks for that first node, and `upgrades.rs` those between two builds.
+
+mod copies;
+mod upgrades;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -16,26 +18,21 @@ use core::fmt;
 
 use bytes::Bytes;
 
+use self::copies::Spare;
+use self::upgrades::UPGRADE_RULES;
 use super::build::{Build, State};
 use super::clock::Clock;
 use super::failure::lost_field;
 use super::host;
 use super::subject::Subject;
 use crate::node::testing::notation::show;
-use crate::node::testing::observation::{CAUSES, Observation};
+use crate::node::testing::observation::{CAUSES, Observation, drain};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::Context;
-use crate::time::Millis;
 use crate::typed;
-
-/// How long a deadline may be overdue without any effect. A state that counts in seconds acts up to a second late.
-const OVERDUE: Millis = 2_000;
 
 const CAUSES_ON_DISK: &str = "Does the database read a clock, draw random numbers, depend on where a batch ends, keep \
                               something only in memory, or leave something out of its export?";
-
-const UPGRADE_RULES: &str = "A new build must give the old commands their old effect and reply, also in its new \
-                             fields. Add a command with a higher Model::level for the new behavior.";
 
 #[derive(Clone)]
 pub(super) enum Cause {
@@ -91,6 +88,7 @@ pub(super) enum Doing {
     Queries(NodeId, Change),
     /// Also has the snapshot of the state.
     Invariant(NodeId, Change, Vec<u8>),
+    Read(NodeId, Vec<u8>),
     Generator,
     AtEnd,
 }
@@ -106,6 +104,7 @@ pub(super) struct Referee {
     pub(super) installed: RefCell<BTreeMap<NodeId, usize>>,
     /// Whether a node runs the old build, and may get a snapshot of the new build.
     pub(super) has_old_nodes: Cell<bool>,
+    pub(super) spares: RefCell<BTreeMap<NodeId, Spare>>,
     /// What holds the database of each node.
     pub(super) disks: RefCell<BTreeMap<NodeId, Box<dyn Any>>>,
     /// The log index of the setup's last command. The invariants and the queries need not work before it.
@@ -165,7 +164,8 @@ impl Referee {
     }
 
     pub(super) fn save(&self, subject: &Subject) -> Vec<u8> {
-        subject.state.save().unwrap_or_else(|why| panic!("snapshot: node {}: {why}", subject.node))
+        drain(&mut *subject.state.boxed_view())
+            .unwrap_or_else(|why| panic!("snapshot: node {}: {why}", subject.node))
     }
 
     pub(super) fn load(&self, build: usize, snapshot: &[u8]) -> Box<dyn State> {
@@ -187,16 +187,13 @@ impl Referee {
     pub(super) fn change(&self, subject: &mut Subject, change: Change) -> Vec<u8> {
         self.check_decoding(subject, &change);
         let is_on_disk = self.builds[subject.build].storage.is_some();
-        let is_known = |it: &Precedent| it.observed[subject.build].is_some();
-        let is_first = !is_on_disk && !self.precedents.borrow().get(&change.position()).is_some_and(is_known);
-        let copy = subject.copy.take();
-        let copy = is_first.then(|| copy.unwrap_or_else(|| self.load(subject.build, &self.save(subject))));
-        let loaded = copy.as_ref().and_then(|copy| self.describe(subject, &**copy));
-
+        let is_checked = change.context.index >= self.checked_from.get();
+        let before = (is_checked && !is_on_disk && self.is_first(subject, &change))
+            .then(|| self.before_change(subject));
         let reply =
             self.blame(Doing::Change(subject.node, change.clone()), || change.make(&mut *subject.state));
         self.check_reply(subject, &change, &reply);
-        if change.context.index < self.checked_from.get() {
+        if !is_checked {
             return reply;
         } else if is_on_disk {
             // The queries of a database see only committed data.
@@ -204,33 +201,15 @@ impl Referee {
             return reply;
         }
         let found = self.check(subject, &change);
-        if let Some(copy) = copy {
-            self.loaded.set(loaded);
-            self.check_copy(subject, copy, &change, &reply, &found);
-            subject.copy = Some(self.check_snapshot(subject, &change, &found));
-            self.loaded.set(None);
-            self.check_deadline(subject, &change, &found);
+        if let Some(before) = before {
+            self.check_copies(subject, before, &change, &reply, &found);
         }
         reply
     }
 
-    fn describe(&self, subject: &Subject, copy: &dyn State) -> Option<[String; 2]> {
-        self.is_slow.then(|| [&*subject.state, copy].map(|it| format!("{it:#?}")))
-    }
-
-    fn check_decoding(&self, subject: &Subject, change: &Change) {
-        let (Cause::Command(command), 2) = (&change.cause, self.builds.len()) else { return };
-        match ((self.builds[subject.build].level_of)(command), subject.build) {
-            (Ok(_), _) => {}
-            (Err(why), 0) => panic!(
-                "upgrade: the old build cannot decode {change}: {why}. Keep the names of old commands. For a new \
-                 command or field, increase Model::LEVEL and return it from Model::level."
-            ),
-            (Err(why), _) => panic!(
-                "upgrade: the new build cannot decode {change} in its log: {why}. Never rename or remove a variant or \
-                 a field of a command; #[serde(rename = \"…\")] keeps the old name."
-            ),
-        }
+    /// Returns whether no node of the subject's build has been observed after `change`.
+    fn is_first(&self, subject: &Subject, change: &Change) -> bool {
+        self.precedents.borrow().get(&change.position()).is_none_or(|it| it.observed[subject.build].is_none())
     }
 
     /// Compares the replies of two builds. The cluster compares those of one build.
@@ -279,101 +258,17 @@ impl Referee {
             if let Some(difference) = self.builds[build].observer.difference(expected, &found) {
                 let other =
                     if *first == node { "a later start of it".into() } else { format!("node {node}") };
+                let rules = if build > 0 { UPGRADE_RULES } else { "" };
                 let causes = if self.builds[build].storage.is_some() { CAUSES_ON_DISK } else { CAUSES };
-                panic!("determinism: node {first} and {other} differ after {change}: {difference}. {causes}");
+                panic!(
+                    "determinism: node {first} and {other} differ after {change}: {difference}. {causes}\n{rules}"
+                );
             }
         } else {
             observed[build] = Some((node, found.clone()));
             self.check_builds(subject, change, observed);
         }
         found
-    }
-
-    /// Checks that each build can go on from the snapshot of the other.
-    fn check_builds(
-        &self,
-        subject: &Subject,
-        change: &Change,
-        observed: &[Option<(NodeId, Observation)>; 2],
-    ) {
-        let [_, build] = &self.builds[..] else { return };
-        let [old, new] = observed.each_ref().map(|it| it.as_ref().map(|it| &it.1));
-        if let Some((old, new)) = old.zip(new).filter(|(old, new)| old.digest != 0 && new.digest != 0) {
-            assert!(
-                old.digest == new.digest,
-                "upgrade: the old and the new build have different digests after {change}, so a node would halt. \
-                 {UPGRADE_RULES} To change how the digest is computed, first upgrade to a build that returns 0."
-            );
-        }
-        if build.storage.is_some() {
-            return;
-        }
-        let loaded = old.map(|old| self.observe(subject.node, 1, &*self.load(1, &old.snapshot), change));
-        if let Some(difference) =
-            loaded.zip(new).and_then(|(loaded, new)| build.observer.difference(&loaded, new))
-        {
-            panic!(
-                "upgrade: a node that loads the old build's snapshot and a node that applies the log with the new \
-                 build differ after {change}: {difference}. {UPGRADE_RULES}"
-            );
-        }
-        if let Some(new) = new.filter(|_| self.has_old_nodes.get()) {
-            self.load(0, &new.snapshot);
-        }
-    }
-
-    /// Makes `change` to a `copy` of the state before it, and expects the node's `reply` and result.
-    fn check_copy(
-        &self,
-        subject: &Subject,
-        mut copy: Box<dyn State>,
-        change: &Change,
-        reply: &[u8],
-        found: &Observation,
-    ) {
-        let Subject { node, build, .. } = *subject;
-        if self.is_slow {
-            host::sleep(1);
-        }
-        let other = self.blame(Doing::Change(node, change.clone()), || change.make(&mut *copy));
-        let replies = || (other != reply).then(|| format!("they reply {} and {}", show(reply), show(&other)));
-        let states =
-            self.builds[build].observer.difference(found, &self.observe(node, build, &*copy, change));
-        if let Some(difference) = states.or_else(replies) {
-            panic!(
-                "determinism: node {node} and a node that has just loaded its snapshot differ after {change}: \
-                 {difference}. {CAUSES}"
-            );
-        }
-    }
-
-    /// Loads the snapshot in `found`, and returns the copy if it equals the state.
-    fn check_snapshot(&self, subject: &Subject, change: &Change, found: &Observation) -> Box<dyn State> {
-        let Subject { node, build, .. } = *subject;
-        let copy = self.load(build, &found.snapshot);
-        self.loaded.set(self.describe(subject, &*copy));
-        if let Some(difference) =
-            self.builds[build].observer.difference(found, &self.observe(node, build, &*copy, change))
-        {
-            panic!(
-                "determinism: after {change}, the state of node {node} differs before and after a snapshot: \
-                 {difference}. {CAUSES}"
-            );
-        }
-        copy
-    }
-
-    fn check_deadline(&self, subject: &Subject, change: &Change, found: &Observation) {
-        let (Cause::Expiry(_), Some(deadline)) = (&change.cause, found.deadline) else { return };
-        let precedents = self.precedents.borrow();
-        let before = precedents.range(..change.position()).next_back();
-        let before = before.and_then(|(_, it)| it.observed[subject.build].as_ref());
-        assert!(
-            deadline.saturating_add(OVERDUE) > change.context.unix_ms
-                || before.is_none_or(|(_, it)| it.snapshot != found.snapshot),
-            "deadline: next_deadline() is {deadline}, but {change} changes nothing, so the leader would write empty \
-             entries forever. Let expire() remove what is due. Both times are Unix milliseconds."
-        );
     }
 }
 
