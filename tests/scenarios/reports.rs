@@ -129,5 +129,9 @@ fn timer_without_its_period() {
             self.0 = Some(context.unix_ms);
         }
     }
-    finds(Scenario::<Typed<Timer>>::new().commands([1000]), "deadline", "Add the period");
+    let scenario = Scenario::<Typed<Timer>>::new().commands([1000]);
+    assert!(
+        panic_of(|| scenario.replay("write at node 1: 1000\nskip to the deadline")).starts_with("deadline")
+    );
+    finds(scenario, "deadline", "Add the period");
 }

@@ -147,7 +147,7 @@ fn draw(
     // A follower may have stored the new leader's term before that leader's entries arrive.
     let last_term =
         log.entries.last_id().or(log.snapshot.as_ref().map(|it| it.id.last)).map_or(0, |it| it.term);
-    let (deposing, far) = ((last_term == term).then_some(elected), (last + (1 << 32)) | 254);
+    let (deposing, far) = ((last_term == term).then_some(elected), ((last + (1 << 32)) | 255) - 1);
     let (vote, switch, first, count) = match kind {
         Kind::Elect => (Some(HardState { vote: candidate, ..elected }), None, last + 1, many),
         Kind::Term => (Some(elected), None, last + 1, 0),

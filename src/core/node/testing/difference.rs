@@ -3,7 +3,7 @@
 //! CBOR writes a `HashSet` and a `Vec` alike, but only the order of the `Vec` matters. So if two arrays differ in their
 //! order alone, the user's type is asked: one element is doubled, and the value is deserialized and serialized again. A
 //! set drops the duplicate, while a list keeps it and a tuple refuses it. A `BinaryHeap` keeps it too, but is told by
-//! not giving a reversed array back as it was. Both count as sets here.
+//! not leaving every element in front. Both count as sets here.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -15,6 +15,9 @@ use ciborium::Value;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::notation::{Text, brief, encode, name};
+
+/// The number of elements that are put in front to tell a heap. A heap has its smallest elements at its end.
+const PROBES: usize = 256;
 
 /// Compares the values of one Rust type.
 pub(super) struct Comparer {
@@ -64,7 +67,7 @@ impl<'a> Walk<'a> {
             (Value::Array(ones), Value::Array(others)) if ones.len() == others.len() => {
                 let mut pairs = ones.iter().zip(others).enumerate();
                 let first = pairs.find_map(|(at, (one, other))| self.descend((at, None), one, other))?;
-                if self.is_set() {
+                if self.is_set(ones.len()) {
                     (!self.are_equal_sets(ones, others)).then(|| self.describe(Some(one), Some(other)))
                 } else {
                     Some(first)
@@ -109,14 +112,16 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Returns whether the current value, an array with at least one element, is a set.
-    fn is_set(&self) -> bool {
+    /// Returns whether the current value, an array of `len` > 0 elements, is a set.
+    fn is_set(&self, len: usize) -> bool {
         if let Some(is_set) = self.comparer.sets.borrow().get(&self.place()) {
             return *is_set;
         }
         let is_whole = |root: &Value| fingerprint(root) == fingerprint(self.root);
-        let doubled = self.round_trip(|items| items.push(items[0].clone()));
-        let is_set = doubled.as_ref().is_some_and(|it| is_whole(it) || self.is_reordered());
+        let doubled = self.round_trip(|items| items.insert(0, items[0].clone()));
+        let is_set = doubled
+            .as_ref()
+            .is_some_and(|it| is_whole(it) || (1..len).rev().take(PROBES).any(|at| self.is_reordered(at)));
         // Equal elements can make a heap look like a list, so that verdict is not kept.
         if is_set || doubled.is_none() {
             self.comparer.sets.borrow_mut().insert(self.place(), is_set);
@@ -124,14 +129,16 @@ impl<'a> Walk<'a> {
         is_set
     }
 
-    fn is_reordered(&self) -> bool {
+    /// Returns whether the user's type changes the order after the element `at` has been put in front.
+    fn is_reordered(&self, at: usize) -> bool {
         let order = |items: &mut Vec<Value>| items.iter().map(fingerprint).collect::<Vec<_>>();
         let mut given = Vec::new();
         let root = self.round_trip(|items| {
-            items.reverse();
+            items.swap(0, at);
             given = order(items);
         });
-        root.and_then(|mut it| self.array_in(&mut it).map(order)).is_some_and(|found| found != given)
+        root.and_then(|mut it| self.array_in(&mut it).map(order))
+            .is_some_and(|found| found != given && found.iter().all(|it| given.contains(it)))
     }
 
     /// Changes the current array, and returns what the user's type makes of the root.
@@ -191,9 +198,9 @@ mod tests {
     fn layout_of_a_heap_does_not_matter() {
         let comparer = Comparer::new(|it| Value::serialized(&it.deserialized::<BinaryHeap<u8>>().ok()?).ok());
         let differs = |other: [u8; 3]| {
-            comparer.difference("", &cbor!([3, 1, 2]).unwrap(), &cbor!(other).unwrap()).is_some()
+            comparer.difference("", &cbor!([5, 3, 5]).unwrap(), &cbor!(other).unwrap()).is_some()
         };
-        assert!(!differs([3, 2, 1]) && differs([3, 2, 2]));
+        assert!(!differs([5, 5, 3]) && differs([5, 3, 3]));
     }
 
     #[test]

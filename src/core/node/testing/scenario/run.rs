@@ -17,7 +17,7 @@ use crate::node::testing::calls::CallId;
 use crate::node::testing::moves::{Move, UNIT};
 use crate::node::testing::notation::show;
 use crate::node::testing::{Cluster, Recorded};
-use crate::node::{Actions, Config, Event, Node, Options};
+use crate::node::{Actions, Config, Node, Options};
 use crate::raft::{
     CLUSTER_VERSION, Change, ConfigError, Configuration, LogIndex, MemberChange, NodeId, Version,
 };
@@ -174,17 +174,17 @@ impl Run {
     }
 
     fn jump(&mut self, line: &Line) {
-        if !self.referee.clock.borrow_mut().jump(
-            line,
-            self.state(None).and_then(State::deadline),
-            self.cluster.now,
-        ) {
+        let deadline = self.state(None).and_then(State::deadline);
+        if !self.referee.clock.borrow_mut().jump(line, deadline, self.cluster.now) {
             return;
         }
-        // Later entries need a later timestamp, and the leader has no timer yet for a deadline that is now due.
+        // Later entries need a later timestamp.
         self.cluster.run_for(1_000);
-        if let Some(leader) = self.cluster.leader() {
-            self.cluster.step(leader, Event::Wake);
+        let is_due = deadline.is_some_and(|it| it <= self.referee.clock.borrow().now());
+        if let Some(leader) = self.cluster.leader().filter(|_| is_due) {
+            // The leader has no timer for that deadline yet. Any request makes it look again.
+            self.cluster.at(leader).begin_call(Call::Other(Request::Barrier));
+            self.cluster.run_for(2_000);
         }
         self.cluster.settle();
     }
