@@ -1,5 +1,6 @@
 //! Typed commands for a state that keeps itself on disk: the trait `Database`, and its adapter `OnDisk`.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::fmt;
@@ -11,6 +12,9 @@ use serde::de::DeserializeOwned;
 use super::{Decoded, TypedMachine, decode, read_query, write_reply};
 use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
 use crate::time::Millis;
+
+/// Answers queries of the type `Q` beside the commands. See [`Database::reader`].
+pub type Reader<Q, R> = Box<dyn FnMut(Context, Q) -> Result<R, StateError> + Send>;
 
 /// A state on disk that a cluster replicates, with the types of its commands, queries and replies. This is the
 /// counterpart of [`Model`](super::Model), and has the same rules for determinism and for changing the types.
@@ -38,10 +42,26 @@ pub trait Database: Durable + Send + 'static {
     /// Answers a read-only query from the committed data. Each query runs on only one node.
     fn query(&self, context: Context, query: Self::Query) -> Result<Self::Reply, StateError>;
 
+    /// Returns a function that answers queries on another thread while commands go on, so that a slow query holds up no
+    /// write. With the default, `None`, queries and commands take turns.
+    ///
+    /// No transaction is open during this call. The reader must show the data of the last commit or of a later one. It
+    /// must stay usable during an import, and may go on showing the data from before it.
+    fn reader(&self) -> Result<Option<Reader<Self::Query, Self::Reply>>, StateError> {
+        Ok(None)
+    }
+
     /// Returns the feature level that `command` requires. See [`Model::level`](super::Model::level).
     fn level(command: &Self::Command) -> u64 {
         let _ = command;
         0
+    }
+
+    /// Announces within the open transaction that the cluster has the feature level `level` from the next command on.
+    /// This is not repeated after a start or an import, so store the level with the data if you need it.
+    fn raised(&mut self, level: u64) -> Result<(), StateError> {
+        let _ = level;
+        Ok(())
     }
 
     /// Returns the next time at which the state must change without a command, in Unix milliseconds. Keep this
@@ -138,6 +158,12 @@ impl<D: Database> StateMachine for OnDisk<D> {
         Self::new(None)
     }
 
+    fn raised(&mut self, level: u64) {
+        if let (Some(database), error @ None) = (&mut self.database, self.error.get_mut()) {
+            *error = database.raised(level).err();
+        }
+    }
+
     fn understands(&self, command: &[u8]) -> bool {
         self.decoded.keep(command)
     }
@@ -206,6 +232,14 @@ impl<D: Database> Durable for OnDisk<D> {
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
         self.database_mut().import(step)
+    }
+
+    fn export_len(&self) -> Option<u64> {
+        self.deref().export_len()
+    }
+
+    fn is_batch_full(&self) -> bool {
+        self.deref().is_batch_full()
     }
 
     fn take_error(&mut self) -> Option<StateError> {

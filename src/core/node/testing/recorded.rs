@@ -190,6 +190,8 @@ impl<S: Durable> Durable for Recorded<S> {
     forward! { &
         records() -> Result<Vec<(u64, Vec<u8>)>, StateError>;
         export() -> Result<Export, StateError>;
+        export_len() -> Option<u64>;
+        is_batch_full() -> bool;
     }
 
     forward! { mut

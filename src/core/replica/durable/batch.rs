@@ -122,6 +122,8 @@ impl<S: StateMachine> Batch<S> {
                 self.database().take_error().filter(|_| !planted!("failed-command-is-skipped"))
             {
                 return Err(error.into());
+            } else if self.database().is_batch_full() {
+                break;
             }
         }
         if self.machine.parts.len > 0 {

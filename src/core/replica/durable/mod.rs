@@ -143,6 +143,17 @@ pub trait Durable {
     /// records, whichever those are, and the node imports again.
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError>;
 
+    /// Estimates the length of an [export](Self::export) in bytes, so that a node begins no copy that cannot fit.
+    fn export_len(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns whether the open transaction should be committed without further commands, for example because it has
+    /// taken long. Called after each entry. The answer need not be the same on all nodes.
+    fn is_batch_full(&self) -> bool {
+        false
+    }
+
     /// Returns the error of the last command or query, if the state machine has kept one. Called after each entry
     /// and each query. A [`Database`](crate::typed::Database) returns its errors directly, and needs no
     /// implementation.

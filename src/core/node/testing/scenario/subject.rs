@@ -133,6 +133,14 @@ impl Durable for Subject {
         self.durable_mut().import(step)
     }
 
+    fn export_len(&self) -> Option<u64> {
+        self.durable().export_len()
+    }
+
+    fn is_batch_full(&self) -> bool {
+        self.durable().is_batch_full()
+    }
+
     fn take_error(&mut self) -> Option<StateError> {
         self.durable_mut().take_error()
     }
