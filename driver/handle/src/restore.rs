@@ -1,11 +1,11 @@
-//! Founds a new cluster from a backup.
+//! Founds a new cluster from a backup, or from the export of a database.
 
 use std::io::{self, Read, Seek};
 use std::sync::mpsc::{Receiver, channel};
 
 use quorate_core::raft::{DiskId, NodeId};
-use quorate_core::replica::{RestoreError, StateError, View};
-use quorate_core::storage::{BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains};
+use quorate_core::replica::{Export, RestoreError, StateError, View};
+use quorate_core::storage::{BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, remains_of};
 use quorate_files::Files;
 
 use crate::Config;
@@ -33,14 +33,7 @@ pub fn restore(
     address: impl ToString,
 ) -> io::Result<()> {
     let (id, address) = (id.into(), address.to_string());
-    if id.0 == 0 {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the ids of nodes count from 1"));
-    }
-    if !matches!(files.perform(&DiskOp::List).map_err(io::Error::other)?, DiskReply::Files(it) if it.is_empty())
-    {
-        let text = "the data directory is not empty, and nothing was changed; restore into a new directory";
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
-    }
+    check_target(files, id)?;
     let (mut verifier, mut chunk) = (BackupReader::new(|_: &[u8]| Ok(())), vec![0; CHUNK]);
     backup.rewind()?;
     while let len @ 1.. = backup.read(&mut chunk)? {
@@ -49,8 +42,6 @@ pub fn restore(
     let point = verifier.finish().map_err(unusable)?.point;
     backup.rewind()?;
 
-    let mut settings = Config::new(id, [(id, &address)]).node;
-    settings.fresh_disk = DiskId(random()?);
     let remains = Remains {
         term: point.last.term,
         last: point.last,
@@ -59,6 +50,47 @@ pub fn restore(
         peer_address: address,
         client_address: String::new(),
     };
+    found(files, id, remains)
+}
+
+/// Founds a new cluster whose data is the [`export`](quorate_core::replica::Durable::export) of an existing
+/// database, in the empty directory `files`. Its only member is the node `id`, which the others will reach at
+/// `address`. This function blocks until the whole export is in the directory.
+///
+/// Then start that node as after [`restore`], with a new database. The node imports the data, and passes it on to
+/// each node that is added. Like any new cluster, this one gets the newest cluster version, and the feature level of
+/// its build. If a crash interrupts the import and the node then refuses its database, give it a new one again.
+///
+/// # Errors
+///
+/// If the directory is not empty, nothing is written. After an error of the export or of the disk, empty the
+/// directory before the next attempt.
+pub fn found_from(
+    export: Export,
+    files: &Files,
+    id: impl Into<NodeId>,
+    address: impl ToString,
+) -> io::Result<()> {
+    let id = id.into();
+    check_target(files, id)?;
+    found(files, id, remains_of(export, address.to_string()))
+}
+
+fn check_target(files: &Files, id: NodeId) -> io::Result<()> {
+    if id.0 == 0 {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the ids of nodes count from 1"));
+    }
+    if !matches!(files.perform(&DiskOp::List).map_err(io::Error::other)?, DiskReply::Files(it) if it.is_empty())
+    {
+        let text = "the data directory is not empty, and nothing was changed; use a new directory";
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
+    }
+    Ok(())
+}
+
+fn found(files: &Files, id: NodeId, remains: Remains<impl View>) -> io::Result<()> {
+    let mut settings = Config::new(id, [(id, &remains.peer_address)]).node;
+    settings.fresh_disk = DiskId(random()?);
     let mut job = Refounding::new(settings.storage(), random()?, remains);
     files.run(&mut job);
     job.take().map(drop).map_err(io::Error::other)

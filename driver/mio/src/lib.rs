@@ -63,6 +63,6 @@ pub use quorate_files::Files;
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
     Applied, Config, Failure, Loss, MemoryDisk, Recovery, RecoveryReport, StartError, Storage,
-    Watch as AsyncWatch, WatchError, recover, restore,
+    Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };
 pub use tcp::Tcp;

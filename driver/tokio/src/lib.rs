@@ -89,7 +89,7 @@ pub use quorate_files::Files;
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
     Applied, Config, Failure, Loss, Recovery, RecoveryReport, StartError, Storage, Watch, WatchError,
-    recover, restore,
+    found_from, recover, restore,
 };
 pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};

@@ -138,6 +138,15 @@ impl<F: FnMut(&[u8]) -> Result<(), RestoreError>> BackupReader<F> {
 
     /// Processes the next chunk of the file. Fails if the file's header is invalid.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
+        self.push_through(chunk, |push, state| push(state))
+    }
+
+    /// Like `push`, but `pass` gets the state's bytes, together with the reader's own callback.
+    pub(super) fn push_through(
+        &mut self,
+        chunk: &[u8],
+        pass: impl FnOnce(&mut F, &[u8]) -> Result<(), RestoreError>,
+    ) -> Result<(), BackupError> {
         self.len += chunk.len() as u64;
         self.held.extend_from_slice(chunk);
         if self.head.is_none() && self.held.len() >= BLOCK {
@@ -146,7 +155,7 @@ impl<F: FnMut(&[u8]) -> Result<(), RestoreError>> BackupReader<F> {
         if self.head.is_some() {
             let state = self.held.drain(..self.held.len().saturating_sub(BLOCK));
             self.hash.update(state.as_slice());
-            self.refusal = self.refusal.and_then(|()| (self.push)(state.as_slice()));
+            self.refusal = self.refusal.and_then(|()| pass(&mut self.push, state.as_slice()));
         }
         Ok(())
     }

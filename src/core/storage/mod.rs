@@ -166,7 +166,7 @@
 //! | reading and repairing a directory at startup | `recovery.rs`, `log_reader.rs`, `replay.rs`, `reapply.rs`, `repair.rs` |
 //! | saving, loading and verifying snapshots | `snapshot_save.rs`, `snapshot_load.rs`, `early_load.rs`, `snapshot_check.rs` |
 //! | sending snapshots between nodes | `chunk.rs` |
-//! | backups and point-in-time recovery | `backup.rs`, `history.rs` |
+//! | backups and point-in-time recovery | `backup.rs`, `export.rs`, `history.rs` |
 //! | rebuilding a log from several damaged directories | `salvage/` |
 //! | test support | `testing.rs`, `survey.rs`, `fuzz.rs` |
 //! | tests | `tests.rs`, `crash_tests.rs`, `full_disk_tests.rs` |
@@ -178,6 +178,7 @@ mod chunk;
 mod crash_tests;
 mod early_load;
 mod error;
+mod export;
 mod formation;
 #[cfg(test)]
 mod full_disk_tests;
@@ -222,6 +223,9 @@ pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
 #[doc(hidden)]
 pub use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
+pub use export::ExportReader;
+#[doc(hidden)]
+pub use export::remains_of;
 #[doc(hidden)]
 pub use formation::Formation;
 pub use history::HistoryReader;

@@ -27,7 +27,8 @@ use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
-    Handed, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start, StateMachine,
+    Exported, Handed, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start,
+    StateMachine,
 };
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
@@ -408,7 +409,9 @@ impl<S: StateMachine> Node<S> {
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         // No leader has reached a log of one entry, so its cluster is new, however often the founders have restarted.
-        self.startup.raised_in_term = (last == 1 && recovered.snapshot.is_none()).then_some(0);
+        // A cluster that was founded from an export is new too.
+        let is_founding = |it: &SnapshotMeta| self.has_database() && it.id.last == Exported::FOUNDING;
+        self.startup.raised_in_term = recovered.snapshot.as_ref().map_or(last == 1, is_founding).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_probation(&recovered);
         let vote = recovered.vote;

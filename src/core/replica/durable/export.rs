@@ -12,9 +12,11 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut};
 
 use super::{Casts, Export, StateError};
+use crate::raft::{LogId, Stamp, Version};
 use crate::replica::apply::Machine;
-use crate::replica::snapshot::Head;
-use crate::replica::{RestoreError, StateMachine, View};
+use crate::replica::snapshot::{Clocks, Head};
+use crate::replica::unix_time::UnixTime;
+use crate::replica::{Catalog, RestoreError, StateMachine, View};
 
 const MAGIC: &[u8; 4] = b"QDB1";
 const END: u32 = u32::MAX;
@@ -31,6 +33,18 @@ pub(crate) struct Exported {
 }
 
 impl Exported {
+    /// The position of the snapshot with which a cluster is founded from an export. The snapshot takes the place of
+    /// the first entry, so no node can get the log without the data.
+    pub(crate) const FOUNDING: LogId = LogId::new(1, 1);
+
+    /// Returns the snapshot of a new cluster whose data is `export`. Only a database can compute the digest, so the
+    /// snapshot has none.
+    pub(crate) fn founding(export: Export) -> Self {
+        let clocks = Clocks { stamp: Stamp::default(), unix: UnixTime::default() };
+        let head = Head::new(Self::FOUNDING, clocks, Version::FIRST, &Catalog::default(), Vec::new());
+        Self { head, digest: Some(0), chunks: Some(export), error: None }
+    }
+
     /// Exports `machine` as of its last commit. If the database refuses, the view ends with that error.
     pub(super) fn of<S: StateMachine>(machine: &Machine<S>, casts: Casts<S>) -> Self {
         let (chunks, error) = match (casts.shared)(&machine.state).export() {

@@ -28,6 +28,7 @@
 //! | `start.rs` | decides at a start whether the database fits the log |
 //! | `export.rs` | the format of an exported database in a snapshot or a backup |
 //! | `import.rs` | the job that replaces the database's content by a snapshot |
+//! | `unpack.rs` | finds the export in a backup, for any type of database |
 
 mod batch;
 mod export;
@@ -35,6 +36,7 @@ mod import;
 mod jobs;
 mod records;
 mod start;
+mod unpack;
 
 pub(crate) use batch::{Batch, Failure};
 pub(crate) use export::Exported;
@@ -43,6 +45,7 @@ pub(crate) use import::{Imported, Importer};
 pub(super) use jobs::OnDisk;
 pub(crate) use records::Home;
 pub(crate) use start::{Handed, Start};
+pub(crate) use unpack::Unpacker;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
