@@ -57,6 +57,9 @@ step_limits() {
 processes_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
   is_full || local -x CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
+  local crate=(--quiet --manifest-path driver/sqlite/Cargo.toml --target-dir examples/databases/target)
+  cargo clippy "${crate[@]}" --all-targets -- -D warnings && cargo test "${crate[@]}" &&
+    RUSTDOCFLAGS="-D warnings" cargo doc "${crate[@]}" --no-deps || return
   cargo clippy "${example[@]}" --all-targets -- -D warnings && cargo test "${example[@]}" || return
   if is_full; then
     cargo build "${example[@]}" --release || return

@@ -8,13 +8,14 @@ use std::fs;
 use std::path::Path;
 
 /// The folders of the crates that have several top modules with code.
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "src/core",
     "src/store",
     "driver/src",
     "driver/files/src",
     "driver/handle/src",
     "driver/mio/src",
+    "driver/sqlite/src",
     "driver/tls/src",
     "driver/tokio/src",
 ];

@@ -2,10 +2,9 @@
 //!
 //! | file | content |
 //! | --- | --- |
-//! | `sqlite/mod.rs` | SQLite as a state: statements, transactions, export and import |
-//! | `sqlite/determinism.rs` | refuses the SQL that would make the nodes differ |
+//! | `sqlite.rs` | SQL as the commands of `quorate-sqlite` |
 //! | `main.rs` | one node of a replicated SQLite, with an HTTP interface |
-//! | `redb_store.rs` | a key-value store on redb |
+//! | `redb_store.rs` | a key-value store on redb, which shows how to write your own `Database` |
 #![forbid(unsafe_code)]
 
 pub mod redb_store;

@@ -13,12 +13,13 @@
 //!
 //! | route | effect |
 //! | --- | --- |
-//! | `POST /execute` | runs a statement on every node |
+//! | `POST /execute` | runs a statement on every node, or several as `BEGIN; …; COMMIT` |
 //! | `POST /query` | runs a linearizable `SELECT` on this node |
 //! | `POST /sessions` | opens a session |
 //! | `POST /sessions/{session}/{seq}` | like `/execute`, but a repeated request gets the first reply and runs nothing |
 //! | `POST /backup` | writes the file `backup` in the node's directory |
 //! | `POST /backup/local` | the same without a majority, from what this node has applied |
+//! | `POST /upgrade` | allows the SQL of this build, once all nodes have it |
 //! | `PUT /members/{id}`, `DELETE /members/{id}` | at the leader, adds the node whose peer address is the body, or removes a node |
 //! | `GET /status` | shows the leader, the applied index, and the numbers of snapshots |
 
@@ -30,13 +31,18 @@ use axum::http::StatusCode;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use quorate_databases::sqlite::{Rows, Sqlite, Statement};
-use quorate_tokio::{CallError, Config, Files, Handle, OnDisk, StateError, Tcp, restore, spawn_on_disk};
+use quorate_sqlite::{PlainBackup, export_file};
+use quorate_tokio::{
+    CallError, Config, Files, Handle, OnDisk, StateError, Tcp, found_from, restore, spawn_on_disk,
+};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 const USAGE: &str =
     "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS ID=PEER_ADDRESS,... [LOG_BYTES] [--never-found]
-       sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS";
+       sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS
+       sqlite-server found SQLITE_FILE ID DIRECTORY PEER_ADDRESS
+       sqlite-server unpack BACKUP SQLITE_FILE";
 
 type Node = Handle<OnDisk<Sqlite>>;
 type Response = Result<Json<Value>, (StatusCode, String)>;
@@ -87,6 +93,10 @@ async fn remove(node: State<Node>, Path(id): Path<u64>) -> Response {
     node.remove(id).await.map(|()| Json(Value::Null)).map_err(failure)
 }
 
+async fn upgrade(node: State<Node>) -> Response {
+    node.upgrade().await.map(|()| Json(Value::Null)).map_err(failure)
+}
+
 async fn status(node: State<Node>) -> Response {
     let status = node.status().await.map_err(failure)?;
     let (leader, applied) = status.raft.map(|it| (it.leader.map(|id| id.0), it.applied)).unzip();
@@ -121,14 +131,8 @@ async fn serve(
         config.node.raft.trailing_bytes = config.node.raft.trailing_bytes.min(bytes as usize);
     }
     let (listener, transport) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(peer).await?);
-    // The log's directory is opened first, because its lock keeps a second process away from the database.
     let files = Files::open(&directory.join("log"))?;
-    let state = Sqlite::open(&directory.join("database")).map(OnDisk::from).map_err(|error| {
-        format!(
-            "cannot open the database in {}: {error}; if it is damaged, replace this node",
-            directory.display()
-        )
-    })?;
+    let state = OnDisk::from(Sqlite::open(&directory.join("database"))?);
     let node: Node = spawn_on_disk(config, state, files, transport)?;
     let backup = |is_local, directory| {
         move |State(node)| async move {
@@ -145,6 +149,7 @@ async fn serve(
         .route("/backup", post(backup(false, directory.clone())))
         .route("/backup/local", post(backup(true, directory)))
         .route("/members/{id}", put(add).delete(remove))
+        .route("/upgrade", post(upgrade))
         .route("/status", get(status))
         .with_state(node.clone());
     tokio::select! {
@@ -160,9 +165,17 @@ async fn run(arguments: &[&str]) -> Result<(), StateError> {
     let (may_found, arguments) =
         arguments.strip_suffix(&["--never-found"]).map_or((true, arguments), |it| (false, it));
     match *arguments {
-        ["restore", backup, id, directory, peer] => {
-            let (backup, id) = (File::open(backup)?, number(id)?);
-            restore(backup, &Files::open(&PathBuf::from(directory).join("log"))?, id, peer)?;
+        ["unpack", backup, file] => {
+            let mut plain = PlainBackup::create(file)?;
+            std::io::copy(&mut File::open(backup)?, &mut plain)?;
+            Ok(plain.finish()?)
+        }
+        [verb @ ("restore" | "found"), file, id, directory, peer] => {
+            let (id, files) = (number(id)?, || Files::open(&PathBuf::from(directory).join("log")));
+            match verb {
+                "restore" => restore(File::open(file)?, &files()?, id, peer)?,
+                _ => found_from(export_file(file)?, &files()?, id, peer)?,
+            }
             eprintln!(
                 "start it: sqlite-server {id} {directory} HTTP_ADDRESS {peer} {id}={peer} --never-found"
             );

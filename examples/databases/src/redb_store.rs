@@ -5,11 +5,16 @@ use std::path::Path;
 
 use quorate_tokio::quorate_core::typed::{decode, encode};
 use quorate_tokio::{Context, Database, Durable, Export, Import, StateError};
-use redb::{Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{
+    Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
+};
 use serde::{Deserialize, Serialize};
 
 const VALUES: TableDefinition<'_, &str, &str> = TableDefinition::new("values");
 const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("records");
+
+/// The record that marks imported values until the node has stored its own records, whose keys are lower.
+const IMPORTED: u64 = u64::MAX;
 
 /// The total length in bytes of keys and values at which a chunk of an export ends.
 const CHUNK: usize = 256 << 10;
@@ -86,10 +91,15 @@ impl Database for RedbStore {
 
 impl Durable for RedbStore {
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
-        let table = self.database.begin_read()?.open_table(RECORDS)?;
+        let transaction = self.database.begin_read()?;
+        let table = transaction.open_table(RECORDS)?;
+        // A node takes a database without records to be empty, so no other node would get these values.
+        if table.is_empty()? && !transaction.open_table(VALUES)?.is_empty()? {
+            return Err("the database has values that no node has written; pass its export to found_from, and start with a new database".into());
+        }
         let records =
             table.iter()?.map(|record| record.map(|(key, value)| (key.value(), value.value().into())));
-        Ok(records.collect::<Result<_, _>>()?)
+        Ok(records.filter(|it| !matches!(it, Ok((IMPORTED, _)))).collect::<Result<_, _>>()?)
     }
 
     fn begin(&mut self) -> Result<(), StateError> {
@@ -101,6 +111,9 @@ impl Durable for RedbStore {
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         let transaction = self.transaction.take().ok_or("no transaction is open")?;
         let mut table = transaction.open_table(RECORDS)?;
+        if !records.is_empty() {
+            table.remove(IMPORTED)?;
+        }
         for (key, value) in records {
             match value {
                 Some(value) => table.insert(key, value.as_slice())?,
@@ -147,7 +160,7 @@ impl Durable for RedbStore {
                     table.insert(key.as_str(), value.as_str())?;
                 }
             }
-            Import::End => self.commit(&[])?,
+            Import::End => self.commit(&[(IMPORTED, Some(Vec::new()))])?,
         }
         Ok(())
     }

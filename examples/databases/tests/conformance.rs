@@ -234,3 +234,19 @@ fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
         assert!(ask(refused).is_err(), "{refused}");
     }
 }
+
+#[test]
+fn upgraded_sqlite_has_dates_and_transactions() {
+    let directory = tempdir().unwrap();
+    let mut database = Sqlite::open(directory.path()).unwrap();
+    let script = || sql("BEGIN; CREATE TABLE t (day); INSERT INTO t VALUES (date()); COMMIT;", json!([]));
+    database.begin().unwrap();
+    assert!(database.apply(Context::at(2, 0), script()).unwrap().unwrap_err().contains("/upgrade"));
+    database.raised(1).and_then(|()| database.commit(&[])).unwrap();
+    drop(database);
+    let mut database = Sqlite::open(directory.path()).unwrap();
+    database.begin().unwrap();
+    database.apply(Context::at(3, 0), script()).unwrap().unwrap();
+    let rows = database.apply(Context::at(4, 0), sql("SELECT * FROM t", json!([]))).unwrap();
+    assert_eq!(rows, Ok(vec![vec![json!("1970-01-01")]]));
+}

@@ -36,7 +36,9 @@ impl Machine {
         Self { store: Store::default(), database: None, position: SnapshotMeta::default(), snapshots }
     }
 
-    pub fn use_database(&mut self, database: Sqlite) {
+    pub fn use_database(&mut self, mut database: Sqlite) {
+        // A new cluster of Quorate has this level too.
+        database.raised(Sqlite::LEVEL).expect("the database is open");
         self.database = Some(Arc::new(Mutex::new(database)));
     }
 

@@ -1,0 +1,104 @@
+//! A replicated SQLite. You write two functions, [`apply`](App::apply) and [`query`](App::query). Each command then runs
+//! your Rust code in a transaction on every node, exactly once.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/ledger.rs")]
+//! ```
+//!
+//! The same [`Sqlite`] runs on `quorate-mio`, on `quorate-tokio` and in the test kit.
+//!
+//! | you want to | use |
+//! | --- | --- |
+//! | know which SQL a command may use | [`Transaction`] |
+//! | create or change tables | [`Migration`] |
+//! | get a backup as an ordinary SQLite file | [`PlainBackup`] |
+//! | found a cluster from such a file | [`export_file`] |
+//!
+//! # The source
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `database.rs` | implements the node's traits |
+//! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
+//! | `transaction.rs`, `error.rs`, `migration.rs` | what `apply` and `query` work with |
+//! | `guard.rs`, `functions.rs`, `words.rs`, `notes.rs` | refuse or replace the SQL that would make nodes differ |
+//! | `export.rs`, `plain.rs` | copy a live database; convert to and from ordinary files |
+
+mod database;
+mod error;
+mod export;
+mod functions;
+mod guard;
+mod migration;
+mod notes;
+mod plain;
+mod readers;
+mod transaction;
+mod words;
+mod writer;
+
+use std::time::Duration;
+
+pub use rusqlite;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::database::Sqlite;
+pub use self::error::{Error, ErrorKind};
+pub use self::migration::Migration;
+pub use self::plain::{PlainBackup, export_file};
+pub use self::transaction::Transaction;
+
+/// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`.
+///
+/// The functions have no `self`, because all state belongs in the database. They follow [the rules of a
+/// `Model`](quorate_core::Model#the-rules): read no clock, draw no random number, and never change what an old command
+/// does.
+pub trait App: 'static {
+    /// The requests that change the database. They are written to the log.
+    type Command: Serialize + DeserializeOwned + Clone + Send;
+    /// The requests that only read the database.
+    type Query: Serialize + DeserializeOwned;
+    /// The result of a command or a query that has succeeded.
+    type Reply: Serialize + DeserializeOwned;
+    /// The result of one that has failed: [`Error`], `String`, or an enum of your own.
+    type Error: Serialize + DeserializeOwned + From<Error>;
+
+    /// The highest [feature level](Self::level) of any command that this build supports.
+    const LEVEL: u64 = 0;
+
+    /// Whether commands may have recursive common table expressions. Queries always may.
+    ///
+    /// Nothing can interrupt a command, so a recursion that never ends stops every node, and again at each start. Give
+    /// each recursion a `LIMIT` before you turn this on.
+    const ALLOWS_RECURSION: bool = false;
+
+    /// The time after which the SQL of a query is interrupted.
+    const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// Runs a command. If this returns an error or panics, the command changes nothing, and its caller gets the error.
+    ///
+    /// A node may call this again after it has undone the first call, so have no effect outside the database.
+    fn apply(tx: &Transaction<'_>, command: Self::Command) -> Result<Self::Reply, Self::Error>;
+
+    /// Answers a query on one node, beside the commands. All of its statements see the same data.
+    fn query(tx: &Transaction<'_>, query: Self::Query) -> Result<Self::Reply, Self::Error>;
+
+    /// Returns the feature level that `command` requires, which for a migration is [its level](Migration::level). See
+    /// [`Model::level`](quorate_core::Model::level).
+    fn level(command: &Self::Command) -> u64 {
+        let _ = command;
+        0
+    }
+}
+
+type Outcome<A> = Result<<A as App>::Reply, <A as App>::Error>;
+
+/// The names of the database and of its write-ahead log within their directory.
+const DATA: &str = "data.sqlite";
+const WAL: &str = "data.sqlite-wal";
+
+/// Locks a mutex whose data no panic can leave half changed.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

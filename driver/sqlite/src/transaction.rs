@@ -1,0 +1,278 @@
+//! Runs the statements of one command or query.
+//!
+//! The user never gets the connection. Every result passes through here, so that a full disk halts the node even if
+//! `apply` ignores the error.
+
+use std::borrow::Cow;
+use std::cell::{Cell, OnceCell, RefCell};
+use std::panic::{self, AssertUnwindSafe};
+use std::{fmt, mem};
+
+use quorate_core::Context;
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::fallible_iterator::FallibleIterator;
+use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
+
+use crate::error::is_failure;
+use crate::guard::Guarded;
+use crate::{Error, ErrorKind, words};
+
+pub(crate) const LAST_ROWID: &str =
+    "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
+
+/// The transaction of one command or query. Statements are prepared once and cached. Parameters and rows are those of
+/// [`rusqlite`], and a value has at most 16 MiB.
+///
+/// After an error such as a violated constraint, a command may go on with other statements. A failed change of the
+/// schema, or a write of too long a value, can fail the whole command.
+///
+/// # What a command may use
+///
+/// | SQL | in a command |
+/// | --- | --- |
+/// | `CURRENT_TIMESTAMP`, `'now'`, the added `now_ms()` | the [time of the command](Self::context) |
+/// | `'now'` in a function that an index or a generated column also uses | refused: use `CURRENT_TIMESTAMP` |
+/// | `'localtime'`, `'utc'`, `random()`, `randomblob()` | refused: put the value into the command |
+/// | `last_insert_rowid()`, `changes()` | refused: use `RETURNING`, or the result of `execute` |
+/// | `BEGIN`, `COMMIT`, savepoints | refused: the command is the transaction |
+/// | `OR ROLLBACK`, `RAISE(ROLLBACK, …)` | become `ABORT`, also in the stored schema |
+/// | foreign keys | always on; deferred keys are checked at the end of the command |
+/// | `DROP TABLE` | deletes no other rows; those that refer to the table must fit again at the end of the command |
+/// | pragmas | only `user_version`, `application_id`, and those that describe or check tables |
+/// | virtual tables | only `fts5` and `rtree` |
+/// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
+/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, `sqlite_schema`, `sqlite_sequence`, the row id 2⁶³ − 1 | refused |
+///
+/// A query may call any function, and its `'now'` is the clock of its node.
+///
+/// Another version of SQLite may choose another query plan. So give an `ORDER BY` wherever the order of rows matters,
+/// as with `LIMIT` and `group_concat`.
+pub struct Transaction<'a> {
+    pub(crate) guarded: &'a Guarded,
+    context: Context,
+    cluster_level: u64,
+    pub(crate) command_level: u64,
+    /// The failure of this node's database.
+    pub(crate) failure: OnceCell<rusqlite::Error>,
+    /// The error with which the command ends, whatever `apply` makes of it. No further statement runs.
+    pub(crate) doom: OnceCell<Error>,
+    /// The number of statements that are running.
+    depth: Cell<usize>,
+    pub(crate) has_changed_schema: Cell<bool>,
+    pub(crate) dropped_tables: RefCell<Vec<String>>,
+}
+
+type Visit<'a> = &'a mut dyn FnMut(&Row<'_>) -> rusqlite::Result<bool>;
+
+impl Transaction<'_> {
+    /// Returns the log index and the time of the command or the query.
+    pub const fn context(&self) -> Context {
+        self.context
+    }
+
+    /// Returns the feature level to which the cluster has been upgraded.
+    pub const fn cluster_level(&self) -> u64 {
+        self.cluster_level
+    }
+
+    /// Runs one statement, and returns the number of rows that it has inserted, updated or deleted.
+    pub fn execute(&self, sql: &str, params: impl Params) -> Result<u64, Error> {
+        let (db, before) = (&self.guarded.db, self.guarded.db.total_changes());
+        self.statement(sql, params, &mut |_| Ok(true))?;
+        // After any other kind of statement, `changes` has the count of some earlier command.
+        let first = words::tokens(sql).next().unwrap_or_default().1;
+        let counts =
+            ["insert", "update", "delete", "replace", "with"].iter().any(|it| it.eq_ignore_ascii_case(first));
+        Ok(if counts && db.total_changes() != before { db.changes() } else { 0 })
+    }
+
+    /// Runs statements without parameters, up to the first that fails.
+    pub fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        let sql = self.text(sql)?;
+        let mut batch = Batch::new(&self.guarded.db, &sql);
+        while self
+            .watch(|| batch.next()?.map(|mut it| self.step(&mut it, [], &mut |_| Ok(true))).transpose())?
+            .is_some()
+        {}
+        Ok(())
+    }
+
+    /// Returns what `read` makes of the first row. Fails with [`ErrorKind::NoRows`] if there is none.
+    pub fn query_row<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<T, Error> {
+        self.query_optional(sql, params, read)?.ok_or_else(|| rusqlite::Error::QueryReturnedNoRows.into())
+    }
+
+    /// Returns what `read` makes of the first row, if there is one.
+    pub fn query_optional<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Option<T>, Error> {
+        let (mut read, mut found) = (Some(read), None);
+        self.statement(sql, params, &mut |row| {
+            found = read.take().map(|read| read(row)).transpose()?;
+            Ok(false)
+        })?;
+        Ok(found)
+    }
+
+    /// Returns what `read` makes of each row. `read` may run further statements, except changes of the schema.
+    pub fn query_rows<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        mut read: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<T>, Error> {
+        let mut found = Vec::new();
+        self.statement(sql, params, &mut |row| {
+            found.push(read(row)?);
+            Ok(true)
+        })?;
+        Ok(found)
+    }
+
+    /// Returns whether the command has called a date function. The SQL server of release 0.1.7 refused those.
+    #[doc(hidden)]
+    pub fn has_used_dates(&self) -> bool {
+        self.guarded.notes().has_used_dates
+    }
+}
+
+impl<'a> Transaction<'a> {
+    pub(crate) fn new(
+        guarded: &'a Guarded,
+        context: Context,
+        cluster_level: u64,
+        command_level: u64,
+    ) -> Self {
+        let (failure, doom, depth, has_changed_schema, dropped_tables) = Default::default();
+        Self {
+            guarded,
+            context,
+            cluster_level,
+            command_level,
+            failure,
+            doom,
+            depth,
+            has_changed_schema,
+            dropped_tables,
+        }
+    }
+
+    /// Calls `apply` or `query` under the restrictions, and turns a panic into an error.
+    pub(crate) fn call<T, E: From<Error>>(
+        &self,
+        function: impl FnOnce(&Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut notes = self.guarded.notes();
+        (notes.context, notes.has_used_dates, notes.has_last_rowid) = (Some(self.context), false, false);
+        drop(notes);
+        let result = panic::catch_unwind(AssertUnwindSafe(|| function(self)));
+        self.guarded.notes().context = None;
+        let result = result.unwrap_or_else(|payload| {
+            let text =
+                payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
+            let text =
+                format!("the code has panicked, and nothing was changed: {}", text.unwrap_or_default());
+            Err(Error::new(ErrorKind::Panicked, text).into())
+        });
+        self.doom.get().map_or(result, |doom| Err(doom.clone().into()))
+    }
+
+    /// Runs statements of the crate, without the restrictions.
+    pub(crate) fn own<T>(&self, run: impl FnOnce(&Guarded) -> rusqlite::Result<T>) -> Result<T, Error> {
+        let context = self.guarded.notes().context.take();
+        let result = self.watch(|| run(self.guarded));
+        self.guarded.notes().context = context;
+        result
+    }
+
+    fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
+        if self.guarded.is_writer { words::prepare(sql) } else { Ok(sql.into()) }
+    }
+
+    fn statement(&self, sql: &str, params: impl Params, visit: Visit<'_>) -> Result<(), Error> {
+        let sql = self.text(sql)?;
+        self.watch(|| self.step(&mut *self.guarded.db.prepare_cached(&sql)?, params, visit))
+    }
+
+    /// Runs a prepared statement, and shows its rows to `visit` for as long as that returns `true`.
+    fn step(
+        &self,
+        statement: &mut Statement<'_>,
+        params: impl Params,
+        visit: Visit<'_>,
+    ) -> rusqlite::Result<()> {
+        let (db, mut notes) = (&self.guarded.db, self.guarded.notes());
+        if notes.changes_schema && self.depth.get() > 1 {
+            notes.refusal =
+                Some("the schema cannot change while rows are being read; collect them first".into());
+            return Err(rusqlite::Error::InvalidQuery);
+        }
+        let dropped = notes.dropped_table.take();
+        drop(notes);
+        if let Some(table) = dropped {
+            // With foreign keys, SQLite would first delete the rows, and all that refer to them with a cascade. Unlike
+            // the pragma, this switch works within a transaction, and has the statement compiled again.
+            self.dropped_tables.borrow_mut().push(table);
+            db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
+            let result = statement.execute(params);
+            return db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).and(result).map(drop);
+        }
+        let (writes, mut rows, mut goes_on) = (!statement.readonly(), statement.query(params)?, Ok(true));
+        // A write with `RETURNING` can report its error after its last row.
+        while (writes || matches!(goes_on, Ok(true)))
+            && let Some(row) = rows.next()?
+        {
+            if matches!(goes_on, Ok(true)) {
+                goes_on = visit(row);
+            }
+        }
+        goes_on.map(drop)
+    }
+
+    /// Prepares and runs one statement by `run`, and acts on what the callbacks have noted.
+    fn watch<T>(&self, run: impl FnOnce() -> rusqlite::Result<T>) -> Result<T, Error> {
+        self.doom.get().map_or(Ok(()), |doom| Err(doom.clone()))?;
+        self.depth.set(self.depth.get() + 1);
+        let result = run();
+        self.depth.set(self.depth.get() - 1);
+        let mut notes = self.guarded.notes();
+        let (changes_schema, has_last_rowid) = (mem::take(&mut notes.changes_schema), notes.has_last_rowid);
+        let refusal = notes.refusal.take();
+        notes.dropped_table = None;
+        drop(notes);
+        self.has_changed_schema.set(self.has_changed_schema.get() || changes_schema);
+
+        let error = match result {
+            // This comes first, because `AUTOINCREMENT` reports a full disk after the last id.
+            _ if has_last_rowid => Error::refused(LAST_ROWID),
+            Ok(value) if changes_schema => return self.own(Guarded::reload_schema).map(|()| value),
+            Ok(value) => return Ok(value),
+            Err(error) if is_failure(&error, self.guarded.is_writer) => {
+                self.failure.get_or_init(|| error).to_string().into()
+            }
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) => {
+                Error::refused("a query can only read")
+            }
+            Err(error) => refusal.map_or_else(|| error.into(), Error::refused),
+        };
+        if changes_schema || has_last_rowid || self.failure.get().is_some() || self.guarded.db.is_autocommit()
+        {
+            self.doom.get_or_init(|| error.clone());
+        }
+        Err(error)
+    }
+}
+
+impl fmt::Debug for Transaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transaction").field("context", &self.context).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests of `quorate-sqlite`, on an app whose commands are lists of statements.
+
+mod commands;
+mod copies;
+mod random;
+
+use quorate_core::Context;
+use quorate_core::replica::{Durable, Export, Import};
+use quorate_core::typed::Database;
+use quorate_sqlite::rusqlite::types::Value;
+use quorate_sqlite::{App, Error, Migration, Sqlite, Transaction};
+use tempfile::TempDir;
+
+thread_local!(static APPLIED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) });
+
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
+enum Command {
+    /// Statements, separated by `|`. The error of a statement that begins with `?` is ignored, and `!` panics.
+    Sql(String),
+    Migrate(Migration),
+}
+
+struct Plain;
+
+impl App for Plain {
+    type Command = Command;
+    type Query = String;
+    type Reply = String;
+    type Error = Error;
+
+    const QUERY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
+    fn apply(tx: &Transaction<'_>, command: Command) -> Result<String, Error> {
+        APPLIED.set(APPLIED.get() + 1);
+        match command {
+            Command::Sql(sql) => Self::query(tx, sql),
+            Command::Migrate(migration) => Ok(tx.migrate(&migration)?.to_string()),
+        }
+    }
+
+    fn query(tx: &Transaction<'_>, sql: String) -> Result<String, Error> {
+        let text = |value| match value {
+            Value::Text(text) => text,
+            Value::Integer(number) => number.to_string(),
+            other => format!("{other:?}"),
+        };
+        let mut rows = Vec::new();
+        for statement in sql.split('|').map(str::trim) {
+            assert_ne!(statement, "!");
+            match statement.strip_prefix('?') {
+                Some(statement) => rows.push(format!("{:?}", tx.execute(statement, []))),
+                None => rows.extend(tx.query_rows(statement, [], |row| {
+                    Ok((0..).map_while(|at| row.get(at).ok()).map(text).collect::<Vec<_>>().join(","))
+                })?),
+            }
+        }
+        Ok(rows.join(" "))
+    }
+}
+
+/// 2023-11-14 22:13:20.123.
+const NOW: Context = Context::at(2, 1_700_000_000_123);
+
+/// A database with an open batch.
+struct Node {
+    db: Sqlite<Plain>,
+    directory: TempDir,
+}
+
+impl Node {
+    fn with(sql: &str) -> Self {
+        let mut node = Self::open(tempfile::tempdir().unwrap());
+        node.run(sql).unwrap();
+        node
+    }
+
+    fn open(directory: TempDir) -> Self {
+        let mut db = Sqlite::open(directory.path()).unwrap();
+        db.begin().unwrap();
+        Self { db, directory }
+    }
+
+    fn run(&mut self, sql: &str) -> Result<String, Error> {
+        self.db.apply(NOW, Command::Sql(sql.into())).unwrap()
+    }
+
+    fn between_batches<T>(&mut self, then: impl FnOnce(&mut Sqlite<Plain>) -> T) -> T {
+        self.db.commit(&[(0, Some(vec![1]))]).unwrap();
+        let result = then(&mut self.db);
+        self.db.begin().unwrap();
+        result
+    }
+
+    fn read(&mut self, sql: &str) -> Result<String, Error> {
+        self.between_batches(|db| db.query(NOW, sql.into()).unwrap())
+    }
+
+    fn export(&mut self) -> Export {
+        self.between_batches(|db| db.export().unwrap())
+    }
+
+    fn import(&mut self, export: Export) {
+        self.between_batches(|db| {
+            db.import(Import::Begin).unwrap();
+            export.for_each(|chunk| db.import(Import::Chunk(&chunk.unwrap())).unwrap());
+            db.import(Import::End).unwrap();
+        });
+    }
+
+    fn restart(mut self) -> Self {
+        self.between_batches(|db| db.sync().unwrap());
+        drop(self.db);
+        Self::open(self.directory)
+    }
+}
