@@ -10,38 +10,48 @@ use super::*;
 use crate::raft::NodeId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Flaw {
+pub(in crate::node::testing) enum Flaw {
     None,
+    NoneWithReader,
     WritesOutsideTheTransaction,
     KeepsDeletedRecords,
     NeverSyncs,
     CountsCommandsOfTheBatch,
     ExportsLaterCommits,
     AddsAnImportToItsData,
+    ImportForgetsASetting,
+    ImportForgetsTheLevel,
+    ReaderSeesTheTransaction,
 }
 
-#[derive(Clone, Default)]
-struct Content {
-    sum: u64,
+#[derive(Clone, Default, PartialEq)]
+pub(in crate::node::testing) struct Content {
+    pub(in crate::node::testing) sum: u64,
+    pub(in crate::node::testing) level: u64,
     records: Records,
 }
 
 /// A database that adds numbers. Only `synced` outlives it.
-struct Adder {
+pub(in crate::node::testing) struct Adder {
     flaw: Flaw,
     content: Arc<Mutex<Content>>,
     synced: Arc<Mutex<Content>>,
     in_batch: u64,
+    /// Stands for a setting of the connection.
+    factor: u64,
+}
+
+impl Adder {
+    pub(in crate::node::testing) fn open(flaw: Flaw, synced: &Arc<Mutex<Content>>) -> Self {
+        let content = Arc::new(Mutex::new(synced.lock().unwrap().clone()));
+        Self { flaw, content, synced: Arc::clone(synced), in_batch: 0, factor: 1 }
+    }
 }
 
 /// Returns the function that opens the database with a number.
 fn adders(flaw: Flaw) -> impl FnMut(u64) -> Adder {
     let mut files = BTreeMap::<u64, Arc<Mutex<Content>>>::new();
-    move |number| {
-        let synced = Arc::clone(files.entry(number).or_default());
-        let content = Arc::new(Mutex::new(synced.lock().unwrap().clone()));
-        Adder { flaw, content, synced, in_batch: 0 }
-    }
+    move |number| Adder::open(flaw, files.entry(number).or_default())
 }
 
 impl Database for Adder {
@@ -49,8 +59,29 @@ impl Database for Adder {
     type Query = ();
     type Reply = u64;
 
+    const LEVEL: u64 = 2;
+
+    fn raised(&mut self, level: u64) -> Result<(), StateError> {
+        self.content.lock().unwrap().level = level;
+        Ok(())
+    }
+
+    fn digest(&self) -> u128 {
+        let content = self.content.lock().unwrap();
+        u128::from(content.level) << 64 | u128::from(content.sum)
+    }
+
+    fn reader(&self) -> Result<Option<Reader<(), u64>>, StateError> {
+        let (content, sum) = (Arc::clone(&self.content), self.content.lock().unwrap().sum);
+        Ok(match self.flaw {
+            Flaw::ReaderSeesTheTransaction => Some(Box::new(move |_, ()| Ok(content.lock().unwrap().sum))),
+            Flaw::NoneWithReader => Some(Box::new(move |_, ()| Ok(sum))),
+            _ => None,
+        })
+    }
+
     fn apply(&mut self, context: Context, number: u64) -> Result<u64, StateError> {
-        self.content.lock().unwrap().sum += number;
+        self.content.lock().unwrap().sum += number * self.factor;
         self.in_batch += 1;
         match self.flaw {
             Flaw::WritesOutsideTheTransaction => self.synced.lock().unwrap().sum += number,
@@ -98,14 +129,23 @@ impl Durable for Adder {
             Flaw::ExportsLaterCommits => Arc::clone(&self.content),
             _ => Arc::new(Mutex::new(self.content.lock().unwrap().clone())),
         };
-        Ok(Box::new(std::iter::once_with(move || Ok(content.lock().unwrap().sum.to_le_bytes().into()))))
+        Ok(Box::new(std::iter::once_with(move || {
+            let content = content.lock().unwrap();
+            Ok([content.sum, content.level].map(u64::to_le_bytes).concat())
+        })))
     }
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
-        let sum = &mut self.content.lock().unwrap().sum;
+        let Content { sum, level, .. } = &mut *self.content.lock().unwrap();
         match step {
             Import::Begin if self.flaw != Flaw::AddsAnImportToItsData => *sum = 0,
-            Import::Chunk(bytes) => *sum += u64::from_le_bytes(bytes.try_into()?),
+            Import::Chunk(bytes) => {
+                *sum += u64::from_le_bytes(bytes[..8].try_into()?);
+                if self.flaw != Flaw::ImportForgetsTheLevel {
+                    *level = u64::from_le_bytes(bytes[8..].try_into()?);
+                }
+            }
+            Import::End if self.flaw == Flaw::ImportForgetsASetting => self.factor = 0,
             Import::Begin | Import::End => {}
         }
         Ok(())
@@ -119,6 +159,7 @@ fn check(flaw: Flaw) {
 #[test]
 fn check_accepts_a_correct_database() {
     check(Flaw::None);
+    check(Flaw::NoneWithReader);
 }
 
 #[test]
@@ -130,6 +171,10 @@ fn check_names_the_rule_that_a_flawed_database_breaks() {
         (Flaw::CountsCommandsOfTheBatch, "two databases reply differently"),
         (Flaw::ExportsLaterCommits, "an import does not give the exported data"),
         (Flaw::AddsAnImportToItsData, "an import does not give the exported data"),
+        (Flaw::ImportForgetsASetting, "the target of an import"),
+        (Flaw::ImportForgetsTheLevel, "digest() differs"),
+        (Flaw::ReaderSeesTheTransaction, "nothing of an open transaction"),
+        (Flaw::ReaderSeesTheTransaction, "the query null gives"),
     ] {
         let alarm = catch_unwind(|| check(flaw)).expect_err("an alarm");
         let alarm = alarm
