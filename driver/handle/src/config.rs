@@ -32,7 +32,8 @@ pub struct Config {
     pub admits_joiners: bool,
     /// Whether a member whose directory is lost or damaged gets its data and its vote back from the others, instead of
     /// halting. The default is `false`. The node must keep its address, and the others must form a majority without it.
-    /// A new founder first listens for an older cluster for 2.5 s. A state on disk does not repair itself.
+    /// A new founder first listens for an older cluster for 2.5 s. A database that is lost or too old is repaired
+    /// too, by an import that overwrites it. The database of another node or cluster halts the node.
     pub self_repair: bool,
     /// The bytes of commands and replies that are kept for [watchers](crate::Handle::watch) that lag. The default is 64
     /// MiB. All watchers of a node share them, and each change counts about 100 bytes more.

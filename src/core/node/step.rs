@@ -137,6 +137,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.dial(out);
         if self.has_database() {
+            self.prefer_copies();
             self.tend_database(out);
         }
         match &mut self.member {

@@ -95,6 +95,7 @@
 //! | `snapshot.rs` | log compaction, and sending and receiving snapshots |
 //! | `checkpoint.rs` | log compaction without a snapshot, for a state on disk |
 //! | `stored_log.rs` | sends entries that have left memory, from the leader's disk |
+//! | `first_entry.rs` | lets a leader with a complete log send a snapshot to an empty follower |
 //!
 //! | extensions | contents |
 //! | --- | --- |
@@ -126,6 +127,7 @@ mod event;
 mod fault;
 #[cfg(feature = "sim")]
 mod fingerprint;
+mod first_entry;
 mod following;
 mod invariants;
 mod lease;

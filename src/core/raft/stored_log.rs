@@ -34,7 +34,7 @@ use crate::time::Micros;
 /// The part of the log that the embedder can read from its disk. See [`Raft::set_stored_log`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct StoredLog {
-    first: LogIndex,
+    pub(super) first: LogIndex,
     shorter_from: LogIndex,
 }
 

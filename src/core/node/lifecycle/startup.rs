@@ -24,6 +24,7 @@ use alloc::vec::Vec;
 use crate::codec::peer::{Facts, PeerMessage};
 use crate::node::files::database::home;
 use crate::node::files::job::Work;
+use crate::node::repair::{DatabaseRepair, is_only_voter};
 use crate::node::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
@@ -62,6 +63,7 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     forming: Option<Recovered>,
     /// The state on disk that was given to [`Node::open`], once its records have been read.
     pub(in crate::node) database: Option<Box<Handed<S>>>,
+    pub(in crate::node) database_repair: DatabaseRepair<S>,
     /// The script runner given to [`Node::run_scripts`], which is moved into the replica when it starts.
     pub(in crate::node) runner: Option<Box<dyn Runner<S>>>,
     /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
@@ -83,6 +85,7 @@ impl<S: StateMachine> Startup<S> {
             repairing: None,
             forming: None,
             database: None,
+            database_repair: DatabaseRepair::new(),
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
@@ -118,28 +121,27 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
+            Err(error) if error.is_loss() && self.may_replace_database(None) => {
+                self.apply_on_trial(error.finding(), out)
+            }
+            Err(error) if error.is_loss() && self.has_database() => {
+                let text = self.options.advice.explain(&error);
+                self.fault = Some(Fault::Directory(format!(
+                    "{text}; an empty directory needs a new database, and self-repair a new one or the node's own"
+                )));
+            }
             Err(error) if error.is_loss() => {
                 self.lose_disk(error.finding(), Fault::Directory(self.options.advice.explain(&error)))
             }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
             Ok(Opened::Unformed(identity)) => {
                 if let Some(Err(text)) = self.startup.database.as_ref().map(|it| it.fits_empty_directory()) {
-                    return self.fault = Some(Fault::Directory(text));
+                    if !self.may_replace_database(None) {
+                        return self.fault = Some(Fault::Directory(text));
+                    }
+                    self.await_own_cluster("the data directory is empty, but the database has data", out);
                 }
-                self.identity = Some(identity);
-                self.founding.learn(identity.node, identity.disk, None);
-                self.enter(Phase::Forming);
-                self.restrain_founding(out);
-                if !self.explain_wait(out) && self.options.may_found {
-                    self.notices.log_missing_founders(&self.founding, out);
-                }
-                self.update_peers(out);
-                if !self.is_founder() {
-                    // The members do not know this joining node and will never dial it. Dial them at once,
-                    // without the delay for lower ids.
-                    self.links.redial_now(self.now.mono);
-                }
-                self.advance_formation(out);
+                self.begin_forming(identity, out);
             }
             Ok(Opened::Formed { identity, recovered, mut mend, notes }) => {
                 let has_new_state = self.startup.database.as_ref().is_some_and(|it| it.is_new());
@@ -162,12 +164,33 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Compares the state on disk with the recovered log. Halts the node if they do not fit. If the database must
-    /// import the log's snapshot, starts a job that verifies the file first.
+    /// Starts to look for peers, with an `identity` that belongs to no cluster yet.
+    pub(in crate::node) fn begin_forming(&mut self, identity: Identity, out: &mut Actions<S>) {
+        self.identity = Some(identity);
+        self.founding.learn(identity.node, identity.disk, None);
+        self.enter(Phase::Forming);
+        self.restrain_founding(out);
+        if !self.explain_wait(out) && self.options.may_found {
+            self.notices.log_missing_founders(&self.founding, out);
+        }
+        self.update_peers(out);
+        if !self.is_founder() {
+            // The members do not know this joining node and will never dial it. Dial them at once,
+            // without the delay for lower ids.
+            self.links.redial_now(self.now.mono);
+        }
+        self.advance_formation(out);
+    }
+
+    /// Compares the state on disk with the recovered log. If they do not fit, the node halts or repairs itself.
+    /// If the database must import the log's snapshot, starts a job that verifies the file first.
     fn fit_database(&mut self, identity: &Identity, recovered: Recovered, mend: Mend, out: &mut Actions<S>) {
         let Some(database) = &self.startup.database else { return };
-        match (database.plan(home(identity), &recovered), recovered.snapshot.clone()) {
-            (Err(text), _) => self.fault = Some(Fault::Directory(text)),
+        let repairs =
+            self.may_replace_database(identity.cluster) && !is_only_voter(identity.node, &recovered);
+        match (database.plan(home(identity), &recovered, repairs), recovered.snapshot.clone()) {
+            (Err(misfit), _) if repairs => self.apply_on_trial(misfit.finding, out),
+            (Err(misfit), _) => self.fault = Some(Fault::Directory(misfit.message())),
             (Ok(Start::Import), Some(snapshot)) => {
                 self.load_snapshot(identity, snapshot, (recovered, mend), out)
             }
@@ -322,6 +345,9 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let Some(cluster) = self.founding.cluster_of(peer) else { return };
+        if self.halt_in_other_cluster(peer, Some(cluster)) || self.end_trial() {
+            return;
+        }
         let (disk, vote) = (identity.disk, HardState::default());
         let entries = Vec::new().into();
         let empty = Recovered { disk, vote, snapshot: None, entries, commit: 0, life: identity.boots };
@@ -410,7 +436,11 @@ impl<S: StateMachine> Node<S> {
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         // No leader has reached a log of one entry, so its cluster is new, however often the founders have restarted.
         // A cluster that was founded from an export is new too.
-        let is_founding = |it: &SnapshotMeta| self.has_database() && it.id.last == Exported::FOUNDING;
+        let is_founding = |it: &SnapshotMeta| {
+            self.has_database()
+                && it.id.last == Exported::FOUNDING
+                && !planted!("cluster-from-an-export-is-not-raised")
+        };
         self.startup.raised_in_term = recovered.snapshot.as_ref().map_or(last == 1, is_founding).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_probation(&recovered);
@@ -424,6 +454,7 @@ impl<S: StateMachine> Node<S> {
         let replica = match (state, database) {
             (State::Snapshot(restored), None) => Replica::new(config, recovered, restored, now),
             (State::Snapshot(restored), Some(database)) => {
+                self.startup.database_repair.note_start(&database.0, &recovered);
                 Replica::with_database(config, recovered, restored, database, now)
             }
             (State::Replayed(replayed), _) => Replica::resume(config, recovered, replayed, now),

@@ -246,6 +246,9 @@ impl<S: StateMachine> Node<S> {
     fn check_greeting(&mut self, link: LinkId, facts: &Facts, frame: &[u8], out: &mut Actions<S>) {
         let (peer, announcement, applies) =
             (facts.node, Announcement::read(frame), Announcement::applies(frame));
+        if self.halt_in_other_cluster(peer, facts.cluster) {
+            return;
+        }
         let cluster = self.identity.and_then(|identity| identity.cluster);
         let member = match &self.member {
             Some(member) if !member.replica.raft().configuration().members.is_empty() => {
@@ -467,6 +470,9 @@ impl<S: StateMachine> Node<S> {
             // There is no space for the entries, so drop the append as if it were lost. The leader will send it
             // again. Still tell the replica that the leader is alive, so that no election starts.
             Message::Append { entries, .. } if self.lacks_space_for(entries) => {
+                return self.inbox.push(replica::Event::Contact { peer });
+            }
+            Message::Append { previous, .. } if previous.index == 0 && self.refuses_first_entry(out) => {
                 return self.inbox.push(replica::Event::Contact { peer });
             }
             Message::Append { entries, .. } if !entries.is_empty() => {

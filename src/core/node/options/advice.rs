@@ -93,7 +93,7 @@ impl Advice {
         match self {
             Self::Methods if error.is_loss() => format!(
                 "{}; this disk lost synced data: call Handle::remove for this node, and add it again with an empty \
-                 directory, which Config::self_repair does for a state in memory; if no majority is left, keep the directory, and {RESTORE}",
+                 directory, which Config::self_repair does for you; if no majority is left, keep the directory, and {RESTORE}",
                 error.finding()
             ),
             Self::Methods | Self::Commands => error.to_string(),

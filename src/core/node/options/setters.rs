@@ -27,11 +27,10 @@ impl<S: StateMachine> Node<S> {
     /// Replaces all options. Call this before the first step. Once the node has read its directory, the call does
     /// nothing and returns `false`, because only some options can change then. Those have methods of their own.
     ///
-    /// A node whose state is [on disk](Self::open) neither defers heavy work nor repairs itself, whatever `options` say.
+    /// A node whose state is [on disk](Self::open) defers no heavy work, whatever `options` say.
     pub fn set_options(&mut self, options: Options) -> bool {
         if self.identity.is_none() {
-            self.options =
-                if self.has_database() { options.heavy_work(None).self_repair(false) } else { options };
+            self.options = if self.has_database() { options.heavy_work(None) } else { options };
         }
         self.identity.is_none()
     }
@@ -127,10 +126,12 @@ impl<S: StateMachine> Node<S> {
     /// folder once its addition is committed. This needs cluster version 8, and a majority without the node.
     ///
     /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
-    /// The ids of log batches start at 1 again after a repair. A node whose state is [on disk](Self::open) ignores
-    /// this call, because it cannot set its database aside.
+    /// The ids of log batches start at 1 again after a repair.
+    ///
+    /// A node whose state is [on disk](Self::open) also does this if its database is lost or too old. Once a majority
+    /// has taken the node back, an import overwrites the database. The database of another node or cluster halts it.
     pub fn repair_itself(&mut self) {
-        self.options.repairs_itself = !self.has_database();
+        self.options.repairs_itself = true;
     }
 
     /// Makes this node wait to be added or repaired if its directory is empty, even if it is one of

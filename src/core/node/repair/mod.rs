@@ -21,10 +21,13 @@
 //! | `plan.rs` | the record, and the pure function for the next step |
 //! | `leading.rs` | the leader's side |
 //! | `rejoining.rs` | the side of the node that has lost its data |
+//! | `database.rs` | what differs for a state on disk |
 
+mod database;
 mod leading;
 mod plan;
 mod rejoining;
 
+pub(super) use database::{DatabaseRepair, is_only_voter};
 pub(super) use leading::Repairs;
 pub(super) use rejoining::Rejoining;

@@ -29,7 +29,7 @@ pub(in crate::node) struct Rejoining {
     /// The folders that hold the files of earlier disks.
     folders: Vec<FileName>,
     /// The time since which this node has known that it must be replaced. `None` once it has been.
-    since: Option<Micros>,
+    pub(super) since: Option<Micros>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -114,17 +114,20 @@ impl<S: StateMachine> Node<S> {
         true
     }
 
+    /// A node that knows of no other node has nobody to ask, and must not hide that from its supervisor.
+    /// The first node of an embedded cluster never has the others in its settings, and waits for their calls.
+    pub(super) fn may_have_peers(&self) -> bool {
+        self.embedding.is_some()
+            || self.member.is_some()
+            || self.config.founders.keys().any(|id| *id != self.config.raft.id)
+    }
+
     /// Gives up the directory instead of halting with `fault`, if that fault proves a loss of data and this node
     /// repairs itself. Returns whether it has done so. All requests must have been answered.
     #[cold]
     pub(in crate::node) fn start_over(&mut self, fault: &Fault, out: &mut Actions<S>) -> bool {
         let is_loss = matches!(fault, Fault::Directory(_) | Fault::Fenced(_));
-        // A node that knows of no other node has nobody to ask, and must not hide that from its supervisor.
-        // The first node of an embedded cluster never has the others in its settings, and waits for their calls.
-        let has_peers = self.embedding.is_some()
-            || self.member.is_some()
-            || self.config.founders.keys().any(|id| *id != self.config.raft.id);
-        let finding = match self.rejoining.loss.take().filter(|_| is_loss && has_peers) {
+        let finding = match self.rejoining.loss.take().filter(|_| is_loss && self.may_have_peers()) {
             Some(finding) if self.stopping.is_none() && self.draining.is_none() => finding,
             None if self.options.repairs_itself && planted!("every-fault-starts-a-repair") => String::new(),
             _ => return false,
@@ -137,17 +140,23 @@ impl<S: StateMachine> Node<S> {
         let mut old = mem::replace(self, Self::blank(self.config.clone(), self.now));
         // The node keeps what its driver has set, and knows of the work that is still running.
         (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
+        (self.disk.copies, self.startup.database) =
+            (old.disk.copies.map(|_| Box::default()), old.startup.database);
         (self.options, self.embedding, self.memory_budget) = (old.options, old.embedding, old.memory_budget);
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);
         if let Some(Member { mut replica, .. }) = old.member.take() {
             self.startup.runner = replica.take_runner();
-            out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
+            match old.startup.database_repair.hand.filter(|_| !replica.is_state_lent()) {
+                Some(hand) => self.startup.database = Some(Box::new(hand(replica.into_state().state))),
+                None => out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state())))),
+            }
         }
         self.counters.repairs += 1;
         // The jobs of one class run in order, so all earlier jobs have ended when these markers have.
-        let markers = [Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure];
-        markers.into_iter().for_each(|pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
+        let mut markers = Vec::from([Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure]);
+        markers.extend(self.has_database().then_some(Pace::State));
+        markers.iter().for_each(|&pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
         let (stage, since) = (Stage::Waiting(markers.len()), Some(self.now.mono));
         self.rejoining = Rejoining { stage, was_intact, since, ..Rejoining::default() };
         true
@@ -181,6 +190,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn files_moved(&mut self, moved: SetAside, out: &mut Actions<S>) {
         self.rejoining.stage = Stage::Using;
         match moved.take() {
+            Ok(_) if self.has_database() => self.reopen_database(out),
             Ok(_) => self.open_directory(out),
             Err(error) => self.fault = Some(Fault::Disk(error)),
         }

@@ -4,6 +4,8 @@
 //! resulting disk writes and messages until the test lets them complete (`cluster/steps.rs` and
 //! `cluster/driver.rs`).
 
+#[cfg(test)]
+mod database_tests;
 mod driver;
 #[cfg(feature = "testing")]
 mod hosts;

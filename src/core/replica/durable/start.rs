@@ -9,7 +9,8 @@
 //! | after the end of the log, or at another entry | halts |
 //! | from another data directory | halts |
 //!
-//! A node that halts has changed neither the database nor the log.
+//! A node that halts has changed neither the database nor the log. With self-repair, a node whose database is new
+//! or its own asks to be replaced instead (`node/repair/database.rs`).
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -27,6 +28,20 @@ pub(crate) struct Handed<S: StateMachine> {
     state: S,
     casts: Casts<S>,
     content: Content<S>,
+    /// The constructor, for code that does not know that `S` is `Durable`.
+    pub(crate) hand: fn(S) -> Self,
+}
+
+/// The reason why a database does not fit the log, and what an operator can do.
+pub(crate) struct Misfit {
+    pub(crate) finding: String,
+    advice: String,
+}
+
+impl Misfit {
+    pub(crate) fn message(&self) -> String {
+        format!("{}; nothing was changed; {}", self.finding, self.advice)
+    }
 }
 
 /// What the records of a database say.
@@ -47,7 +62,7 @@ pub(crate) enum Start {
 
 impl<S: StateMachine + Durable> Handed<S> {
     pub(crate) fn new(state: S) -> Self {
-        Self { state, casts: Casts::new(), content: Content::New }
+        Self { state, casts: Casts::new(), content: Content::New, hand: Self::new }
     }
 }
 
@@ -69,6 +84,12 @@ impl<S: StateMachine> Handed<S> {
         matches!(self.content, Content::New)
     }
 
+    /// Returns the cluster of the database, if its records say that it belongs to `node`.
+    pub(crate) fn cluster_of(&self, node: NodeId) -> Option<u128> {
+        let Content::Used(home, _) = &self.content else { return None };
+        (home.node == node).then_some(home.cluster)
+    }
+
     /// Returns whether the records were written by a build that is newer than this one.
     pub(crate) fn is_too_new(&self) -> bool {
         matches!(self.content, Content::Unreadable(RestoreError::Version(_)))
@@ -88,8 +109,9 @@ impl<S: StateMachine> Handed<S> {
         ))
     }
 
-    /// Compares the database with the log of the directory `home`. The error is a message for the operator.
-    pub(crate) fn plan(&self, home: Home, log: &Recovered) -> Result<Start, String> {
+    /// Compares the database with the log of the directory `home`. `repairs` says that the database is
+    /// new or this node's own, and may be replaced.
+    pub(crate) fn plan(&self, home: Home, log: &Recovered, repairs: bool) -> Result<Start, Misfit> {
         let start = log.snapshot.as_ref().map_or(LogId::ZERO, |it| it.id.last);
         let has_file = log.snapshot.as_ref().is_some_and(|it| !it.is_checkpoint())
             && !planted!("interrupted-import-is-not-repeated");
@@ -115,6 +137,11 @@ impl<S: StateMachine> Handed<S> {
             {
                 return Ok(Start::Import);
             }
+            // A repair was interrupted before its import. With an empty log, the node goes on waiting for a copy.
+            Content::Used(..) if repairs && has_file => return Ok(Start::Import),
+            Content::Used(..) if repairs && log.snapshot.is_none() && log.entries.is_empty() => {
+                return Ok(Start::Resume);
+            }
             Content::Used(found, _) => return Err(foreign(*found, home)),
         };
         let (at, first) = (position.index, start.index + 1);
@@ -135,26 +162,25 @@ impl<S: StateMachine> Handed<S> {
 }
 
 /// Returns the message for a database that this node cannot bring up to date, because of `finding`.
-fn lost(node: NodeId, finding: &str) -> String {
-    format!(
-        "{finding}; nothing was changed; if a path is wrong, start with the database and the data directory that \
-         were last used together; otherwise move both away, remove node {node} from the cluster and add it again, \
-         or restore a backup if no majority is left"
-    )
+fn lost(node: NodeId, finding: &str) -> Misfit {
+    let advice = format!(
+        "if a path is wrong, start with the database and the data directory that were last used together; otherwise \
+         move both away, remove node {node} from the cluster and add it again; with Config::self_repair, it is \
+         enough to move the database away; if no majority is left without this node, restore a backup instead"
+    );
+    Misfit { finding: finding.into(), advice }
 }
 
 /// Returns the message for a database that belongs to the directory `found` instead of `home`.
-fn foreign(found: Home, home: Home) -> String {
+fn foreign(found: Home, home: Home) -> Misfit {
     let whose = match found {
         _ if found.cluster != home.cluster => format!("node {} of another cluster", found.node),
         _ if found.node != home.node => format!("node {}", found.node),
         _ => "an earlier data directory of this node".into(),
     };
     let node = home.node;
-    format!(
-        "the database belongs to {whose}; nothing was changed; start node {node} with its own database, or with \
-         a new database if it has none"
-    )
+    let advice = format!("start node {node} with its own database, or with a new database if it has none");
+    Misfit { finding: format!("the database belongs to {whose}"), advice }
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -167,13 +193,14 @@ impl<S: StateMachine> Replica<S> {
         (database, home): (Handed<S>, Home),
         now: Now,
     ) -> Result<Self, ConfigError> {
-        let Handed { state, casts, content } = database;
+        let Handed { state, casts, content, .. } = database;
         let mut on_disk = OnDisk::new(casts, home);
         let import = recovered.snapshot.clone().zip(snapshot);
         // If the last process ended just after an import, the log still refers to the snapshot's file.
         let has_file = recovered.snapshot.as_ref().is_some_and(|it| !it.is_checkpoint());
+        let has_log = recovered.snapshot.is_some() || !recovered.entries.is_empty();
         let (mut machine, base) = match content {
-            Content::Used(_, restored) if import.is_none() => {
+            Content::Used(_, restored) if import.is_none() && has_log => {
                 let all_bytes = recovered.entries.packed_len();
                 let base = recovered.skip_through(restored.applied)?;
                 on_disk.grown = (all_bytes - recovered.entries.packed_len()) as u64;
