@@ -40,7 +40,8 @@ const SCHEMA: [&str; 20] = [
     "CREATE TABLE new (id INTEGER PRIMARY KEY, a UNIQUE, b) | INSERT INTO new SELECT id, a, b FROM t0 | DROP TABLE t0
      | ALTER TABLE new RENAME TO t0",
     "ALTER TABLE @ ADD % NOT NULL DEFAULT # CHECK (% > #)",
-    "ALTER TABLE @ ADD c AS (date(b))",
+    // Even plain SQLite cannot read such a column of an existing row with the text 'now'.
+    "ALTER TABLE @ ADD c AS (date(nullif(b, 'now')))",
     "ALTER TABLE @ DROP %",
     "ALTER TABLE @ RENAME % TO %",
     "ALTER TABLE @ RENAME TO @",
