@@ -12,8 +12,8 @@ use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::raft::Version;
 use quorate::replica::defrag::{Pass, Walk};
 use quorate::replica::{
-    Answer, Context, Durable, Export, Import, MemoryLimit, RestoreError, Restorer, StateError, StateMachine,
-    StateSize, Usage,
+    Answer, Context, Durable, Export, Import, MemoryLimit, RawReader, RestoreError, Restorer, StateError,
+    StateMachine, StateSize, Usage,
 };
 use quorate::time::Millis;
 
@@ -309,6 +309,18 @@ impl<S: Durable> Durable for Timed<S> {
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
         self.state.import(step)
+    }
+
+    fn export_len(&self) -> Option<u64> {
+        self.state.export_len()
+    }
+
+    fn is_batch_full(&self) -> bool {
+        self.state.is_batch_full()
+    }
+
+    fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
+        self.state.raw_reader()
     }
 
     fn take_error(&mut self) -> Option<StateError> {

@@ -14,8 +14,8 @@ use crate::log_lane::{LogLane, written_bytes};
 /// The background threads that do the disk work of one node. Only [`join`](Self::join) blocks.
 ///
 /// There are five threads, one each for the log, short jobs, snapshots, freeing memory, and freeing the space
-/// of old files. A state on disk gets a sixth. When this value is dropped, they finish their queued work and exit.
-/// The directory stays locked until then.
+/// of old files. A state on disk gets a sixth, and up to four for its readers. When this value is dropped, they
+/// finish their queued work and exit. The directory stays locked until then.
 ///
 /// A full disk does not halt the node. The log thread waits for free space, and the node rejects writes
 /// meanwhile.

@@ -43,7 +43,8 @@ pub enum Event<S: StateMachine> {
     /// [`Replica::set_free_disk_bytes`](crate::replica::Replica::set_free_disk_bytes).
     ///
     /// A driver that [lets the log grow](super::Node::measure_log_by_restart) should report this after each
-    /// disk job, because only jobs allocate new disk space.
+    /// disk job, because only jobs allocate new disk space. So should a driver of a state [on
+    /// disk](super::Node::open), whose copies may otherwise fill the disk.
     DiskFree(u64),
     /// A disk job from `Action::Job` has ended. The job holds its own result.
     JobDone(Job<S>),

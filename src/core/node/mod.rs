@@ -131,6 +131,7 @@ use crate::rng::Rng;
 use crate::storage::{Backup, FileName, Identity, LogWriter};
 use crate::time::Now;
 use files::disk::DiskWork;
+use files::reserve::Guarded;
 use files::space::Space;
 use files::transfers::Transfers;
 use guards::duplicates::Duplicates;
@@ -486,7 +487,9 @@ impl<S: StateMachine> Node<S> {
         let (replica, cluster) =
             (self.replica().filter(|_| self.verdict.is_none())?, self.identity?.cluster?);
         match self.has_database() {
-            true => replica.export().map(|(point, view)| Backup::new(cluster, &point, view)),
+            true => replica
+                .export()
+                .map(|(point, view)| Backup::new(cluster, &point, Guarded::new(view, self.backup_guard()))),
             false => replica.view().map(|(point, view)| Backup::new(cluster, &point, view)),
         }
     }

@@ -164,9 +164,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or
-    /// loaded, a peer whose state or replies differ, and settings that could found a second cluster.
+    /// loaded, a stalled database, a peer whose state or replies differ, and settings that could found a
+    /// second cluster.
     pub fn warnings(&self) -> Vec<String> {
         let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
+        let all = all.chain(self.database_stall());
         all.map(|text| format!("node {} {text}", self.config.raft.id)).collect()
     }
 

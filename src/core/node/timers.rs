@@ -105,7 +105,7 @@ impl<S: StateMachine> Node<S> {
     fn housekeep(&mut self, out: &mut Actions<S>) {
         self.housekeep_scrubs(out);
         self.housekeep_disk(out);
-        self.housekeep_copy();
+        self.housekeep_database(out);
         self.look_for_repair();
         self.end_rejoining(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();

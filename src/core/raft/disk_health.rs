@@ -1,4 +1,4 @@
-//! Moves leadership away from a node whose disk hangs or is full.
+//! Moves leadership away from a node whose disk hangs or is full, or whose database has stalled.
 //!
 //! A leader whose disk hangs can still commit entries on the disks of its followers, but only until too many
 //! entries are waiting for its own disk. A leader with a full disk accepts no writes. In both cases its
@@ -13,7 +13,7 @@ use crate::time::Micros;
 
 /// The number of election timeouts after which an unfinished write means that the disk hangs. The same time is
 /// the delay between two attempts to transfer leadership. A full disk counts as failing immediately.
-pub(super) const PATIENCE: u64 = 10;
+pub(crate) const PATIENCE: u64 = 10;
 
 /// The kind of problem that a node's own disk has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -23,6 +23,18 @@ pub enum DiskTrouble {
     Hangs,
     /// The disk has no free space for the log.
     Full,
+    /// A batch of the state on disk has been in progress for ten election timeouts, and committed entries wait.
+    DatabaseStalls,
+}
+
+/// The condition of a state on disk, as `replica/durable/stalls.rs` judges it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StateHealth {
+    Fit,
+    /// The node declines a leadership transfer.
+    Slow,
+    /// The node also gives up its own leadership.
+    Stalled,
 }
 
 impl core::fmt::Display for DiskTrouble {
@@ -30,6 +42,7 @@ impl core::fmt::Display for DiskTrouble {
         f.write_str(match self {
             Self::Hangs => "the disk of this node hangs",
             Self::Full => "the disk of this node is full",
+            Self::DatabaseStalls => "the database of this node has stalled",
         })
     }
 }
@@ -51,27 +64,35 @@ impl Raft {
         self.is_full = !room;
     }
 
+    pub(crate) fn set_state_health(&mut self, health: StateHealth) {
+        self.state_health = health;
+    }
+
     /// Returns the problem with this node's disk, if a write has been pending for `PATIENCE` election timeouts
-    /// or the disk is full.
+    /// or the disk is full, or if the database has stalled.
     fn disk_trouble(&self) -> Option<DiskTrouble> {
         let patience = PATIENCE.saturating_mul(self.config.election_timeout);
         let is_long = |since: Micros| self.now.mono.saturating_sub(since) >= patience;
         if self.writes.oldest_since().is_some_and(is_long) {
             return Some(DiskTrouble::Hangs);
         }
-        self.is_full.then_some(DiskTrouble::Full)
+        let stall = (self.state_health == StateHealth::Stalled).then_some(DiskTrouble::DatabaseStalls);
+        self.is_full.then_some(DiskTrouble::Full).or(stall)
     }
 
     /// Returns whether this node's disk is healthy enough to accept a leadership transfer.
     pub(super) fn is_fit_to_succeed(&self) -> bool {
         planted!("any-disk-takes-over" => return true);
-        self.disk_trouble().is_none()
+        self.disk_trouble().is_none() && self.state_health == StateHealth::Fit
     }
 
     /// Starts a leadership transfer if this leader's disk is failing. Called on every heartbeat tick.
     #[inline]
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
-        if self.writes.done() < self.writes.issued() || self.is_full {
+        if self.writes.done() < self.writes.issued()
+            || self.is_full
+            || self.state_health == StateHealth::Stalled
+        {
             self.transfer_if_disk_fails(out);
         }
     }
@@ -109,6 +130,8 @@ impl Raft {
         let is_better = match trouble {
             DiskTrouble::Hangs => others > self.writes.persisted(),
             DiskTrouble::Full => others == self.log.last().index,
+            // Acknowledgements say nothing about a database, so the successor judges its own.
+            DiskTrouble::DatabaseStalls => true,
         };
         let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.is_in_contact(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

@@ -63,6 +63,8 @@ impl Raft {
             writes,
             staged_bytes,
             is_full,
+            // Only a replica with a database sets this, and no search has one.
+            state_health: _,
             commit,
             applied,
             life,

@@ -171,6 +171,7 @@ pub use action::{
 pub use change::{Change, ChangeRefused, MemberChange};
 pub use config::{Config, ConfigError};
 pub use disk_health::DiskTrouble;
+pub(crate) use disk_health::{PATIENCE, StateHealth};
 pub use entry::{
     Entries, Entry, EntryKind, LogId, LogIndex, NodeId, PACKED_HEADER, Stamp, Term, UnpackError,
 };
@@ -276,6 +277,7 @@ pub struct Raft {
     staged_bytes: usize,
     /// Whether the disk has no space for the log.
     is_full: bool,
+    state_health: StateHealth,
 
     commit: LogIndex,
     applied: LogIndex,
@@ -448,6 +450,7 @@ impl Raft {
             switch: None,
             staged_bytes: 0,
             is_full: false,
+            state_health: StateHealth::Fit,
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Decoded, TypedMachine, decode, read_query, write_reply};
-use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
+use crate::replica::{Context, Durable, Export, Import, NoRestorer, RawReader, StateError, StateMachine};
 use crate::time::Millis;
 
 /// Answers queries of the type `Q` beside the commands. See [`Database::reader`].
@@ -47,6 +47,9 @@ pub trait Database: Durable + Send + 'static {
     ///
     /// No transaction is open during this call. The reader must show the data of the last commit or of a later one. It
     /// must stay usable during an import, and may go on showing the data from before it.
+    ///
+    /// A node runs up to four readers at a time, and opens new readers after each commit while queries wait, so this
+    /// call should be cheap. [`Context::index`] is a lower bound for what a reader shows.
     fn reader(&self) -> Result<Option<Reader<Self::Query, Self::Reply>>, StateError> {
         Ok(None)
     }
@@ -95,16 +98,24 @@ pub struct OnDisk<D: Database> {
     decoded: Decoded<D::Command>,
     /// The first error of a command or a query that the replica has not taken yet.
     error: Cell<Option<StateError>>,
+    /// The digest and the next deadline, unless the database has changed since they were noted. The node asks for
+    /// both between two jobs, and must not call the database on its own thread.
+    noted: Cell<Option<(u128, Option<Millis>)>>,
 }
 
 const MISSING: &str = "this node has no database: start it with Node::open, spawn_on_disk, Cluster::on_disk or Scenario::on_disk";
 
 impl<D: Database> OnDisk<D> {
     fn new(database: Option<D>) -> Self {
-        Self { database, decoded: Decoded::default(), error: Cell::new(None) }
+        Self { database, decoded: Decoded::default(), error: Cell::new(None), noted: Cell::new(None) }
+    }
+
+    fn note(&self) {
+        self.noted.set(Some((D::digest(self), D::next_deadline(self))));
     }
 
     fn database_mut(&mut self) -> &mut D {
+        self.noted.set(None);
         self.database.as_mut().expect(MISSING)
     }
 
@@ -160,6 +171,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
 
     fn raised(&mut self, level: u64) {
         if let (Some(database), error @ None) = (&mut self.database, self.error.get_mut()) {
+            self.noted.set(None);
             *error = database.raised(level).err();
         }
     }
@@ -187,7 +199,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn next_deadline(&self) -> Option<Millis> {
-        self.database.as_ref()?.next_deadline()
+        self.noted.get().map_or_else(|| self.database.as_ref()?.next_deadline(), |(_, deadline)| deadline)
     }
 
     fn expire(&mut self, context: Context, most: usize) {
@@ -205,13 +217,13 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn digest(&self) -> u128 {
-        self.database.as_ref().map_or(0, D::digest)
+        self.noted.get().map_or_else(|| self.database.as_ref().map_or(0, D::digest), |(digest, _)| digest)
     }
 }
 
 impl<D: Database> Durable for OnDisk<D> {
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
-        D::records(self)
+        D::records(self).inspect(|_| self.note())
     }
 
     fn begin(&mut self) -> Result<(), StateError> {
@@ -219,11 +231,11 @@ impl<D: Database> Durable for OnDisk<D> {
     }
 
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
-        self.database_mut().commit(records)
+        self.database_mut().commit(records).map(|()| self.note())
     }
 
     fn sync(&mut self) -> Result<(), StateError> {
-        self.database_mut().sync()
+        self.database_mut().sync().map(|()| self.note())
     }
 
     fn export(&self) -> Result<Export, StateError> {
@@ -242,7 +254,17 @@ impl<D: Database> Durable for OnDisk<D> {
         self.deref().is_batch_full()
     }
 
+    fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
+        let Some(mut reader) = D::reader(self)? else { return Ok(None) };
+        Ok(Some(Box::new(move |context, query, out| {
+            if let Some(query) = read_query(query, out) {
+                write_reply(&reader(context, query)?, out);
+            }
+            Ok(())
+        })))
+    }
+
     fn take_error(&mut self) -> Option<StateError> {
-        self.error.take().or_else(|| self.database_mut().take_error())
+        self.error.take().or_else(|| self.database.as_mut()?.take_error())
     }
 }

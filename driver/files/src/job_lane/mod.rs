@@ -2,7 +2,7 @@
 //! segments. Another thread frees large in-memory values, which would block the event loop for too long.
 //!
 //! Short and long jobs have separate threads, so a short job never waits behind a long job. Background jobs,
-//! which nothing waits for, are throttled while the node serves clients. A state on disk has a further thread.
+//! which nothing waits for, are throttled while the node serves clients. A state on disk has further threads.
 //!
 //! `pacer` implements that throttling, and `reclaim` is the thread that frees the disk space of removed files.
 
@@ -17,7 +17,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::node::{Garbage, Job, Pace};
 use quorate_core::replica::StateMachine;
@@ -29,6 +29,9 @@ use crate::page_cache::CachedRange;
 
 /// How long the garbage thread frees memory before it sleeps.
 const DROP_TIME: Duration = Duration::from_micros(500);
+
+/// The least time between two measurements of the free space after the batches of a state on disk.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The number of zero bytes that a background job writes between two fsyncs.
 const ZEROS: u64 = 256 << 10;
@@ -60,9 +63,9 @@ pub struct JobLanes<S: StateMachine> {
     /// The number of event loop iterations that served a client or the leader. Background jobs throttle
     /// themselves only while this counter keeps increasing.
     served: Arc<AtomicU64>,
-    /// The thread for a state on disk, which starts with its first job. `None` if it could not be started, in
-    /// which case the thread for long jobs does its work.
-    state: OnceLock<Option<JobLane<S>>>,
+    /// The thread for a state on disk, and one for each query lane. Each starts with its first job. `None` if it
+    /// could not be started, in which case the thread for long jobs does its work.
+    state: Vec<OnceLock<Option<JobLane<S>>>>,
     disk: Files,
     waker: Waker,
 }
@@ -79,15 +82,16 @@ impl<S: StateMachine> JobLanes<S> {
         let disk = disk.reclaimed_by(reclaim::start(&served)?);
         let start = |name| JobLane::start(name, disk.clone(), &served, waker.clone());
         let (short, long, garbage) = (start("jobs")?, start("snapshots")?, start("garbage")?);
-        Ok(Self { short, long, garbage, served, state: OnceLock::new(), disk, waker: waker.clone() })
+        let state = (0..=Job::<S>::QUERY_LANES).map(|_| OnceLock::new()).collect();
+        Ok(Self { short, long, garbage, served, state, disk, waker: waker.clone() })
     }
 
     fn lanes(&self) -> impl Iterator<Item = &JobLane<S>> {
         [&self.short, &self.long, &self.garbage].into_iter().chain(self.state())
     }
 
-    fn state(&self) -> Option<&JobLane<S>> {
-        self.state.get()?.as_ref()
+    fn state(&self) -> impl Iterator<Item = &JobLane<S>> {
+        self.state.iter().filter_map(|it| it.get()?.as_ref())
     }
 
     /// Queues a job on the thread of its class. [`try_next`](Self::try_next) returns the job when
@@ -96,9 +100,9 @@ impl<S: StateMachine> JobLanes<S> {
         match job.pace() {
             Pace::Short | Pace::Ahead => self.short.submit(job),
             Pace::State => {
-                let start =
-                    || JobLane::start("state", self.disk.clone(), &self.served, self.waker.clone()).ok();
-                self.state.get_or_init(start).as_ref().unwrap_or(&self.long).submit(job);
+                let (name, at) = job.query_lane().map_or(("state", 0), |lane| ("queries", lane + 1));
+                let start = || JobLane::start(name, self.disk.clone(), &self.served, self.waker.clone()).ok();
+                self.state[at].get_or_init(start).as_ref().unwrap_or(&self.long).submit(job);
             }
             _ => self.long.submit(job),
         }
@@ -147,7 +151,7 @@ impl<S: StateMachine> JobLanes<S> {
     /// Like `try_next`, but also returns the free disk space at the time the job finished.
     pub fn try_next_report(&self) -> Option<Report<S>> {
         let report = self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok();
-        report.or_else(|| self.state()?.finished.try_recv().ok())
+        report.or_else(|| self.state().find_map(|it| it.finished.try_recv().ok()))
     }
 
     /// Returns whether the node's startup is blocked because the disk is full. Despite its name, this method
@@ -165,8 +169,8 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Blocks until the threads have processed all queued work and exited.
     pub(crate) fn join(self) {
-        let state = self.state.into_inner().flatten();
-        for JobLane { submit, thread, .. } in state.into_iter().chain([self.short, self.long, self.garbage]) {
+        let state = self.state.into_iter().filter_map(|it| it.into_inner().flatten());
+        for JobLane { submit, thread, .. } in state.chain([self.short, self.long, self.garbage]) {
             drop(submit);
             // Joining cannot fail, because the thread catches its own panics.
             let _ = thread.join();
@@ -268,6 +272,7 @@ struct Lane<S: StateMachine> {
 
 impl<S: StateMachine> Lane<S> {
     fn run(self) {
+        let mut measured_at = Instant::now();
         for work in &self.work {
             self.shared.waiting.fetch_sub(usize::from(work.is_urgent()), Relaxed);
             match work {
@@ -285,8 +290,12 @@ impl<S: StateMachine> Lane<S> {
                         }
                         _ => run_job(&self.disk, &mut *job),
                     }
-                    // A state on disk has a job for every batch of writes, which should not wait for this query.
-                    let free_bytes = (job.pace() != Pace::State).then(|| self.disk.free_bytes()).flatten();
+                    // A state on disk has a job for every batch of writes, and few of them should wait for this query.
+                    let is_due = job.pace() != Pace::State || measured_at.elapsed() >= MEASURE_INTERVAL;
+                    if is_due {
+                        measured_at = Instant::now();
+                    }
+                    let free_bytes = is_due.then(|| self.disk.free_bytes()).flatten();
                     // Sending only fails if the event loop has exited, so the error is ignored.
                     let _ = self.report.send(Report { job, free_bytes });
                     self.waker.wake_by_ref();

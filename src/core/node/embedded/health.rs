@@ -99,6 +99,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 "it reaches no leader; are more than half of the members up?"
             }
             Phase::Running if node.looks_full() => "its disk is full",
+            Phase::Running if node.database_stall().is_some() => "its database has stalled",
             Phase::Running if self.local.confirmed_at.is_none_or(is_stale) => {
                 "it has not caught up with the leader"
             }

@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 
 use super::Embedded;
+use crate::node::files::reserve::Guarded;
 use crate::raft::LogIndex;
 use crate::replica::{Frozen, Kind, Refused, StateMachine, Visit};
 use crate::storage::Backup;
@@ -33,10 +34,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Like [`inspect`](Self::inspect), but calls `then` with a backup, whose bytes can be read on any thread.
     pub fn backup(&mut self, then: impl FnOnce(Result<Backup, Refused>) + Send + 'static) {
         let cluster = self.node.identity.and_then(|it| it.cluster).ok_or(Refused::NoLeader);
+        let guard = self.node.backup_guard();
         self.visits.push(Visit::Freeze(Box::new(move |frozen| {
             then(frozen.and_then(|(point, frozen)| match frozen {
                 Frozen::View(view) => Ok(Backup::new(cluster?, &point, view)),
-                Frozen::Export(export) => Ok(Backup::new(cluster?, &point, export)),
+                Frozen::Export(export) => Ok(Backup::new(cluster?, &point, Guarded::new(export, guard))),
             }));
         })));
     }

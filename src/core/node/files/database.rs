@@ -6,12 +6,13 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 use super::job::Work;
+use super::reserve::{Reserve, SaveCopy};
 use crate::node::{Action, Actions, Config, Fault, Garbage, Job, Member, Node, Note};
 use crate::raft::{self, ConfigError, LogIndex, SnapshotId};
-use crate::replica::{Batch, Durable, Exported, Failure, Handed, Home, Imported, StateError, StateMachine};
+use crate::replica::{Batch, Durable, Failure, Handed, Home, Imported, Queries, StateError, StateMachine};
 use crate::storage::{DiskError, FileName, Identity, LoadError, LoadSnapshot, RemoveFile, SaveSnapshot};
 use crate::time::{Micros, Now};
 
@@ -32,6 +33,9 @@ pub(in crate::node) struct Copies {
     used_at: Micros,
     /// The index from which the log stays on disk although a checkpoint covers it (`stored_log.rs`).
     pub(in crate::node) kept_from: LogIndex,
+    pub(super) reserve: Reserve,
+    /// Whether the last log line about the database has said that it stalls.
+    is_stall_logged: bool,
 }
 
 /// Returns the identity of a member's directory in the form that its database stores.
@@ -91,6 +95,9 @@ impl<S: StateMachine> Node<S> {
 
     /// Starts the jobs for which the database is due. Called at the end of each step.
     pub(in crate::node) fn tend_database(&mut self, out: &mut Actions<S>) {
+        self.guard_reserve(out);
+        self.begin_copy(out);
+        let room = self.room_for_copy();
         let (Some(Member { replica, log }), Some(identity), Some(copies)) =
             (&mut self.member, &self.identity, &mut self.disk.copies)
         else {
@@ -101,13 +108,10 @@ impl<S: StateMachine> Node<S> {
             log.unpin(withdrawn);
             self.transfers.unpin(log, |_, sent| sent == withdrawn);
         }
-        if let Some((point, view)) = replica.take_export() {
-            let text =
-                format!("copying the database at {:?} for a follower that lags behind the log", point.last);
-            out.push(Action::Note(Note(text)));
-            copies.making = Some(point.last.index);
-            out.push(Action::Job(Job::new(Work::SaveCopy(SaveSnapshot::new(identity, point, view)))));
+        while let Some(queries) = replica.next_queries() {
+            out.push(Action::Job(Job::new(Work::Queries(queries))));
         }
+        replica.take_idle_readers().into_iter().for_each(|it| out.push(Action::Discard(it)));
         if let Some((snapshot, importer)) =
             replica.next_import(|it| log.durable_snapshot() == Some(it.id.last))
         {
@@ -121,9 +125,48 @@ impl<S: StateMachine> Node<S> {
         }
         // A copy at the position of an imported snapshot has the same file name, so it waits until a restart would
         // not read that file.
-        if let Some(batch) = replica.next_batch(!log.needs_file()) {
+        if let Some(batch) = replica.next_batch(room.filter(|_| !log.needs_file())) {
             out.push(Action::Job(Job::new(Work::Batch(batch))));
         }
+    }
+
+    /// Starts to save the export that the last batch has made, or logs that the batch has found no space for it.
+    fn begin_copy(&mut self, out: &mut Actions<S>) {
+        let Some((point, export)) = self.member.as_mut().and_then(|it| it.replica.take_export()) else {
+            return;
+        };
+        let free = self.free_bytes();
+        let (Some(identity), Some(copies)) = (&self.identity, &mut self.disk.copies) else { return };
+        match export {
+            Ok(view) => {
+                let text = format!(
+                    "copying the database at {:?} for a follower that lags behind the log",
+                    point.last
+                );
+                out.push(Action::Note(Note(text)));
+                copies.making = Some(point.last.index);
+                (copies.reserve.free_before, copies.reserve.shortage) = (free, None);
+                let copy = SaveCopy::new(SaveSnapshot::new(identity, point, view));
+                out.push(Action::Job(Job::new(Work::SaveCopy(copy))));
+            }
+            Err(len) => {
+                self.counters.snapshots_failed += 1;
+                self.note_shortage("makes no copy", len.saturating_add(self.reserve(len)), free, out);
+            }
+        }
+    }
+
+    /// Handles the end of a job with queries. After a failure the node halts, as it does for a batch.
+    pub(in crate::node) fn queries_done(&mut self, mut queries: Queries, out: &mut Actions<S>) {
+        match (queries.error.take(), &mut self.member) {
+            (None, Some(member)) => {
+                self.timers.is_replica_due = true;
+                return member.replica.queries_done(queries);
+            }
+            (None, None) => {}
+            (Some(error), _) => self.fault = Some(Fault::State(error.to_string())),
+        }
+        out.push(Action::Discard(Garbage::Leftovers(Box::new(queries))));
     }
 
     /// Handles the end of a batch. After a failure the node halts, and no reply of the batch leaves.
@@ -178,10 +221,15 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles the end of the job that saves a copy, and offers the copy to the followers.
-    pub(in crate::node) fn copy_saved(&mut self, save: SaveSnapshot<Exported>, out: &mut Actions<S>) {
+    pub(in crate::node) fn copy_saved(&mut self, copy: SaveCopy, out: &mut Actions<S>) {
         let (Some(Member { replica, log }), Some(copies)) = (&mut self.member, &mut self.disk.copies) else {
             return;
         };
+        if copy.paused.is_some() {
+            copies.reserve.paused = Some(copy);
+            return;
+        }
+        let save = copy.save;
         let export_error = save.view_error().map(ToString::to_string);
         let saved = save.take();
         (copies.making, self.timers.is_replica_due) = (None, true);
@@ -201,6 +249,10 @@ impl<S: StateMachine> Node<S> {
                     "could not export the database for a follower, and will try again: {error}"
                 ));
             }
+            // The node has abandoned the copy, and has logged why.
+            (Err(DiskError::NoSpace(_)), None) if copies.reserve.shortage.is_some() => {
+                self.counters.snapshots_failed += 1
+            }
             (Err(error), None) => {
                 self.counters.snapshots_failed += 1;
                 self.job_failed("could not copy the database for a follower", error, out);
@@ -208,8 +260,30 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Runs once a second. Gives up the copy if no follower needs it, or only followers that have long been silent.
-    pub(in crate::node) fn housekeep_copy(&mut self) {
+    /// Describes a stall of the database, as the rest of a sentence that begins with this node.
+    pub(in crate::node) fn database_stall(&self) -> Option<String> {
+        let millis = self.replica()?.database_stall()? / 1000;
+        Some(format!(
+            "has waited {millis} ms for its database, which has stalled; look for a slow command, query or disk, \
+             or for another program that holds a lock"
+        ))
+    }
+
+    /// Runs once a second. Logs the beginning and the end of a stall, and looks after the copy.
+    pub(in crate::node) fn housekeep_database(&mut self, out: &mut Actions<S>) {
+        let stall = self.database_stall();
+        let Some(copies) = &mut self.disk.copies else { return };
+        match (core::mem::replace(&mut copies.is_stall_logged, stall.is_some()), stall) {
+            (false, Some(text)) => out.warn(format!("this node {text}")),
+            (true, None) => out.push(Action::Note(Note("the database works again".into()))),
+            (false, None) | (true, Some(_)) => {}
+        }
+        self.measure_space(out);
+        self.housekeep_copy();
+    }
+
+    /// Gives up the copy if no follower needs it, or only followers that have long been silent.
+    fn housekeep_copy(&mut self) {
         let (Some(Member { replica, .. }), Some(copies)) = (&mut self.member, &mut self.disk.copies) else {
             return;
         };

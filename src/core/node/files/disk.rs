@@ -213,6 +213,8 @@ impl<S: StateMachine> Node<S> {
             Work::Batch(batch) => self.batch_done(batch, out),
             Work::Import(snapshot, load) => self.imported(snapshot, load.take(), out),
             Work::SaveCopy(save) => self.copy_saved(save, out),
+            Work::Queries(queries) => self.queries_done(queries, out),
+            Work::Measure => {}
             Work::LoadEarly(early) => self.loaded_early(early, out),
             Work::ReadPromises(read) => self.promises_read(read.take(), out),
             Work::WritePromises(write) => self.promises_written(write.take(), out),

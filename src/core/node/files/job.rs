@@ -4,9 +4,11 @@
 use alloc::boxed::Box;
 use core::fmt;
 
+use super::reserve::SaveCopy;
 use crate::raft::{LogIndex, NodeId, SnapshotId, SnapshotMeta, Term, Version};
 use crate::replica::{
-    Batch, Exported, Garbage, Handed, Importer, ReplicaRestorer, ReplicaView, StateError, StateMachine,
+    Batch, Garbage, Handed, Importer, QUERY_LANES, Queries, ReplicaRestorer, ReplicaView, StateError,
+    StateMachine,
 };
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
@@ -90,7 +92,11 @@ pub(in crate::node) enum Work<S: StateMachine> {
     /// Replaces the content of a state on disk by a snapshot.
     Import(SnapshotId, LoadSnapshot<Importer<S>>),
     /// Saves an export of a state on disk as a snapshot for followers.
-    SaveCopy(SaveSnapshot<Exported>),
+    SaveCopy(SaveCopy),
+    /// Runs queries on a reader of a state on disk.
+    Queries(Queries),
+    /// Does nothing. The driver reports the free space after it, as after any job.
+    Measure,
 }
 
 impl<S: StateMachine> Job<S> {
@@ -133,6 +139,8 @@ impl<S: StateMachine> Job<S> {
             Work::Batch(_) => "batch",
             Work::Import(..) => "import snapshot",
             Work::SaveCopy(_) => "copy database",
+            Work::Queries(_) => "queries",
+            Work::Measure => "measure space",
         }
     }
 
@@ -168,6 +176,8 @@ impl<S: StateMachine> Job<S> {
                 Pace::Leisure
             }
             Work::ReadRecords(..) | Work::Batch(_) | Work::Import(..) => Pace::State,
+            Work::Queries(_) => Pace::State,
+            Work::Measure => Pace::Short,
             Work::Marker(pace) => *pace,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup. The replay follows on the same thread, because
@@ -185,6 +195,16 @@ impl<S: StateMachine> Job<S> {
         }
     }
 
+    /// The number of [query lanes](Self::query_lane).
+    pub const QUERY_LANES: usize = QUERY_LANES;
+
+    /// Returns a number below [`QUERY_LANES`](Self::QUERY_LANES) if the job only runs queries on a
+    /// [reader](crate::typed::Database::reader). Such a job need not keep the order of its class. Give each lane
+    /// a thread, so that a slow query holds up nothing else.
+    pub fn query_lane(&self) -> Option<usize> {
+        if let Work::Queries(queries) = &*self.work { Some(queries.lane) } else { None }
+    }
+
     /// Lets a snapshot job write as many bytes between two fsyncs as the log does, up to 8 MiB. Other jobs
     /// ignore this call.
     ///
@@ -196,7 +216,7 @@ impl<S: StateMachine> Job<S> {
     pub fn keep_pace(&mut self, log_bytes: u64) {
         match &mut *self.work {
             Work::Save { save, .. } => save.keep_pace(log_bytes),
-            Work::SaveCopy(save) => save.keep_pace(log_bytes),
+            Work::SaveCopy(copy) => copy.save.keep_pace(log_bytes),
             _ => {}
         }
     }
@@ -287,7 +307,11 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
             Self::StoreVerdict(job) => job.next(last),
-            Self::Marker(_) => None,
+            Self::Marker(_) | Self::Measure => None,
+            Self::Queries(queries) => {
+                queries.run();
+                None
+            }
             Self::ReadRecords(database, read) => {
                 *read = database.read_records();
                 None

@@ -49,6 +49,8 @@ pub(in crate::node) struct Transfers<S: StateMachine> {
     receptions: u64,
     /// The last snapshot from a leader that could not be written or used, and why.
     failure: Option<(SnapshotId, String)>,
+    /// Whether the current attempt was given up for lack of space, so that its further chunks must not be written.
+    is_refused: bool,
 }
 
 /// A snapshot that is being received from the leader. Its state is loaded while the chunks arrive, so that
@@ -75,7 +77,14 @@ enum Loading<S: StateMachine> {
 
 impl<S: StateMachine> Transfers<S> {
     pub(in crate::node) fn new() -> Self {
-        Self { sending: BTreeMap::new(), checking: None, receiving: None, receptions: 0, failure: None }
+        Self {
+            sending: BTreeMap::new(),
+            checking: None,
+            receiving: None,
+            receptions: 0,
+            failure: None,
+            is_refused: false,
+        }
     }
 
     /// Protects the file of the snapshot that is being sent to `peer` from removal, and releases the file that
@@ -307,6 +316,15 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let id = snapshot.id;
+        if offset > 0 && self.transfers.is_refused {
+            return;
+        }
+        if let Some(why) = self.reception_shortage(&snapshot, offset) {
+            return self.refuse_reception(id, why, out);
+        }
+        if mem::take(&mut self.transfers.is_refused) {
+            self.transfers.failure = None;
+        }
         if offset == 0 {
             let early = self.can_hold_both(&snapshot).then(|| self.restorer());
             self.transfers.begin_reception(self.identity.as_ref(), snapshot, early, out);
@@ -317,6 +335,18 @@ impl<S: StateMachine> Node<S> {
             reception: self.transfers.receptions,
             write,
         })));
+    }
+
+    /// Removes what has arrived of a copy that does not fit. The leader starts again after a timeout.
+    fn refuse_reception(&mut self, snapshot: SnapshotId, why: String, out: &mut Actions<S>) {
+        if !mem::replace(&mut self.transfers.is_refused, true) {
+            self.counters.snapshots_failed += 1;
+            out.warn(format!("this node cannot take the leader's snapshot, and stays behind: {why}"));
+        }
+        self.transfers.failure = Some((snapshot, why));
+        self.transfers.receptions += 1;
+        self.inbox.push(replica::Event::SnapshotLost { snapshot });
+        self.drop_incoming(snapshot, out);
     }
 
     /// Handles the result of writing a received snapshot chunk, and reports it to the replica. The replica is
@@ -492,7 +522,9 @@ impl<S: StateMachine> Node<S> {
         let saving =
             self.disk.view_error.clone().or_else(|| self.disk.save_error.as_ref().map(ToString::to_string));
         let saving = saving.filter(|_| replica.saves().last_failed);
-        receiving.or_else(|| saving.map(|error| format!("cannot save a snapshot: {error}")))
+        receiving
+            .or_else(|| self.copy_shortage())
+            .or_else(|| saving.map(|error| format!("cannot save a snapshot: {error}")))
     }
 
     /// Handles the result of loading a snapshot from the leader. Passes the loaded state to the replica, or

@@ -186,6 +186,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
     }
 }
 
+// `raw_reader` keeps its default, because the checks need the exact index at which each query has run.
 impl<S: Durable> Durable for Recorded<S> {
     forward! { &
         records() -> Result<Vec<(u64, Vec<u8>)>, StateError>;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::export::Exported;
 use super::records::{self, Home};
-use super::{Casts, Durable, StateError};
+use super::{Casts, Durable, QUERY_LANES, RawReader, StateError};
 use crate::raft::{Entry, Fault};
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::supervised::{Kind, PreparedVisit};
@@ -15,7 +15,7 @@ use crate::time::Millis;
 
 /// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
 /// in memory until the batch has ended.
-const REPLY_BYTES: usize = 4 << 20;
+pub(super) const REPLY_BYTES: usize = 4 << 20;
 
 /// The reason why a batch has failed. Its transaction was not committed, or nobody knows whether it was.
 #[derive(Debug)]
@@ -53,8 +53,12 @@ pub(crate) struct Batch<S> {
     /// Whether the reply to a query may be streamed.
     pub(super) in_chunks: bool,
     pub(super) supervisor: Option<Supervisor>,
-    /// A slow visit, which runs first.
-    pub(super) visit: Option<(Kind, PreparedVisit<S>)>,
+    /// The inspections and backups, which run first.
+    pub(super) visits: Vec<(Kind, PreparedVisit<S>)>,
+    /// The number of readers to open after the commit.
+    pub(super) readers: usize,
+    /// The length in bytes below which an export fits on the disk.
+    pub(super) room: u64,
     pub(super) entries: Vec<Entry>,
     pub(super) ending: Ending,
     pub(super) results: Results,
@@ -63,11 +67,13 @@ pub(crate) struct Batch<S> {
 /// The results of a batch. The lists are shorter than the batch's own if its replies were long.
 #[derive(Default)]
 pub(super) struct Results {
-    /// The nanoseconds that the visit has taken.
-    pub(super) visit_cost: Option<(Kind, u64)>,
+    /// The nanoseconds that each visit has taken.
+    pub(super) visit_costs: Vec<(Kind, u64)>,
     pub(super) answers: Vec<Effect>,
     pub(super) effects: Vec<Effect>,
-    pub(super) exported: Option<Exported>,
+    pub(super) readers: Vec<RawReader>,
+    /// The export, or its estimated length if it does not fit.
+    pub(super) exported: Option<Result<Exported, u64>>,
     failure: Option<Failure>,
 }
 
@@ -77,7 +83,7 @@ impl<S: StateMachine> Batch<S> {
         let timed = |(kind, run): (_, PreparedVisit<S>)| {
             (kind, Supervisor::time(self.supervisor, || run(&self.machine)).1)
         };
-        self.results.visit_cost = self.visit.take().map(timed);
+        self.results.visit_costs = self.visits.drain(..).map(timed).collect();
         self.results.failure = self.run_queries().and_then(|()| self.apply()).and_then(|()| self.end()).err();
     }
 
@@ -91,6 +97,13 @@ impl<S: StateMachine> Batch<S> {
     }
 
     fn run_queries(&mut self) -> Result<(), Failure> {
+        if !self.queries.is_empty()
+            && !planted!("queries-hold-up-writes")
+            && self.database().raw_reader()?.is_some()
+        {
+            self.readers = QUERY_LANES;
+            return Ok(());
+        }
         let mut replies = Replies::default();
         while let Some((_, query)) = self.queries.get(self.results.answers.len())
             && replies.total < REPLY_BYTES
@@ -146,7 +159,14 @@ impl<S: StateMachine> Batch<S> {
             self.database().sync()?;
         }
         if self.ending == Ending::Export {
-            self.results.exported = Some(Exported::of(&self.machine, self.casts));
+            let len = self.database().export_len().unwrap_or(0);
+            self.results.exported =
+                Some((len < self.room).then(|| Exported::of(&self.machine, self.casts)).ok_or(len));
+        }
+        while self.results.readers.len() < self.readers
+            && let Some(reader) = self.database().raw_reader()?
+        {
+            self.results.readers.push(reader);
         }
         Ok(())
     }

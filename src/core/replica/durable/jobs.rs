@@ -13,10 +13,12 @@ use super::Casts;
 use super::batch::{Batch, Ending, Results};
 use super::export::Exported;
 use super::import::{Imported, Importer};
+use super::readers::{QUERY_LANES, Readers};
 use super::records::Home;
+use super::stalls::{Errand, Stalls};
 use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::apply::Machine;
-use crate::replica::{Actions, Outcome, Phase, Replica, Restored, StateMachine};
+use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
 /// The maximum number of entries in a batch, and of queries. No reply leaves before the batch has ended.
@@ -54,6 +56,8 @@ pub(in crate::replica) struct OnDisk<S> {
     /// The start of the running batch, if that has queries.
     queries_since: Option<Micros>,
     export: Exporting,
+    pub(super) readers: Readers,
+    pub(super) stalls: Stalls,
 }
 
 /// The place at which the database is.
@@ -74,7 +78,7 @@ enum Place<S> {
 enum Exporting {
     No,
     /// A batch has exported the database at this position, and the node has yet to take the view.
-    Ready(Box<(SnapshotPoint, Exported)>),
+    Ready(Box<(SnapshotPoint, Result<Exported, u64>)>),
     Saving,
 }
 
@@ -92,6 +96,8 @@ impl<S> OnDisk<S> {
             query_limit: 1,
             queries_since: None,
             export,
+            readers: Readers::default(),
+            stalls: Stalls::default(),
         }
     }
 }
@@ -104,9 +110,9 @@ impl<S> fmt::Debug for OnDisk<S> {
 
 /// The methods through which the node runs the jobs.
 impl<S: StateMachine> Replica<S> {
-    /// Lends the database to a new batch, if it is at home and has work. `may_export` says whether the node can
-    /// save a snapshot file at the moment.
-    pub(crate) fn next_batch(&mut self, may_export: bool) -> Option<Box<Batch<S>>> {
+    /// Lends the database to a new batch, if it is at home and has work. `room` is the length below which a
+    /// snapshot file fits, or `None` if the node can save none at the moment.
+    pub(crate) fn next_batch(&mut self, room: Option<u64>) -> Option<Box<Batch<S>>> {
         let is_running = self.phase == Phase::Running;
         if self.is_state_lent()
             || (is_running && self.done.has_regained_state)
@@ -116,18 +122,35 @@ impl<S: StateMachine> Replica<S> {
         }
         let entries: Vec<Entry> =
             self.applicable().take(if is_running { BATCH_LEN } else { 0 }).cloned().collect();
-        let query_limit = self.on_disk.as_ref()?.query_limit;
-        let queries: Vec<_> =
-            self.pending.tagged_queries(self.machine.applied.index).take(query_limit).collect();
-        let ending = self.ending(may_export, entries.iter().map(Entry::packed_len).sum());
-        let visit = self.take_slow_visit();
-        if entries.is_empty() && queries.is_empty() && visit.is_none() && ending == Ending::Nothing {
+        let on_disk = self.on_disk.as_ref()?;
+        let (query_limit, lanes) = match on_disk.readers.are_offered {
+            true if entries.is_empty() => (0, on_disk.readers.free_lanes()),
+            true => (0, QUERY_LANES),
+            false => (on_disk.query_limit, 0),
+        };
+        let applied = self.machine.applied.index;
+        let queries: Vec<_> = self.waiting_queries(applied).take(query_limit).collect();
+        let readers = self.waiting_queries(applied + entries.len() as u64).take(lanes).count();
+        let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
+        let visits = self.take_visits();
+        if entries.is_empty()
+            && queries.is_empty()
+            && readers == 0
+            && visits.is_empty()
+            && ending == Ending::Nothing
+        {
             return None;
         }
         self.snapshot_asked = false;
         self.see_time();
         let on_disk = self.on_disk.as_mut()?;
         on_disk.place = Place::InBatch;
+        let errand = match () {
+            () if ending == Ending::Export => Errand::Export,
+            () if visits.is_empty() => Errand::Requests,
+            () => Errand::Visit,
+        };
+        on_disk.stalls.job = Some((errand, self.mono));
         on_disk.queries_since = (!queries.is_empty()).then_some(self.mono);
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
@@ -142,7 +165,9 @@ impl<S: StateMachine> Replica<S> {
             wall,
             in_chunks,
             supervisor,
-            visit,
+            visits,
+            readers,
+            room: room.unwrap_or(0),
             entries,
             ending,
             results,
@@ -153,6 +178,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn batch_done(&mut self, batch: Box<Batch<S>>) {
         if let Some(on_disk) = &mut self.on_disk {
             on_disk.place = Place::AfterBatch(batch);
+            on_disk.stalls.job = None;
         }
     }
 
@@ -167,6 +193,7 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let Place::Outdated(state) = mem::replace(&mut on_disk.place, Place::InImport) else { return None };
+        on_disk.stalls.job = Some((Errand::Import, self.mono));
         Some((snapshot.clone(), Importer::new(state, on_disk.casts, on_disk.home)))
     }
 
@@ -174,14 +201,18 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn import_done(&mut self, snapshot: SnapshotId, imported: Imported<S>) {
         if let Some(on_disk) = &mut self.on_disk {
             on_disk.place = Place::AfterImport(snapshot, Box::new(imported));
+            on_disk.stalls.job = None;
         }
     }
 
     /// Returns the export that the last batch has made for a follower. The node saves it to a file, and then
-    /// calls [`export_saved`](Self::export_saved).
-    pub(crate) fn take_export(&mut self) -> Option<(SnapshotPoint, Exported)> {
+    /// calls [`export_saved`](Self::export_saved). An error is the estimated length of an export that does not fit.
+    pub(crate) fn take_export(&mut self) -> Option<(SnapshotPoint, Result<Exported, u64>)> {
         let export = &mut self.on_disk.as_mut().filter(|it| matches!(it.export, Exporting::Ready(_)))?.export;
         if let Exporting::Ready(ready) = mem::replace(export, Exporting::Saving) {
+            if ready.1.is_err() {
+                *export = Exporting::No;
+            }
             Some(*ready)
         } else {
             None
@@ -228,9 +259,11 @@ impl<S: StateMachine> Replica<S> {
             && !planted!("slow-database-takes-any-backlog")
     }
 
-    /// Returns whether a running batch has queries. Those would be just as slow at the leader.
+    /// Returns whether a running job has queries. Those would be just as slow at the leader.
     pub(in crate::replica) fn is_querying_database(&self) -> bool {
-        let is_querying = |it: &OnDisk<S>| it.queries_since.is_some() && matches!(it.place, Place::InBatch);
+        let is_querying = |it: &OnDisk<S>| {
+            (it.queries_since.is_some() && matches!(it.place, Place::InBatch)) || it.readers.running() > 0
+        };
         self.on_disk.as_deref().is_some_and(is_querying) && !planted!("slow-query-runs-at-the-leader-too")
     }
 
@@ -293,23 +326,29 @@ impl<S: StateMachine> Replica<S> {
                 || self.ending(true, 0) != Ending::Nothing)
     }
 
-    /// Answers the barriers that are next in line, which need no job.
+    /// Answers the barriers that are next in line, which need no job. They do not wait for queries on readers.
     pub(in crate::replica) fn pass_barriers(&mut self) {
         let applied = self.machine.applied.index;
-        while let Some((tag, index)) = self.pending.take_barrier(applied) {
+        let running = self.on_disk.as_ref().map_or(0, |it| it.readers.running());
+        while let Some((tag, index)) = self.pending.take_barrier(applied, running) {
             self.replies.ended(tag, Outcome::Applied(if index == 0 { applied } else { index }));
         }
     }
 
     /// Takes the database back from a job that has ended, and acts on the job's result.
     pub(in crate::replica) fn take_database_back(&mut self, out: &mut Actions<S>) {
+        self.conclude_queries(out);
+        self.judge_database();
         let Some(on_disk) = &mut self.on_disk else { return };
         let awaited = on_disk.import.as_ref().map(|it| it.id);
         match mem::replace(&mut on_disk.place, Place::Home) {
             Place::AfterBatch(batch) if awaited.is_none() || planted!("batch-outlives-a-snapshot") => {
                 self.conclude_batch(*batch, out);
             }
-            Place::AfterBatch(batch) => on_disk.place = Place::Outdated(batch.machine.state),
+            Place::AfterBatch(batch) => {
+                on_disk.place = Place::Outdated(batch.machine.state);
+                out.push(Action::Discard(Garbage::Leftovers(Box::new(batch.results))));
+            }
             Place::AfterImport(snapshot, imported) if awaited == Some(snapshot) => {
                 (on_disk.import, on_disk.has_unsynced_commits) = (None, false);
                 let stand_in = self.regain(imported.0);
@@ -324,9 +363,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
-        let Batch { machine, queries, entries, ending, results, .. } = batch;
+        let Batch { machine, queries, entries, ending, readers, results, .. } = batch;
         let stand_in = self.regain(machine);
-        results.visit_cost.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
+        results.visit_costs.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
         if let Some(on_disk) = &mut self.on_disk
             && let Some(since) = on_disk.queries_since.take()
         {
@@ -348,6 +387,9 @@ impl<S: StateMachine> Replica<S> {
         }
         self.repeat_settings(&stand_in);
         let Some(on_disk) = &mut self.on_disk else { return };
+        if readers > 0 {
+            on_disk.readers.opened(self.machine.applied.index, results.readers);
+        }
         on_disk.grown += bytes;
         on_disk.has_unsynced_commits = ending < Ending::Sync && (on_disk.has_unsynced_commits || bytes > 0);
         if let Some(exported) = results.exported

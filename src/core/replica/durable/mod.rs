@@ -24,6 +24,8 @@
 //! | `mod.rs` | the trait that a database implements |
 //! | `jobs.rs` | the replica's side: when a job is due, and what follows from its result |
 //! | `batch.rs` | the job that runs queries, applies entries, commits and syncs |
+//! | `readers.rs` | the jobs that run queries beside the batches |
+//! | `stalls.rs` | notices a database that hangs |
 //! | `records.rs` | the format of the records |
 //! | `start.rs` | decides at a start whether the database fits the log |
 //! | `export.rs` | the format of an exported database in a snapshot or a backup |
@@ -34,7 +36,9 @@ mod batch;
 mod export;
 mod import;
 mod jobs;
+mod readers;
 mod records;
+mod stalls;
 mod start;
 mod unpack;
 
@@ -43,6 +47,7 @@ pub(crate) use export::Exported;
 pub(super) use export::{Chunks, Sink};
 pub(crate) use import::{Imported, Importer};
 pub(super) use jobs::OnDisk;
+pub(crate) use readers::{QUERY_LANES, Queries};
 pub(crate) use records::Home;
 pub(crate) use start::{Handed, Start};
 pub(crate) use unpack::Unpacker;
@@ -52,13 +57,17 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
-use super::{RestoreError, Restorer};
+use super::{Context, RestoreError, Restorer};
 
 /// An error of a state on disk. The `?` operator converts any error into this type, and so does `"text".into()`.
 pub type StateError = Box<dyn core::error::Error + Send + Sync>;
 
 /// The content of a database at one moment, as a series of chunks. See [`Durable::export`].
 pub type Export = Box<dyn Iterator<Item = Result<Vec<u8>, StateError>> + Send>;
+
+/// A [`Reader`](crate::typed::Reader) that takes a query as bytes, and appends its reply.
+#[doc(hidden)]
+pub type RawReader = Box<dyn FnMut(Context, &[u8], &mut Vec<u8>) -> Result<(), StateError> + Send>;
 
 /// One step of replacing a database's content. See [`Durable::import`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +146,9 @@ pub trait Durable {
     ///
     /// After an error, the node logs it and tries again later. Halting would let one follower's need stop one
     /// leader after the other.
+    ///
+    /// The node drops the export between two chunks if its disk runs low on space. It cannot interrupt a call, so
+    /// an export that writes a temporary file must count that file in [`export_len`](Self::export_len).
     fn export(&self) -> Result<Export, StateError>;
 
     /// Replaces all data by another node's [export](Self::export), in the steps of [`Import`]. No other method is
@@ -155,6 +167,12 @@ pub trait Durable {
     /// taken long. Called after each entry. The answer need not be the same on all nodes.
     fn is_batch_full(&self) -> bool {
         false
+    }
+
+    /// Returns the [reader](crate::typed::Database::reader) of a typed database.
+    #[doc(hidden)]
+    fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
+        Ok(None)
     }
 
     /// Returns the error of the last command or query, if the state machine has kept one. Called after each entry
