@@ -50,6 +50,7 @@ pub trait Database: Durable + Send + 'static {
     ///
     /// A node runs up to four readers at a time, and opens new readers after each commit while queries wait, so this
     /// call should be cheap. [`Context::index`] is a lower bound for what a reader shows.
+    #[allow(clippy::type_complexity, reason = "an alias would hide what an implementation must return")]
     fn reader(&self) -> Result<Option<Reader<Self::Query, Self::Reply>>, StateError> {
         Ok(None)
     }

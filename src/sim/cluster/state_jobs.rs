@@ -14,10 +14,12 @@ pub(in crate::sim) struct StateTimes {
     /// The duration of a copy for a follower. With `None`, a copy is an ordinary disk job, which a crash can
     /// interrupt between any two operations.
     pub(in crate::sim) copy: Option<Micros>,
+    /// The number of coming jobs on readers that are slow, and their duration. Others take up to a millisecond.
+    pub(in crate::sim) queries: (u64, Micros),
 }
 
 impl StateTimes {
-    pub(super) const BRISK: Self = Self { batch: 50, copy: None };
+    pub(super) const BRISK: Self = Self { batch: 50, copy: None, queries: (0, 0) };
 }
 
 impl<S: StateMachine> Cluster<S> {
@@ -27,6 +29,11 @@ impl<S: StateMachine> Cluster<S> {
         let (now, machine) = (self.now, self.machine(node));
         let time = match (job.name(), machine.state_times) {
             ("batch", StateTimes { batch, .. }) => batch + machine.rng.below(1_000),
+            ("queries", StateTimes { queries: (0, _), .. }) => machine.rng.below(1_000),
+            ("queries", StateTimes { queries: (_, time), .. }) => {
+                machine.state_times.queries.0 -= 1;
+                time
+            }
             ("copy database", StateTimes { copy: Some(time), .. }) => time,
             _ => return machine.process.as_mut().map_or((), |it| it.jobs.push(job)),
         };

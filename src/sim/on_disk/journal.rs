@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
+use crate::replica::{Context, Durable, Export, Import, NoRestorer, RawReader, StateError, StateMachine};
 use crate::rng::Rng;
 use crate::typed::{decode, encode};
 
@@ -52,6 +52,13 @@ pub(super) enum Style {
     Renamed,
 }
 
+/// Whether a reader shows the commit at which it was opened, or the latest commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Readers {
+    Frozen,
+    Live,
+}
+
 /// Makes one call fail: the one that comes `later` calls after the next call of the kind `from`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Trap {
@@ -67,6 +74,10 @@ pub(super) struct Storage {
     /// The data that an unsynced import has replaced in the style `Renamed`.
     replaced: Option<Vec<u64>>,
     pub(super) style: Style,
+    pub(super) readers: Option<Readers>,
+    pub(super) export_len: Option<u64>,
+    /// The number of MiB that follow the data in an export. Such an export cannot be imported.
+    pub(super) padding: usize,
     pub(super) trap: Option<Trap>,
     /// The calls that have failed.
     pub(super) failed: Vec<Call>,
@@ -236,11 +247,28 @@ impl Durable for Journal {
         let Content { ids, records } = files.lock().content().clone();
         let mut chunks = vec![(Vec::new(), records)];
         chunks.extend(ids.chunks(CHUNK).map(|ids| (ids.to_vec(), Records::new())));
-        Ok(Box::new(chunks.into_iter().map(move |chunk| {
+        let padding = (0..files.lock().padding).map(|_| Ok(vec![0; 1 << 20]));
+        let chunks = chunks.into_iter().map(move |chunk| {
             let mut bytes = Vec::new();
             files.lock().enter(Call::Export)?;
             encode(&chunk, &mut bytes)?;
             Ok(bytes)
+        });
+        Ok(Box::new(chunks.chain(padding)))
+    }
+
+    fn export_len(&self) -> Option<u64> {
+        self.files.lock().export_len
+    }
+
+    fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
+        let Some(readers) = self.files.lock().readers else { return Ok(None) };
+        let (files, frozen) = (self.files.clone(), self.files.lock().content().ids.len());
+        Ok(Some(Box::new(move |_, _, out| {
+            files.lock().enter(Call::Query)?;
+            let len = if readers == Readers::Frozen { frozen } else { files.lock().content().ids.len() };
+            out.extend((len as u64).to_le_bytes());
+            Ok(())
         })))
     }
 

@@ -14,11 +14,15 @@
 //! | `world.rs` | the cluster, its restarts, and the final checks |
 //! | `crashes.rs` | scenarios with crashes, errors, slow commits and an operator's mistakes |
 //! | `copies.rs` | scenarios in which a database is exported and imported |
+//! | `space.rs` | scenarios in which a copy does not fit on a disk |
+//! | `delays.rs` | scenarios with a stalled database, and with readers |
 
 mod clients;
 mod copies;
 mod crashes;
+mod delays;
 mod journal;
+mod space;
 mod world;
 
 use super::{Checked, planted};
@@ -82,5 +86,13 @@ tests! {
     node_comes_back_after_a_power_cut_at_any_step_of_an_import: copies::interrupted_import, 27,
         ["import-precedes-the-switch", "interrupted-import-is-not-repeated", "exported-records-halt-the-node",
          "records-overtake-an-import", "old-records-outlive-an-import", "import-is-not-synced"];
+    copy_that_does_not_fit_waits_for_space: space::copy_does_not_fit, 3,
+        ["copy-begins-without-space", "copy-fills-the-disk", "received-copy-fills-the-disk"];
+    kept_copy_and_backup_give_way_to_commits: space::disk_runs_low, 1,
+        ["kept-copy-fills-the-disk", "backup-fills-the-disk"];
+    stalled_leader_hands_over_unless_all_databases_are_slow: delays::stalled_leader, 2,
+        ["stalled-database-leads", "slow-database-takes-over"];
+    slow_query_on_a_reader_holds_up_nothing: delays::readers, 4,
+        ["queries-hold-up-writes", "quick-queries-wait-for-a-slow-one", "outdated-reader-answers"];
     snapshot_overtakes_a_running_batch: copies::snapshot_during_a_batch, 2, ["batch-outlives-a-snapshot"];
 }

@@ -100,6 +100,14 @@ impl World {
         Err(self.cluster.violation(NodeId(0), format!("on disk: {}: {}", what(), states.join("; "))))
     }
 
+    /// Checks whether `node` has a warning that contains `text`.
+    pub(super) fn require_warning(&mut self, node: NodeId, text: &str, is_expected: bool) -> Checked<()> {
+        let warnings = self.cluster.machine(node).node().map(|it| it.warnings()).unwrap_or_default();
+        self.require(warnings.iter().any(|it| it.contains(text)) == is_expected, || {
+            format!("node {node} has the warnings {warnings:?}")
+        })
+    }
+
     /// Runs the cluster and the clients for at most `time`, until `is_done` holds. Returns whether it holds.
     pub(super) fn run_until(
         &mut self,
