@@ -192,6 +192,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.view()
     }
 
+    fn feature_level() -> u64 {
+        S::feature_level()
+    }
+
     fn restorer() -> Self::Restorer {
         TimedRestorer(S::restorer())
     }

@@ -164,7 +164,9 @@ impl<'a> Chooser<'a> {
         let node = *self.pick(&ids)?;
         let build = run.referee.build_of(node);
         Some(match kind {
-            _ if cluster.is_busy() => Line::Fault(if point % 2 == 0 { Move::Heal } else { Move::Wait(50) }),
+            _ if cluster.is_busy() => {
+                Line::Fault(if point.is_multiple_of(2) { Move::Heal } else { Move::Wait(50) })
+            }
             Kind::Write | Kind::Send | Kind::Read if !cluster.is_up(node) => Line::Fault(Move::Start(node)),
             Kind::Write => Line::Write(node, self.command(&run.referee, build, run.state(Some(build)))?),
             Kind::Send => Line::Send(node, self.command(&run.referee, build, run.state(Some(build)))?),
@@ -190,7 +192,7 @@ impl<'a> Chooser<'a> {
                 8 => Move::Wait(50 << self.below(5)),
                 _ => Move::Heal,
             }),
-            Kind::Members if point % 2 == 0 => Line::LoseDisk(node),
+            Kind::Members if point.is_multiple_of(2) => Line::LoseDisk(node),
             Kind::Members if ids.len() > 3 => Line::Remove(node),
             Kind::Members => Line::Add(NodeId(ids.last()?.0 + 1)),
             Kind::Upgrade if run.is_upgraded() => return None,
