@@ -156,7 +156,9 @@ impl<A: App> Database for Sqlite<A> {
     const LEVEL: u64 = A::LEVEL;
 
     fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
-        self.writer()?.apply(context, command)
+        self.writer()?
+            .apply(context, command)
+            .map_err(|error| format!("at the log index {}: {error}", context.index).into())
     }
 
     fn query(&self, context: Context, query: A::Query) -> Result<Outcome<A>, StateError> {

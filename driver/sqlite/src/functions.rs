@@ -12,7 +12,7 @@ use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, params_from_iter};
 
 use crate::lock;
-use crate::notes::Notes;
+use crate::notes::{NOT_UPGRADED, Notes};
 
 /// The date functions, with their numbers of arguments (-1 for any) and the positions of the times among those.
 pub(crate) const DATES: [(&str, i32, Range<usize>); 7] = [
@@ -51,6 +51,10 @@ fn refuse<T>(notes: &mut Notes, why: String) -> rusqlite::Result<T> {
     Err(rusqlite::Error::UserFunctionError(notes.refusal.insert(why).clone().into()))
 }
 
+fn check_rules(notes: &mut Notes) -> rusqlite::Result<()> {
+    if notes.has_old_rules { refuse(notes, NOT_UPGRADED.into()) } else { Ok(()) }
+}
+
 pub(crate) fn add_now_ms(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::Result<()> {
     let notes = Arc::clone(notes);
     db.create_scalar_function("now_ms", 0, FunctionFlags::SQLITE_UTF8, move |_| {
@@ -73,7 +77,7 @@ pub(crate) fn replace(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::R
         let (notes, calendar) = (Arc::clone(notes), Arc::clone(&calendar));
         db.create_scalar_function(keyword, 0, flags, move |_| {
             let (mut notes, calendar) = (lock(&notes), lock(&calendar));
-            notes.has_used_dates = true;
+            check_rules(&mut notes)?;
             calendar.evaluate(name, vec![calendar.now(&notes)?])
         })?;
     }
@@ -102,7 +106,7 @@ impl Calendar {
         mut given: Vec<ValueRef<'_>>,
         notes: &mut Notes,
     ) -> rusqlite::Result<Value> {
-        notes.has_used_dates = true;
+        check_rules(notes)?;
         given.extend((given.len() == times.start).then_some(ValueRef::Text(b"now")));
         let (mut arguments, mut has_fractions) = (Vec::new(), false);
         for (at, value) in given.into_iter().enumerate() {

@@ -11,7 +11,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 
-use crate::notes::Notes;
+use crate::notes::{NOT_UPGRADED, Notes};
 use crate::{functions, lock, words};
 
 /// The maximum length of a row, a text or a blob, in bytes.
@@ -104,20 +104,23 @@ impl Guarded {
     /// than a schema that was just read, and keeps the changes of a failed `ALTER TABLE`.
     pub(crate) fn reload_schema(&self) -> rusqlite::Result<()> {
         self.db.flush_prepared_statement_cache();
-        self.db.execute_batch("PRAGMA writable_schema = RESET")?;
+        // A savepoint makes a full-text index write the terms that it has in memory. Its successor would lack them.
+        self.db
+            .execute_batch("SAVEPOINT quorate_own; RELEASE quorate_own; PRAGMA writable_schema = RESET")?;
         let mut select = self.db.prepare("SELECT type = 'index', name, sql FROM sqlite_schema WHERE type IN ('index', 'table') AND sql NOT NULL")?;
         let (mut pure_functions, mut has_sequences) = (Vec::new(), false);
         for row in select.query_map([], |row| <(bool, String, String)>::try_from(row))? {
             let (is_index, name, sql) = row?;
-            let tokens: Vec<_> = words::tokens(&sql).map(|it| it.1).collect();
-            let calls = |name: &&str| tokens.windows(2).any(|it| words::is(it[0], name) && it[1] == "(");
-            if is_index || calls(&"as") {
-                pure_functions.extend(functions::DATES.map(|it| it.0).into_iter().filter(calls));
-            }
+            let called = words::stored_calls(&sql, is_index);
+            pure_functions.extend(
+                functions::DATES
+                    .map(|it| it.0)
+                    .into_iter()
+                    .filter(|name| called.iter().any(|it| words::is(it, name))),
+            );
             has_sequences |= name == "sqlite_sequence";
         }
         let mut notes = self.notes();
-        notes.has_used_dates |= !pure_functions.is_empty();
         (notes.pure_functions, notes.has_sequences) = (pure_functions, has_sequences);
         Ok(())
     }
@@ -150,6 +153,9 @@ fn suits_a_command(
         | Update { .. }
         | Delete { .. }
         | Reindex { .. } => {}
+        // `ALTER TABLE` checks a new constraint with this pragma.
+        Pragma { pragma_name: "quick_check", .. } => {}
+        Pragma { .. } | CreateVtable { .. } if notes.has_old_rules => return Err(NOT_UPGRADED),
         Pragma { pragma_name, pragma_value } => check_pragma(pragma_name, pragma_value)?,
         Recursive if allows_recursion => {}
         Recursive => return Err("a recursive command might never end; see App::ALLOWS_RECURSION"),

@@ -20,11 +20,12 @@
 //! | --- | --- |
 //! | `database.rs` | implements the node's traits |
 //! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
-//! | `transaction.rs`, `error.rs`, `migration.rs` | what `apply` and `query` work with |
+//! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
 //! | `guard.rs`, `functions.rs`, `words.rs`, `notes.rs` | refuse or replace the SQL that would make nodes differ |
 //! | `export.rs`, `plain.rs` | copy a live database; convert to and from ordinary files |
 
 mod database;
+mod drops;
 mod error;
 mod export;
 mod functions;
@@ -73,8 +74,8 @@ pub trait App: 'static {
     /// each recursion a `LIMIT` before you turn this on.
     const ALLOWS_RECURSION: bool = false;
 
-    /// The time after which the SQL of a query is interrupted.
-    const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+    /// The time after which the SQL of a query is interrupted. Keep it below the timeout of a call.
+    const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Runs a command. If this returns an error or panics, the command changes nothing, and its caller gets the error.
     ///

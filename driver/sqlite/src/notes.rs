@@ -2,6 +2,9 @@
 
 use quorate_core::Context;
 
+pub(crate) const NOT_UPGRADED: &str =
+    "this SQL was not run, because it needs a cluster that has been upgraded";
+
 #[derive(Default)]
 pub(crate) struct Notes {
     /// `None` while the crate's own statements run, which are not restricted.
@@ -11,7 +14,8 @@ pub(crate) struct Notes {
     pub(crate) changes_schema: bool,
     pub(crate) dropped_table: Option<String>,
     pub(crate) has_last_rowid: bool,
-    pub(crate) has_used_dates: bool,
+    /// See `Transaction::use_old_rules`.
+    pub(crate) has_old_rules: bool,
     /// The date functions on which an index or a generated column may rely.
     pub(crate) pure_functions: Vec<&'static str>,
     /// Whether any table has `AUTOINCREMENT`.

@@ -135,6 +135,9 @@ fn copy(path: &Path) -> Result<NamedTempFile, StateError> {
 
 /// Refuses the data that no command could have written.
 fn check(db: &Connection) -> Result<(), StateError> {
+    // A constraint that compares with the time may have held only when its row was written.
+    db.execute_batch("PRAGMA ignore_check_constraints = ON")?;
+    crate::functions::add_now_ms(db, &Default::default())?;
     let first = |sql: &str| db.query_row(sql, [], |row| row.get::<_, String>(0)).optional();
     if let Some(damage) = first("PRAGMA integrity_check")?.filter(|it| it != "ok") {
         return Err(format!("it is damaged: {damage}").into());

@@ -9,10 +9,11 @@ use std::panic::{self, AssertUnwindSafe};
 use std::{fmt, mem};
 
 use quorate_core::Context;
-use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DDL;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
 
+use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::{Error, ErrorKind, words};
@@ -37,11 +38,12 @@ pub(crate) const LAST_ROWID: &str =
 /// | `BEGIN`, `COMMIT`, savepoints | refused: the command is the transaction |
 /// | `OR ROLLBACK`, `RAISE(ROLLBACK, …)` | become `ABORT`, also in the stored schema |
 /// | foreign keys | always on; deferred keys are checked at the end of the command |
-/// | `DROP TABLE` | deletes no other rows; those that refer to the table must fit again at the end of the command |
+/// | `DROP TABLE` | if other tables refer to it, the rest of the command has no cascades, and its end checks all foreign keys |
+/// | texts in double quotes | refused in the schema |
 /// | pragmas | only `user_version`, `application_id`, and those that describe or check tables |
 /// | virtual tables | only `fts5` and `rtree` |
 /// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
-/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, `sqlite_schema`, `sqlite_sequence`, the row id 2⁶³ − 1 | refused |
+/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, SQLite's own tables, the row id 2⁶³ − 1 | refused |
 ///
 /// A query may call any function, and its `'now'` is the clock of its node.
 ///
@@ -59,7 +61,9 @@ pub struct Transaction<'a> {
     /// The number of statements that are running.
     depth: Cell<usize>,
     pub(crate) has_changed_schema: Cell<bool>,
-    pub(crate) dropped_tables: RefCell<Vec<String>>,
+    /// Whether a statement has failed that keeps its rows under the old rules.
+    pub(crate) keeps_rows: Cell<bool>,
+    pub(crate) drops: RefCell<Drops>,
 }
 
 type Visit<'a> = &'a mut dyn FnMut(&Row<'_>) -> rusqlite::Result<bool>;
@@ -137,10 +141,12 @@ impl Transaction<'_> {
         Ok(found)
     }
 
-    /// Returns whether the command has called a date function. The SQL server of release 0.1.7 refused those.
+    /// Makes this command behave as in the SQL server of release 0.1.7, whose logs must replay with the same results.
+    /// Dates, pragmas and virtual tables are refused, `DROP TABLE` cascades, `OR FAIL` keeps its rows, and any row id is
+    /// allowed. The caller checks the words.
     #[doc(hidden)]
-    pub fn has_used_dates(&self) -> bool {
-        self.guarded.notes().has_used_dates
+    pub fn use_old_rules(&self) {
+        self.guarded.notes().has_old_rules = true;
     }
 }
 
@@ -151,7 +157,7 @@ impl<'a> Transaction<'a> {
         cluster_level: u64,
         command_level: u64,
     ) -> Self {
-        let (failure, doom, depth, has_changed_schema, dropped_tables) = Default::default();
+        let (failure, doom, depth, has_changed_schema, keeps_rows, drops) = Default::default();
         Self {
             guarded,
             context,
@@ -161,7 +167,8 @@ impl<'a> Transaction<'a> {
             doom,
             depth,
             has_changed_schema,
-            dropped_tables,
+            keeps_rows,
+            drops,
         }
     }
 
@@ -171,7 +178,7 @@ impl<'a> Transaction<'a> {
         function: impl FnOnce(&Self) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut notes = self.guarded.notes();
-        (notes.context, notes.has_used_dates, notes.has_last_rowid) = (Some(self.context), false, false);
+        (notes.context, notes.has_old_rules, notes.has_last_rowid) = (Some(self.context), false, false);
         drop(notes);
         let result = panic::catch_unwind(AssertUnwindSafe(|| function(self)));
         self.guarded.notes().context = None;
@@ -194,7 +201,13 @@ impl<'a> Transaction<'a> {
     }
 
     fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
-        if self.guarded.is_writer { words::prepare(sql) } else { Ok(sql.into()) }
+        if !self.guarded.is_writer {
+            return Ok(sql.into());
+        }
+        // In an index, a text in double quotes would turn into any later column of that name, and corrupt the index.
+        let has_old_rules = self.guarded.notes().has_old_rules;
+        self.guarded.db.set_db_config(SQLITE_DBCONFIG_DQS_DDL, has_old_rules)?;
+        if has_old_rules { Ok(sql.into()) } else { words::prepare(sql) }
     }
 
     fn statement(&self, sql: &str, params: impl Params, visit: Visit<'_>) -> Result<(), Error> {
@@ -215,15 +228,10 @@ impl<'a> Transaction<'a> {
                 Some("the schema cannot change while rows are being read; collect them first".into());
             return Err(rusqlite::Error::InvalidQuery);
         }
-        let dropped = notes.dropped_table.take();
+        let dropped = notes.dropped_table.take().filter(|_| !notes.has_old_rules);
         drop(notes);
         if let Some(table) = dropped {
-            // With foreign keys, SQLite would first delete the rows, and all that refer to them with a cascade. Unlike
-            // the pragma, this switch works within a transaction, and has the statement compiled again.
-            self.dropped_tables.borrow_mut().push(table);
-            db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
-            let result = statement.execute(params);
-            return db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).and(result).map(drop);
+            self.drops.borrow_mut().prepare(db, table)?;
         }
         let (writes, mut rows, mut goes_on) = (!statement.readonly(), statement.query(params)?, Ok(true));
         // A write with `RETURNING` can report its error after its last row.
@@ -244,7 +252,10 @@ impl<'a> Transaction<'a> {
         let result = run();
         self.depth.set(self.depth.get() - 1);
         let mut notes = self.guarded.notes();
-        let (changes_schema, has_last_rowid) = (mem::take(&mut notes.changes_schema), notes.has_last_rowid);
+        let (changes_schema, has_last_rowid) =
+            (mem::take(&mut notes.changes_schema), notes.has_last_rowid && !notes.has_old_rules);
+        let code = result.as_ref().err().and_then(rusqlite::Error::sqlite_error_code);
+        self.keeps_rows.set(notes.has_old_rules && code.is_some() && !changes_schema);
         let refusal = notes.refusal.take();
         notes.dropped_table = None;
         drop(notes);

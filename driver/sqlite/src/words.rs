@@ -12,7 +12,10 @@ const REFUSED: [(&[&str], &str); 3] = [
         "it differs between nodes; read it in a query",
     ),
     (&["quorate_records", "quorate_migrations", "quorate_own"], "it belongs to the node"),
-    (&["sqlite_sequence"], "a wrong value in it would halt every node"),
+    (
+        &["sqlite_sequence", "sqlite_stat1", "sqlite_stat4"],
+        "changing it could halt the nodes, or make them differ",
+    ),
 ];
 
 /// Returns each word, quoted text and punctuation mark with its offset, and skips the comments.
@@ -46,6 +49,21 @@ pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = (usize, &str)> {
 /// Returns whether `token` is `name`, with or without quotes.
 pub(crate) fn is(token: &str, name: &str) -> bool {
     token.trim_matches(['\'', '"', '`', '[', ']']).eq_ignore_ascii_case(name)
+}
+
+/// Returns the functions whose results an index stores, or else the generated columns of a table.
+pub(crate) fn stored_calls(sql: &str, is_index: bool) -> Vec<&str> {
+    let (mut calls, mut before, mut depth) = (Vec::new(), "", usize::from(is_index));
+    for (_, token) in tokens(sql) {
+        if token == "(" && (depth > 0 || is(before, "as")) {
+            calls.push(before);
+            depth += 1;
+        } else if token == ")" {
+            depth = depth.saturating_sub(1);
+        }
+        before = token;
+    }
+    calls
 }
 
 /// Refuses the forbidden names, and turns the conflict resolution `ROLLBACK` into `ABORT`. The former would undo the

@@ -14,6 +14,7 @@ use quorate_core::replica::StateError;
 use rusqlite::{Connection, OptionalExtension, ffi};
 
 use crate::guard::Guarded;
+use crate::notes::NOT_UPGRADED;
 use crate::transaction::LAST_ROWID;
 use crate::{App, DATA, Error, ErrorKind, Outcome, Transaction};
 
@@ -38,11 +39,15 @@ pub(crate) struct Writer<A: App> {
     ends_at: Instant,
 }
 
+fn has_records(db: &Connection) -> rusqlite::Result<bool> {
+    Ok(db.table_exists(None, "quorate_records")? && db.prepare("SELECT 1 FROM quorate_records")?.exists([])?)
+}
+
 /// Refuses a database whose data no other node would have.
 fn check_origin(db: &Connection) -> Result<(), StateError> {
-    let is_ours = db.table_exists(None, "quorate_records")?
-        && db.prepare("SELECT 1 FROM quorate_records")?.exists([])?;
-    if !is_ours && db.prepare("SELECT 1 FROM sqlite_schema WHERE name != 'quorate_records'")?.exists([])? {
+    if !has_records(db)?
+        && db.prepare("SELECT 1 FROM sqlite_schema WHERE name != 'quorate_records'")?.exists([])?
+    {
         let text = "the database has tables that no node has written, and was not changed; move it out of the directory, \
                     and found the cluster from it with quorate_sqlite::export_file and the driver's found_from";
         return Err(text.into());
@@ -63,9 +68,11 @@ impl<A: App> Writer<A> {
              {CREATE_RECORDS}"
         ))?;
         let level = db.query_row("SELECT value FROM quorate_records WHERE key = -1", [], |row| row.get(0));
-        let level = level.optional()?.map_or(0, u64::from_le_bytes);
+        let stored_level = level.optional()?.map_or(0, u64::from_le_bytes);
+        // A node announces the level before its first command. A test without a node gets that of a new cluster.
+        let level = if has_records(&db)? { stored_level } else { A::LEVEL };
         let guarded = Guarded::writer(db, A::ALLOWS_RECURSION)?;
-        Ok(Self { guarded, level, stored_level: level, batch: Vec::new(), ends_at: Instant::now() })
+        Ok(Self { guarded, level, stored_level, batch: Vec::new(), ends_at: Instant::now() })
     }
 
     pub(crate) fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
@@ -104,14 +111,14 @@ impl<A: App> Writer<A> {
     }
 
     pub(crate) fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
-        let outcome = self.attempt(context, self.level, command.clone())?;
-        if outcome.is_ok() {
+        let (outcome, is_kept) = self.attempt(context, self.level, command.clone())?;
+        if is_kept {
             self.batch.push((context, self.level, command));
         } else if self.guarded.db.is_autocommit() {
             self.begin()?;
             self.ends_at = Instant::now();
             for (context, level, command) in &self.batch {
-                if self.attempt(*context, *level, command.clone())?.is_err() {
+                if !self.attempt(*context, *level, command.clone())?.1 {
                     let index = context.index;
                     return Err(format!(
                         "the command at index {index} fails only sometimes; make `apply` deterministic"
@@ -123,8 +130,13 @@ impl<A: App> Writer<A> {
         Ok(outcome)
     }
 
-    /// Runs a command within its savepoint.
-    fn attempt(&self, context: Context, level: u64, command: A::Command) -> rusqlite::Result<Outcome<A>> {
+    /// Runs a command within its savepoint. Also returns whether its changes stay.
+    fn attempt(
+        &self,
+        context: Context,
+        level: u64,
+        command: A::Command,
+    ) -> rusqlite::Result<(Outcome<A>, bool)> {
         let guarded = &self.guarded;
         guarded.run("SAVEPOINT quorate_own")?;
         let mut tx = Transaction::new(guarded, context, level, A::level(&command));
@@ -132,8 +144,10 @@ impl<A: App> Writer<A> {
             tx.call(|tx| A::apply(tx, command)).and_then(|reply| Ok(check_end(&tx).map(|()| reply)?));
         tx.failure.take().map_or(Ok(()), Err)?;
         let is_open = !guarded.db.is_autocommit();
+        let is_kept = is_open && (outcome.is_ok() || tx.keeps_rows.get());
+        tx.drops.get_mut().restore(&guarded.db)?;
         if is_open {
-            if outcome.is_err() {
+            if !is_kept {
                 guarded.run("ROLLBACK TO quorate_own")?;
             }
             guarded.run("RELEASE quorate_own")?;
@@ -141,7 +155,7 @@ impl<A: App> Writer<A> {
         if outcome.is_err() && (tx.has_changed_schema.get() || !is_open) {
             guarded.reload_schema()?;
         }
-        Ok(outcome)
+        Ok((outcome, is_kept))
     }
 }
 
@@ -156,21 +170,22 @@ fn check_end(tx: &Transaction<'_>) -> Result<(), Error> {
     if has_sequences && tx.own(|it| it.db.prepare_cached(is_used_up)?.exists([i64::MAX]))? {
         return Err(Error::refused(LAST_ROWID));
     }
-    for table in tx.dropped_tables.take() {
-        let orphans = "SELECT name FROM sqlite_schema WHERE CASE WHEN type = 'table'
-                           AND EXISTS (SELECT 1 FROM pragma_foreign_key_list(name) WHERE \"table\" = ? COLLATE NOCASE)
-                       THEN EXISTS (SELECT 1 FROM pragma_foreign_key_check(name)) END ORDER BY name";
-        if let Some(child) =
-            tx.own(|it| it.db.query_row(orphans, [&table], |row| row.get::<_, String>(0)).optional())?
-        {
-            let text = format!(
-                "rows of {child} refer to rows of the dropped table {table}, so nothing was changed; to rebuild a table, \
-                 create the new table, copy all rows, drop the old table and rename the new one, in one command"
-            );
-            return Err(Error::new(ErrorKind::Constraint, text));
-        }
+    let drops = tx.drops.borrow();
+    if !drops.is_empty()
+        && let Some((child, parent)) = tx.own(|it| drops.finish(&it.db))?
+    {
+        let text = format!(
+            "after DROP TABLE, rows of {child} refer to missing rows of {parent}, so nothing was changed; to rebuild a \
+             table, create the new table, copy all rows, drop the old table and rename the new one, in one command"
+        );
+        return Err(Error::new(ErrorKind::Constraint, text));
     }
-    Ok(())
+    let notes = tx.guarded.notes();
+    if notes.has_old_rules && !notes.pure_functions.is_empty() {
+        Err(Error::refused(NOT_UPGRADED))
+    } else {
+        Ok(())
+    }
 }
 
 /// Returns whether a commit would fail because of a deferred foreign key.

@@ -1,8 +1,6 @@
 //! SQL as the commands of a replicated SQLite. A command is one statement with parameters, or several without parameters
 //! between `BEGIN;` and `COMMIT`.
 
-use std::time::Duration;
-
 use quorate_sqlite::rusqlite::types::{self, ValueRef};
 use quorate_sqlite::rusqlite::{self, params_from_iter};
 use quorate_sqlite::{App, Transaction};
@@ -36,7 +34,6 @@ impl App for Sql {
     type Error = String;
 
     const LEVEL: u64 = 1;
-    const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
     fn apply(tx: &Transaction<'_>, statement: Statement) -> Rows {
         if tx.cluster_level() == 0 {
@@ -63,20 +60,25 @@ impl App for Sql {
     }
 }
 
-/// Refuses the SQL that the server of release 0.1.7 refuses, because its nodes and its logs may still be in the cluster.
+/// Gives the results of the server of release 0.1.7, because its nodes and its logs may still be in the cluster.
 fn apply_at_level_0(tx: &Transaction<'_>, statement: Statement) -> Rows {
-    const ADVICE: &str =
-        "this SQL needs an upgraded cluster, and was not run; when all nodes have this build, POST /upgrade";
-    let sql = statement.sql.to_ascii_lowercase();
-    let words: Vec<_> =
-        sql.split(|it: char| !it.is_ascii_alphabetic() && it != '_').filter(|it| !it.is_empty()).collect();
-    let names = ["deferred", "autoincrement", "quorate_records", "dbstat", "sqlite_schema", "sqlite_master"];
-    if matches!(words[..], ["begin" | "pragma", ..] | ["create", "virtual", ..])
-        || words.iter().any(|it| names.contains(it))
+    let names = [
+        "deferred",
+        "autoincrement",
+        "quorate_records",
+        "quorate_own",
+        "dbstat",
+        "sqlite_schema",
+        "sqlite_master",
+    ];
+    let mut words = statement.sql.split(|it: char| !it.is_ascii_alphabetic() && it != '_');
+    if script(&statement.sql).is_some()
+        || words.any(|word| names.iter().any(|it| it.eq_ignore_ascii_case(word)))
     {
-        return Err(ADVICE.into());
+        return Err("this SQL was not run, and needs an upgraded cluster; when all nodes have this build, POST /upgrade".into());
     }
-    Sql::query(tx, statement).and_then(|rows| if tx.has_used_dates() { Err(ADVICE.into()) } else { Ok(rows) })
+    tx.use_old_rules();
+    Sql::query(tx, statement)
 }
 
 /// Returns the statements between `BEGIN;` and `COMMIT`.

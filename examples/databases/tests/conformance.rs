@@ -177,10 +177,10 @@ fn redb_nodes_are_equal_after_a_snapshot_and_crashes() {
 }
 
 #[test]
-fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
+fn sqlite_at_level_0_has_the_results_of_the_released_server() {
     let directory = tempdir().unwrap();
     let mut database = Sqlite::open(directory.path()).unwrap();
-    database.begin().unwrap();
+    database.begin().and_then(|()| database.raised(0)).unwrap();
     let mut run =
         |text: &str| -> Rows { database.apply(Context::at(2, 5_000), sql(text, json!([]))).unwrap() };
     run("CREATE TABLE t (a UNIQUE, b DEFAULT CURRENT_TIMESTAMP)").unwrap();
@@ -205,6 +205,8 @@ fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
         "INSERT INTO t VALUES (2, fts3_tokenizer('simple'))",
         "CREATE TABLE u AS SELECT * FROM sqlite_schema",
         "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT)",
+        "CREATE INDEX days ON t (date(a))",
+        "INSERT INTO t SELECT cid + 5, 0 FROM pragma_table_info('t')",
         "COMMIT",
         "SAVEPOINT s",
         "PRAGMA case_sensitive_like = 1",
@@ -215,6 +217,12 @@ fn sqlite_refuses_what_would_differ_between_nodes_and_keeps_its_batch() {
     ] {
         assert!(run(refused).is_err(), "{refused}");
     }
+    run("CREATE TABLE parent (data_version UNIQUE)").unwrap();
+    run("CREATE TABLE child (a REFERENCES parent (data_version) ON DELETE SET NULL)").unwrap();
+    run("INSERT OR FAIL INTO parent VALUES (1), (1)").unwrap_err();
+    run("INSERT OR ROLLBACK INTO parent VALUES (1)").unwrap_err();
+    run("INSERT INTO child (rowid, a) VALUES (9223372036854775807, 1)").unwrap();
+    run("DROP TABLE parent").unwrap();
     run("ALTER TABLE t ADD COLUMN c CHECK (c > 0)").unwrap();
     run("ALTER TABLE t RENAME TO renamed").unwrap();
     database.commit(&[]).unwrap();
@@ -240,7 +248,7 @@ fn upgraded_sqlite_has_dates_and_transactions() {
     let directory = tempdir().unwrap();
     let mut database = Sqlite::open(directory.path()).unwrap();
     let script = || sql("BEGIN; CREATE TABLE t (day); INSERT INTO t VALUES (date()); COMMIT;", json!([]));
-    database.begin().unwrap();
+    database.begin().and_then(|()| database.raised(0)).unwrap();
     assert!(database.apply(Context::at(2, 0), script()).unwrap().unwrap_err().contains("/upgrade"));
     database.raised(1).and_then(|()| database.commit(&[])).unwrap();
     drop(database);

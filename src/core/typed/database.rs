@@ -62,7 +62,8 @@ pub trait Database: Durable + Send + 'static {
     }
 
     /// Announces within the open transaction that the cluster has the feature level `level` from the next command on.
-    /// This is not repeated after a start or an import, so store the level with the data if you need it.
+    /// A log begins at level 0. This is not repeated after a start or an import, so store the level with the data if you
+    /// need it.
     fn raised(&mut self, level: u64) -> Result<(), StateError> {
         let _ = level;
         Ok(())
@@ -204,6 +205,10 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn expire(&mut self, context: Context, most: usize) {
+        // The first entry of a log founds the cluster.
+        if most > 0 && context.index == 1 {
+            StateMachine::raised(self, 0);
+        }
         if most > 0 && StateMachine::next_deadline(self).is_some_and(|at| at <= context.unix_ms) {
             *self.error.get_mut() = self.database_mut().expire(context).err();
         }

@@ -36,9 +36,7 @@ impl Machine {
         Self { store: Store::default(), database: None, position: SnapshotMeta::default(), snapshots }
     }
 
-    pub fn use_database(&mut self, mut database: Sqlite) {
-        // A new cluster of Quorate has this level too.
-        database.raised(Sqlite::LEVEL).expect("the database is open");
+    pub fn use_database(&mut self, database: Sqlite) {
         self.database = Some(Arc::new(Mutex::new(database)));
     }
 

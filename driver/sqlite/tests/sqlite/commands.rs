@@ -32,6 +32,8 @@ fn failed_command_leaves_nothing_and_keeps_its_batch() {
         ("SELECT * FROM pragma_data_version", Refused),
         ("SELECT * FROM 'sqlite_master'", Refused),
         ("CREATE INDEX stale ON t (date('now'))", Refused),
+        ("CREATE INDEX live ON t (a) WHERE a != \"deleted\"", Other),
+        ("DELETE FROM sqlite_stat1", Refused),
         ("CREATE TEMP TABLE u (a)", Refused),
         ("COMMIT TRANSACTION quorate_own", Refused),
         ("PRAGMA foreign_keys = OFF", Refused),
@@ -65,7 +67,9 @@ fn failures_do_not_run_the_batch_again_and_again() {
 
 #[test]
 fn sql_has_the_time_of_the_command() {
-    let mut node = Node::with("CREATE TABLE t (at DEFAULT CURRENT_TIMESTAMP)");
+    let mut node = Node::with(
+        "CREATE TABLE t (at DEFAULT CURRENT_TIMESTAMP) | CREATE TABLE u (a AS (1), b DEFAULT (time()))",
+    );
     assert_eq!(node.run("INSERT INTO t DEFAULT VALUES RETURNING at").unwrap(), "2023-11-14 22:13:20");
     let times = node.run(
         "SELECT unixepoch(), date('NOW', '+1 day'), strftime('%f'), time('subsec'), now_ms(), date('x')",
@@ -126,4 +130,24 @@ fn damage_halts_the_node_even_if_the_command_ignores_it() {
     bytes[2 * 4096..].fill(0xff);
     std::fs::write(path, bytes).unwrap();
     assert!(Node::open(directory).db.apply(NOW, Command::Sql("?INSERT INTO t VALUES (1)".into())).is_err());
+}
+
+#[test]
+fn full_text_index_survives_a_schema_change_within_a_command() {
+    let mut node = Node::with("CREATE VIRTUAL TABLE f USING fts5 (text)");
+    node.run("INSERT INTO f VALUES ('old') | CREATE VIEW v AS SELECT 1 | UPDATE f SET text = 'new'").unwrap();
+    assert_eq!(node.restart().read("SELECT * FROM f ('new') | PRAGMA integrity_check").unwrap(), "new ok");
+}
+
+#[test]
+fn rebuild_keeps_deferred_keys_and_the_sequence_right() {
+    let key = "REFERENCES tree DEFERRABLE INITIALLY DEFERRED";
+    let create = format!("CREATE TABLE tree (id INTEGER PRIMARY KEY AUTOINCREMENT, up {key})");
+    let mut node = Node::with(&format!(
+        "{create} | CREATE TABLE leaves (id {key}) | INSERT INTO tree VALUES (1, 2), (2, NULL), (9, NULL)
+         | INSERT INTO leaves VALUES (1), (1), (2) | DELETE FROM tree WHERE id = 9"
+    ));
+    node.run(&format!("CREATE TABLE old AS SELECT * FROM tree | DROP TABLE tree | {create} | INSERT INTO tree SELECT * FROM old")).unwrap();
+    assert_eq!(kind(node.run("INSERT INTO leaves VALUES (7)")), Constraint);
+    assert_eq!(node.restart().run("INSERT INTO tree DEFAULT VALUES RETURNING id").unwrap(), "10");
 }

@@ -32,7 +32,11 @@ const ROWS: [&str; 20] = [
     "PRAGMA user_version = #",
 ];
 
-const SCHEMA: [&str; 20] = [
+const SCHEMA: [&str; 22] = [
+    "REPLACE INTO words (rowid, text) VALUES (#, 'w#') | CREATE TABLE IF NOT EXISTS log (a) | UPDATE words SET text = 'w#'",
+    "CREATE TABLE old AS SELECT id, a, b FROM t1 | DROP TABLE t1
+     | CREATE TABLE t1 (id INTEGER PRIMARY KEY, a UNIQUE, b REFERENCES t1 (a) DEFERRABLE INITIALLY DEFERRED)
+     | INSERT INTO t1 SELECT * FROM old | DROP TABLE old",
     "CREATE TABLE @ (id INTEGER PRIMARY KEY, a UNIQUE ON CONFLICT ~, b CHECK (b != #), c DEFAULT CURRENT_TIMESTAMP)",
     "CREATE TABLE @ (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE, b REFERENCES @ (a) ON DELETE CASCADE, c)",
     "CREATE TABLE @ (id INTEGER PRIMARY KEY, a UNIQUE, b REFERENCES @ (a) DEFERRABLE INITIALLY DEFERRED)",
@@ -62,7 +66,7 @@ fn pick<'a>(rng: &mut Rng, items: &[&'a str]) -> &'a str {
 }
 
 fn statement(rng: &mut Rng) -> String {
-    let kind = if rng.chance(1, 6) { &SCHEMA } else { &ROWS };
+    let kind = if rng.chance(1, 6) { &SCHEMA[..] } else { &ROWS };
     let pattern = [pick(rng, &["", "", "?"]), pick(rng, kind)].concat();
     let fill = |it| match it {
         '@' => pick(rng, &["t0", "t1", "t2"]).into(),

@@ -1,0 +1,63 @@
+//! Lets a command rebuild a table that other tables refer to.
+//!
+//! With foreign keys, `DROP TABLE` first deletes the rows, and all that refer to them with a cascade. So the keys are off
+//! from such a statement to the end of the command, and are then checked in full. Turning them on sooner would confuse
+//! SQLite's counter of deferred violations, which assumes that all keys held before.
+
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::{Connection, OptionalExtension};
+
+/// What a command's `DROP TABLE` statements have left to do.
+#[derive(Default)]
+pub(crate) struct Drops {
+    are_keys_off: bool,
+    /// The last `AUTOINCREMENT` ids of the tables, which a rebuilt table must not give out again.
+    sequences: Vec<(String, i64)>,
+}
+
+impl Drops {
+    /// Is called between the compilation of `DROP TABLE table` and its run.
+    pub(crate) fn prepare(&mut self, db: &Connection, table: String) -> rusqlite::Result<()> {
+        let children = "SELECT 1 FROM sqlite_schema, pragma_foreign_key_list(name) WHERE type = 'table' AND \"table\" = ? COLLATE NOCASE";
+        if db.prepare(children)?.exists([&table])? {
+            // Unlike the pragma, this switch works within a transaction. The statement is compiled again.
+            self.are_keys_off = true;
+            db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
+        }
+        if db.table_exists(None, "sqlite_sequence")? {
+            let last =
+                db.query_row("SELECT seq FROM sqlite_sequence WHERE name = ?", [&table], |row| row.get(0));
+            self.sequences.extend(last.optional()?.map(|it| (table, it)));
+        }
+        Ok(())
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        !self.are_keys_off && self.sequences.is_empty()
+    }
+
+    /// Completes a command that has succeeded. Returns a table with a violated foreign key, and the key's table.
+    pub(crate) fn finish(&self, db: &Connection) -> rusqlite::Result<Option<(String, String)>> {
+        for (table, last) in &self.sequences {
+            db.execute(
+                "UPDATE sqlite_sequence SET seq = max(seq, ?) WHERE name = ? COLLATE NOCASE",
+                (last, table),
+            )?;
+        }
+        if !self.are_keys_off {
+            return Ok(None);
+        }
+        db.query_row("SELECT \"table\", parent FROM pragma_foreign_key_check ORDER BY 1, 2", [], |row| {
+            row.try_into()
+        })
+        .optional()
+    }
+
+    /// Turns the foreign keys on again, however the command has ended.
+    pub(crate) fn restore(&self, db: &Connection) -> rusqlite::Result<()> {
+        if self.are_keys_off {
+            db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
+        }
+        Ok(())
+    }
+}
