@@ -36,14 +36,19 @@ impl Drops {
         !self.are_keys_off && self.sequences.is_empty()
     }
 
-    /// Completes a command that has succeeded. Returns a table with a violated foreign key, and the key's table.
-    pub(crate) fn finish(&self, db: &Connection) -> rusqlite::Result<Option<(String, String)>> {
+    pub(crate) fn restore_sequences(&self, db: &Connection) -> rusqlite::Result<()> {
         for (table, last) in &self.sequences {
             db.execute(
                 "UPDATE sqlite_sequence SET seq = max(seq, ?) WHERE name = ? COLLATE NOCASE",
                 (last, table),
             )?;
         }
+        Ok(())
+    }
+
+    /// Completes a command that has succeeded. Returns a table with a violated foreign key, and the key's table.
+    pub(crate) fn finish(&self, db: &Connection) -> rusqlite::Result<Option<(String, String)>> {
+        self.restore_sequences(db)?;
         if !self.are_keys_off {
             return Ok(None);
         }

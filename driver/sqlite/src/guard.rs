@@ -105,8 +105,9 @@ impl Guarded {
     pub(crate) fn reload_schema(&self) -> rusqlite::Result<()> {
         self.db.flush_prepared_statement_cache();
         // A savepoint makes a full-text index write the terms that it has in memory. Its successor would lack them.
-        self.db
-            .execute_batch("SAVEPOINT quorate_own; RELEASE quorate_own; PRAGMA writable_schema = RESET")?;
+        self.db.execute_batch(
+            "SAVEPOINT quorate_records; RELEASE quorate_records; PRAGMA writable_schema = RESET",
+        )?;
         let mut select = self.db.prepare("SELECT type = 'index', name, sql FROM sqlite_schema WHERE type IN ('index', 'table') AND sql NOT NULL")?;
         let (mut pure_functions, mut has_sequences) = (Vec::new(), false);
         for row in select.query_map([], |row| <(bool, String, String)>::try_from(row))? {
@@ -169,6 +170,9 @@ fn suits_a_command(
         {
             return Err("only virtual tables of fts5 and rtree are known to be the same on all nodes");
         }
+        AlterTable { table_name, .. } => {
+            (notes.changes_schema, notes.altered_table) = (true, Some(table_name.into()))
+        }
         DropTable { table_name } => {
             (notes.changes_schema, notes.dropped_table) = (true, Some(table_name.into()))
         }
@@ -177,7 +181,6 @@ fn suits_a_command(
         | CreateView { .. }
         | CreateTrigger { .. }
         | CreateVtable { .. }
-        | AlterTable { .. }
         | DropIndex { .. }
         | DropView { .. }
         | DropTrigger { .. }

@@ -12,6 +12,7 @@ pub(crate) struct Notes {
     /// The reason why the current statement was refused.
     pub(crate) refusal: Option<String>,
     pub(crate) changes_schema: bool,
+    pub(crate) altered_table: Option<String>,
     pub(crate) dropped_table: Option<String>,
     pub(crate) has_last_rowid: bool,
     /// See `Transaction::use_old_rules`.

@@ -89,7 +89,7 @@ impl Loan {
         query: A::Query,
     ) -> Result<Outcome<A>, StateError> {
         let guarded = self.guarded.as_mut().expect("only `drop` takes the connection");
-        guarded.run("BEGIN TRANSACTION quorate_own")?;
+        guarded.run("BEGIN TRANSACTION quorate_records")?;
         let interruptions = Arc::clone(&self.pool.interruptions);
         let (start, before) = (Instant::now(), interruptions.load(Relaxed));
         let must_stop = move || start.elapsed() > A::QUERY_TIMEOUT || interruptions.load(Relaxed) != before;
@@ -98,7 +98,7 @@ impl Loan {
         let (outcome, failure) = (tx.call(|tx| A::query(tx, query)), tx.failure.into_inner());
         guarded.db.progress_handler(0, None::<fn() -> bool>)?;
         if !guarded.db.is_autocommit() {
-            guarded.run("ROLLBACK TRANSACTION quorate_own")?;
+            guarded.run("ROLLBACK TRANSACTION quorate_records")?;
         }
         failure.map_or(Ok(outcome), |error| Err(error.into()))
     }

@@ -9,7 +9,6 @@ use std::panic::{self, AssertUnwindSafe};
 use std::{fmt, mem};
 
 use quorate_core::Context;
-use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DDL;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
 
@@ -39,7 +38,6 @@ pub(crate) const LAST_ROWID: &str =
 /// | `OR ROLLBACK`, `RAISE(ROLLBACK, …)` | become `ABORT`, also in the stored schema |
 /// | foreign keys | always on; deferred keys are checked at the end of the command |
 /// | `DROP TABLE` | if other tables refer to it, the rest of the command has no cascades, and its end checks all foreign keys |
-/// | texts in double quotes | refused in the schema |
 /// | pragmas | only `user_version`, `application_id`, and those that describe or check tables |
 /// | virtual tables | only `fts5` and `rtree` |
 /// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
@@ -201,13 +199,11 @@ impl<'a> Transaction<'a> {
     }
 
     fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
-        if !self.guarded.is_writer {
-            return Ok(sql.into());
+        if self.guarded.is_writer && !self.guarded.notes().has_old_rules {
+            words::prepare(sql)
+        } else {
+            Ok(sql.into())
         }
-        // In an index, a text in double quotes would turn into any later column of that name, and corrupt the index.
-        let has_old_rules = self.guarded.notes().has_old_rules;
-        self.guarded.db.set_db_config(SQLITE_DBCONFIG_DQS_DDL, has_old_rules)?;
-        if has_old_rules { Ok(sql.into()) } else { words::prepare(sql) }
     }
 
     fn statement(&self, sql: &str, params: impl Params, visit: Visit<'_>) -> Result<(), Error> {
@@ -245,6 +241,25 @@ impl<'a> Transaction<'a> {
         goes_on.map(drop)
     }
 
+    fn follow_schema(&self, altered_table: Option<String>) -> Result<(), Error> {
+        self.own(Guarded::reload_schema)?;
+        altered_table.map_or(Ok(()), |table| self.own(|it| self.follow_alteration(it, table)))
+    }
+
+    fn follow_alteration(&self, guarded: &Guarded, table: String) -> rusqlite::Result<()> {
+        // In `WHERE state != "deleted"`, the text turns into a column as soon as one of that name is added. SQLite would
+        // then find the index corrupt, on every node.
+        let affected = "SELECT it.name FROM pragma_index_list(?1) AS it JOIN sqlite_schema USING (name)
+                        WHERE (partial OR EXISTS (SELECT 1 FROM pragma_index_info(it.name) WHERE cid = -2))
+                        AND instr(lower(sql), (SELECT lower(name) FROM pragma_table_xinfo(?1) ORDER BY cid DESC))";
+        let names: Vec<String> =
+            guarded.db.prepare(affected)?.query_map([table], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        for name in names {
+            guarded.db.execute_batch(&format!("REINDEX main.\"{}\"", name.replace('"', "\"\"")))?;
+        }
+        self.drops.borrow().restore_sequences(&guarded.db)
+    }
+
     /// Prepares and runs one statement by `run`, and acts on what the callbacks have noted.
     fn watch<T>(&self, run: impl FnOnce() -> rusqlite::Result<T>) -> Result<T, Error> {
         self.doom.get().map_or(Ok(()), |doom| Err(doom.clone()))?;
@@ -256,7 +271,8 @@ impl<'a> Transaction<'a> {
             (mem::take(&mut notes.changes_schema), notes.has_last_rowid && !notes.has_old_rules);
         let code = result.as_ref().err().and_then(rusqlite::Error::sqlite_error_code);
         self.keeps_rows.set(notes.has_old_rules && code.is_some() && !changes_schema);
-        let refusal = notes.refusal.take();
+        let (refusal, altered) =
+            (notes.refusal.take(), notes.altered_table.take().filter(|_| !notes.has_old_rules));
         notes.dropped_table = None;
         drop(notes);
         self.has_changed_schema.set(self.has_changed_schema.get() || changes_schema);
@@ -264,7 +280,10 @@ impl<'a> Transaction<'a> {
         let error = match result {
             // This comes first, because `AUTOINCREMENT` reports a full disk after the last id.
             _ if has_last_rowid => Error::refused(LAST_ROWID),
-            Ok(value) if changes_schema => return self.own(Guarded::reload_schema).map(|()| value),
+            Ok(value) if changes_schema => match self.follow_schema(altered) {
+                Ok(()) => return Ok(value),
+                Err(error) => error,
+            },
             Ok(value) => return Ok(value),
             Err(error) if is_failure(&error, self.guarded.is_writer) => {
                 self.failure.get_or_init(|| error).to_string().into()

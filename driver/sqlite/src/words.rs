@@ -11,7 +11,7 @@ const REFUSED: [(&[&str], &str); 3] = [
         &["sqlite_schema", "sqlite_master", "dbstat", "data_version", "pragma_data_version"],
         "it differs between nodes; read it in a query",
     ),
-    (&["quorate_records", "quorate_migrations", "quorate_own"], "it belongs to the node"),
+    (&["quorate_records", "quorate_migrations"], "it belongs to the node"),
     (
         &["sqlite_sequence", "sqlite_stat1", "sqlite_stat4"],
         "changing it could halt the nodes, or make them differ",
@@ -53,15 +53,16 @@ pub(crate) fn is(token: &str, name: &str) -> bool {
 
 /// Returns the functions whose results an index stores, or else the generated columns of a table.
 pub(crate) fn stored_calls(sql: &str, is_index: bool) -> Vec<&str> {
-    let (mut calls, mut before, mut depth) = (Vec::new(), "", usize::from(is_index));
+    let (mut calls, mut before, mut depth) = (Vec::new(), ["", ""], usize::from(is_index));
     for (_, token) in tokens(sql) {
-        if token == "(" && (depth > 0 || is(before, "as")) {
-            calls.push(before);
+        if token == "(" && (depth > 0 || is(before[1], "as")) {
+            // A table or a type can have the name of a function.
+            calls.extend((!is(before[0], "on") && !is(before[0], "as")).then_some(before[1]));
             depth += 1;
         } else if token == ")" {
             depth = depth.saturating_sub(1);
         }
-        before = token;
+        before = [before[1], token];
     }
     calls
 }

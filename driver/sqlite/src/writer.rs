@@ -83,7 +83,7 @@ impl<A: App> Writer<A> {
 
     pub(crate) fn begin(&mut self) -> rusqlite::Result<()> {
         self.ends_at = Instant::now() + BATCH_TIME;
-        self.guarded.run("BEGIN IMMEDIATE TRANSACTION quorate_own")
+        self.guarded.run("BEGIN IMMEDIATE TRANSACTION quorate_records")
     }
 
     pub(crate) fn is_batch_full(&self) -> bool {
@@ -107,7 +107,7 @@ impl<A: App> Writer<A> {
             self.stored_level = self.level;
         }
         self.batch.clear();
-        self.guarded.run("COMMIT TRANSACTION quorate_own")
+        self.guarded.run("COMMIT TRANSACTION quorate_records")
     }
 
     pub(crate) fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
@@ -138,7 +138,7 @@ impl<A: App> Writer<A> {
         command: A::Command,
     ) -> rusqlite::Result<(Outcome<A>, bool)> {
         let guarded = &self.guarded;
-        guarded.run("SAVEPOINT quorate_own")?;
+        guarded.run("SAVEPOINT quorate_records")?;
         let mut tx = Transaction::new(guarded, context, level, A::level(&command));
         let outcome =
             tx.call(|tx| A::apply(tx, command)).and_then(|reply| Ok(check_end(&tx).map(|()| reply)?));
@@ -148,9 +148,9 @@ impl<A: App> Writer<A> {
         tx.drops.get_mut().restore(&guarded.db)?;
         if is_open {
             if !is_kept {
-                guarded.run("ROLLBACK TO quorate_own")?;
+                guarded.run("ROLLBACK TO quorate_records")?;
             }
-            guarded.run("RELEASE quorate_own")?;
+            guarded.run("RELEASE quorate_records")?;
         }
         if outcome.is_err() && (tx.has_changed_schema.get() || !is_open) {
             guarded.reload_schema()?;
@@ -181,7 +181,7 @@ fn check_end(tx: &Transaction<'_>) -> Result<(), Error> {
         return Err(Error::new(ErrorKind::Constraint, text));
     }
     let notes = tx.guarded.notes();
-    if notes.has_old_rules && !notes.pure_functions.is_empty() {
+    if notes.has_old_rules && tx.has_changed_schema.get() && !notes.pure_functions.is_empty() {
         Err(Error::refused(NOT_UPGRADED))
     } else {
         Ok(())

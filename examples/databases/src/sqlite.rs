@@ -62,15 +62,7 @@ impl App for Sql {
 
 /// Gives the results of the server of release 0.1.7, because its nodes and its logs may still be in the cluster.
 fn apply_at_level_0(tx: &Transaction<'_>, statement: Statement) -> Rows {
-    let names = [
-        "deferred",
-        "autoincrement",
-        "quorate_records",
-        "quorate_own",
-        "dbstat",
-        "sqlite_schema",
-        "sqlite_master",
-    ];
+    let names = ["deferred", "autoincrement", "quorate_records", "dbstat", "sqlite_schema", "sqlite_master"];
     let mut words = statement.sql.split(|it: char| !it.is_ascii_alphabetic() && it != '_');
     if script(&statement.sql).is_some()
         || words.any(|word| names.iter().any(|it| it.eq_ignore_ascii_case(word)))

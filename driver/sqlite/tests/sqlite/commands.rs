@@ -32,10 +32,9 @@ fn failed_command_leaves_nothing_and_keeps_its_batch() {
         ("SELECT * FROM pragma_data_version", Refused),
         ("SELECT * FROM 'sqlite_master'", Refused),
         ("CREATE INDEX stale ON t (date('now'))", Refused),
-        ("CREATE INDEX live ON t (a) WHERE a != \"deleted\"", Other),
         ("DELETE FROM sqlite_stat1", Refused),
         ("CREATE TEMP TABLE u (a)", Refused),
-        ("COMMIT TRANSACTION quorate_own", Refused),
+        ("COMMIT TRANSACTION quorate_records", Refused),
         ("PRAGMA foreign_keys = OFF", Refused),
         ("WITH n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT * FROM n", Refused),
     ] {
@@ -150,4 +149,14 @@ fn rebuild_keeps_deferred_keys_and_the_sequence_right() {
     node.run(&format!("CREATE TABLE old AS SELECT * FROM tree | DROP TABLE tree | {create} | INSERT INTO tree SELECT * FROM old")).unwrap();
     assert_eq!(kind(node.run("INSERT INTO leaves VALUES (7)")), Constraint);
     assert_eq!(node.restart().run("INSERT INTO tree DEFAULT VALUES RETURNING id").unwrap(), "10");
+}
+
+#[test]
+fn odd_names_neither_corrupt_an_index_nor_count_as_functions() {
+    let mut node = Node::with(
+        "CREATE TABLE time (s, t AS (CAST(s AS time(6)))) | CREATE INDEX live ON time (s) WHERE s != \"gone\"",
+    );
+    node.run("INSERT INTO time VALUES (time()), ('gone') | ALTER TABLE time ADD gone DEFAULT 0").unwrap();
+    node.run("DELETE FROM time WHERE rowid = 2").unwrap();
+    assert_eq!(node.read("PRAGMA integrity_check").unwrap(), "ok");
 }
