@@ -48,6 +48,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow; see .ci/release rules"]
     fn simulations_meet_every_event_action_and_option_of_a_node() {
         MET.set(0);
         assert_eq!(missed().len(), FIRST_OPTION + 2 * switches(&Options::default()).len());

@@ -456,6 +456,7 @@ mod tests {
     use bytes::Bytes;
 
     #[test]
+    #[ignore = "slow; see .ci/release rules"]
     fn cluster_stays_safe_when_disks_are_rolled_back_or_cloned() {
         let mut tally = Tally::default();
         for seed in 0..12 {

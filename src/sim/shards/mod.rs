@@ -152,6 +152,7 @@ mod tests {
 
     /// Regression test: the simulated driver refused to encode long commands, so each write of a crowd failed.
     #[test]
+    #[ignore = "slow; see .ci/release rules"]
     fn busy_run_writes_crowds_of_expiring_fields() {
         assert!(super::run(6).unwrap().of("lifetimes: crowds of fields") > 0);
     }
