@@ -15,7 +15,7 @@ use super::export::Exported;
 use super::import::{Imported, Importer};
 use super::readers::{QUERY_LANES, Readers};
 use super::records::Home;
-use super::stalls::{Errand, Stalls};
+use super::stalls::{Purpose, Stalls};
 use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::apply::Machine;
 use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
@@ -145,12 +145,12 @@ impl<S: StateMachine> Replica<S> {
         self.see_time();
         let on_disk = self.on_disk.as_mut()?;
         on_disk.place = Place::InBatch;
-        let errand = match () {
-            () if ending == Ending::Export => Errand::Export,
-            () if visits.is_empty() => Errand::Requests,
-            () => Errand::Visit,
+        let purpose = match () {
+            () if ending == Ending::Export => Purpose::Export,
+            () if visits.is_empty() => Purpose::Requests,
+            () => Purpose::Visit,
         };
-        on_disk.stalls.job = Some((errand, self.mono));
+        on_disk.stalls.job = Some((purpose, self.mono));
         on_disk.queries_since = (!queries.is_empty()).then_some(self.mono);
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
@@ -193,7 +193,7 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let Place::Outdated(state) = mem::replace(&mut on_disk.place, Place::InImport) else { return None };
-        on_disk.stalls.job = Some((Errand::Import, self.mono));
+        on_disk.stalls.job = Some((Purpose::Import, self.mono));
         Some((snapshot.clone(), Importer::new(state, on_disk.casts, on_disk.home)))
     }
 

@@ -10,7 +10,7 @@ use crate::time::Micros;
 
 /// The work of a job, as far as it decides whether another leader would help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Errand {
+pub(super) enum Purpose {
     Requests,
     /// The program has asked for a backup or an inspection. The leader stays until the writes of other nodes stop.
     Visit,
@@ -23,7 +23,7 @@ pub(super) enum Errand {
 #[derive(Debug, Default)]
 pub(super) struct Stalls {
     /// The running job, and its start.
-    pub(super) job: Option<(Errand, Micros)>,
+    pub(super) job: Option<(Purpose, Micros)>,
     slow_until: Micros,
 }
 
@@ -34,7 +34,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns how long the running batch has taken, if the database counts as stalled.
     pub(crate) fn database_stall(&self) -> Option<Micros> {
-        let (_, since) = self.on_disk.as_ref()?.stalls.job.filter(|it| it.0 != Errand::Import)?;
+        let (_, since) = self.on_disk.as_ref()?.stalls.job.filter(|it| it.0 != Purpose::Import)?;
         Some(self.mono - since).filter(|time| *time >= self.patience())
     }
 
@@ -42,15 +42,15 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn judge_database(&mut self) {
         let (patience, is_behind) = (self.patience(), self.is_database_behind());
         let Some(stalls) = self.on_disk.as_mut().map(|it| &mut it.stalls) else { return };
-        let (errand, since) = stalls.job.unwrap_or((Errand::Requests, self.mono));
+        let (purpose, since) = stalls.job.unwrap_or((Purpose::Requests, self.mono));
         let time = self.mono - since;
-        let holds_up_writes = match errand {
-            Errand::Requests | Errand::Import => self.backlog.len() > 0,
-            Errand::Visit => is_behind,
-            Errand::Export => false,
+        let holds_up_writes = match purpose {
+            Purpose::Requests | Purpose::Import => self.backlog.len() > 0,
+            Purpose::Visit => is_behind,
+            Purpose::Export => false,
         };
         let is_slow = time >= patience / 2;
-        if is_slow && holds_up_writes && errand == Errand::Requests {
+        if is_slow && holds_up_writes && purpose == Purpose::Requests {
             stalls.slow_until = self.mono.saturating_add(patience);
         }
         self.raft.set_state_health(match () {

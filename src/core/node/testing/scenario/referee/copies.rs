@@ -1,7 +1,7 @@
 //! Compares a state with its copies: a state in memory with one that was loaded from its snapshot, and a database with
 //! one that has imported its export.
 //!
-//! So each command is tried after a snapshot, and the search need not place a snapshot and a restart between the right
+//! A copy tries each command after a snapshot, so the search need not place a snapshot and a restart between the right
 //! two commands. As on a real node, a view or an export is read only after the state has changed again.
 
 use alloc::boxed::Box;
