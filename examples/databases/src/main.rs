@@ -20,8 +20,11 @@
 //! | `POST /backup` | writes the file `backup` in the node's directory |
 //! | `POST /backup/local` | the same without a majority, from what this node has applied |
 //! | `POST /upgrade` | allows the SQL of this build, once all nodes have it |
-//! | `PUT /members/{id}`, `DELETE /members/{id}` | at the leader, adds the node whose peer address is the body, or removes a node |
+//! | `PUT /members/{id}`, `DELETE /members/{id}` | adds the node whose peer address is the body, or removes a node |
 //! | `GET /status` | shows the leader, the applied index, and the numbers of snapshots |
+//!
+//! A statement whose reply would exceed 1 MiB fails and changes nothing. Without that limit, one command could make
+//! every node run out of memory, and again at each start.
 
 use std::fs::File;
 use std::path::PathBuf;

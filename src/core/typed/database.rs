@@ -24,6 +24,24 @@ pub type Reader<Q, R> = Box<dyn FnMut(Context, Q) -> Result<R, StateError> + Sen
 ///
 /// An `Err` means that this node's database has failed, and halts the node. An error that every node would
 /// meet, such as a violated constraint, belongs into the reply.
+///
+/// # Determinism
+///
+/// Nodes group the same commands into different transactions, and restart at different moments. No result may depend
+/// on either, or on the machine. With SQL as the example:
+///
+/// | a command must not use | because | instead |
+/// | --- | --- | --- |
+/// | the database's clock, time zone or random numbers | they differ between nodes | [`Context::unix_ms`], or a value in the command |
+/// | state of the connection, such as a temporary table or the last inserted id | a restart loses it | ordinary tables, `RETURNING` |
+/// | `COMMIT`, `ROLLBACK` | they end the transaction of the whole batch | a savepoint for each command |
+/// | a constraint that is checked at the commit | it fails the whole batch | a check at the end of the command |
+/// | the order of unsorted rows | another version may choose another query plan | `ORDER BY` |
+/// | `sin()`, `pow()` and similar functions | the last digit depends on the C library | a value in the command |
+/// | page numbers and file sizes | the nodes have different pages | a query |
+///
+/// Build all nodes with the same version of the database. A query need not be deterministic, because it runs on only
+/// one node.
 pub trait Database: Durable + Send + 'static {
     /// The type of the requests that change the state. Commands are written to the log.
     type Command: Serialize + DeserializeOwned + Send;

@@ -33,6 +33,7 @@ const LAST_KEY: u64 = (1 << 63) - 1;
 type Records = BTreeMap<u64, Vec<u8>>;
 
 /// Like [`check_durable`], but for a [`Database`] with typed commands and queries.
+/// `examples/databases/tests/conformance.rs` runs this check on SQLite and redb.
 ///
 /// If the database has a [`reader`](Database::reader), that must give the same answers as `query`, show nothing of
 /// an open transaction, and go on answering during an import. The reader is called on the caller's thread.

@@ -1,7 +1,8 @@
 //! Lets an idle group sleep: its members then send no message, and ask for no wake-up.
 //!
-//! A process that hosts 10,000 groups would otherwise spend most of its time on their heartbeats. Sleep replaces
-//! those by one failure detector for each pair of hosts, which the embedder runs.
+//! A process that hosts 10,000 groups would otherwise spend most of its time on their heartbeats: with three
+//! members each and an interval of 50 ms, the groups exchange 800,000 messages a second. Sleep replaces those by one
+//! failure detector for each pair of hosts, which the embedder runs.
 //!
 //! 1. When the leader has had no request for a while and has committed its whole log, it sends `Sleep` in place of
 //!    its heartbeats.
