@@ -2,6 +2,8 @@
 
 use quorate_core::Context;
 
+use crate::words::Approved;
+
 pub(crate) const NOT_UPGRADED: &str =
     "this SQL was not run, because it needs a cluster that has been upgraded";
 
@@ -21,4 +23,5 @@ pub(crate) struct Notes {
     pub(crate) pure_functions: Vec<&'static str>,
     /// Whether any table has `AUTOINCREMENT`.
     pub(crate) has_sequences: bool,
+    pub(crate) approved: Approved,
 }

@@ -41,7 +41,11 @@ pub(crate) const LAST_ROWID: &str =
 /// | pragmas | only `user_version`, `application_id`, and those that describe or check tables |
 /// | virtual tables | only `fts5` and `rtree` |
 /// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
-/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, SQLite's own tables, the row id 2⁶³ − 1 | refused |
+/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, `sqlite_version()`, the tables of SQLite and of the node | refused |
+/// | the row id 2⁶³ − 1 | refused, because later rows would get random ids |
+///
+/// These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for an hour
+/// runs for an hour on every node.
 ///
 /// A query may call any function, and its `'now'` is the clock of its node.
 ///
@@ -199,8 +203,9 @@ impl<'a> Transaction<'a> {
     }
 
     fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
-        if self.guarded.is_writer && !self.guarded.notes().has_old_rules {
-            words::prepare(sql)
+        let mut notes = self.guarded.notes();
+        if self.guarded.is_writer && !notes.has_old_rules {
+            notes.approved.prepare(sql)
         } else {
             Ok(sql.into())
         }

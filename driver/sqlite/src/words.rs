@@ -1,6 +1,7 @@
 //! Reads the words of a command's SQL, for the few things that SQLite's authorizer cannot tell.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::iter;
 
 use crate::Error;
@@ -67,9 +68,34 @@ pub(crate) fn stored_calls(sql: &str, is_index: bool) -> Vec<&str> {
     calls
 }
 
+/// Remembers short statements that may run as they are, so that their words are read only once.
+#[derive(Default)]
+pub(crate) struct Approved(BTreeSet<Box<str>>);
+
+impl Approved {
+    /// The maximum number of statements, and the maximum length of each in bytes.
+    const COUNT: usize = 256;
+    const LEN: usize = 4096;
+
+    /// Returns the result of [`prepare`].
+    pub(crate) fn prepare<'s>(&mut self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
+        if self.0.contains(sql) {
+            return Ok(sql.into());
+        }
+        let prepared = prepare(sql)?;
+        if sql.len() <= Self::LEN && prepared == sql {
+            if self.0.len() == Self::COUNT {
+                self.0.clear();
+            }
+            self.0.insert(sql.into());
+        }
+        Ok(prepared)
+    }
+}
+
 /// Refuses the forbidden names, and turns the conflict resolution `ROLLBACK` into `ABORT`. The former would undo the
 /// other commands of the batch too.
-pub(crate) fn prepare(sql: &str) -> Result<Cow<'_, str>, Error> {
+fn prepare(sql: &str) -> Result<Cow<'_, str>, Error> {
     let (mut result, mut before) = (Cow::Borrowed(sql), [";", ";"]);
     for (at, token) in tokens(sql) {
         let follows = |words: [&str; 2]| is(before[0], words[0]) && is(before[1], words[1]);
