@@ -28,34 +28,35 @@ impl fmt::Display for Row {
         let both = [&self.quorate, &self.openraft];
         let rates = both.map(|samples| median(samples.iter().map(|it| it.writes_per_second)));
         let costs = both.map(|samples| median(samples.iter().map(|it| it.cpu_micros_per_write)));
-        let ratio = rates[0].zip(rates[1]).map(|(quorate, openraft)| quorate / openraft);
         let plain = median(self.plain.iter().map(|it| it.writes_per_second));
-        let gain = rates[0].zip(plain).map(|(quorate, plain)| quorate / plain);
-        let mio = median(self.mio.iter().map(|it| it.writes_per_second))
-            .zip(rates[1])
-            .map(|(mio, other)| mio / other);
         let tails = both.map(|samples| median(samples.iter().map(|it| it.p99.as_secs_f64() * 1e3)));
 
-        write!(f, "| {} | {} |", self.mode, self.callers)?;
-        for (figure, decimals) in [
-            (rates[0], 0),
-            (rates[1], 0),
-            (ratio, 2),
-            (costs[0], 1),
-            (costs[1], 1),
-            (plain, 0),
-            (gain, 2),
-            (mio, 2),
-            (tails[0], 2),
-            (tails[1], 2),
-        ] {
-            match figure {
-                Some(figure) => write!(f, " {figure:.decimals$} |")?,
-                None => f.write_str(" - |")?,
-            }
-        }
-        Ok(())
+        let cells = [
+            cell(rates[0], 0),
+            cell(rates[1], 0),
+            ratio(&self.quorate, &self.openraft),
+            cell(costs[0], 1),
+            cell(costs[1], 1),
+            cell(plain, 0),
+            ratio(&self.quorate, &self.plain),
+            ratio(&self.mio, &self.openraft),
+            cell(tails[0], 2),
+            cell(tails[1], 2),
+        ];
+        write!(f, "| {} | {} | {} |", self.mode, self.callers, cells.join(" | "))
     }
+}
+
+fn cell(figure: Option<f64>, decimals: usize) -> String {
+    figure.map_or("-".into(), |figure| format!("{figure:.decimals$}"))
+}
+
+/// Divides the rates within each round, and returns the median, the minimum and the maximum of the results.
+fn ratio(ours: &[Sample], theirs: &[Sample]) -> String {
+    let ratios =
+        || ours.iter().zip(theirs).map(|(ours, theirs)| ours.writes_per_second / theirs.writes_per_second);
+    let (least, most) = (ratios().fold(f64::INFINITY, f64::min), ratios().fold(0.0, f64::max));
+    median(ratios()).map_or("-".into(), |median| format!("{median:.2} ({least:.2}–{most:.2})"))
 }
 
 /// Returns the median of `figures`, or `None` if there are none because the library was not measured.
