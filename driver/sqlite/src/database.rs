@@ -124,14 +124,15 @@ impl<A: App> Open<A> {
         })
     }
 
-    /// Keeps exports and queries from letting the write-ahead log fill the disk.
-    fn bound_wal(&mut self, directory: &Path) -> io::Result<()> {
+    /// Keeps exports and queries from letting the write-ahead log fill the disk, whose `free` bytes are measured only
+    /// if the log is longer than usual.
+    fn bound_wal(&mut self, free: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
         let len = self.wal.metadata()?.len();
         let growth = len.saturating_sub(std::mem::replace(&mut self.wal_len, len));
         // The checkpoint that ends the growth may add as much to the database.
         let (needed, mut is_long) = (RESERVE + 2 * growth + len, len > LONG_WAL);
         if len > WAL_BYTES
-            && let Some(missing) = needed.checked_sub(fs4::available_space(directory)?)
+            && let Some(missing) = needed.checked_sub(free()?)
         {
             self.exports.abandon(&format!(
                 "the export was abandoned to leave space for commits; free at least {missing} bytes"
@@ -197,7 +198,7 @@ impl<A: App> Durable for Sqlite<A> {
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         let open = self.open.as_mut().ok_or(CLOSED)?;
         open.writer.commit(records)?;
-        Ok(open.bound_wal(&self.directory)?)
+        Ok(open.bound_wal(|| fs4::available_space(&self.directory))?)
     }
 
     fn sync(&mut self) -> Result<(), StateError> {
@@ -232,5 +233,62 @@ impl<A: App> Durable for Sqlite<A> {
 impl<A: App> fmt::Debug for Sqlite<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sqlite").field("directory", &self.directory).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Error, Transaction};
+
+    /// A command adds this many MiB.
+    struct Filler;
+
+    impl App for Filler {
+        type Command = u32;
+        type Query = ();
+        type Reply = u64;
+        type Error = Error;
+
+        fn apply(tx: &Transaction<'_>, mib: u32) -> Result<u64, Error> {
+            tx.execute("CREATE TABLE IF NOT EXISTS t (pad)", [])?;
+            (0..mib).map(|_| tx.execute("INSERT INTO t VALUES (zeroblob(1 << 20))", [])).sum()
+        }
+
+        fn query(_: &Transaction<'_>, (): ()) -> Result<u64, Error> {
+            Ok(0)
+        }
+    }
+
+    /// Commits a command on a disk with `free` bytes. Returns whether queries must then pause.
+    fn fill(open: &mut Open<Filler>, mib: u32, free: u64) -> bool {
+        open.writer.begin().unwrap();
+        open.writer.apply(Context::at(2, 0), mib).unwrap().unwrap();
+        open.writer.commit(&[]).unwrap();
+        open.bound_wal(|| Ok(free)).unwrap();
+        open.readers.is_pause_due.load(Relaxed)
+    }
+
+    #[test]
+    fn export_is_abandoned_when_the_write_ahead_log_would_fill_the_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = &mut Open::new(directory.path()).unwrap();
+        fill(open, 3, u64::MAX);
+        let mut export = open.exports.begin(directory.path(), &open.writer.guarded.db).unwrap();
+        assert!(!fill(open, 9, u64::MAX) && export.next().unwrap().is_ok());
+        assert!(fill(open, 1, RESERVE) && open.readers.interruptions.load(Relaxed) == 1);
+        assert!(export.next().unwrap().unwrap_err().to_string().contains("free at least"));
+        assert_eq!([(); 2].map(|()| fill(open, 1, RESERVE)), [true, false]);
+        assert!(open.wal_len <= WAL_BYTES);
+    }
+
+    #[test]
+    fn queries_pause_for_a_long_write_ahead_log_unless_an_export_keeps_it_anyway() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = &mut Open::new(directory.path()).unwrap();
+        let export = open.exports.begin(directory.path(), &open.writer.guarded.db).unwrap();
+        assert!(!fill(open, (LONG_WAL >> 20) as u32, u64::MAX));
+        drop(export);
+        assert_eq!([(); 2].map(|()| fill(open, 1, u64::MAX)), [true, false]);
     }
 }

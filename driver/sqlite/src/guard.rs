@@ -1,8 +1,5 @@
 //! Watches a connection through SQLite's callbacks: refuses what would leave state in one connection, and notes what a
 //! statement has done.
-//!
-//! These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for an hour
-//! runs for an hour on every node.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -15,7 +12,7 @@ use crate::notes::{NOT_UPGRADED, Notes};
 use crate::{functions, lock, words};
 
 /// The maximum length of a row, a text or a blob, in bytes.
-const MAX_VALUE: i32 = 16 << 20;
+pub(crate) const MAX_VALUE: i32 = 16 << 20;
 
 /// The number of prepared statements that a connection keeps.
 const STATEMENTS: usize = 256;

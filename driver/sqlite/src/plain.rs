@@ -7,11 +7,13 @@ use std::{fmt, iter};
 use quorate_core::replica::{Export, StateError};
 use quorate_core::storage::{BackupError, ExportReader};
 use rusqlite::backup::{Backup, StepResult};
-use rusqlite::{Connection, OpenFlags, OptionalExtension};
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension};
 use tempfile::NamedTempFile;
 
 use crate::database::sync_directory;
 use crate::export::CHUNK;
+use crate::guard::MAX_VALUE;
 use crate::writer::{CREATE_RECORDS, STORE_LEVEL};
 
 /// A writer that turns a node's backup into an ordinary SQLite file.
@@ -99,8 +101,8 @@ impl fmt::Debug for PlainBackup {
 ///
 /// # Errors
 ///
-/// The file is missing or damaged, violates a foreign key, has used up the row ids of a table, or needs a collation or a
-/// module that the nodes lack.
+/// The file is missing or damaged, violates a foreign key, has used up the row ids of a table, has a value of more than
+/// 16 MiB, or needs a collation or a module that the nodes lack.
 pub fn export_file(path: impl AsRef<Path>) -> Result<Export, StateError> {
     let path = std::path::absolute(path)?;
     let file = copy(&path).map_err(|error| {
@@ -125,6 +127,7 @@ fn copy(path: &Path) -> Result<NamedTempFile, StateError> {
         return Err("another program has locked it; stop that program".into());
     }
     check(&db)?;
+    check_lengths(&db)?;
     db.execute_batch(&format!(
         "PRAGMA journal_mode = OFF; DROP TABLE IF EXISTS quorate_records; {CREATE_RECORDS}"
     ))?;
@@ -156,6 +159,26 @@ fn check(db: &Connection) -> Result<(), StateError> {
             && db.prepare(&format!("SELECT 1 FROM \"{table}\" WHERE {column} = ?"))?.exists([i64::MAX])?
         {
             return Err(format!("in the table {table}: {}", crate::transaction::LAST_ROWID).into());
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the values that a node could not read.
+fn check_lengths(db: &Connection) -> Result<(), StateError> {
+    db.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE)?;
+    let mut tables = db.prepare("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage > 0")?;
+    for table in tables.query_map([], |row| row.get::<_, String>(0))? {
+        let table = table?.replace('"', "\"\"");
+        let mut rows = db.prepare(&format!("SELECT * FROM \"{table}\""))?;
+        match rows.query_map([], |_| Ok(()))?.collect::<rusqlite::Result<()>>() {
+            Err(error) if error.sqlite_error_code() == Some(ErrorCode::TooBig) => {
+                return Err(format!(
+                    "the table {table} has a value of more than 16 MiB; split it into several rows"
+                )
+                .into());
+            }
+            result => result?,
         }
     }
     Ok(())

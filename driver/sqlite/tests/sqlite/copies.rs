@@ -74,6 +74,7 @@ fn unfit_files_are_refused() {
             "foreign key",
         ),
         ("CREATE TABLE t (a INTEGER PRIMARY KEY); INSERT INTO t VALUES (9223372036854775807)", "random ids"),
+        ("CREATE TABLE t (a); INSERT INTO t VALUES (1), (zeroblob(17 << 20))", "16 MiB"),
     ] {
         let path = root.path().join(why.len().to_string());
         Connection::open(&path).unwrap().execute_batch(sql).unwrap();
@@ -81,5 +82,5 @@ fn unfit_files_are_refused() {
     }
     let missing = root.path().join("missing");
     assert!(PlainBackup::create(&missing).unwrap().finish().is_err() && export_file(&missing).is_err());
-    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 2);
+    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 3);
 }
