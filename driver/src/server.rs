@@ -168,7 +168,7 @@ impl<S: Service> Server<S> {
     /// Gives the node a `state` that keeps itself on disk. The node goes on from the state's own position, and runs
     /// commands and queries on a thread of their own. See [`Node::open`].
     ///
-    /// Such a node cannot repair itself, so `start` fails if [`Settings::self_repair`] is on.
+    /// With [`Settings::self_repair`], a copy of the leader's database overwrites that of a node that has lost data.
     pub fn with_state(self, state: S::Machine) -> Self
     where
         S::Machine: Durable,
@@ -186,11 +186,6 @@ impl<S: Service> Server<S> {
     /// Fails if a setting, an address or the data directory cannot be used, or if the data on disk is damaged.
     pub fn start(self) -> Result<Running, ServerError> {
         self.settings.check()?;
-        if self.create.is_some() && self.settings.self_repair {
-            return Err(
-                Usage::flag("self-repair", "a node cannot set its database aside; turn this off").into()
-            );
-        }
         let site = self.site()?;
         let given = self.create.and_then(|it| it.downcast::<CreateNode<S::Machine>>().ok());
         let create: CreateNode<S::Machine> = given.map_or(Box::new(Node::new), |it| *it);

@@ -13,7 +13,7 @@ use quorate::node::{Event, RequestId};
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
-use super::threads::mailbox::{Answer, Message};
+use super::threads::mailbox::{Answer, Message, Taken};
 use crate::acl_file::AclFile;
 use crate::flags::Usage;
 use crate::os::process;
@@ -73,7 +73,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 OK.into()
             }
             Order::LoadUsers => return self.load_users(request).map(|()| None),
-            Order::OpenBackup => self.open_backup(request.connection)?,
+            Order::OpenBackup => return self.take_backup(request),
             Order::ReadBackup { id, offset, count } => {
                 return self.backups.read(self.now.mono, request, id, offset, count).map(|()| None);
             }
@@ -138,24 +138,36 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         Ok(())
     }
 
-    fn open_backup(&mut self, connection: u64) -> Answer {
-        self.check_no_backup(connection)?;
+    /// Takes a backup of a state in memory at once. A database is exported on its own thread.
+    fn take_backup(&mut self, request: RequestId) -> Result<Option<Vec<u8>>, String> {
+        self.check_no_backup(request.connection)?;
+        if self.node.has_database() {
+            let mailbox = self.mailbox.clone();
+            let post = move |backup, last, digest| {
+                mailbox.post(Message::Backup(request, Box::new((backup, last, digest))))
+            };
+            self.events.push(Event::Wake);
+            let refusal = "TRYAGAIN this node has no data yet, or is opening another backup";
+            return if self.node.backup_in_job(post) { Ok(None) } else { Err(refusal.into()) };
+        }
         let (backup, replica) =
             self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;
+        self.open_backup(request.connection, (backup, replica.applied(), replica.digest())).map(Some)
+    }
+
+    fn open_backup(&mut self, connection: u64, (backup, last, digest): Taken) -> Answer {
         let id = self
             .backups
-            .open(self.now.mono, connection, backup, replica.digest(), self.mailbox.clone())
+            .open(self.now.mono, connection, backup, digest, self.mailbox.clone())
             .map_err(refused)?;
         let mut reply = Vec::new();
         write::map(&mut reply, 4);
-        for (name, number) in
-            [("id", id), ("index", replica.applied().index), ("term", replica.applied().term)]
-        {
+        for (name, number) in [("id", id), ("index", last.index), ("term", last.term)] {
             write::bulk(&mut reply, name.as_bytes());
             write::integer(&mut reply, number.cast_signed());
         }
         write::bulk(&mut reply, b"digest");
-        write::bulk(&mut reply, format!("{:032x}", replica.digest()).as_bytes());
+        write::bulk(&mut reply, format!("{digest:032x}").as_bytes());
         Ok(reply)
     }
 
@@ -194,6 +206,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 }
             },
             Message::Reply(request, answer) => return self.answer(request, answer),
+            Message::Backup(request, taken) => {
+                let answer = self
+                    .check_no_backup(request.connection)
+                    .and_then(|()| self.open_backup(request.connection, *taken));
+                return self.answer(request, answer);
+            }
             Message::Piece(request, chunk) => return self.end_order(request, Outcome::Piece(chunk.into())),
             Message::Script(done) => return self.events.push(Event::ScriptDone(done)),
             Message::Task(done) => return self.events.extend(done.downcast().map(Event::TaskDone)),

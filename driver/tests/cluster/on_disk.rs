@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use quorate::app::{pack_read, pack_write};
 use quorate::codec::resp::{Value, write};
 use quorate::gateway::{Commands, Service};
 use quorate::kv::CommandInfo;
 use quorate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
-use quorate_driver::{Server, ServerError};
+use quorate_driver::Server;
+use quorate_driver::blocking_client::BlockingConnection;
+use quorate_driver::fleet::Place;
 
 use crate::server::members;
-use crate::support::{Alone, PATIENCE, places};
+use crate::support::{Alone, ELECTION_TIMEOUT, PATIENCE, ask, places, poll};
 
 #[derive(Clone, Default)]
 struct Content {
@@ -92,6 +95,7 @@ impl Durable for Counter {
     }
 
     fn export(&self) -> Result<Export, StateError> {
+        assert_eq!(std::thread::current().name(), Some("state"), "a slow export would stall the node");
         Ok(Box::new([Ok(self.content.count.to_le_bytes().into())].into_iter()))
     }
 
@@ -103,28 +107,63 @@ impl Durable for Counter {
     }
 }
 
+fn server(places: &[Place], at: usize, synced: &Arc<Mutex<Content>>) -> Server<Counter> {
+    let state = Counter { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0 };
+    let server = Server::<Counter>::new(places[at].id, &places[at].directory, &members(places));
+    server
+        .log(|_| ())
+        .with_state(state)
+        .set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE))
+}
+
 #[test]
 fn embedded_node_goes_on_from_the_position_of_its_database() {
     let Some(directory) = Alone::enter() else { return };
     let (places, synced) = (places(directory.path(), 1), Arc::<Mutex<Content>>::default());
-    let server = || {
-        let state =
-            Counter { content: synced.lock().unwrap().clone(), synced: Arc::clone(&synced), applied: 0 };
-        let server = Server::<Counter>::new(places[0].id, &places[0].directory, &members(&places));
-        server
-            .log(|_| ())
-            .with_state(state)
-            .set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE))
-    };
-    let repairing = server().set(|it| it.self_repair = true).start();
-    assert!(matches!(repairing, Err(ServerError::Setting(text)) if text.contains("self-repair")));
     for before in [0, 100] {
-        let node = server().start().unwrap();
+        let node = server(&places, 0, &synced).start().unwrap();
         let counts: Vec<_> = (0..100).map(|_| node.handle().call(&["COUNT"])).collect();
         for (call, count) in counts.into_iter().zip(before + 1..) {
             assert_eq!(call.wait(), Ok(Value::Integer(count)));
         }
         assert_eq!(node.handle().call(&["APPLIED"]).wait(), Ok(Value::Integer(100)));
+        node.stop(PATIENCE).unwrap();
+    }
+}
+
+#[test]
+fn database_is_exported_for_a_backup_on_its_own_thread() {
+    let Some(directory) = Alone::enter() else { return };
+    let places = places(directory.path(), 1);
+    let node = server(&places, 0, &Arc::default()).start().unwrap();
+    node.handle().call(&["COUNT"]).wait().unwrap();
+    let mut connection = BlockingConnection::connect(&places[0].client, Instant::now() + PATIENCE).unwrap();
+    for count in 2..20 {
+        assert_eq!(ask(&mut connection, &["COUNT"]), Value::Integer(count));
+        let opened = format!("{:?}", ask(&mut connection, &["SNAPSHOT", "OPEN"]));
+        assert!(opened.contains(&format!("{:?}", Value::from(format!("{count:032x}").as_str()))), "{opened}");
+    }
+    node.stop(PATIENCE).unwrap();
+}
+
+#[test]
+fn node_whose_database_has_lost_its_log_repairs_itself() {
+    let Some(directory) = Alone::enter() else { return };
+    let (places, synced) = (places(directory.path(), 3), <[Arc<Mutex<Content>>; 3]>::default());
+    let start = |at| {
+        let server = server(&places, at, &synced[at]);
+        server.set(|it| (it.self_repair, it.election_timeout) = (true, ELECTION_TIMEOUT)).start().unwrap()
+    };
+    let [first, second, lost] = [0, 1, 2].map(start);
+    assert_eq!(lost.handle().call(&["COUNT"]).wait(), Ok(Value::Integer(1)));
+    lost.handle().call(&["APPLIED"]).wait().unwrap();
+    lost.stop(PATIENCE).unwrap();
+    assert_eq!(first.handle().call(&["COUNT"]).wait(), Ok(Value::Integer(2)));
+    std::fs::remove_dir_all(&places[2].directory).unwrap();
+    synced[2].lock().unwrap().count = -100;
+    let repaired = start(2);
+    poll(|| (synced[2].lock().unwrap().count == 2).then_some(())).expect("it imports the leader's database");
+    for node in [repaired, second, first] {
         node.stop(PATIENCE).unwrap();
     }
 }

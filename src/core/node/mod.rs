@@ -494,6 +494,23 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Like [`backup`](Self::backup) for a state on disk, whose export may be slow. A job of a later step calls `then` with
+    /// the backup, its last entry and its digest, so step the node. Returns `false`, without a call, if the node has no
+    /// such state to export yet, or if another backup waits for its job.
+    pub fn backup_in_job(
+        &mut self,
+        then: impl FnOnce(Backup, crate::raft::LogId, u128) + Send + 'static,
+    ) -> bool {
+        let (cluster, guard) = (self.identity.and_then(|it| it.cluster), self.backup_guard());
+        let (Some(member), Some(cluster), None) = (&mut self.member, cluster, &self.verdict) else {
+            return false;
+        };
+        self.timers.is_replica_due = true;
+        member.replica.export_in_job(alloc::boxed::Box::new(move |point, export, digest| {
+            then(Backup::new(cluster, &point, Guarded::new(export, guard)), point.last, digest);
+        }))
+    }
+
     /// Returns whether any request is still in progress, including blocked requests.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_idle()

@@ -8,13 +8,18 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use quorate::gateway::UserFile;
 use quorate::node::RequestId;
+use quorate::raft::LogId;
 use quorate::replica::{Outcome, ScriptDone};
+use quorate::storage::Backup;
 
 use crate::os::wakeup::Wakeup;
 use crate::tls::Policy;
 
 /// The reply for a client, encoded in RESP3, or the text of an error reply.
 pub(crate) type Answer = Result<Vec<u8>, String>;
+
+/// A backup, with its last entry and its digest.
+pub(crate) type Taken = (Backup, LogId, u128);
 
 #[derive(Debug)]
 pub(crate) enum Message {
@@ -25,6 +30,8 @@ pub(crate) enum Message {
     /// New values for settings, as name-value pairs in the format of `CONFIG SET`.
     Settings(Vec<(&'static str, String)>),
     Reply(RequestId, Answer),
+    /// The backup that a database's thread has taken for `SNAPSHOT OPEN`.
+    Backup(RequestId, Box<Taken>),
     /// The result of encoding a large command on a helper thread (`Order::Encode`).
     Encoded(RequestId, Outcome),
     /// A chunk of a streamed reply, other than the last chunk.

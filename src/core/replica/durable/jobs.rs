@@ -18,15 +18,16 @@ use super::records::Home;
 use super::stalls::{Purpose, Stalls};
 use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::apply::Machine;
+use crate::replica::supervised::{Kind, PreparedVisit};
 use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
 /// The maximum number of entries in a batch, and of queries. No reply leaves before the batch has ended.
 const BATCH_LEN: usize = 1024;
 
-/// The time for which a follower gathers entries after a batch of at least `BUSY_LEN` entries: 10 ms. No client waits
+/// The time for which a follower gathers entries after a batch of at least `BUSY_LEN` entries: 25 ms. No client waits
 /// for a follower's database, and a commit costs about as much as ten small inserts.
-const GATHERING: Micros = 10_000;
+const GATHERING: Micros = 25_000;
 const BUSY_LEN: usize = 8;
 
 /// The number of checkpoints within `Config::snapshot_log_bytes` of log. A checkpoint costs only a sync, and
@@ -36,6 +37,9 @@ const CHECKPOINTS: u64 = 8;
 /// The size in bytes of the committed entries that may wait for the database, unless `max_uncommitted_bytes` is less.
 /// A follower drops further entries, and gets them again after a timeout. This much keeps its database busy meanwhile.
 const BACKLOG_BYTES: usize = 16 << 20;
+
+/// Receives an export with its position and the replica's digest there.
+type TakeExport = Box<dyn FnOnce(SnapshotPoint, Exported, u128) + Send>;
 
 /// A replica's bookkeeping for a state on disk.
 pub(in crate::replica) struct OnDisk<S> {
@@ -56,6 +60,8 @@ pub(in crate::replica) struct OnDisk<S> {
     /// The start of the running batch, if that has queries.
     queries_since: Option<Micros>,
     export: Exporting,
+    /// The receiver of an export that the next batch makes for a backup.
+    backup: Option<TakeExport>,
     pub(super) readers: Readers,
     pub(super) stalls: Stalls,
 }
@@ -96,6 +102,7 @@ impl<S> OnDisk<S> {
             query_limit: 1,
             queries_since: None,
             export,
+            backup: None,
             readers: Readers::default(),
             stalls: Stalls::default(),
         }
@@ -132,7 +139,8 @@ impl<S: StateMachine> Replica<S> {
         let queries: Vec<_> = self.waiting_queries(applied).take(query_limit).collect();
         let readers = self.waiting_queries(applied + entries.len() as u64).take(lanes).count();
         let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
-        let visits = self.take_visits();
+        let mut visits = self.take_visits();
+        visits.extend(self.take_backup().map(|run| (Kind::VIEW, run)));
         if entries.is_empty()
             && queries.is_empty()
             && readers == 0
@@ -241,6 +249,20 @@ impl<S: StateMachine> Replica<S> {
         Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
     }
 
+    /// Lets the next batch export the database, and call `then`. Returns `false` if there is nothing to export, or if
+    /// another export is waiting.
+    pub(crate) fn export_in_job(&mut self, then: TakeExport) -> bool {
+        let has_data = self.phase == Phase::Running && self.applied_point().is_some();
+        let free = self.on_disk.as_mut().filter(|it| has_data && it.backup.is_none());
+        free.map(|it| (it.backup, it.gathers_until) = (Some(then), 0)).is_some()
+    }
+
+    fn take_backup(&mut self) -> Option<PreparedVisit<S>> {
+        let (then, point, export) =
+            (self.on_disk.as_mut()?.backup.take()?, self.applied_point()?, self.exporter()?);
+        Some(Box::new(move |machine| then(point, export(machine), machine.digest())))
+    }
+
     /// Returns the function that exports the database on any thread, or `None` for a state in memory.
     pub(in crate::replica) fn exporter(
         &self,
@@ -323,6 +345,7 @@ impl<S: StateMachine> Replica<S> {
         (self.on_disk.is_some() && self.done.has_regained_state && self.gathers_until().is_none())
             && (self.applicable().next().is_some()
                 || self.pending.has_answerable(self.machine.applied.index)
+                || self.on_disk.as_ref().is_some_and(|it| it.backup.is_some())
                 || self.ending(true, 0) != Ending::Nothing)
     }
 
