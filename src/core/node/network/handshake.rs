@@ -112,7 +112,7 @@ pub(in crate::node) fn check_peer(known: &Known, facts: &Facts, applies: bool) -
             if known.commit > 0 { of_members(Severity::Replaced(known.commit)) } else { Severity::Identity },
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
-                 restore its directory, or remove node {id} and add it again with its new disk: {}",
+                 restore its directory (the original, never an older copy), or remove node {id} and add it again with its new disk: {}",
                 facts.disk,
                 advice.replace_and_start(id)
             ),

@@ -34,7 +34,7 @@ impl Advice {
     pub(in crate::node) fn adding(self, id: NodeId) -> String {
         self.choose(
             format!("quorate member add {id}=PEER/CLIENT"),
-            format!("Handle::add_learner({id}, ADDRESS)"),
+            format!("Handle::add_learner({id}, ADDRESS), then promote({id})"),
         )
     }
 
