@@ -53,6 +53,15 @@ step_limits() {
   return "$failed"
 }
 
+# Builds the SQL server of the last release into QUORATE_OLD_SERVER, unless it is there.
+build_old_sql_server() (
+  [ ! -x "$QUORATE_OLD_SERVER" ] || exit 0
+  tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT && git archive 00fbc18 | tar -x -C "$tree" &&
+    cd "$tree/examples/databases" &&
+    CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --target-dir target &&
+    install -D target/debug/sqlite-server "$QUORATE_OLD_SERVER"
+)
+
 # By default, one lightly optimized build serves the tests and the processes. The database is larger than their memory.
 processes_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
@@ -65,8 +74,9 @@ processes_databases() {
     cargo build "${example[@]}" --release || return
     profile=release
   fi
-  sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" \
-    examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server"
+  local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/00fbc18/sqlite-server"
+  build_old_sql_server && sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" \
+    examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server" kills large backup upgrade
 }
 
 step_large() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests real processes of sqlite-server. Usage: test_processes.py PATH_OF_SQLITE_SERVER [kills] [large] [backup]
+"""Tests real processes of sqlite-server. Usage: test_processes.py PATH_OF_SQLITE_SERVER [kills] [large] [backup] [upgrade]
 
 kills   Sends SIGKILL to a node 200 times while clients write, every fourth time within the installation of a snapshot.
         Then all databases must be equal, each insert must be there once, and each repeated request has had its first
@@ -8,6 +8,8 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
         copied while no follower lags, and that an empty node joins while a client writes. Needs strace, and the right
         to make cgroups.
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
+upgrade Replaces the released server in QUORATE_OLD_SERVER node by node while clients write. Each build imports the
+        other's database.
 
 QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
@@ -79,12 +81,12 @@ class Cluster(contextlib.ExitStack):
             print(f"node {i}:", *self.log(i).splitlines()[-12:], sep="\n  ")
         return super().__exit__(*error)
 
-    def start(self, i, wrapper=()):
+    def start(self, i, wrapper=(), server=SERVER):
         if self.groups:
             wrapper = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self.groups[i], *wrapper]
         addresses = [f"127.0.0.1:{ports[i]}" for ports in (self.http, self.peer)]
         with open(self.root / f"{i}.log", "a") as log:
-            command = [*wrapper, SERVER, str(i), self.root / str(i), *addresses, self.founders, *self.options]
+            command = [*wrapper, server, str(i), self.root / str(i), *addresses, self.founders, *self.options]
             self.processes[i] = subprocess.Popen(command, stderr=log, start_new_session=True)
 
     def kill(self, i, how=signal.SIGKILL):
@@ -181,9 +183,9 @@ def writing(writers):
             each.result()
 
 
-def found(cluster):
+def found(cluster, server=SERVER):
     for i in (1, 2, 3):
-        cluster.start(i)
+        cluster.start(i, server=server)
     cluster.insist("/execute", {"sql": "CREATE TABLE IF NOT EXISTS t (name, padding, note)"})
     return cluster
 
@@ -313,6 +315,32 @@ def backup():
         print("backup: the only survivor has founded a cluster with all rows")
 
 
+def upgrade():
+    old = os.environ["QUORATE_OLD_SERVER"]
+    with Cluster(log_bytes=64 << 10) as cluster:
+        found(cluster, old)
+        witness, writers = Writer(cluster), [Writer(cluster) for _ in range(4)]
+        request = witness.write()
+
+        def restart_behind_the_log(i, server):
+            assert cluster.kill(i), f"node {i} has ended"
+            goal, seen = sum(len(it.replies) for it in writers) + 500, len(cluster.log(i))
+            wait("writes", lambda: sum(len(it.replies) for it in writers) > goal)
+            cluster.start(i, server=server)
+            cluster.insist("/query", {"sql": "SELECT 1"}, node=i)
+            return "has imported" in cluster.log(i)[seen:]
+
+        with writing(writers):
+            for step in (1, SERVER), (1, old), (1, SERVER), (2, SERVER), (3, old), (3, SERVER):
+                assert any(restart_behind_the_log(*step) for _ in range(5)), f"no import in {step}"
+            cluster.insist("/upgrade")
+            assert cluster.insist("/execute", {"sql": "SELECT date('now') > '2020'"}) == [[1]]
+        assert cluster.insist(*request[:2]) == request[2]
+        rows = cluster.stop_and_compare()
+        assert rows == {row: name for it in (witness, *writers) for row, name in it.replies.items()}
+        print(f"upgrade: all nodes have the {len(rows)} acknowledged rows")
+
+
 if __name__ == "__main__":
     for test in sys.argv[2:] or ["kills", "large", "backup"]:
-        {"kills": kills, "large": large, "backup": backup}[test]()
+        {"kills": kills, "large": large, "backup": backup, "upgrade": upgrade}[test]()
