@@ -26,7 +26,7 @@
 //!
 //! Exit codes: 0 done; 1 the key does not exist; 2 a flag, an address or the data directory is invalid; 3 a
 //! disk failed, or a request was not done; 4 the cluster refuses this node, or it is unknown whether a request
-//! was done; 5 an internal error; 6 this build is too old for the cluster.
+//! was done; 5 an internal error; 6 the data needs a newer build.
 
 mod arguments;
 mod call;

@@ -13,7 +13,7 @@ use quorate::node::{Event, RequestId};
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
-use super::threads::mailbox::{Answer, Message, Taken};
+use super::threads::mailbox::{Answer, Mailbox, Message, Taken};
 use crate::acl_file::AclFile;
 use crate::flags::Usage;
 use crate::os::process;
@@ -24,6 +24,29 @@ const OK: &[u8] = b"+OK\r\n";
 
 fn refused(error: io::Error) -> String {
     format!("ERR the server's system refused a thread or random numbers: {error}")
+}
+
+/// A `SNAPSHOT OPEN` that waits for a database's thread. The client gets an error if the node drops this value.
+struct AwaitedBackup {
+    request: RequestId,
+    mailbox: Option<Mailbox>,
+}
+
+impl AwaitedBackup {
+    fn post(mut self, taken: Taken) {
+        if let Some(mailbox) = self.mailbox.take() {
+            mailbox.post(Message::Backup(self.request, Box::new(taken)));
+        }
+    }
+}
+
+impl Drop for AwaitedBackup {
+    fn drop(&mut self) {
+        if let Some(mailbox) = &self.mailbox {
+            let refusal = "TRYAGAIN this node has no data yet, or is opening another backup";
+            mailbox.post(Message::Reply(self.request, Err(refusal.into())));
+        }
+    }
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
@@ -142,13 +165,10 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     fn take_backup(&mut self, request: RequestId) -> Result<Option<Vec<u8>>, String> {
         self.check_no_backup(request.connection)?;
         if self.node.has_database() {
-            let mailbox = self.mailbox.clone();
-            let post = move |backup, last, digest| {
-                mailbox.post(Message::Backup(request, Box::new((backup, last, digest))))
-            };
+            let awaited = AwaitedBackup { request, mailbox: Some(self.mailbox.clone()) };
+            self.node.backup_in_job(|backup, last, digest| awaited.post((backup, last, digest)));
             self.events.push(Event::Wake);
-            let refusal = "TRYAGAIN this node has no data yet, or is opening another backup";
-            return if self.node.backup_in_job(post) { Ok(None) } else { Err(refusal.into()) };
+            return Ok(None);
         }
         let (backup, replica) =
             self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;

@@ -495,20 +495,17 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Like [`backup`](Self::backup) for a state on disk, whose export may be slow. A job of a later step calls `then` with
-    /// the backup, its last entry and its digest, so step the node. Returns `false`, without a call, if the node has no
-    /// such state to export yet, or if another backup waits for its job.
-    pub fn backup_in_job(
-        &mut self,
-        then: impl FnOnce(Backup, crate::raft::LogId, u128) + Send + 'static,
-    ) -> bool {
+    /// the backup, its last entry and its digest, so step the node.
+    ///
+    /// `then` is dropped without a call if the node has no such state yet, if another backup waits for its job, or if the
+    /// node stops or repairs itself first.
+    pub fn backup_in_job(&mut self, then: impl FnOnce(Backup, crate::raft::LogId, u128) + Send + 'static) {
         let (cluster, guard) = (self.identity.and_then(|it| it.cluster), self.backup_guard());
-        let (Some(member), Some(cluster), None) = (&mut self.member, cluster, &self.verdict) else {
-            return false;
-        };
+        let (Some(member), Some(cluster), None) = (&mut self.member, cluster, &self.verdict) else { return };
         self.timers.is_replica_due = true;
         member.replica.export_in_job(alloc::boxed::Box::new(move |point, export, digest| {
             then(Backup::new(cluster, &point, Guarded::new(export, guard)), point.last, digest);
-        }))
+        }));
     }
 
     /// Returns whether any request is still in progress, including blocked requests.

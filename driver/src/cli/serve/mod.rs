@@ -50,7 +50,7 @@ variables, and variables more than the file. SIGHUP reloads the settings from --
 Certificates, keys and the aclfile are also reloaded when their files change.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is invalid; 3 the disk
-failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
+failed; 4 the cluster refuses this node; 5 an internal error; 6 the data needs a newer build.
 ";
 
 /// The parsed and validated settings of `quorate serve`.

@@ -141,6 +141,9 @@ impl Options {
     }
 
     /// Sets whether a node that has lost data asks to be replaced. See [`Node::repair_itself`].
+    ///
+    /// A node whose state is [on disk](Node::open) also does this if its database is lost or too old. Once a majority
+    /// has taken the node back, an import overwrites the database. The database of another node or cluster halts it.
     pub const fn self_repair(self, repairs_itself: bool) -> Self {
         Self { repairs_itself, ..self }
     }

@@ -128,10 +128,10 @@ impl<S: StateMachine> Node<S> {
     /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
     /// The ids of log batches start at 1 again after a repair.
     ///
-    /// A node whose state is [on disk](Self::open) also does this if its database is lost or too old. Once a majority
-    /// has taken the node back, an import overwrites the database. The database of another node or cluster halts it.
+    /// A node whose state is [on disk](Self::open) ignores this call, because a repair would overwrite its database.
+    /// [`Options::self_repair`](super::Options::self_repair) allows that.
     pub fn repair_itself(&mut self) {
-        self.options.repairs_itself = true;
+        self.options.repairs_itself |= !self.has_database();
     }
 
     /// Makes this node wait to be added or repaired if its directory is empty, even if it is one of

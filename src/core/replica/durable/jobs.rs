@@ -249,12 +249,13 @@ impl<S: StateMachine> Replica<S> {
         Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
     }
 
-    /// Lets the next batch export the database, and call `then`. Returns `false` if there is nothing to export, or if
-    /// another export is waiting.
-    pub(crate) fn export_in_job(&mut self, then: TakeExport) -> bool {
-        let has_data = self.phase == Phase::Running && self.applied_point().is_some();
-        let free = self.on_disk.as_mut().filter(|it| has_data && it.backup.is_none());
-        free.map(|it| (it.backup, it.gathers_until) = (Some(then), 0)).is_some()
+    /// Lets the next batch export the database, and call `then`. Does nothing if another export is waiting.
+    pub(crate) fn export_in_job(&mut self, then: TakeExport) {
+        if let Some(on_disk) =
+            self.on_disk.as_mut().filter(|it| self.phase == Phase::Running && it.backup.is_none())
+        {
+            (on_disk.backup, on_disk.gathers_until) = (Some(then), 0);
+        }
     }
 
     fn take_backup(&mut self) -> Option<PreparedVisit<S>> {
