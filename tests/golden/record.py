@@ -55,6 +55,8 @@ WATCH gone; SET gone 1; DEL gone; MULTI; INCR n; EXEC; CONFIG SET proto-max-bulk
 MULTI; INCR n; SETRANGE long 2000000 x; EXEC; SETRANGE long 14000# x; SETBIT long ### 1; DEL long"""
 LEVEL_3 = """INCR e?; EXPIRE e? 9#; SET e? #; PEXPIRE e? 9#000 GT; HSET eh f #; EXPIRE eh 9# NX; EXPIRE none 9; GET e?
 RPUSH el #; EXPIRE el 9#; EXPIRE e? 0"""
+LEVEL_4 = """CONFIG SET proto-max-bulk-len 8mb command-max-growth 1mb; SETRANGE far 200000# x; SETBIT far 2000000# 1
+BITFIELD far SET u8 2000000# #; SETRANGE far 90000# x; SETRANGE far 180000# x; DEL far"""
 LIBRARY = "#!lua name=gold\nredis.register_function('push', function(k, a) return redis.call('rpush', k[1], a[1]) end)"
 
 
@@ -288,6 +290,8 @@ def record(quorate: str, name: str, into: Path) -> None:
         write_level_1(Connection(clients[kept - 1]), random.Random(name))
         Connection(clients[kept - 1]).send(*drawn("\n".join([LEVEL_2] * 3), random.Random(name)))
         Connection(clients[kept - 1]).send(*drawn("\n".join([LEVEL_3] * 3), random.Random(name)))
+        for words in drawn(LEVEL_4, random.Random(name)):
+            Connection(clients[kept - 1]).send(words)
         # The random settings may end at the true time, but the test wants a cluster whose two clocks differ.
         put(-7200)
         time.sleep(3)

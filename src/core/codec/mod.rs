@@ -25,3 +25,6 @@ mod wire;
 // The paths under which these modules were released.
 #[doc(hidden)]
 pub use crate::{input, redis::resp};
+
+#[cfg(test)]
+mod golden_tests;

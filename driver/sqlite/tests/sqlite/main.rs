@@ -2,6 +2,7 @@
 
 mod commands;
 mod copies;
+mod golden;
 mod random;
 
 use quorate_core::Context;

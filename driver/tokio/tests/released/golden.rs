@@ -14,7 +14,7 @@ use crate::file_database::FileDatabase;
 use crate::ledger::{Command, Ledger, Reply};
 
 /// The releases whose folder in `tests/golden` has the files of this module.
-const RELEASES: [&str; 1] = ["0.1.7"];
+const RELEASES: [&str; 2] = ["0.1.7", "0.1.8"];
 
 /// One of the two ways to replicate a `Ledger`.
 pub trait Machine: TypedMachine<Command = Command, Query = (), Reply = Reply> {
