@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests real processes of sqlite-server. Usage: test_processes.py PATH_OF_SQLITE_SERVER [kills] [large] [backup] [upgrade]
+"""Tests real processes of sqlite-server. Usage: test_processes.py PATH_OF_SQLITE_SERVER [TEST …]
 
 kills   Sends SIGKILL to a node 200 times while clients write, every fourth time within the installation of a snapshot.
         Then all databases must be equal, each insert must be there once, and each repeated request has had its first
@@ -324,15 +324,15 @@ def upgrade():
 
         def restart_behind_the_log(i, server):
             assert cluster.kill(i), f"node {i} has ended"
-            goal, seen = sum(len(it.replies) for it in writers) + 500, len(cluster.log(i))
+            # The leader may keep eight times `log_bytes` for a follower, which is about 800 writes.
+            goal, seen = sum(len(it.replies) for it in writers) + 1_500, len(cluster.log(i))
             wait("writes", lambda: sum(len(it.replies) for it in writers) > goal)
             cluster.start(i, server=server)
-            cluster.insist("/query", {"sql": "SELECT 1"}, node=i)
-            return "has imported" in cluster.log(i)[seen:]
+            wait(f"an import at node {i}", lambda: "has imported" in cluster.log(i)[seen:], 30)
 
         with writing(writers):
             for step in (1, SERVER), (1, old), (1, SERVER), (2, SERVER), (3, old), (3, SERVER):
-                assert any(restart_behind_the_log(*step) for _ in range(5)), f"no import in {step}"
+                restart_behind_the_log(*step)
             cluster.insist("/upgrade")
             assert cluster.insist("/execute", {"sql": "SELECT date('now') > '2020'"}) == [[1]]
         assert cluster.insist(*request[:2]) == request[2]
