@@ -1,8 +1,10 @@
 // Preloaded into a node: its syncs wait while the file $STALL_SYNC exists, and its reads while $STALL_READ does.
 // While $SLOW_SYNC exists, a sync takes 130 ms.
 #define _GNU_SOURCE
+#include <linux/magic.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
+#include <sys/vfs.h>
 #include <unistd.h>
 
 static void stall(const char *variable) {
@@ -17,6 +19,8 @@ int fdatasync(int file) {
 }
 
 ssize_t pread64(int file, void *to, size_t count, off64_t offset) {
-    stall("STALL_READ");
+    // A node reads the size of its memory from /proc, which no stalled disk would delay.
+    struct statfs place;
+    if (fstatfs(file, &place) != 0 || place.f_type != PROC_SUPER_MAGIC) stall("STALL_READ");
     return syscall(SYS_pread64, file, to, count, offset);
 }
