@@ -499,6 +499,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// `then` is dropped without a call if the node has no such state yet, if another backup waits for its job, or if the
     /// node stops or repairs itself first.
+    #[doc(hidden)]
     pub fn backup_in_job(&mut self, then: impl FnOnce(Backup, crate::raft::LogId, u128) + Send + 'static) {
         let (cluster, guard) = (self.identity.and_then(|it| it.cluster), self.backup_guard());
         let (Some(member), Some(cluster), None) = (&mut self.member, cluster, &self.verdict) else { return };

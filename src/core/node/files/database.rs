@@ -72,6 +72,7 @@ impl<S: StateMachine + Durable> Node<S> {
 impl<S: StateMachine> Node<S> {
     /// Returns whether the node's state is on disk.
     #[inline]
+    #[doc(hidden)]
     pub fn has_database(&self) -> bool {
         self.disk.copies.is_some()
     }
