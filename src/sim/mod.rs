@@ -50,7 +50,6 @@
 //! | `fuzz` | the fuzz targets |
 //! | `lab` | the tests of the MIT distributed systems lab |
 //! | `lifetimes` | tests of key expiry with wrong clocks |
-//! | `embedded` | tests of embedded nodes, with bytes on their links and a state whose code takes time |
 //! | `on_disk` | tests of a state on disk, whose database and log lose writes independently |
 //! | `planted` | deliberate bugs that the checkers must find (feature `planted-bugs`) |
 //! | `server` | runs of the whole server, driven over RESP |
@@ -64,8 +63,6 @@ pub mod cluster;
 pub mod comeback;
 pub mod conformance;
 pub mod disk;
-#[cfg(test)]
-mod embedded;
 pub mod exhaustive;
 pub mod faults;
 pub mod fuzz;

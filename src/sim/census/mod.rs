@@ -21,8 +21,10 @@ pub const ENOUGH: u64 = 20;
 /// The names of the events that a [`Tally`](super::Tally) counts. A name that begins with "row N" refers to
 /// that row of [the table of storage faults](crate::storage#disk-faults).
 pub mod met {
+    use quorate_core::faulty_disk::refusals;
+
     macro_rules! names {
-        ($($name:ident = $words:literal,)+) => {
+        ($($name:ident = $words:expr,)+) => {
             $(#[allow(missing_docs, reason = "the words say it")] pub const $name: &str = $words;)+
             /// All event names that this module defines.
             pub const ALL: &[&str] = &[$($name),+];
@@ -31,7 +33,7 @@ pub mod met {
 
     names! {
         TORN_TAIL = "row 1: torn tail cut and kept aside",
-        LOST_RECORD = "row 2: bad record refused, with its place",
+        LOST_RECORD = refusals::LOST_RECORD,
         QUIET_TAIL = "row 3: started with a log that is proven to its end",
         FAILED_SYNC = "row 4: halted by a failed sync or write",
         CACHE_ONLY = "row 5: started over bytes that only the cache had",
@@ -40,18 +42,18 @@ pub mod met {
         NO_ROOM_TO_START = "row 7: halted at the start for want of room",
         FAILED_READ = "row 8: halted by a failed read",
         RECYCLED = "row 9: segment recycled",
-        WILD_LENGTH = "row 10: wild length refused",
-        ASTRAY = "row 11: stale or misdirected write refused",
+        WILD_LENGTH = refusals::WILD_LENGTH,
+        ASTRAY = refusals::ASTRAY,
         LOST_NAMES = "row 12: names lost by a power failure",
         UNNAMED_SNAPSHOT = "row 13: started with a snapshot that the log did not name",
-        BAD_SNAPSHOT = "row 14: corrupt or short snapshot refused",
+        BAD_SNAPSHOT = refusals::BAD_SNAPSHOT,
         FROM_SNAPSHOT = "row 15: state and sessions loaded from a snapshot",
         ONE_VOTE_COPY = "row 16: started with one copy of the vote",
-        NO_VOTE = "row 16: lost vote refused",
+        NO_VOTE = refusals::NO_VOTE,
         WRONG_DIRECTORY = "row 18: another node's directory refused",
-        NO_IDENTITY = "row 18: lost identity refused",
-        WIPED = "row 19: wiped disk fenced",
-        ROLLED_BACK = "row 19: rolled-back disk fenced",
+        NO_IDENTITY = refusals::NO_IDENTITY,
+        WIPED = refusals::WIPED,
+        ROLLED_BACK = refusals::ROLLED_BACK,
         SET_BACK_HARMLESS = "row 19: disk that was rolled back had promised nothing more",
         UNNOTICED = "row 19: disk that was rolled back and that nobody could notice",
         REPLACED = "row 19: refused node replaced",
@@ -72,7 +74,7 @@ pub mod met {
         SINGLE_COMMIT = "row 20: single node committed after its own sync",
         SINGLE_START = "row 20: single node started again",
         DIGESTS = "row 21: states of two nodes compared at one index",
-        VERSION = "row 22: unknown version refused",
+        VERSION = refusals::VERSION,
         LEADER = "raft: leader elected",
         DEPOSED = "raft: leader stepped down",
         TRUNCATED = "raft: entries of another leader cut off",

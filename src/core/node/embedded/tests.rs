@@ -1,4 +1,4 @@
-//! Tests of the bounds on links, and of calls within a node of the test cluster. `src/sim/embedded` has the rest.
+//! Tests of the bounds on links, and of calls within a node of the test cluster. `tests/simulation` has the rest.
 
 use super::*;
 use crate::codec::frame::Frame;

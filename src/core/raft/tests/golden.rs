@@ -43,7 +43,7 @@ struct Script {
 
 /// The folder of the scripts. The path holds from both packages that compile this file: `src/core` and
 /// `tests/core`.
-const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/core/raft/testdata");
+const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/testdata");
 
 /// Runs the script `testdata/<name>.txt`, and asserts that its output equals the output recorded in that file.
 fn check(name: &str) {

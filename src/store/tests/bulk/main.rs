@@ -1,10 +1,11 @@
-//! The store's random and bulk tests. They link the optimized library, because they would take minutes
-//! among the unit tests, which are not optimized.
+//! The store's random and bulk tests. They would take minutes without optimization, so only `cargo test-rest`
+//! runs them.
 //!
 //! * `hashes`, `lists`, `sets`, `sorted_sets`, `streams`: random commands, compared with a model.
 //! * `floats`: random numbers, compared with another implementation.
 //! * `command_limits`: commands just within and beyond the configurable limits.
 //! * `large`: other tests with very many commands or very long values.
+//! * `checksum`: the core's unit test with the feature `simd`, which the core's own tests leave off.
 
 extern crate alloc;
 
@@ -16,6 +17,8 @@ mod encoding {
     pub(crate) mod float;
 }
 
+#[path = "../../../core/checksum.rs"]
+mod checksum;
 mod command_limits;
 mod floats;
 mod hashes;

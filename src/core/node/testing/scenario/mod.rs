@@ -11,7 +11,7 @@
 //! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
 //! | `host.rs` | catches panics |
 //!
-//! The tests are in `tests/scenarios` of the crate `quorate`.
+//! The tests are in `tests/scenarios`.
 
 mod build;
 mod chooser;

@@ -1,6 +1,10 @@
 //! Injects faults into a simulated disk. Stored data is damaged only at positions where the node is able to
 //! detect the damage, so that a test can require the node to report it.
 
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
 use super::{Disk, DiskFault, Expectation, OpKind, Wound};
 use crate::node::Fault;
 use crate::rng::Rng;
@@ -43,12 +47,14 @@ impl Disk {
     }
 
     /// Makes every read of `file` fail, as on a bad sector. Neither a new name nor new contents cure the file.
-    pub(in crate::sim) fn make_unreadable(&mut self, file: FileName) {
+    #[doc(hidden)]
+    pub fn make_unreadable(&mut self, file: FileName) {
         self.unreadable.extend(self.names.find(file));
     }
 
     /// Returns whether `file` has been [made unreadable](Self::make_unreadable), under this or another name.
-    pub(in crate::sim) fn is_unreadable(&self, file: FileName) -> bool {
+    #[doc(hidden)]
+    pub fn is_unreadable(&self, file: FileName) -> bool {
         !self.unreadable.is_empty() && self.names.find(file).is_some_and(|it| self.unreadable.contains(&it))
     }
 

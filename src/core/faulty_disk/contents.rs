@@ -1,7 +1,8 @@
 //! Models the contents of one file in two versions: what a reader sees through the page cache, and what is
 //! durable on the storage medium.
 
-use std::borrow::Cow;
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 

@@ -5,9 +5,9 @@ use super::super::cases::check;
 use super::super::world::{Machine, World};
 use super::super::{MS, SECOND};
 use super::{change, hosts_of};
-use crate::clerk::{Call, CallError};
-use crate::raft::{ChangeRefused, ConfigurationError, MemberChange, NodeId};
-use crate::replica::{Outcome, Refused, Request};
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::raft::{ChangeRefused, ConfigurationError, MemberChange, NodeId};
+use quorate_core::replica::{Outcome, Refused, Request};
 
 /// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
 fn grown(count: usize) -> World {

@@ -23,7 +23,7 @@ mod world;
 
 use self::calls::Op;
 use self::world::World;
-use crate::time::Micros;
+use quorate_core::time::Micros;
 
 const MS: Micros = 1_000;
 const SECOND: Micros = 1_000 * MS;
@@ -39,7 +39,9 @@ fn strike(world: &mut World) {
             .into_iter()
             .for_each(|it| world.hosts[it].disk_free_at = until.max(world.hosts[it].disk_free_at)),
         4 => world.garble(node),
-        5 => world.machine(node).into_iter().for_each(|it| it.report(crate::node::Event::TakeSnapshot)),
+        5 => {
+            world.machine(node).into_iter().for_each(|it| it.report(quorate_core::node::Event::TakeSnapshot))
+        }
         _ => (0..world.hosts.len()).for_each(|it| world.start(it)),
     }
 }

@@ -4,6 +4,8 @@
 //! The page cache hides such a fault, so the write first succeeds normally and the damage is only recorded. The
 //! next power failure applies the damage.
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 
 use super::contents::Astray;

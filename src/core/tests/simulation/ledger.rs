@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 
-use crate::replica::{Context, Supervisor};
-use crate::time::Micros;
-use crate::typed::Model;
+use quorate_core::replica::{Context, Supervisor};
+use quorate_core::time::Micros;
+use quorate_core::typed::Model;
 
 std::thread_local! {
     /// The time that the user's code has taken at all nodes together.

@@ -8,11 +8,11 @@ use std::time::Duration;
 use super::SECOND;
 use super::ledger::{Command, Query, spend};
 use super::world::{Machine, World};
-use crate::clerk::{Call, CallError};
-use crate::node::embedded::Freshness;
-use crate::replica::{Outcome, Refused};
-use crate::time::Micros;
-use crate::typed::{decode_reply, encode_checked};
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::node::embedded::Freshness;
+use quorate_core::replica::{Outcome, Refused};
+use quorate_core::time::Micros;
+use quorate_core::typed::{decode_reply, encode_checked};
 
 /// A call, with the time that its code takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

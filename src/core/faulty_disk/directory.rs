@@ -1,7 +1,8 @@
 //! Models the file names of a directory in two versions: what a reader sees, and what is durable on the storage
 //! medium.
 
-use std::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
 use crate::rng::Rng;
 use crate::storage::FileName;

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 
 use super::world::{Host, Machine, World};
 use super::{MS, SECOND, call, strike};
-use crate::clerk::{Call, CallError};
-use crate::node::Fault;
-use crate::node::embedded::Config;
-use crate::raft::{Change, Configuration, MemberChange, NodeId};
-use crate::replica::{Outcome, Request};
-use crate::storage::FileName;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::node::Fault;
+use quorate_core::node::embedded::Config;
+use quorate_core::raft::{Change, Configuration, MemberChange, NodeId};
+use quorate_core::replica::{Outcome, Request};
+use quorate_core::storage::FileName;
 
 /// The settings of a host. Addresses are numbers of hosts here.
 #[derive(Clone)]

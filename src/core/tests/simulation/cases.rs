@@ -6,9 +6,9 @@ use super::calls::{Op, Record};
 use super::ledger::CLONE_COST;
 use super::world::World;
 use super::{MS, SECOND};
-use crate::clerk::CallError;
-use crate::node::Event;
-use crate::time::Micros;
+use quorate_core::clerk::CallError;
+use quorate_core::node::Event;
+use quorate_core::time::Micros;
 
 pub(super) fn check(bugs: &[&str], test: fn()) {
     test();

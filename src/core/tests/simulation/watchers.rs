@@ -9,10 +9,10 @@ use super::cases::{check, is_done, ready};
 use super::ledger::{Command, Query};
 use super::world::{Host, World};
 use super::{MS, SECOND};
-use crate::clerk::{Call, CallError};
-use crate::node::embedded::{Cursor, Feed, Freshness};
-use crate::replica::{Journaled, Outcome, Refused, Request};
-use crate::typed::{decode, encode_checked};
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::node::embedded::{Cursor, Feed, Freshness};
+use quorate_core::replica::{Journaled, Outcome, Refused, Request};
+use quorate_core::typed::{decode, encode_checked};
 
 type Writes = BTreeMap<usize, usize>;
 

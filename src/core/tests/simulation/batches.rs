@@ -88,7 +88,7 @@ fn new_leader_still_has_the_entries_that_a_lagging_follower_needs() {
         world.crash(lagging);
         (0..6_000).for_each(|_| _ = world.call(leader, Op::Write(0)));
         world.finish_calls();
-        world.machine(next).unwrap().report(crate::node::Event::TakeSnapshot);
+        world.machine(next).unwrap().report(quorate_core::node::Event::TakeSnapshot);
         world.run_for(SECOND);
         world.crash(leader);
         world.start(lagging);
