@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960, 00fbc18.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, deprecated, elided_lifetimes_in_paths, explicit_outlives_requirements, clippy::all)]
@@ -24,11 +24,54 @@ mod through_quorate_store {
     use quorate_store::*;
 }
 
+mod in_node_testing {
+    use super::*;
+    use node::testing::{Failure, Scenario};
+    members! { Failure: check(&Self) -> &str, seed(&Self) -> Option<u64>, script(&Self) -> String }
+    members! {
+        [D: typed::Database, P: 'static, I1: Fn() -> P + 'static, I2: Fn(&P) -> D + 'static] for (P, I1, I2),
+        Scenario<typed::OnDisk<D>>: on_disk::<P>(I1, I2) -> Self
+    }
+    members! { [S: typed::TypedMachine + std::fmt::Debug] Scenario<S>: new() -> Self }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, I1: IntoIterator<Item = S::Command>] for (I1,),
+        Scenario<S>: commands(Self, I1) -> Self, setup(Self, I1) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, I1: Fn(&mut rng::Rng, &S) -> S::Command + 'static] for
+        (I1,), Scenario<S>: generate(Self, I1) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug + typed::TypedMachine<Command: for<'a>
+        arbitrary::Arbitrary<'a>>] Scenario<S>: arbitrary(Self) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, I1: IntoIterator<Item = S::Query>] for (I1,), Scenario<S>:
+        queries(Self, I1) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, I1: Fn(&S, replica::Context) + 'static] for (I1,),
+        Scenario<S>: invariant(Self, I1) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, I1: Fn(&S, &node::testing::History<S::Command, S::Query,
+        S::Reply>) + 'static] for (I1,), Scenario<S>: at_end(Self, I1) -> Self
+    }
+    members! {
+        [S: typed::TypedMachine + std::fmt::Debug, Old] for (Old,), Scenario<S>: upgrading_from::<Old>(Self,
+        Scenario<Old>) -> Self
+    }
+    members! {
+        [S] Scenario<S>: seeds(Self, std::ops::Range<u64>) -> Self, run(&Self), find(&Self) ->
+        Option<Failure>, fuzz(&Self, &[u8]), replay(&Self, &str)
+    }
+}
+
 mod in_quorate {
     use super::*;
     use quorate::{
-        app, budget, bytes, clerk, client, codec, command, gateway, kv, node, pubsub, raft, replica, rng,
-        script, shard, storage, time, typed,
+        app, budget, bytes, clerk, client, codec, command, contract, gateway, kv, node, pubsub, raft, redis,
+        replica, rng, script, shard, storage, time, typed,
     };
 }
 

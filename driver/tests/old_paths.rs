@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960, 00fbc18.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, deprecated, elided_lifetimes_in_paths, explicit_outlives_requirements, clippy::all)]
@@ -21,7 +21,10 @@ mod in_quorate_driver {
     variants! { AuthClients: Yes, Optional, No; _ }
     variants! { CallError: NotDone(f0), Refused(f0), NotKnown; _ }
     fields! { Facts: node, process }
-    members! { [A: AsRef<[u8]>] for (A,), Handle: call::<A>(&Self, &[A]) -> Pending<codec::resp::Value> }
+    members! {
+        [A: AsRef<[u8]>] for (A,), Handle: call::<A>(&Self, &[A]) -> Pending<codec::resp::Value>,
+        call::<A>(&Self, &[A]) -> Pending<redis::resp::Value>
+    }
     members! {
         Handle: request(&Self, replica::Request) -> Pending<replica::Outcome>, status(&Self) ->
         Pending<Facts>, next_role(&Self, Option<raft::RoleChange>) -> Pending<raft::RoleChange>
@@ -58,7 +61,7 @@ mod in_quorate_driver {
         slowlog_max_len, log_level, log_format, history, history_bytes, io_uring, direct_io,
         maxmemory_clients, unixsocket, unixsocketperm, sentinel_names, script_timeout, memory_limit,
         shard_user, shard_password_file, shard_tls_ca_file, listen_sentinel, announce_sentinel, options,
-        max_tracked_keys, drain, scrub_interval, self_repair
+        max_tracked_keys, drain, scrub_interval, self_repair, may_found
     }
     literal! { TlsFiles: { certificate, key, ca } }
     variants! { TlsMode: Accept, Require; _ }
@@ -73,11 +76,12 @@ mod in_quorate_driver_blocking_client {
         BlockingConnection: connect(&str, std::time::Instant) -> std::io::Result<Self>, send(&mut Self, &[u8],
         std::time::Instant) -> std::io::Result<()>, reply(&mut Self, std::time::Instant) ->
         std::io::Result<codec::resp::Value>, connect_with(&Connector, &str, std::time::Instant) ->
-        std::io::Result<Self>
+        std::io::Result<Self>, reply(&mut Self, std::time::Instant) -> std::io::Result<redis::resp::Value>
     }
     members! {
         [A: AsRef<[u8]>] for (A,), BlockingConnection: ask::<A>(&mut Self, &[A], std::time::Instant) ->
-        std::io::Result<codec::resp::Value>
+        std::io::Result<codec::resp::Value>, ask::<A>(&mut Self, &[A], std::time::Instant) ->
+        std::io::Result<redis::resp::Value>
     }
     members! {
         Client: new(Vec<String>, std::time::Duration) -> std::io::Result<Self>, finish(Self),
@@ -85,7 +89,9 @@ mod in_quorate_driver_blocking_client {
     }
     members! {
         [A: AsRef<[u8]>] for (A,), Client: read::<A>(&mut Self, &[A]) -> Result<codec::resp::Value,
-        client::ClerkError>, write::<A>(&mut Self, &[A]) -> Result<codec::resp::Value, client::ClerkError>
+        client::ClerkError>, write::<A>(&mut Self, &[A]) -> Result<codec::resp::Value, client::ClerkError>,
+        read::<A>(&mut Self, &[A]) -> Result<redis::resp::Value, redis::client::ClerkError>, write::<A>(&mut
+        Self, &[A]) -> Result<redis::resp::Value, redis::client::ClerkError>
     }
     members! { Connector: tls(&quorate_driver::TlsFiles, Option<&str>) -> std::io::Result<Self> }
     members! { [I1: AsRef<[u8]>] for (I1,), Connector: with_login(Self, &str, I1) -> Self }

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960, 00fbc18.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 
@@ -11,7 +11,8 @@ mod in_budget {
     fields! { Allowance: maxmemory, limit, pressure }
     members! {
         Allowance: needed(&Self) -> u64, fitting_maxmemory(&Self) -> Option<u64>, clients(&Self) -> u64,
-        request(&Self) -> usize, measure(&mut Self, u64, u64)
+        request(&Self) -> usize, measure(&mut Self, u64, u64), free(&Self) -> Option<u64>, is_exhausted(&Self)
+        -> bool, has_outgrown(&Self, &Self) -> bool
     }
     functions! { : CLIENTS -> usize }
     variants! { Pressure: Low, High, Critical }
@@ -19,29 +20,30 @@ mod in_budget {
 
 mod in_clerk {
     use super::*;
-    use clerk::{Action, AttemptId, Call, CallError, Clerk, Config, Event};
+    use clerk::{Action, AttemptId, Call, CallError, Clerk, Config, Event, Room};
     variants! { [T] Action<T>: Send { to, attempt, timeout, request }, Done { tag, result }, WakeAt(f0); _ }
-    variants! { Call: Write(f0), Read(f0), Other(f0); _ }
+    variants! { Call: Write(f0), Read(f0), Other(f0), WriteUntilKnown(f0); _ }
     variants! {
         CallError: Refused(f0), TimedOut, Encoding(f0), NotUpgraded { needed, cluster }, Session(f0),
-        Undetermined, UnreadableReply(f0); _
+        Undetermined, UnreadableReply(f0), Panicked(f0), NotSaved(f0); _
     }
     members! { CallError: may_have_run(&Self) -> bool }
     members! {
         [T] Clerk<T>: new(Config) -> Self, pending(&Self) -> usize, step(&mut Self, time::Micros, Event<T>) ->
-        Vec<Action<T>>
+        Vec<Action<T>>, room(&Self) -> Room
     }
     members! { [T, I1: IntoIterator<Item = raft::NodeId>] for (I1,), Clerk<T>: set_nodes(&mut Self, I1) }
     members! {
         [T, I1: IntoIterator<Item = Event<T>>] for (I1,), Clerk<T>: step_into(&mut Self, time::Micros, I1,
         &mut Vec<Action<T>>)
     }
-    fields! { Config: nodes, nonce, call_timeout, attempt_timeout, max_calls, max_bytes }
+    fields! { Config: nodes, nonce, call_timeout, attempt_timeout, max_calls, max_bytes, max_window }
     members! { [I1: IntoIterator<Item = raft::NodeId>] for (I1,), Config: new(I1, u128) -> Self }
     variants! {
         [T] Event<T>: Call { tag, call }, Answer { attempt, outcome }, Unsent { attempt }, Lost { attempt },
-        Close, Wake; _
+        Close, Wake, Abandoned; _
     }
+    fields! { Room: writes, reads, bytes }
 }
 
 mod in_client {
@@ -195,11 +197,54 @@ mod in_codec_resp_write {
     functions! { [A: AsRef<[u8]>]: request::<A>(&mut Vec<u8>, &[A]) }
 }
 
+mod in_contract {
+    use super::*;
+    use contract::{
+        AnyAction, AnyEvent, LogStore, Monitor, Rule, Violation, check_disk, check_log_store, check_machine,
+    };
+    implement! {
+        [T] LogStore, for (T,), where [] { fn persist(&mut self, _: &raft::Persist) -> Result<(), Box<dyn
+        std::error::Error>> { any() } fn reopen(&mut self) -> Result<raft::Recovered, Box<dyn
+        std::error::Error>> { any() } } fn save_snapshot(&mut self, _: raft::SnapshotPoint) ->
+        Result<raft::SnapshotMeta, Box<dyn std::error::Error>> { any() }
+    }
+    members! {
+        Monitor: new() -> Self, watch_disk(Self) -> Self, timeout(Self, time::Micros) -> Self, written(&mut
+        Self, raft::PersistId) -> Result<(), Violation>, synced(&mut Self), performed(&mut Self,
+        &storage::DiskOp, &storage::DiskResult) -> Result<(), Violation>, before_send(&Self, &raft::Message)
+        -> Result<(), Violation>, check_idle(&Self, time::Now) -> Result<(), Violation>
+    }
+    members! {
+        ['a, E: AnyEvent + 'a, I1: IntoIterator<Item = &'a E>] for (E, I1), Monitor: before_step::<E>(&mut
+        Self, time::Now, I1) -> Result<(), Violation>
+    }
+    members! {
+        [S: replica::StateMachine, T] for (S, T), Monitor: before_embedded_step::<S, T>(&mut Self, time::Now,
+        &node::embedded::Embedded<S, T>) -> Result<(), Violation>
+    }
+    members! {
+        ['a, A: AnyAction + 'a, I1: IntoIterator<Item = &'a A>] for (A, I1), Monitor: after_step::<A>(&mut
+        Self, I1)
+    }
+    variants! {
+        Rule: DurableFirst, LogOrder, ReportErrors, ReportOnce, EndDials, LinkOrder, MonotonicClock,
+        WakeOnTime, WakeLast, DiskOperations, KeepVote, KeepEntries, TruncateLog, SwitchSnapshot, CommitHint,
+        KeepIdentity; _
+    }
+    members! { Rule: ALL -> &[Self], name(Self) -> &'static str }
+    members! { Violation: rule(&Self) -> Rule }
+    functions! { [I1: FnMut(&storage::DiskOp) -> storage::DiskResult]: check_disk(I1) }
+    functions! { [I1: LogStore]: check_log_store(&mut I1) }
+    functions! {
+        [S: replica::StateMachine, I1: FnMut(&mut rng::Rng) -> replica::Request]: check_machine::<S>(I1)
+    }
+}
+
 mod in_node {
     use super::*;
     use node::{
-        Action, Actions, Addresses, Config, Counters, Event, Fault, Garbage, Job, LinkId, Node, Note, Pace,
-        Phase, RepairReport, Reports, RequestId, Roster, Status, Vitals,
+        Action, Actions, Addresses, Config, Counters, Event, Fault, Garbage, Job, LinkId, Node, Note,
+        Options, Pace, Phase, RepairReport, Reports, RequestId, Roster, Status, Vitals,
     };
     variants! {
         [S: replica::StateMachine] Action<S>: Log(f0), Job(f0), Dial { peer, address }, Send { link, frame },
@@ -225,7 +270,7 @@ mod in_node {
     fields! {
         Counters: log_batches, log_entries, log_bytes, applied, malformed_frames, frames_in, frames_out,
         snapshots_saved, snapshots_installed, elections_won, forwarded, undetermined, snapshots_failed,
-        resent, stalls, entries_read, scrubs, damaged_files, repairs
+        resent, stalls, entries_read, scrubs, damaged_files, repairs, disagreements
     }
     variants! {
         [S: replica::StateMachine] Event<S>: DiskDone { batch, result }, JobDone(f0), LinkOpened { link,
@@ -243,7 +288,8 @@ mod in_node {
     members! { [S: replica::StateMachine] Garbage<S>: drop_some(&mut Self) -> bool }
     members! {
         [S: replica::StateMachine] Job<S>: name(&Self) -> &'static str, pace(&Self) -> Pace, keep_pace(&mut
-        Self, u64), is_needed_to_start(&Self) -> bool, reads_past_cache(&Self) -> bool
+        Self, u64), is_needed_to_start(&Self) -> bool, reads_past_cache(&Self) -> bool, QUERY_LANES -> usize,
+        query_lane(&Self) -> Option<usize>
     }
     members! {
         [S: replica::StateMachine] Node<S>: new(Config, time::Now, &mut Actions<S>) -> Result<Self,
@@ -262,7 +308,9 @@ mod in_node {
         Actions<S>, repair_itself(&mut Self), forget_applicant(&mut Self, raft::NodeId), scrub_every(&mut
         Self, Option<time::Micros>), start_scrub(&mut Self) -> Option<u64>, damaged_files(&Self).last() ->
         Option<storage::FileName>, close_silent_links(&mut Self), is_reloading(&Self) -> bool, role(&Self) ->
-        raft::RoleChange
+        raft::RoleChange, set_options(&mut Self, Options) -> bool, options(&Self) -> &Options,
+        never_found(&mut Self), audience(&Self) -> &redis::pubsub::Audience, warnings(&Self) -> Vec<String>,
+        run_scripts(&mut Self, Box<dyn replica::redis::Runner<S>>)
     }
     members! {
         [S: replica::StateMachine, I1: IntoIterator<Item = Event<S>>] for (I1,), Node<S>: step_into(&mut Self,
@@ -273,6 +321,13 @@ mod in_node {
         Result<Self, raft::ConfigError>
     }
     literal! { Note: (f0) }
+    members! {
+        Options: embedded() -> Self, server() -> Self, thrifty(Self, bool) -> Self, gathering(Self,
+        time::Micros) -> Self, chunked_replies(Self, bool) -> Self, heavy_work(Self, Option<u64>) -> Self,
+        entry_cost(Self, Option<u64>) -> Self, keep_alive(Self, bool) -> Self, scrub_interval(Self,
+        Option<time::Micros>) -> Self, self_repair(Self, bool) -> Self, may_found(Self, bool) -> Self,
+        keep_segments(Self, bool) -> Self, max_tracked_keys(Self, usize) -> Self
+    }
     variants! { Pace: Short, Ahead, Long, Leisure, State; _ }
     variants! { Phase: Recovering, Forming, Running, Stopping, Halted; _ }
     members! { Phase: name(Self) -> &'static str }
@@ -287,16 +342,70 @@ mod in_node {
     fields! {
         Vitals: build, requests, latency_us, sync_us, cpu_us, memory_bytes, free_disk_bytes, is_disk_full,
         version, term, leader, last, applied, stall_us, round_trips_us, lags, master_names, second_port,
-        lacks_memory, busy_with, lacks_segment, snapshot_trouble, damaged_files, scrubs, scrub_age_us, repair
+        lacks_memory, busy_with, lacks_segment, snapshot_trouble, damaged_files, scrubs, scrub_age_us, repair,
+        warnings
     }
+}
+
+mod in_node_embedded {
+    use super::*;
+    use node::embedded::{Action, Config, Embedded, Freshness, Health};
+    variants! {
+        [S: replica::StateMachine, T] Action<S, T>: Done { tag, result }, Node(f0), Run(f0), Listen, Connect {
+        link, peer, address }, Write { link, len }, Close(f0), Changed(f0), Note(f0), Warn(f0), Ended(f0); _
+    }
+    fields! { Config: node, options, call_timeout, admits_joiners }
+    members! {
+        [I: Into<raft::NodeId>, A: ToString, I1: IntoIterator<Item = (I, A)>] for (I, A, I1), Config: new::<I,
+        A>(I, I1, u128) -> Self
+    }
+    members! { Config: of_node(node::Config, u128) -> Self, joining(Self, String, Vec<String>) -> Self }
+    members! {
+        [S: replica::StateMachine, T] Embedded<S, T>: health(&Self) -> Health, metrics(&Self, &Health) ->
+        String, accept(&mut Self) -> Option<node::LinkId>, connected(&mut Self, node::LinkId), input(&mut
+        Self, node::LinkId) -> Option<&mut [u8]>, received(&mut Self, node::LinkId, usize), receive(&mut Self,
+        node::LinkId, &[u8]), output(&Self, node::LinkId).last() -> Option<&Bytes>, written(&mut Self,
+        node::LinkId, usize), read_local(&mut Self, T, Bytes, Freshness), leave(&mut Self, T),
+        add_learner(&mut Self, T, raft::NodeId, String), snapshot(&mut Self, T), step(&mut Self, time::Now) ->
+        Vec<Action<S, T>>, step_into(&mut Self, time::Now, &mut Vec<Action<S, T>>), deadline(&Self) ->
+        Option<time::Micros>, abort(&mut Self, &mut Vec<Action<S, T>>), unwatch(&mut Self), new(Config,
+        replica::Supervisor, time::Now) -> Result<Self, raft::ConfigError>, node(&Self) -> &node::Node<S>,
+        call(&mut Self, T, clerk::Call), abandon_write(&mut Self), room(&Self) -> clerk::Room, report(&mut
+        Self, node::Event<S>), wake(&mut Self), stop(&mut Self)
+    }
+    members! {
+        [S: replica::StateMachine, T, I1: std::fmt::Display] for (I1,), Embedded<S, T>: closed(&mut Self,
+        node::LinkId, I1)
+    }
+    members! {
+        [S: replica::StateMachine, T, F: FnOnce(Result<&S, replica::Refused>) + Send + 'static] for (F,),
+        Embedded<S, T>: inspect::<F>(&mut Self, F)
+    }
+    members! {
+        [S: replica::StateMachine, T, F: FnOnce(Result<(&S, raft::LogIndex), replica::Refused>) + Send +
+        'static] for (F,), Embedded<S, T>: watch::<F>(&mut Self, F)
+    }
+    members! {
+        [S: replica::StateMachine, T, I1: FnOnce(Result<storage::Backup, replica::Refused>) + Send + 'static]
+        for (I1,), Embedded<S, T>: backup(&mut Self, I1)
+    }
+    members! {
+        [S: replica::StateMachine + replica::Durable, T] Embedded<S, T>: open(Config, S, replica::Supervisor,
+        time::Now) -> Result<Self, raft::ConfigError>
+    }
+    variants! { Freshness: Any, MaxAge(f0), MinIndex(f0); _ }
+    fields! { Health: not_ready, lag, age, last_contact, failed_snapshots, has_diverged, warnings }
+    members! { Health: is_ready(&Self) -> bool }
 }
 
 mod in_node_testing {
     use super::*;
     use node::testing::{
-        Cluster, Effect, Flight, Message, Party, Recorded, RecordedRestorer, Ticket, check_database,
-        check_durable,
+        Applied, Called, Cluster, Effect, Flight, History, Message, Party, Recorded, RecordedRestorer,
+        Ticket, check_database, check_durable,
     };
+    fields! { [C, R] Applied<C, R>: context, command, reply }
+    fields! { [T, R] Called<T, R>: node, request, result, span, unix_ms }
     members! {
         [S: replica::StateMachine] Cluster<S>: call(&mut Self, clerk::Call) -> Result<replica::Outcome,
         clerk::CallError>, begin(&mut Self, clerk::Call) -> Ticket<replica::Outcome>, via(&mut Self,
@@ -312,7 +421,8 @@ mod in_node_testing {
         flights(&Self) -> &[Flight], crash(&mut Self, raft::NodeId), crash_torn(&mut Self, raft::NodeId, u64),
         start(&mut Self, raft::NodeId), cut(&mut Self, raft::NodeId, raft::NodeId), isolate(&mut Self,
         raft::NodeId), heal(&mut Self), stall_disk(&mut Self, raft::NodeId, bool), lose(&mut Self, usize),
-        delay(&mut Self, usize, time::Micros), play_calls(&mut Self, &[u8], &[clerk::Call])
+        delay(&mut Self, usize, time::Micros), play_calls(&mut Self, &[u8], &[clerk::Call]), at(&mut Self,
+        raft::NodeId) -> &mut Self
     }
     members! {
         [S: replica::StateMachine, T] for (T,), Cluster<S>: finish::<T>(&mut Self, Ticket<T>) -> Result<T,
@@ -322,13 +432,14 @@ mod in_node_testing {
         [S: typed::TypedMachine] Cluster<S>: write(&mut Self, S::Command) -> Result<S::Reply,
         clerk::CallError>, read(&mut Self, S::Query) -> Result<S::Reply, clerk::CallError>, begin_write(&mut
         Self, S::Command) -> Ticket<S::Reply>, begin_read(&mut Self, S::Query) -> Ticket<S::Reply>, play(&mut
-        Self, &[u8], &[S::Command], &[S::Query])
+        Self, &[u8], &[S::Command], &[S::Query]), history(&Self) -> History<S::Command, S::Query, S::Reply>
     }
     members! {
         [S: replica::StateMachine, I1: FnMut(&Self) -> bool] for (I1,), Cluster<S>: run_until(&mut Self, I1)
     }
     members! {
-        [S: replica::StateMachine, I1: FnMut(&mut node::Config)] for (I1,), Cluster<S>: with(u64, I1) -> Self
+        [S: replica::StateMachine, I1: FnMut(&mut node::Config)] for (I1,), Cluster<S>: with(u64, I1) -> Self,
+        with_options(u64, node::Options, I1) -> Self
     }
     members! {
         [S: replica::StateMachine + replica::Durable, I1: FnMut(&mut node::Config), I2: FnMut(raft::NodeId) ->
@@ -338,6 +449,7 @@ mod in_node_testing {
         Effect: WriteLog, RunJob(f0), Dial(f0), Send(f0, f1), Close(f0), Reply(f0, f1), Stopped, Halt(f0); _
     }
     fields! { Flight: from, to, message }
+    fields! { [C, Q, R] History<C, Q, R>: log, writes, reads }
     variants! {
         Message: Append { term, previous, entries, commit }, Raft(f0), Peer(f0), Hangup, Request(f0),
         Reply(f0); _
@@ -432,7 +544,7 @@ mod in_raft {
     }
     members! { Discarded: drop_some(&mut Self, usize) -> bool }
     literal! { DiskId: (f0) }
-    variants! { DiskTrouble: Hangs, Full; _ }
+    variants! { DiskTrouble: Hangs, Full, DatabaseStalls; _ }
     members! {
         Entries: empty() -> Self, last_id(&Self) -> Option<LogId>, packed_len(&Self) -> usize, pack(&Self,
         &mut bytes::BytesMut), unpack(LogIndex, &Bytes) -> Result<Self, UnpackError>
@@ -524,7 +636,7 @@ mod in_raft {
     }
     variants! {
         TransferFailed: NotLeader(f0), AlreadyLeads, UnderWay(f0), NotVoter(f0), Unreachable(f0), NoSuccessor,
-        TimedOut(f0), Halted; _
+        TimedOut(f0), Halted, AnotherWaits; _
     }
     variants! { UnpackError: Truncated, Kind(f0), Index; _ }
     fields! { Version: cluster, machine }
@@ -574,15 +686,110 @@ mod in_raft_testing {
     }
 }
 
+mod in_redis_client {
+    use super::*;
+    use redis::client::{Action, CallId, CallKind, Clerk, ClerkError, Config, Event, LinkId};
+    variants! {
+        Action: Connect { link, endpoint }, Send { link, bytes }, Close { link }, Done { call, result },
+        WakeAt(f0); _
+    }
+    variants! { CallKind: Read, Write }
+    members! {
+        Clerk: new(Config) -> Self, step(&mut Self, time::Micros, Event, &mut Vec<Action>), close_session(&mut
+        Self, time::Micros, &mut Vec<Action>) -> Option<CallId>, session(&Self) -> Option<u64>, name_of(&Self,
+        CallId) -> Option<(u64, u64)>, calls(&Self) -> usize, lacks_session(&Self) -> bool
+    }
+    members! {
+        [I1: AsRef<[u8]>] for (I1,), Clerk: call(&mut Self, time::Micros, CallKind, &[I1], &mut Vec<Action>)
+        -> CallId
+    }
+    variants! { ClerkError: Command(f0), TimedOut, Undetermined, TooMany, NoEndpoint; _ }
+    literal! {
+        Config: { endpoints, seed, session, session_idle, call_timeout, connect_timeout, reply_timeout,
+        backoff_min, backoff_max, max_calls, max_reply }
+    }
+    members! { Config: new(Vec<String>, u128) -> Self }
+    variants! { Event: Connected { link }, Received { link, bytes }, Disconnected { link }, Wake; _ }
+}
+
+mod in_redis_pubsub {
+    use super::*;
+    use redis::pubsub::{Audience, Delivery, Interest, MAX_NAME, MAX_TOPIC_BYTES, Message, Scope, Topic};
+    members! {
+        Audience: is_empty(&Self) -> bool, subscribers(&Self, Scope, &[u8]) -> u64, topics(&Self, Scope) ->
+        usize, names(&Self, Scope).last() -> Option<&Bytes>, reached_by(&Self, &Topic).last() ->
+        Option<(Topic, u64)>
+    }
+    fields! { Delivery: index, topic, message }
+    members! { Delivery: new(raft::LogIndex, Topic, Message) -> Self }
+    variants! { Interest: Leaving(f0), Track { prefixes, skips_own }, Read(f0), Untrack, Unread(f0); _ }
+    functions! { : MAX_NAME -> usize, MAX_TOPIC_BYTES -> usize }
+    literal! { Message: { channel, payload } }
+    variants! { Scope: Channel, Pattern, Shard }
+    literal! { Topic: { scope, name } }
+    members! { Topic: new(Scope, &[u8]) -> Self }
+}
+
+mod in_redis_resp {
+    use super::*;
+    use redis::resp::{
+        ProtocolError, ReplyError, ReplyParser, RequestLimits, RequestParser, Value, downgrade,
+        is_whole_reply, parse_integer, reply_length, split_inline,
+    };
+    variants! {
+        ProtocolError: MultibulkLength, BulkLength, ExpectedDollar(f0), TooBigInline, TooBigMultibulkCount,
+        TooBigBulkCount, UnbalancedQuotes, TooBigRequest; _
+    }
+    variants! { ReplyError: Kind(f0), Malformed, TooLong, TooDeep; _ }
+    members! {
+        ReplyParser: new(usize) -> Self, needed(&Self) -> usize, next_reply(&mut Self, _) ->
+        Result<Option<Value>, ReplyError>
+    }
+    literal! { RequestLimits: { line, arguments, bytes } }
+    members! {
+        RequestParser: new(RequestLimits) -> Self, parse(&mut Self, _, &mut Vec<Bytes>) -> Result<bool,
+        ProtocolError>, is_midway(&Self, _) -> bool, is_in_array(&Self) -> bool, needed(&Self) -> usize
+    }
+    variants! {
+        Value: Null, Simple(f0), Error(f0), Integer(f0), Bulk(f0), Array(f0), Map(f0), Set(f0), Push(f0),
+        Boolean(f0), Double(f0), BigNumber(f0), Verbatim(f0, f1); _
+    }
+    members! {
+        Value: parse(&Bytes) -> Result<Self, ReplyError>, text(&Self) -> Option<&Bytes>, error_code(&Self) ->
+        Option<&[u8]>
+    }
+    functions! {
+        : downgrade(&[u8], &mut Vec<u8>) -> Result<(), ReplyError>, is_whole_reply(&[u8]) -> bool,
+        parse_integer(&[u8]) -> Option<i64>, reply_length(&[u8]) -> Result<Option<usize>, ReplyError>,
+        split_inline(&Bytes, &mut Vec<Bytes>) -> bool
+    }
+}
+
+mod in_redis_resp_write {
+    use super::*;
+    use redis::resp::write::{
+        array, boolean, bulk, double, error, error_bytes, integer, map, null, push, request, set, simple,
+        text, value, verbatim,
+    };
+    functions! {
+        : array(&mut Vec<u8>, usize), boolean(&mut Vec<u8>, bool), bulk(&mut Vec<u8>, &[u8]), double(&mut
+        Vec<u8>, f64), error(&mut Vec<u8>, &str), error_bytes(&mut Vec<u8>, &[&[u8]]), integer(&mut Vec<u8>,
+        i64), map(&mut Vec<u8>, usize), null(&mut Vec<u8>), push(&mut Vec<u8>, usize), set(&mut Vec<u8>,
+        usize), simple(&mut Vec<u8>, &str), text(&mut Vec<u8>, std::fmt::Arguments<'_>), value(&mut Vec<u8>,
+        &redis::resp::Value), verbatim(&mut Vec<u8>, &[u8])
+    }
+    functions! { [A: AsRef<[u8]>]: request::<A>(&mut Vec<u8>, &[A]) }
+}
+
 mod in_replica {
     use super::*;
     use replica::{
         Action, Actions, Amended, Amendment, Answer, Catalog, Config, Context, Demand, Durable, Event,
-        Evictor, Export, FromView, Garbage, Import, Kill, LongScript, MAX_NONCE, MAX_REQUEST, MemoryLimit,
-        NoRestorer, Outcome, RaiseRefused, Ran, Refused, Replay, Replica, ReplicaRestorer, ReplicaView,
-        Request, RestoreError, Restored, Restorer, Runner, Saves, ScriptDone, SessionError, SessionId,
-        Signed, StateError, StateMachine, StateSize, StopFlag, Summary, Tag, Task, TaskDone, Usage, View,
-        Whole, Wrapped,
+        Evictor, Export, FromView, Garbage, Import, Journaled, Kill, LongScript, MAX_NONCE, MAX_REQUEST,
+        MemoryLimit, NoRestorer, Outcome, RaiseRefused, Ran, Reason, Refused, Replay, Replica,
+        ReplicaRestorer, ReplicaView, Request, RestoreError, Restored, Restorer, Runner, Saves, ScriptDone,
+        SessionError, SessionId, Signed, StateError, StateMachine, StateSize, StopFlag, Summary, Supervisor,
+        Tag, Task, TaskDone, Usage, View, Whole, Wrapped,
     };
     variants! {
         [S: StateMachine] Action<S>: Persist(f0), Send { to, message }, Reply { tag, outcome }, SaveSnapshot {
@@ -604,7 +811,8 @@ mod in_replica {
         Catalog: SINCE -> u16, MAX_BYTES -> usize, MAXMEMORY -> &[u8], MAXMEMORY_POLICY -> &[u8],
         KEYSPACE_EVENTS -> &[u8], changed(&Self) -> raft::LogId, iter(&Self).last() -> Option<(&[u8], &[u8])>,
         get(&Self, &[u8]) -> &[u8], memory_limit(&Self) -> MemoryLimit, priorities(&Self) ->
-        std::collections::BTreeMap<raft::NodeId, raft::Priority>
+        std::collections::BTreeMap<raft::NodeId, raft::Priority>, memory_limit(&Self) ->
+        replica::redis::MemoryLimit
     }
     literal! {
         Config: { raft, snapshot_log_bytes, snapshot_growth_percent, max_sessions, session_window,
@@ -619,7 +827,8 @@ mod in_replica {
         } fn begin(&mut self) -> Result<(), StateError> { any() } fn commit(&mut self, _: &[(u64,
         Option<Vec<u8>>)]) -> Result<(), StateError> { any() } fn sync(&mut self) -> Result<(), StateError> {
         any() } fn export(&self) -> Result<Export, StateError> { any() } fn import(&mut self, _: Import<'_>)
-        -> Result<(), StateError> { any() } } fn take_error(&mut self) -> Option<StateError> { any() }
+        -> Result<(), StateError> { any() } } fn take_error(&mut self) -> Option<StateError> { any() } fn
+        export_len(&self) -> Option<u64> { any() } fn is_batch_full(&self) -> bool { any() }
     }
     variants! {
         [S: StateMachine] Event<S>: Receive { from, message }, Persisted { id }, Request { tag, client,
@@ -640,6 +849,8 @@ mod in_replica {
         RestoreError> { any() } }
     }
     variants! { ['a] Import<'a>: Begin, Chunk(f0), End }
+    variants! { Journaled: Command(f0, f1, f2), Expiry(f0), Gap(f0); _ }
+    members! { Journaled: index(&Self) -> raft::LogIndex }
     literal! { Kill: { reply, error, effects } }
     members! {
         [S] LongScript<S>: stop_flag(&Self) -> StopFlag, run(Self, &mut dyn Runner<S>) -> Box<ScriptDone>,
@@ -654,6 +865,7 @@ mod in_replica {
     }
     variants! { RaiseRefused: Newest(f0), Outdated(f0, f1), Absent(f0); _ }
     literal! { Ran: { effects, is_aborted, work } }
+    members! { Reason: new(&str) -> Self, as_str(&Self) -> &str }
     variants! {
         Refused: NotLeader(f0), NoLeader, Busy, TooLarge, DiskFull, AfterRefusal, Stopping, TimedOut,
         Transferring, Change(f0), Transfer(f0), Raise(f0), NotRaised, TooManyBlocked; _
@@ -679,7 +891,8 @@ mod in_replica {
         Usage, applied(&Self) -> raft::LogId, version(&Self) -> raft::Version, reply_in_pieces(&mut Self),
         session_bytes(&Self) -> u64, defer_heavy_work(&mut Self, u64), is_state_lent(&Self) -> bool, step(&mut
         Self, time::Now, Event<S>) -> Actions<S>, NEWEST -> raft::Version, set_stored_log(&mut Self,
-        raft::LogIndex, raft::LogIndex), sleep_after(&mut Self, Option<time::Micros>)
+        raft::LogIndex, raft::LogIndex), sleep_after(&mut Self, Option<time::Micros>), run_scripts(&mut Self,
+        Box<dyn replica::redis::Runner<S>>), usage(&Self) -> replica::redis::Usage
     }
     members! { [S: StateMachine] ReplicaRestorer<S>: new() -> Self }
     members! { [S: StateMachine] ReplicaView<S>: version(&Self) -> raft::Version }
@@ -689,7 +902,7 @@ mod in_replica {
         Signed(f0), Wrapped(f0), NextPiece, DropPieces, Block { command, is_query, waited }, Unblock, Part {
         offset, len, bytes }; _
     }
-    variants! { RestoreError: Length, Version(f0), Malformed(f0); _ }
+    variants! { RestoreError: Length, Version(f0), Malformed(f0), Incompatible(f0); _ }
     fields! { [S: StateMachine] Restored<S>: state }
     members! {
         [S: StateMachine] Restored<S>: applied(&Self) -> raft::LogId, summary(&Self) -> Summary,
@@ -747,6 +960,9 @@ mod in_replica {
     literal! { StateSize: { keys, mortal } }
     members! { StopFlag: is_set(&Self) -> bool }
     fields! { Summary: unix_ms, version, digest, keys, sessions, catalog }
+    members! {
+        Supervisor: new(fn(&mut dyn FnMut()) -> Option<String>) -> Self, stopwatch(Self, fn() -> u64) -> Self
+    }
     members! { [S: StateMachine] Task<S>: run(Self) -> Box<TaskDone<S>> }
     fields! { Usage: bytes, hits, misses, expired, evicted }
     implement! {
@@ -754,6 +970,39 @@ mod in_replica {
         any() } } fn retained_bytes(&self) -> u64 { any() } fn take_error(&mut self) -> Option<StateError> {
         any() }
     }
+}
+
+mod in_replica_redis {
+    use super::*;
+    use replica::redis::{
+        Answer, Demand, Evictor, Kill, LongScript, MemoryLimit, Ran, Runner, ScriptDone, StateSize, StopFlag,
+        Usage,
+    };
+    variants! { Answer: Appended, Shared(f0), Pieces(f0); _ }
+    fields! { Demand: index, coming, is_settled, max_len }
+    implement! {
+        [T] Evictor, for (T,), where [] { fn take_reads(&mut self, _: &mut Vec<u32>) { any() } fn
+        note_reads(&mut self, _: raft::LogIndex, _: &[u32]) { any() } fn take_work(&mut self) -> u64 { any() }
+        fn growth(&self, _: &[u8]) -> u64 { any() } fn nominate(&mut self, _: Demand) -> Option<(Vec<u8>,
+        u64)> { any() } }
+    }
+    literal! { Kill: { reply, error, effects } }
+    members! {
+        [S] LongScript<S>: stop_flag(&Self) -> StopFlag, command(&Self) -> &Bytes, run(Self, &mut dyn
+        Runner<S>) -> Box<ScriptDone>
+    }
+    fields! { MemoryLimit: bytes, evicts }
+    members! { MemoryLimit: new(u64, bool) -> Self, policy(&Self) -> &'static str }
+    literal! { Ran: { effects, is_aborted, work } }
+    implement! {
+        [S] Runner<S>, for (S,), where [Send] { fn run(&mut self, _: &mut S, _: replica::Context, _:
+        &redis::pubsub::Audience, _: &Bytes, _: &mut Vec<u8>) -> Ran { any() } } fn run_stateless(&mut self,
+        _: &redis::pubsub::Audience, _: &Bytes) -> Option<Ran> { any() } fn needs_more_time(&self) -> bool {
+        any() } fn kill(&self, _: &Bytes) -> Option<Kill> { any() }
+    }
+    literal! { StateSize: { keys, mortal } }
+    members! { StopFlag: is_set(&Self) -> bool }
+    fields! { Usage: bytes, hits, misses, expired, evicted }
 }
 
 mod in_replica_testing {
@@ -775,10 +1024,10 @@ mod in_storage {
     use super::*;
     use storage::{
         Backup, BackupError, BackupMeta, BackupReader, BatchId, CheckSnapshot, ClusterId, DiskBatch,
-        DiskError, DiskJob, DiskOp, DiskReply, DiskResult, EarlyLoad, FileName, Formation, FoundPromises,
-        HistoryReader, Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened, RaiseIdentity,
-        ReadChunk, ReadPromises, Recovery, Refounding, Remains, RemoveFile, SaveSnapshot, Settings, Upkeep,
-        WriteChunk, WritePromises,
+        DiskError, DiskJob, DiskOp, DiskReply, DiskResult, EarlyLoad, ExportReader, FileName, Formation,
+        FoundPromises, HistoryReader, Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened,
+        RaiseIdentity, ReadChunk, ReadPromises, Recovery, Refounding, Remains, RemoveFile, SaveSnapshot,
+        Settings, Upkeep, WriteChunk, WritePromises,
     };
     members! { [I1: replica::View] for (I1,), Backup: new(ClusterId, &raft::SnapshotPoint, I1) -> Self }
     variants! { BackupError: Foreign, Version(f0), CutShort, Damaged, State(f0); _ }
@@ -807,11 +1056,18 @@ mod in_storage {
         [R: replica::Restorer] EarlyLoad<R>: new(R) -> Self, take(Self, &Identity, &raft::SnapshotMeta) ->
         Option<R::State>
     }
+    members! {
+        ExportReader: new() -> Self, push(&mut Self, &[u8], &mut dyn FnMut(&[u8])) -> Result<(), BackupError>,
+        finish(Self) -> Result<(), BackupError>
+    }
     variants! {
         FileName: Identity, Vote, Segment(f0), Spare(f0), Snapshot { index, term }, SpareSnapshot, Incoming {
-        index, term }, Cut { segment, offset }, Temporary(f0), Promises, Damaged { cluster, disk }; _
+        index, term }, Cut { segment, offset }, Temporary(f0), Promises, Damaged { cluster, disk }, Diverged {
+        index }, Claimed { by }; _
     }
-    members! { FileName: snapshot(raft::LogId) -> Self, parse(&str) -> Option<Self> }
+    members! {
+        FileName: snapshot(raft::LogId) -> Self, parse(&str) -> Option<Self>, is_verdict(Self) -> bool
+    }
     members! {
         Formation: new(Settings, Identity, ClusterId, &raft::Recovered) -> Self, take(Self) ->
         Result<(Identity, LogWriter), DiskError>
@@ -849,7 +1105,7 @@ mod in_storage {
         WrongCluster { file, found, expected }, Version { file, found }, IdentityLost, Unformed, VoteLost,
         SyncedRecordLost { file, offset, index, what }, SegmentShortened { file, found, expected }, Gap {
         file, offset, expected, found }, Malformed { file, offset, index, what }, SnapshotLost { file, found,
-        expected }, Unfinished; _
+        expected }, Unfinished, State(f0); _
     }
     variants! { Opened: Unformed(f0), Formed { identity, recovered, mend, notes } }
     members! { RaiseIdentity: new() -> Self, take(Self) -> Result<(), DiskError> }
@@ -901,8 +1157,8 @@ mod in_time {
 mod in_typed {
     use super::*;
     use typed::{
-        Database, Model, OnDisk, Typed, TypedMachine, TypedRestorer, TypedView, decode, decode_reply, encode,
-        encode_checked,
+        Database, Model, OnDisk, Reader, Typed, TypedMachine, TypedRestorer, TypedView, decode,
+        decode_checked, decode_reply, encode, encode_checked,
     };
     implement! {
         [MyCommand: serde::ser::Serialize + serde::de::DeserializeOwned + Send, MyQuery: serde::ser::Serialize
@@ -913,7 +1169,9 @@ mod in_typed {
         replica::Context, _: Self::Query) -> Result<Self::Reply, replica::StateError> { any() } } const LEVEL:
         u64 = any(); fn level(_: &Self::Command) -> u64 { any() } fn next_deadline(&self) ->
         Option<time::Millis> { any() } fn expire(&mut self, _: replica::Context) -> Result<(),
-        replica::StateError> { any() } fn digest(&self) -> u128 { any() }
+        replica::StateError> { any() } fn digest(&self) -> u128 { any() } fn reader(&self) ->
+        Result<Option<Reader<Self::Query, Self::Reply>>, replica::StateError> { any() } fn raised(&mut self,
+        _: u64) -> Result<(), replica::StateError> { any() }
     }
     implement! {
         [MyCommand: serde::ser::Serialize + serde::de::DeserializeOwned + Send, MyQuery: serde::ser::Serialize
@@ -935,9 +1193,9 @@ mod in_typed {
         [T: serde::de::DeserializeOwned]: decode::<T>(&[u8]) -> Result<T, String>,
         decode_reply::<T>(replica::Outcome) -> Result<T, clerk::CallError>
     }
-    functions! { [T: serde::ser::Serialize]: encode::<T>(&T, &mut Vec<u8>) -> Result<(), String> }
     functions! {
-        [T: serde::ser::Serialize + serde::de::DeserializeOwned]: encode_checked::<T>(&T) -> Result<Bytes,
-        clerk::CallError>
+        [T: serde::ser::Serialize + serde::de::DeserializeOwned]: decode_checked::<T>(&[u8]) -> Result<T,
+        String>, encode_checked::<T>(&T) -> Result<Bytes, clerk::CallError>
     }
+    functions! { [T: serde::ser::Serialize]: encode::<T>(&T, &mut Vec<u8>) -> Result<(), String> }
 }

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960, 00fbc18.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 
@@ -66,8 +66,8 @@ mod in_gateway {
     use super::*;
     use gateway::{
         Access, Action, Actions, ClientMemory, CommandStats, Commands, Connection, Context, Deadlines,
-        DriverRequest, Encoding, Event, Health, Look, Notice, Options, Order, Process, Push, Service,
-        Settings, SlowCommand, SlowLog, Totals, UserFile, UserFileError, Victims, parse_size,
+        DriverRequest, Encoding, Event, Health, Look, Notice, Options, Order, Process, Push, RunQueue,
+        Service, Settings, SlowCommand, SlowLog, Totals, UserFile, UserFileError, Victims, parse_size,
     };
     members! {
         Access: set_file(&Self, UserFile), generation(&Self) -> u64, is_open(&Self) -> bool, has_users(&Self)
@@ -83,7 +83,8 @@ mod in_gateway {
         ClientMemory: new(usize) -> Self, limit(&Self) -> usize, set_limit(&mut Self, usize), used(&Self) ->
         usize, count(&mut Self, &mut Connection), forget(&mut Self, &mut Connection), may_be_exceeded(&Self)
         -> bool, set_hard_limit(&mut Self, usize), owed(&Self) -> usize, manage(&mut Self, &mut Connection),
-        next_in_line(&Self) -> Option<u64>, is_search_due(&Self, time::Now) -> bool
+        next_in_line(&Self) -> Option<u64>, is_search_due(&Self, time::Now) -> bool, set_free_memory(&mut
+        Self, usize, usize)
     }
     members! {
         ['a, I1: Iterator<Item = &'a Connection>] for (I1,), ClientMemory: victims(&mut Self, I1) -> Vec<u64>
@@ -125,7 +126,7 @@ mod in_gateway {
     members! { Encoding: run(Self) -> replica::Outcome }
     variants! {
         Event: Input, InputEnded, Reply { number, outcome }, Clients(f0), Wake, Kill, Invalidate(f0),
-        Notice(f0), Missing(f0), Unblock { is_error }; _
+        Notice(f0), Missing(f0), Unblock { is_error }, Resume; _
     }
     fields! { Health: refusal, warnings, heard }
     members! { Health: REASONS -> [&str; 3], of(&node::Status, &Process) -> Self }
@@ -154,10 +155,21 @@ mod in_gateway {
         Process: switch_master(&Self, &node::Status, raft::NodeId, raft::NodeId) -> Vec<pubsub::Message>,
         follow_store(&mut Self, &kv::KvStore), set_options(&mut Self, Options), set_allowance(&mut Self,
         raft::NodeId, budget::Allowance), shard_table(&Self) -> Option<&shard::Table>, shard_refusal(&Self) ->
-        Option<&'static str>, asked_master_names(&Self) -> Vec<String>, complete_row(&Self, &mut shard::Group)
+        Option<&'static str>, asked_master_names(&Self) -> Vec<String>, complete_row(&Self, &mut
+        shard::Group), switch_master(&Self, &node::Status, raft::NodeId, raft::NodeId) ->
+        Vec<redis::pubsub::Message>
     }
-    members! { [S] for (S,), Process: note_long_script::<S>(&Self, &replica::LongScript<S>, time::Micros) }
-    members! { Push: new(pubsub::Delivery) -> Self }
+    members! {
+        [S] for (S,), Process: note_long_script::<S>(&Self, &replica::LongScript<S>, time::Micros),
+        note_long_script::<S>(&Self, &replica::redis::LongScript<S>, time::Micros)
+    }
+    members! { Push: new(pubsub::Delivery) -> Self, new(redis::pubsub::Delivery) -> Self }
+    members! {
+        RunQueue: manage(&mut Self, &mut Connection), push_input(&mut Self, &mut Connection), follow(&mut
+        Self, &mut Connection), is_empty(&Self) -> bool, set_congested(&mut Self, bool), is_congested(&Self)
+        -> bool, begin_turn(&mut Self), pop(&mut Self) -> Option<u64>, run(&mut Self, &mut Connection,
+        time::Now, &Context<'_>, &mut Actions)
+    }
     implement! {
         [MyMachine: replica::StateMachine] Service, for (MyMachine,), where ['static] { type Machine =
         MyMachine; fn commands() -> &'static Commands { any() } }
@@ -277,7 +289,7 @@ mod in_script {
     members! {
         [I: Interpreter] Engine<I>: new(I, gateway::Settings) -> Self, deferring(Self) -> Self,
         for_long_script(Self, replica::StopFlag, u64, fn() -> u64) -> Self, with_options(Self,
-        &gateway::Options) -> Self
+        &gateway::Options) -> Self, for_long_script(Self, replica::redis::StopFlag, u64, fn() -> u64) -> Self
     }
     fields! { Function: name, description, flags }
     members! { Function: FLAGS -> [&str; 5] }
@@ -321,13 +333,17 @@ mod in_shard {
         Callers: note(&mut Self, time::Micros, &[u8]), is_empty(&Self) -> bool, list(&Self, time::Micros) ->
         Vec<Caller>
     }
-    members! { Capacity: new(replica::MemoryLimit, u64, u64) -> Self }
+    members! {
+        Capacity: new(replica::MemoryLimit, u64, u64) -> Self, new(replica::redis::MemoryLimit, u64, u64) ->
+        Self
+    }
     variants! { Consent: Groups(f0), OneGroup }
     members! {
         Courier: report(&mut Self, time::Micros, &Table, Group, Option<&str>) -> Option<kv::Call>,
         letters(&mut Self, time::Micros, &kv::KvStore) -> Vec<Letter>, answered(&mut Self, time::Micros,
         GroupId, Result<codec::resp::Value, String>), asking_every(Self, time::Micros) -> Self, wake_at(&Self)
-        -> Option<time::Micros>, take_overrun(&mut Self) -> std::collections::BTreeSet<GroupId>
+        -> Option<time::Micros>, take_overrun(&mut Self) -> std::collections::BTreeSet<GroupId>, answered(&mut
+        Self, time::Micros, GroupId, Result<redis::resp::Value, String>)
     }
     variants! { Errand: Call(f0), Letter(f0) }
     members! { Findings: new(Group, Option<Table>, u64, Vec<Caller>) -> Self }
@@ -349,7 +365,8 @@ mod in_shard {
     members! {
         Mover: new(usize) -> Self, wake_at(&Self) -> Option<time::Micros>, stall(&Self) -> Option<&str>,
         step(&mut Self, time::Micros, &kv::KvStore) -> Option<Errand>, answered(&mut Self, time::Micros,
-        Result<codec::resp::Value, String>), with_most_slots(Self, u16) -> Self
+        Result<codec::resp::Value, String>), with_most_slots(Self, u16) -> Self, answered(&mut Self,
+        time::Micros, Result<redis::resp::Value, String>)
     }
     members! { [S: replica::StateMachine] for (S,), Mover: may_run::<S>(&replica::Replica<S>) -> bool }
     fields! { Moves: plan, outgoing, sent_bytes, pause_ms }

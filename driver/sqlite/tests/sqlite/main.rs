@@ -3,6 +3,8 @@
 mod commands;
 mod copies;
 mod golden;
+mod old_paths;
+mod program;
 mod random;
 
 use quorate_core::Context;
