@@ -53,10 +53,10 @@ step_limits() {
   return "$failed"
 }
 
-# Builds the SQL server of the last release into QUORATE_OLD_SERVER, unless it is there.
+# Builds the SQL server of the release $1 into QUORATE_OLD_SERVER, unless it is there.
 build_old_sql_server() (
   [ ! -x "$QUORATE_OLD_SERVER" ] || exit 0
-  tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT && git archive 00fbc18 | tar -x -C "$tree" &&
+  tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT && git archive "$1" | tar -x -C "$tree" &&
     cd "$tree/examples/databases" &&
     CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --target-dir target &&
     install -D target/debug/sqlite-server "$QUORATE_OLD_SERVER"
@@ -74,9 +74,14 @@ processes_databases() {
     cargo build "${example[@]}" --release || return
     profile=release
   fi
-  local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/00fbc18/sqlite-server"
-  build_old_sql_server && sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" \
-    examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server" kills large backup upgrade
+  local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") releases release
+  sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" "${run[@]}" kills large backup || return
+  # The SQL server was first released together with quorate-tokio.
+  releases="$(python3 .ci/old_paths.py releases quorate-tokio)" || return
+  for release in $releases; do
+    local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/$release/sqlite-server"
+    build_old_sql_server "$release" && sync && "${run[@]}" upgrade || return
+  done
 }
 
 step_large() {

@@ -41,13 +41,8 @@ fn released_version() -> u16 {
 
 /// Returns the store's feature level in the released build.
 fn released_level() -> u64 {
-    match released_version() {
-        ..6 => 0,
-        6 => 1,
-        7 => 2,
-        8 => 3,
-        version => panic!("the store's level at cluster version {version} is not listed here"),
-    }
+    let level = std::env::var("QUORATE_RELEASED_LEVEL").ok().and_then(|text| text.parse().ok());
+    level.expect("QUORATE_RELEASED_LEVEL is a number: run .ci/upgrade")
 }
 
 /// Returns whether this build has a cluster version or a feature level that the released build lacks.
