@@ -18,7 +18,7 @@ use crate::{Running, Server, TlsMode};
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Held from choosing the ports until the nodes listen, so that two tests do not choose the same port.
-static STARTING: Mutex<()> = Mutex::new(());
+pub(super) static STARTING: Mutex<()> = Mutex::new(());
 
 pub(super) struct Node {
     client: String,

@@ -13,7 +13,7 @@
 //! | file | page | compared with |
 //! | --- | --- | --- |
 //! | `commands` | `commands.md` | the command specs |
-//! | `metrics` | `metrics.md` | `/metrics` of a running leader |
+//! | `metrics` | `metrics.md` | the metrics of a running server and of an embedded node |
 //! | `info` | `info.md` | `INFO` of running nodes, and its source |
 //! | `errors` | `errors.md` | the error texts in the source |
 //! | `exit_codes` | `exit_codes.md` | the constants, and each command's help text |
