@@ -145,6 +145,34 @@ fn the_table_of_contents_lists_every_page() {
     }
 }
 
+/// Returns the first row that keeps a table of `text` from rendering as it was meant. A table needs a header row,
+/// then a row of dashes, and the same number of cells in each row. Even within backticks, a bare `|` ends a cell.
+fn broken_row(text: &str) -> Option<String> {
+    let bars = |row: &str| row.replace("\\|", "").matches('|').count();
+    let is_dashes = |row: &str| row.contains('-') && row.chars().all(|c| "|-: ".contains(c));
+    let text = prose(text);
+    let lines: Vec<_> = text.lines().map(str::trim).collect();
+    for table in lines.split(|line| !line.starts_with('|')) {
+        for (at, &row) in table.iter().enumerate() {
+            if table.len() == 1 || is_dashes(row) != (at == 1) || bars(row) != bars(table[0]) {
+                return Some(row.into());
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn tables_have_a_header_and_equally_many_cells_in_each_row() {
+    assert_eq!(broken_row("| a |\n| --: |\n| b \\| c |"), None);
+    for table in ["| --- |\n| a |", "| a |\n| b |", "| a |\n| --- |\n\n| b |", "| a |\n| --- |\n| `b|c` |"] {
+        assert!(broken_row(table).is_some(), "{table}");
+    }
+    let broken = |page: PathBuf| Some(format!("{}: {}", page.display(), broken_row(&read(&page))?));
+    let found: Vec<_> = all_pages().into_iter().filter_map(broken).collect();
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
 /// Words that the project does not use in prose, each with the word to use instead. Names in backticks may have them.
 const RETIRED: [(&str, &str); 11] = [
     ("allowance", "memory budget"),
