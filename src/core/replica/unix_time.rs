@@ -28,6 +28,7 @@ impl UnixTime {
     /// catching up takes 1,000 ms.
     #[doc(hidden)]
     pub fn at(&self, log_ms: Millis) -> Millis {
+        planted!("time-follows-clocks-backwards" => return log_ms.saturating_add_signed(self.offset));
         let slow = self.from.saturating_add(log_ms.saturating_sub(self.since) / 2);
         log_ms.saturating_add_signed(self.offset).max(slow)
     }

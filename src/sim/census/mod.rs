@@ -21,7 +21,7 @@ pub const ENOUGH: u64 = 20;
 /// The names of the events that a [`Tally`](super::Tally) counts. A name that begins with "row N" refers to
 /// that row of [the table of storage faults](crate::storage#disk-faults).
 pub mod met {
-    use quorate_core::faulty_disk::refusals;
+    use quorate_core::sim_parts::met as of_core;
 
     macro_rules! names {
         ($($name:ident = $words:expr,)+) => {
@@ -33,7 +33,7 @@ pub mod met {
 
     names! {
         TORN_TAIL = "row 1: torn tail cut and kept aside",
-        LOST_RECORD = refusals::LOST_RECORD,
+        LOST_RECORD = of_core::LOST_RECORD,
         QUIET_TAIL = "row 3: started with a log that is proven to its end",
         FAILED_SYNC = "row 4: halted by a failed sync or write",
         CACHE_ONLY = "row 5: started over bytes that only the cache had",
@@ -42,18 +42,18 @@ pub mod met {
         NO_ROOM_TO_START = "row 7: halted at the start for want of room",
         FAILED_READ = "row 8: halted by a failed read",
         RECYCLED = "row 9: segment recycled",
-        WILD_LENGTH = refusals::WILD_LENGTH,
-        ASTRAY = refusals::ASTRAY,
+        WILD_LENGTH = of_core::WILD_LENGTH,
+        ASTRAY = of_core::ASTRAY,
         LOST_NAMES = "row 12: names lost by a power failure",
         UNNAMED_SNAPSHOT = "row 13: started with a snapshot that the log did not name",
-        BAD_SNAPSHOT = refusals::BAD_SNAPSHOT,
+        BAD_SNAPSHOT = of_core::BAD_SNAPSHOT,
         FROM_SNAPSHOT = "row 15: state and sessions loaded from a snapshot",
         ONE_VOTE_COPY = "row 16: started with one copy of the vote",
-        NO_VOTE = refusals::NO_VOTE,
+        NO_VOTE = of_core::NO_VOTE,
         WRONG_DIRECTORY = "row 18: another node's directory refused",
-        NO_IDENTITY = refusals::NO_IDENTITY,
-        WIPED = refusals::WIPED,
-        ROLLED_BACK = refusals::ROLLED_BACK,
+        NO_IDENTITY = of_core::NO_IDENTITY,
+        WIPED = of_core::WIPED,
+        ROLLED_BACK = of_core::ROLLED_BACK,
         SET_BACK_HARMLESS = "row 19: disk that was rolled back had promised nothing more",
         UNNOTICED = "row 19: disk that was rolled back and that nobody could notice",
         REPLACED = "row 19: refused node replaced",
@@ -74,7 +74,7 @@ pub mod met {
         SINGLE_COMMIT = "row 20: single node committed after its own sync",
         SINGLE_START = "row 20: single node started again",
         DIGESTS = "row 21: states of two nodes compared at one index",
-        VERSION = refusals::VERSION,
+        VERSION = of_core::VERSION,
         LEADER = "raft: leader elected",
         DEPOSED = "raft: leader stepped down",
         TRUNCATED = "raft: entries of another leader cut off",
@@ -87,12 +87,12 @@ pub mod met {
         COULD_NOT_COMMIT = "membership: refused, could not commit",
         NO_CHANGE = "membership: refused, makes no sense",
         REMOVED = "membership: removed node stopped",
-        JOINT = "membership: joint configuration entered",
-        JOINT_LEFT = "membership: joint configuration left by another leader",
-        JOINT_START = "membership: started in a joint configuration",
+        JOINT = of_core::JOINT,
+        JOINT_LEFT = of_core::JOINT_LEFT,
+        JOINT_START = of_core::JOINT_START,
         JOINT_SNAPSHOT = "membership: snapshot during a joint configuration",
-        LEARNER_START = "membership: started as a learner",
-        CHANGE_CUT = "membership: change rolled back",
+        LEARNER_START = of_core::LEARNER_START,
+        CHANGE_CUT = of_core::CHANGE_CUT,
         HANDED_OVER = "leadership: handed over",
         NOT_HANDED_OVER = "leadership: transfer aborted",
         NO_HANDOVER = "leadership: transfer refused",

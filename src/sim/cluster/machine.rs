@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::Happening;
 use super::counting::{Failures, Shown};
-use super::lanes::{JobLane, LogLane};
 use super::state_jobs::StateTimes;
 use crate::gateway;
 use crate::node::{self, Actions, Event, Fault, Node, Status};
@@ -13,6 +12,7 @@ use crate::rng::Rng;
 use crate::sim::clock::Clock;
 use crate::sim::disk::Disk;
 use crate::time::{Micros, Now};
+use quorate_core::sim_parts::lanes::{JobLane, LogLane};
 
 /// The number of recent log messages that are kept for each machine.
 const NOTES: usize = 200;

@@ -16,7 +16,6 @@
 //! | `processes.rs` | starts and crashes processes, and replaces disks |
 //! | `perform.rs` | steps nodes and performs their actions |
 //! | `driver.rs` | the options of the nodes, and a driver's work beyond the basic contract |
-//! | `lanes.rs` | the two queues of a node's disk operations |
 //! | `tasks.rs` | background tasks for heavy commands |
 //! | `state_jobs.rs` | the jobs of a state on disk |
 //! | `connections.rs` | connections between nodes |
@@ -27,10 +26,7 @@
 //! | `refounding.rs` | restores a new cluster from a backup or a data directory |
 //! | `server_faults.rs` | memory pressure and graceful shutdown |
 //! | `watch.rs` | calls the checkers after each step and for each frame |
-//! | `safety.rs` | checks Raft's safety invariants |
-//! | `ledger.rs` | records every log entry that any node has held |
 //! | `promises.rs` | checks that votes and acknowledgements are durable |
-//! | `majority.rs` | computes quorums for the checkers |
 //! | `bounds.rs` | checks the limits on memory and work |
 //! | `counting.rs` | counts events for the coverage report |
 //! | `observe.rs` | reports events to the trace |
@@ -42,17 +38,13 @@ mod copies;
 mod counting;
 mod driver;
 mod gateways;
-mod lanes;
-mod ledger;
 mod machine;
-mod majority;
 mod observe;
 mod perform;
 mod pipeline;
 mod processes;
 mod promises;
 mod refounding;
-mod safety;
 mod server_faults;
 mod settings;
 mod state_jobs;
@@ -60,6 +52,7 @@ mod tasks;
 mod watch;
 
 pub use clients::{ClerkId, Finished};
+#[doc(inline)]
 pub use ledger::Committed;
 pub use machine::{Crash, Machine, Moment};
 pub(crate) use majority::short_half;
@@ -73,10 +66,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use quorate_core::sim_parts::safety::{self, Safety, ledger, majority};
+
 use self::clients::{Client, Wire};
 use self::gateways::Gateway;
 use self::promises::Promises;
-use self::safety::Safety;
 use super::disk::Counts;
 use super::network::Network;
 use super::queue::Queue;

@@ -9,4 +9,6 @@
 mod tests;
 
 #[doc(inline)]
-pub use quorate_core::faulty_disk::{Counts, Disk, DiskFault, DiskWeather, Expectation, OpKind, Pace, Wound};
+pub use quorate_core::sim_parts::disk::{
+    Counts, Disk, DiskFault, DiskWeather, Expectation, OpKind, Pace, Wound,
+};

@@ -9,7 +9,6 @@
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `journal.rs` | the database and its faults |
 //! | `clients.rs` | the clients, and the checks of their replies |
 //! | `world.rs` | the cluster, its restarts, and the final checks |
 //! | `crashes.rs` | scenarios with crashes, errors, slow commits and an operator's mistakes |
@@ -21,9 +20,10 @@ mod clients;
 mod copies;
 mod crashes;
 mod delays;
-mod journal;
 mod space;
 mod world;
+
+use quorate_core::sim_parts::journal;
 
 use super::{Checked, planted};
 

@@ -175,6 +175,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn disk_room(&mut self, has_room: bool) {
         self.space.is_driver_waiting = !has_room;
+        planted!("disk-stays-full" => self.space.is_driver_waiting = true);
         self.refresh_space();
     }
 

@@ -40,6 +40,7 @@ impl<S: StateMachine> Node<S> {
             let incarnation = incarnation
                 .filter(|incarnation| incarnation.disk == member.disk)
                 .ok_or(RaiseRefused::Absent(id))?;
+            planted!("upgrade-overlooks-an-old-build" => continue);
             let common = next.common(incarnation.announcement.can_do);
             if common != next {
                 least = Some((id, incarnation.announcement.can_do));

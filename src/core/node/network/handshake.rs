@@ -74,6 +74,7 @@ pub(in crate::node) fn check_peer(known: &Known, facts: &Facts, applies: bool) -
         );
     }
     if let Some(text) = foreign_cluster(known.own, known.cluster, facts) {
+        planted!("other-cluster-is-welcome" => return Ok(()));
         return reject(Severity::Identity, text);
     }
     // An unknown peer of this cluster whose log is not behind ours may have been added by an entry that we have

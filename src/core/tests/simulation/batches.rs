@@ -1,9 +1,9 @@
 //! Calls that travel in one batch. Each test also fails with the planted bugs that it names.
 
-use super::calls::Op;
-use super::cases::{check, is_done, keeps_its_leader, ready};
-use super::world::World;
-use super::{MS, SECOND};
+use crate::calls::Op;
+use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::world::{Input, World};
+use crate::{MS, SECOND};
 
 fn writes(world: &mut World, host: usize, op: Op) -> [usize; 20] {
     [op; 20].map(|op| world.call(host, op))
@@ -28,10 +28,12 @@ fn batch_runs_once_wherever_its_leader_is_cut_off() {
 fn members_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
     check(&["unbatched-write-is-renumbered"], || {
         let (mut world, [leader, one, other]) = ready(100);
-        [one, other].into_iter().for_each(|host| world.hosts[host].disk_free_at = world.now + 12 * SECOND);
+        [one, other]
+            .into_iter()
+            .for_each(|host| world.hosts[host].drive.hangs_until = world.now + 12 * SECOND);
         writes(&mut world, leader, Op::WriteUntilKnown);
         world.judge();
-        assert!(world.machine(leader).unwrap().node().status().counters.undetermined >= 20);
+        assert!(world.node(leader).status().counters.undetermined >= 20);
         assert!(world.calls.all.iter().all(is_done));
     });
 }
@@ -40,11 +42,11 @@ fn members_that_time_out_in_the_log_go_on_alone_with_their_numbers() {
 fn read_waits_for_a_batch_of_writes_only_if_one_was_abandoned() {
     check(&["read-overtakes-a-batch"], || {
         let (mut world, [leader, one, other]) = ready(100);
-        [one, other].into_iter().for_each(|host| world.hosts[host].disk_free_at = world.now + 200 * MS);
+        [one, other].into_iter().for_each(|host| world.hosts[host].drive.hangs_until = world.now + 200 * MS);
         let ([.., last], read) = (writes(&mut world, leader, Op::Write(0)), world.call(leader, Op::Read(0)));
         world.run_for(MS);
         assert!(is_done(&world.calls.all[read]));
-        world.machine(leader).unwrap().abandon_write();
+        world.hosts[leader].tell(Input::AbandonWrite);
         world.call(leader, Op::Find(last));
         world.judge();
     });
@@ -54,8 +56,7 @@ fn read_waits_for_a_batch_of_writes_only_if_one_was_abandoned() {
 fn callers_that_return_one_by_one_share_a_log_write() {
     check(&["callers-are-not-gathered"], || {
         let (mut world, [leader, ..]) = ready(100);
-        let log_writes =
-            |world: &mut World| world.machine(leader).unwrap().node().status().counters.log_batches;
+        let log_writes = |world: &mut World| world.node(leader).status().counters.log_batches;
         let [.., last] = [Op::Write(0); 10].map(|op| world.call(leader, op));
         while !is_done(&world.calls.all[last]) {
             world.run_for(10);
@@ -88,11 +89,11 @@ fn new_leader_still_has_the_entries_that_a_lagging_follower_needs() {
         world.crash(lagging);
         (0..6_000).for_each(|_| _ = world.call(leader, Op::Write(0)));
         world.finish_calls();
-        world.machine(next).unwrap().report(quorate_core::node::Event::TakeSnapshot);
+        world.hosts[next].tell(Input::TakeSnapshot);
         world.run_for(SECOND);
         world.crash(leader);
         world.start(lagging);
         world.judge();
-        assert_eq!(world.machine(lagging).unwrap().node().status().counters.snapshots_installed, 0);
+        assert_eq!(world.node(lagging).status().counters.snapshots_installed, 0);
     });
 }

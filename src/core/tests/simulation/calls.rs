@@ -5,20 +5,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::SECOND;
-use super::ledger::{Command, Query, spend};
-use super::world::{Machine, World};
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::embedded::Freshness;
 use quorate_core::replica::{Outcome, Refused};
 use quorate_core::time::Micros;
 use quorate_core::typed::{decode_reply, encode_checked};
 
+use crate::SECOND;
+use crate::program::{Command, NextCommand, Query, spend};
+use crate::world::{Ask, Input, World};
+
 /// A call, with the time that its code takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Op {
+pub enum Op {
     Write(Micros),
     WriteUntilKnown,
+    /// A write that only `Build::NextModel` knows.
+    AddedWrite,
     Read(Micros),
     /// A read that must show the final outcome of the write with this id.
     Find(usize),
@@ -27,25 +30,34 @@ pub(super) enum Op {
     Recent(Micros),
 }
 
+impl Op {
+    const fn is_write(self) -> bool {
+        matches!(self, Self::Write(_) | Self::WriteUntilKnown | Self::AddedWrite)
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct Record {
-    pub(super) op: Op,
-    pub(super) began: Micros,
-    pub(super) took: Micros,
+pub struct Record {
+    cluster: usize,
+    pub op: Op,
+    pub began: Micros,
+    pub took: Micros,
     /// The most writes that any caller had seen when this call began.
     floor: usize,
-    pub(super) result: Option<Result<(usize, bool), CallError>>,
+    pub result: Option<Result<(usize, bool), CallError>>,
 }
 
 #[derive(Default)]
-pub(super) struct Calls {
+pub struct Calls {
     /// All calls, by their id.
-    pub(super) all: Vec<Record>,
+    pub all: Vec<Record>,
     open: usize,
-    /// The most writes that any caller has seen, by the time at which that number grew.
-    seen: BTreeMap<Micros, usize>,
+    /// The most writes that any caller has seen, by the cluster and the time at which that number grew.
+    seen: BTreeMap<(usize, Micros), usize>,
+    /// The parts per million by which the slowest clock so far has lagged.
+    lag: u64,
     /// The results of the calls that change the cluster. Their tags begin at `FIRST_ORDER`.
-    pub(super) orders: Vec<Option<Result<Outcome, CallError>>>,
+    pub orders: Vec<Option<Result<Outcome, CallError>>>,
     /// Has one more reference for each inspection that is in progress.
     inspections: Arc<()>,
 }
@@ -53,67 +65,83 @@ pub(super) struct Calls {
 const FIRST_ORDER: usize = 1 << 30;
 
 impl Calls {
-    fn seen_at(&self, time: Micros) -> usize {
-        self.seen.range(..=time).next_back().map_or(0, |it| *it.1)
+    /// Notes the rate of a wrong clock. A node measures the age of its state on its own clock, so a clock that lags
+    /// by 5 % makes a local read 5 % older.
+    pub fn allow_for_drift(&mut self, drift_ppm: i32) {
+        self.lag = self.lag.max(u64::try_from(-drift_ppm).unwrap_or(0));
+    }
+
+    fn seen_at(&self, cluster: usize, time: Micros) -> usize {
+        self.seen.range((cluster, 0)..=(cluster, time)).next_back().map_or(0, |it| *it.1)
     }
 }
 
 impl World {
-    /// Begins a call that changes the cluster, and returns its position among the `orders`.
-    pub(super) fn order(&mut self, host: usize, begin: impl FnOnce(&mut Machine, usize)) -> usize {
+    /// Begins a call whose result the test checks itself, and returns its position among the `orders`.
+    pub fn order(&mut self, host: usize, ask: Ask) -> usize {
         let at = self.calls.orders.len();
-        let begun = self.machine(host).map(|it| begin(it, FIRST_ORDER + at));
-        self.calls.orders.push(begun.is_none().then_some(Err(CallError::Refused(Refused::Stopping))));
+        self.calls.orders.push(None);
+        self.ask(host, FIRST_ORDER + at, ask);
         at
     }
 
+    #[track_caller]
+    pub fn finish_order(&mut self, host: usize, ask: Ask) -> Result<Outcome, CallError> {
+        let at = self.order(host, ask);
+        self.run_until(|it| it.calls.orders[at].is_some());
+        self.calls.orders[at].clone().expect("it has ended")
+    }
+
+    fn ask(&mut self, host: usize, tag: usize, ask: Ask) {
+        match &mut self.hosts[host].process {
+            Some(process) => process.ask(tag, ask),
+            None => self.end_call(host, tag, Err(CallError::Refused(Refused::Stopping)), true),
+        }
+    }
+
     /// Begins a call at `host`, and returns its id.
-    pub(super) fn call(&mut self, host: usize, op: Op) -> usize {
+    pub fn call(&mut self, host: usize, op: Op) -> usize {
         let id = self.calls.all.len();
         let call = match op {
             Op::Write(0) => encode_checked(&Command::Quick(id)).map(Call::Write),
             Op::Write(cost) => encode_checked(&Command::Costly(id, cost)).map(Call::Write),
             Op::WriteUntilKnown => encode_checked(&Command::Quick(id)).map(Call::WriteUntilKnown),
+            Op::AddedWrite => encode_checked(&NextCommand::Added(id)).map(Call::Write),
             Op::Read(cost) => encode_checked(&Query::Count(cost)).map(Call::Read),
             Op::Find(write) => encode_checked(&Query::Find(write)).map(Call::Read),
             Op::Recent(_) => encode_checked(&Query::Count(0)).map(Call::Read),
             Op::Panic => encode_checked(&Query::Panic).map(Call::Read),
         };
-        let floor =
-            self.calls.seen_at(self.now.saturating_sub(if let Op::Recent(age) = op { age } else { 0 }));
-        self.calls.all.push(Record { op, began: self.now, took: 0, floor, result: None });
-        self.calls.open += 1;
-        match (self.machine(host), op, call.expect("it can be encoded")) {
-            (Some(machine), Op::Recent(age), Call::Read(query)) => {
-                machine.read_local(id, query, Freshness::MaxAge(Duration::from_micros(age)));
+        let (ask, age) = match (op, call.expect("it can be encoded")) {
+            (Op::Recent(age), Call::Read(query)) => {
+                (Ask::ReadLocal(query, Freshness::MaxAge(Duration::from_micros(age))), age)
             }
-            (Some(machine), _, call) => machine.call(id, call),
-            (None, ..) => self.end_call(host, id, Err(CallError::Refused(Refused::Stopping)), true),
-        }
+            (_, call) => (Ask::Call(call), 0),
+        };
+        let cluster = self.hosts[host].settings.cluster;
+        let oldest = self.now.saturating_sub(age * 1_000_000 / (1_000_000 - self.calls.lag));
+        let floor = self.calls.seen_at(cluster, oldest);
+        self.calls.all.push(Record { cluster, op, began: self.now, took: 0, floor, result: None });
+        self.calls.open += 1;
+        self.ask(host, id, ask);
         id
     }
 
     /// Looks at the state of `host` for the time `cost`.
-    pub(super) fn inspect(&mut self, host: usize, cost: Micros) {
+    pub fn inspect(&mut self, host: usize, cost: Micros) {
         let token = Arc::clone(&self.calls.inspections);
-        if let Some(machine) = self.machine(host) {
-            machine.inspect(move |state| {
-                spend(state.map_or(0, |_| cost));
-                drop(token);
-            });
-        }
+        self.hosts[host].tell(Input::Inspect(Box::new(move |has_state| {
+            spend(if has_state { cost } else { 0 });
+            drop(token);
+        })));
     }
 
     /// Records a result. The caller of an undetermined write follows the error's advice, and reads at the same node.
-    pub(super) fn end_call(
-        &mut self,
-        host: usize,
-        id: usize,
-        result: Result<Outcome, CallError>,
-        is_ending: bool,
-    ) {
+    pub fn end_call(&mut self, host: usize, id: usize, result: Result<Outcome, CallError>, is_ending: bool) {
         if let Some(at) = id.checked_sub(FIRST_ORDER) {
-            println!("{} ms, host {host}: order {at} ends with {result:?}", self.now / super::MS);
+            if self.hosts[host].process.is_some() {
+                self.log(host, format_args!("order {at} ends with {result:?}"));
+            }
             return assert!(self.calls.orders[at].replace(result).is_none(), "order {at} ends twice");
         }
         let (record, result) = (&mut self.calls.all[id], result.and_then(decode_reply));
@@ -122,13 +150,17 @@ impl World {
         assert!(record.op == Op::WriteUntilKnown || record.took < 12 * SECOND, "timeout: {record:?}");
         match result {
             Ok((count, _)) => {
-                let own = usize::from(matches!(record.op, Op::Write(_) | Op::WriteUntilKnown));
+                let own = usize::from(record.op.is_write());
                 assert!(count >= record.floor + own && record.op != Op::Panic, "linearizability: {record:?}");
-                self.calls.seen.insert(self.now, self.calls.seen_at(self.now).max(count));
+                let cluster = record.cluster;
+                self.calls.seen.insert((cluster, self.now), self.calls.seen_at(cluster, self.now).max(count));
             }
             Err(CallError::Panicked(_)) => assert_eq!(record.op, Op::Panic),
             Err(error) if error.may_have_run() && !is_ending => {
-                assert!(matches!(record.op, Op::Write(_)), "its outcome must be known: {record:?}");
+                assert!(
+                    matches!(record.op, Op::Write(_) | Op::AddedWrite),
+                    "its outcome must be known: {record:?}"
+                );
                 self.call(host, Op::Find(id));
             }
             Err(_) => {}
@@ -136,48 +168,62 @@ impl World {
     }
 
     #[track_caller]
-    pub(super) fn finish_calls(&mut self) {
+    pub fn finish_calls(&mut self) {
         self.run_until(|it| it.calls.open == 0 && Arc::strong_count(&it.calls.inspections) == 1);
     }
 
     /// Lets all faults end, and checks all results against the final state. Returns how many undetermined writes a read
     /// has shown as not done and as done.
-    pub(super) fn judge(&mut self) -> [usize; 2] {
+    pub fn judge(&mut self) -> [usize; 2] {
+        let end = self.end_faults();
+        self.run_for(end - self.now);
         for _ in 0..2 {
-            self.run_until(|it| it.hosts.iter().all(|host| host.cut_until.max(host.disk_free_at) <= it.now));
             self.run_for(2 * SECOND);
-            (0..3).for_each(|host| self.start(host));
+            self.start_all();
         }
-        self.judge_members(&[0, 1, 2])
+        self.judge_members(&Vec::from_iter(0..self.hosts.len()))
     }
 
-    /// The same for a cluster without faults, of which `hosts` are the members.
-    pub(super) fn judge_members(&mut self, hosts: &[usize]) -> [usize; 2] {
+    /// The same for a world without faults, in which `hosts` are the members of all clusters.
+    pub fn judge_members(&mut self, hosts: &[usize]) -> [usize; 2] {
         self.finish_calls();
         self.run_for(5 * SECOND);
         for op in [Op::Read(0), Op::Write(0), Op::Read(0), Op::Recent(0)] {
             let ids = Vec::from_iter(hosts.iter().map(|host| self.call(*host, op)));
             self.finish_calls();
             let records = Vec::from_iter(ids.iter().map(|id| &self.calls.all[*id]));
-            assert!(records.iter().all(|it| matches!(it.result, Some(Ok(_)))), "liveness: {records:?}");
+            assert!(
+                records.iter().all(|it| matches!(it.result, Some(Ok(_)))),
+                "liveness: {records:?}{}",
+                self.report()
+            );
         }
         self.run_for(3 * SECOND);
-        hosts.iter().for_each(|host| _ = self.hosts[*host].judge_watchers());
-        let states = Vec::from_iter(hosts.iter().map(|host| self.hosts[*host].state()));
-        assert!(states.iter().all(|it| *it == states[0]), "the states differ");
+        self.run_until(|it| hosts.iter().all(|host| it.hosts[*host].state().is_some()));
+        let mut states = BTreeMap::new();
+        for &host in hosts {
+            let health = self.node(host).health();
+            assert!(health.is_ready() && !health.has_diverged, "health: host {host} is {health}");
+            let host = &mut self.hosts[host];
+            host.judge_watchers();
+            let (cluster, state) = (host.settings.cluster, host.state().expect("the node is idle"));
+            assert!(state.keys().all(|id| self.calls.all[*id].cluster == cluster), "another cluster's write");
+            assert!(*states.entry(cluster).or_insert_with(|| state.clone()) == state, "the states differ");
+        }
         let mut shown = [0; 2];
         for (id, record) in self.calls.all.iter().enumerate() {
+            let state = &states[&record.cluster];
             match (record.op, record.result.as_ref().expect("it has ended")) {
-                (Op::Write(_) | Op::WriteUntilKnown, Ok((at, _))) => {
-                    assert_eq!(states[0].get(&id), Some(at), "lost")
+                (op, Ok((at, _))) if op.is_write() => {
+                    assert_eq!(state.get(&id), Some(at), "lost")
                 }
                 (Op::Find(write), &Ok((_, is_found))) => {
-                    assert_eq!(is_found, states[0].contains_key(&write), "final outcome: {record:?}");
+                    assert_eq!(is_found, state.contains_key(&write), "final outcome: {record:?}");
                     let was_undetermined = self.calls.all[write].result == Some(Err(CallError::Undetermined));
                     shown[usize::from(is_found)] += usize::from(was_undetermined);
                 }
                 (_, Err(error)) => {
-                    assert!(error.may_have_run() || !states[0].contains_key(&id), "it ran: {record:?}")
+                    assert!(error.may_have_run() || !state.contains_key(&id), "it ran: {record:?}")
                 }
                 _ => {}
             }

@@ -1,39 +1,38 @@
 //! Situations in which an embedded node must keep serving. Each test also fails with the planted bugs that it names.
 
-use quorate_core::planted::assert_fails;
-
-use super::calls::{Op, Record};
-use super::ledger::CLONE_COST;
-use super::world::World;
-use super::{MS, SECOND};
 use quorate_core::clerk::CallError;
-use quorate_core::node::Event;
+use quorate_core::planted::assert_fails;
 use quorate_core::time::Micros;
 
-pub(super) fn check(bugs: &[&str], test: fn()) {
+use crate::calls::{Op, Record};
+use crate::program::CLONE_COST;
+use crate::world::{Input, World};
+use crate::{MS, SECOND};
+
+pub fn check(bugs: &[&str], test: fn()) {
     test();
     bugs.iter().for_each(|bug| assert_fails(bug, test));
 }
 
 /// Returns a world whose nodes have opened their sessions, with its leader and its two followers.
-pub(super) fn ready(delay: Micros) -> (World, [usize; 3]) {
-    let mut world = World::new(1, |it| it.delay = delay);
+pub fn ready(delay: Micros) -> (World, [usize; 3]) {
+    let mut world = World::new(1, |it| it.network.delay = delay);
     (0..3).for_each(|host| _ = world.call(host, Op::Write(0)));
     world.finish_calls();
-    let leader = world.nodes().position(|node| node.leads()).expect("a leader");
+    let leader = (0..3).find(|host| world.leads(*host)).expect("a leader");
     (world, [0, 1, 2].map(|offset| (leader + offset) % 3))
 }
 
-pub(super) fn is_done(record: &Record) -> bool {
+pub fn is_done(record: &Record) -> bool {
     matches!(record.result, Some(Ok(_)))
 }
 
 fn term(world: &World) -> Option<u64> {
-    world.nodes().map(|node| node.role().term).max()
+    world.processes().map(|node| node.role().term).max()
 }
 
 /// Runs `work` at the leader, and checks that all its calls succeed without an election.
-pub(super) fn keeps_its_leader(work: impl FnOnce(&mut World, usize)) {
+pub fn keeps_its_leader(work: impl FnOnce(&mut World, usize)) {
     let (mut world, [leader, ..]) = ready(100);
     let before = term(&world);
     work(&mut world, leader);
@@ -71,11 +70,12 @@ fn slow_clone_for_a_snapshot_or_a_backup_leaves_the_step() {
         keeps_its_leader(|world, leader| {
             let (sender, backups) = std::sync::mpsc::channel();
             CLONE_COST.set(2 * SECOND);
-            world.machine(leader).unwrap().report(Event::TakeSnapshot);
-            world.machine(leader).unwrap().backup(move |backup| sender.send(backup.is_ok()).unwrap());
+            world.hosts[leader].tell(Input::TakeSnapshot);
+            world.hosts[leader]
+                .tell(Input::Backup(Box::new(move |has_begun| sender.send(has_begun).unwrap())));
             world.call(leader, Op::Write(0));
             world.run_for(5 * SECOND);
-            assert_eq!(world.machine(leader).unwrap().node().status().counters.snapshots_saved, 1);
+            assert_eq!(world.node(leader).status().counters.snapshots_saved, 1);
             assert_eq!(backups.try_recv(), Ok(true));
         });
     });
@@ -151,7 +151,7 @@ fn calls_beyond_the_window_wait_through_an_outage() {
 /// Makes a write at the leader while the followers' disks hang for longer than its timeout.
 fn write_beside_hung_disks(op: Op) -> (World, usize, usize) {
     let (mut world, [leader, one, other]) = ready(100);
-    [one, other].into_iter().for_each(|host| world.hosts[host].disk_free_at = world.now + 12 * SECOND);
+    [one, other].into_iter().for_each(|host| world.hosts[host].drive.hangs_until = world.now + 12 * SECOND);
     let write = world.call(leader, op);
     world.run_for(10_200 * MS);
     (world, write, one)
@@ -170,7 +170,9 @@ fn read_at_any_node_waits_for_an_undetermined_write_in_the_leaders_log() {
 fn read_waits_for_an_undetermined_write_that_has_reached_the_leader_late() {
     check(&["read-overtakes-a-doubted-write"], || {
         let (mut world, [_, one, other]) = ready(100);
-        [one, other].into_iter().for_each(|host| world.hosts[host].disk_free_at = world.now + 12 * SECOND);
+        [one, other]
+            .into_iter()
+            .for_each(|host| world.hosts[host].drive.hangs_until = world.now + 12 * SECOND);
         world.hosts[one].cut_until = world.now + 250 * MS;
         world.call(one, Op::Write(0));
         assert_eq!(world.judge(), [0, 1]);
@@ -187,9 +189,9 @@ fn write_until_known_outlasts_its_timeout() {
 #[test]
 fn cluster_forms_despite_slow_lookups_and_silent_addresses() {
     check(&["slow-connection-is-given-up"], || {
-        assert!(World::new(1, |it| it.lookup = 5 * SECOND).now < 10 * SECOND)
+        assert!(World::new(1, |it| it.network.lookup = 5 * SECOND).now < 10 * SECOND)
     });
-    assert!(World::new(1, |it| it.silent_attempts = 6).now < 5 * SECOND);
+    assert!(World::new(1, |it| it.network.silent_attempts = 6).now < 5 * SECOND);
 }
 
 #[test]
@@ -197,8 +199,8 @@ fn calls_in_progress_finish_at_a_shutdown() {
     check(&["stop-refuses-queued-calls"], || {
         let (mut world, [_, follower, _]) = ready(2 * MS);
         (0..1_000).for_each(|_| _ = world.call(follower, Op::Write(0)));
-        world.machine(follower).unwrap().stop();
-        world.run_until(|it| it.nodes().count() == 2);
+        world.hosts[follower].tell(Input::Stop);
+        world.run_until(|it| it.processes().count() == 2);
         assert!(world.calls.all.iter().all(is_done));
     });
 }
@@ -234,7 +236,7 @@ fn stand_in_for_a_lent_state_makes_no_default_model() {
     CLONE_COST.set(SECOND);
     world.call(0, Op::Write(0));
     assert_eq!(
-        super::ledger::timed(|| world.run_for(SECOND)).1,
+        crate::program::timed(|| world.run_for(SECOND)).1,
         3,
         "a microsecond for the command at each node"
     );

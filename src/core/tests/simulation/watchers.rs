@@ -1,20 +1,18 @@
 //! Watchers that keep a copy of their node's state, and the cases for them and for local reads. Each reply has the
 //! position of its write, so a change that is skipped or repeated shows at once.
 
-use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, channel};
 
-use super::calls::Op;
-use super::cases::{check, is_done, ready};
-use super::ledger::{Command, Query};
-use super::world::{Host, World};
-use super::{MS, SECOND};
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::embedded::{Cursor, Feed, Freshness};
 use quorate_core::replica::{Journaled, Outcome, Refused, Request};
 use quorate_core::typed::{decode, encode_checked};
 
-type Writes = BTreeMap<usize, usize>;
+use crate::calls::Op;
+use crate::cases::{check, is_done, ready};
+use crate::program::{Command, NextCommand, Query, Writes};
+use crate::world::{Ask, Host, Input, World};
+use crate::{MS, SECOND};
 
 struct Watcher {
     cursor: Cursor,
@@ -22,7 +20,7 @@ struct Watcher {
     copy: Option<Writes>,
 }
 
-pub(super) struct Watchers {
+pub struct Watchers {
     feed: Feed,
     all: Vec<Watcher>,
     /// The number of watchers that were told to read the state again.
@@ -45,7 +43,8 @@ impl Watcher {
         while feed.refill(&mut self.cursor) {
             while let Some(change) = self.cursor.pop() {
                 let Journaled::Command(_, command, reply) = &change else { return false };
-                let (Command::Quick(id) | Command::Costly(id, _)) = decode(command).expect("a command");
+                let (Command::Quick(id) | Command::Costly(id, _)) =
+                    decode::<NextCommand>(command).expect("a command").into();
                 assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
                 assert_eq!(decode(reply).ok(), Some((copy.len(), false)), "a watcher has missed a write");
             }
@@ -55,40 +54,41 @@ impl Watcher {
 }
 
 impl Watchers {
-    pub(super) fn read(&mut self) {
+    pub fn read(&mut self) {
         for watcher in Vec::from_iter(self.all.extract_if(.., |it| !it.read(&mut self.feed))) {
             self.feed.close(watcher.cursor);
             self.missed += 1;
         }
     }
 
-    pub(super) fn end(&mut self) {
+    pub fn end(&mut self) {
         std::mem::take(self).read();
     }
 }
 
 impl Host {
-    pub(super) fn state(&self) -> &Writes {
-        &self.machine.as_ref().and_then(|it| it.node().replica()).expect("the node runs").state().0
+    pub fn state(&self) -> Option<Writes> {
+        self.process.as_ref()?.writes()
     }
 
-    pub(super) fn watch(&mut self) {
-        let (Some(machine), (sender, first)) = (&mut self.machine, channel()) else { return };
+    pub fn watch(&mut self) {
+        let (Some(process), (sender, first)) = (&mut self.process, channel()) else { return };
         self.watchers.all.push(Watcher { cursor: self.watchers.feed.open(), first, copy: None });
-        machine.watch(move |seen| drop(seen.map(|(state, index)| sender.send((state.0.clone(), index)))));
+        process.tell(Input::Watch(Box::new(move |state, index| drop(sender.send((state, index))))));
     }
 
-    pub(super) fn publish(&mut self, changes: Vec<Journaled>) {
+    pub fn publish(&mut self, changes: Vec<Journaled>) {
         if !self.watchers.feed.push(changes) {
-            self.machine.iter_mut().for_each(|it| it.unwatch());
+            self.tell(Input::Unwatch);
         }
     }
 
     /// Checks that each copy equals the state, and returns the numbers of copies and of watchers that have met a gap.
-    pub(super) fn judge_watchers(&mut self) -> [usize; 2] {
+    pub fn judge_watchers(&mut self) -> [usize; 2] {
         self.watchers.read();
         let copies = Vec::from_iter(self.watchers.all.iter().filter_map(|it| it.copy.as_ref()));
-        assert!(copies.iter().all(|it| *it == self.state()), "a watcher's copy differs");
+        let state = self.state().expect("the node is idle");
+        assert!(copies.iter().all(|it| **it == state), "a watcher's copy differs");
         [copies.len(), self.watchers.missed]
     }
 }
@@ -118,7 +118,7 @@ fn watcher_hears_of_a_repeated_write_once() {
     check(&["watcher-hears-of-a-retry"], || {
         let (mut world, [leader, ..]) = ready(100);
         world.hosts[leader].watch();
-        let mut ask = |request| world.finish_order(leader, |it, tag| it.call(tag, Call::Other(request)));
+        let mut ask = |request| world.finish_order(leader, Ask::Call(Call::Other(request)));
         let Ok(Outcome::SessionOpened(session)) = ask(Request::OpenSession { nonce: "n".into() }) else {
             panic!()
         };
@@ -138,7 +138,7 @@ fn watcher_is_told_of_an_overflow_and_of_a_snapshot() {
         world.hosts[1].cut_until = world.now + 30 * SECOND;
         world.run_for(20 * SECOND);
         (0..5).for_each(|_| write(&mut world, 0, 100));
-        world.finish_order(0, |it, tag| it.snapshot(tag)).expect("it is saved");
+        world.finish_order(0, Ask::Snapshot).expect("it is saved");
         world.run_for(15 * SECOND);
         assert_eq!([0, 1].map(|host| world.hosts[host].judge_watchers()), [[0, 1]; 2]);
     });
@@ -153,7 +153,7 @@ fn node_that_is_cut_off_answers_local_reads_only_within_their_age() {
     let reads = [5 * SECOND, SECOND].map(|age| world.call(leader, Op::Recent(age)));
     world.finish_calls();
     assert_eq!(reads.map(|it| is_done(&world.calls.all[it])), [true, false]);
-    let health = world.machine(leader).expect("it runs").health();
+    let health = world.node(leader).health();
     assert!(health.to_string().starts_with("not ready: it reaches no leader"), "{health}");
     assert!([health.age, health.last_contact].iter().all(|it| it.is_some_and(|it| it.as_secs() >= 11)));
 }
@@ -176,8 +176,7 @@ fn age_of_a_state_includes_the_way_from_the_leader() {
 fn excess_of_slow_local_reads_is_refused_early_and_holds_up_no_other_read() {
     let (mut world, [leader, ..]) = ready(100);
     let query = encode_checked(&Query::Count(20 * MS)).expect("it can be encoded");
-    (0..2_000)
-        .for_each(|_| _ = world.order(leader, |it, tag| it.read_local(tag, query.clone(), Freshness::Any)));
+    (0..2_000).for_each(|_| _ = world.order(leader, Ask::ReadLocal(query.clone(), Freshness::Any)));
     let other = world.call(leader, Op::Read(0));
     world.run_for(SECOND);
     let is_busy = |it: &&Option<_>| **it == Some(Err(CallError::Refused(Refused::Busy)));

@@ -1,19 +1,22 @@
 //! Single situations of joining and leaving. Each test also fails with the planted bugs that it names.
 
-use super::super::calls::Op;
-use super::super::cases::check;
-use super::super::world::{Machine, World};
-use super::super::{MS, SECOND};
-use super::{change, hosts_of};
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::raft::{ChangeRefused, ConfigurationError, MemberChange, NodeId};
 use quorate_core::replica::{Outcome, Refused, Request};
 
+use super::change;
+use crate::calls::Op;
+use crate::cases::check;
+use crate::program::Build;
+use crate::world::{Ask, World, address};
+use crate::{MS, SECOND};
+
 /// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
 fn grown(count: usize) -> World {
-    let mut world = World::of_one(1, |it| it.delay = MS);
+    let mut world = World::empty(1).of_one(Build::Model, true);
+    world.network.delay = MS;
     for host in 1..count {
-        world.plan(host).seed = Some(host - 1);
+        world.settings(host).seeds = vec![address(host - 1)];
         join(&mut world, host);
     }
     world
@@ -23,7 +26,7 @@ fn grown(count: usize) -> World {
 fn join(world: &mut World, host: usize) {
     world.start(host);
     world.run_until(|it| it.is_ready(host));
-    assert!(hosts_of(&world.committed.1, true).contains(&host));
+    assert!(world.voters().contains(&host));
 }
 
 /// Starts `host`, checks that it does not become a member, and returns what it says.
@@ -31,9 +34,14 @@ fn join(world: &mut World, host: usize) {
 fn stays_outside(world: &mut World, host: usize) -> String {
     world.start(host);
     world.run_for(12 * SECOND);
-    assert!(!hosts_of(&world.committed.1, false).contains(&host));
+    assert!(!world.members().contains(&host));
     let fault = world.hosts[host].fault.take().map(|it| it.to_string());
-    world.machine(host).map(|it| it.health().to_string()).or(fault).expect("it runs, or has halted")
+    world.hosts[host]
+        .process
+        .as_ref()
+        .map(|it| it.health().to_string())
+        .or(fault)
+        .expect("it runs, or has halted")
 }
 
 #[test]
@@ -48,12 +56,12 @@ fn join_and_leave_can_be_repeated_after_a_crash_of_either_side_at_any_time() {
         world.start(3);
         restart(&mut world);
         join(&mut world, 3);
-        world.order(3, Machine::leave);
+        world.order(3, Ask::Leave);
         restart(&mut world);
         world.start(3);
-        world.finish_order(3, Machine::leave).expect("it leaves");
+        world.finish_order(3, Ask::Leave).expect("it leaves");
         world.run_until(|it| it.is_ready(0));
-        assert_eq!(hosts_of(&world.committed.1, false), [0, 1, 2]);
+        assert_eq!(world.members(), [0, 1, 2]);
     }
 }
 
@@ -61,13 +69,13 @@ fn join_and_leave_can_be_repeated_after_a_crash_of_either_side_at_any_time() {
 fn node_that_has_left_comes_back_only_with_an_empty_directory() {
     check(&["node-that-has-left-is-admitted"], || {
         let mut world = grown(3);
-        world.finish_order(2, Machine::leave).expect("it leaves");
+        world.finish_order(2, Ask::Leave).expect("it leaves");
         assert!(stays_outside(&mut world, 2).contains("was removed"));
         assert!(world.damage(2) && stays_outside(&mut world, 2).contains("was removed"));
         world.wipe(2);
         join(&mut world, 2);
         world.start(3);
-        world.finish_order(3, Machine::leave).expect("it leaves before it has joined");
+        world.finish_order(3, Ask::Leave).expect("it leaves before it has joined");
         assert!(stays_outside(&mut world, 3).contains("was removed"));
     });
 }
@@ -81,12 +89,12 @@ fn removed_node_comes_back_only_by_a_call() {
         assert!(stays_outside(&mut world, 2).contains("was removed"));
         world.wipe(2);
         assert!(stays_outside(&mut world, 2).contains("add_learner(3, \"3\")"));
-        world.finish_order(1, |it, tag| it.add_learner(tag, NodeId(3), "3".into())).expect("it is added");
+        world.finish_order(1, Ask::AddLearner(NodeId(3), "3".into())).expect("it is added");
         world.finish_order(2, change(MemberChange::Promote(NodeId(3)))).expect("it is promoted");
         join(&mut world, 2);
         world.finish_order(2, change(MemberChange::Demote(NodeId(2)))).expect("it is demoted");
         world.run_for(5 * SECOND);
-        assert_eq!((hosts_of(&world.committed.1, true), world.is_ready(1)), (vec![0, 2], true));
+        assert_eq!((world.voters(), world.is_ready(1)), (vec![0, 2], true));
     });
 }
 
@@ -94,26 +102,26 @@ fn removed_node_comes_back_only_by_a_call() {
 fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
     check(&["joiner-is-added-at-any-address"], || {
         let mut world = grown(2);
-        world.plan(2).address = 3;
+        world.settings(2).announced = address(3);
         assert!(stays_outside(&mut world, 2).contains("has not added this node at \"4\": refused"));
-        world.plan(4).id = 1;
+        world.settings(4).id = 1;
         assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
         world.start(4);
-        world.finish_order(4, Machine::leave).expect_err("its id stays a member");
-        assert_eq!(hosts_of(&world.committed.1, true), [0, 1]);
+        world.finish_order(4, Ask::Leave).expect_err("its id stays a member");
+        assert_eq!(world.voters(), [0, 1]);
     });
 }
 
 #[test]
 fn admission_is_off_unless_the_leader_turns_it_on() {
-    let mut world = World::of_one(1, |it| it.plan(0).admits = false);
+    let mut world = World::empty(1).of_one(Build::Model, false);
     assert!(stays_outside(&mut world, 1).contains("Config::admits_joiners"));
 }
 
 #[test]
 fn first_node_returns_as_a_voter_with_its_first_settings() {
     let mut world = grown(3);
-    world.plan(0).may_found = true;
+    world.settings(0).may_found = true;
     world.wipe(0);
     join(&mut world, 0);
     assert!(world.damage(0));
@@ -124,14 +132,14 @@ fn first_node_returns_as_a_voter_with_its_first_settings() {
 #[test]
 fn cluster_shrinks_through_its_followers_down_to_its_last_voter() {
     let mut world = grown(4);
-    let transfer = |it: &mut Machine, tag| it.call(tag, Call::Other(Request::Transfer(Some(NodeId(2)))));
+    let transfer = Ask::Call(Call::Other(Request::Transfer(Some(NodeId(2)))));
     assert_eq!(world.finish_order(3, transfer), Ok(Outcome::Transferred));
     world.finish_order(3, change(MemberChange::Remove(NodeId(2)))).expect("the leader is removed");
     world.finish_order(3, change(MemberChange::Remove(NodeId(4)))).expect("it removes itself");
-    let [leader, last] = if world.machine(0).is_some_and(|it| it.node().leads()) { [0, 2] } else { [2, 0] };
-    world.finish_order(leader, Machine::leave).expect("the leader leaves");
+    let [leader, last] = if world.leads(0) { [0, 2] } else { [2, 0] };
+    world.finish_order(leader, Ask::Leave).expect("the leader leaves");
     let refusal = Refused::Change(ChangeRefused::Invalid(ConfigurationError::NoVoters));
-    assert_eq!(world.finish_order(last, Machine::leave), Err(CallError::Refused(refusal)));
+    assert_eq!(world.finish_order(last, Ask::Leave), Err(CallError::Refused(refusal)));
     world.judge_members(&[last]);
 }
 
@@ -142,15 +150,14 @@ fn node_that_was_restored_from_a_copy_repairs_itself_while_it_replays_its_log() 
         for cost in [11, 14] {
             (0..20).for_each(|_| _ = world.call(0, Op::Write(cost * MS)));
             world.run_for(3 * SECOND);
-            let copy = world.hosts[2].disk.clone();
+            let copy = world.hosts[2].drive.disk.clone();
             world.call(0, Op::Write(0));
             world.run_for(3 * SECOND);
-            world.crash(2);
-            world.hosts[2].disk = copy;
+            world.restore(2, 2, copy);
             world.start(2);
             // A task ends while the node records the rollback on its slow disk.
             for _ in 0..20 {
-                world.hosts[2].disk_free_at = world.now + 30 * MS;
+                world.hosts[2].drive.hangs_until = world.now + 30 * MS;
                 world.run_for(30 * MS);
             }
             join(&mut world, 2);
@@ -164,8 +171,8 @@ fn members_move_to_new_addresses_one_after_the_other() {
     let mut world = grown(3);
     for (old, new) in [(0, 3), (1, 4), (2, 5)] {
         world.crash(old);
-        world.hosts[new].disk = std::mem::take(&mut world.hosts[old].disk);
-        world.plan(new).id = world.plan(old).id;
+        world.hosts[new].drive.disk = std::mem::take(&mut world.hosts[old].drive.disk);
+        world.settings(new).id = world.settings(old).id;
         join(&mut world, new);
     }
     world.judge_members(&[3, 4, 5]);
@@ -175,10 +182,10 @@ fn members_move_to_new_addresses_one_after_the_other() {
 fn new_id_at_the_address_of_a_member_waits_for_its_removal() {
     let mut world = grown(3);
     world.wipe(2);
-    world.plan(2).id = 9;
+    world.settings(2).id = 9;
     world.start(2);
     world.run_for(5 * SECOND);
-    assert!(world.machine(2).is_some_and(|it| it.health().to_string().contains("Handle::remove(3)")));
+    assert!(world.node(2).health().to_string().contains("Handle::remove(3)"));
     world.finish_order(1, change(MemberChange::Remove(NodeId(3)))).expect("it is removed");
     join(&mut world, 2);
 }
@@ -187,8 +194,9 @@ fn new_id_at_the_address_of_a_member_waits_for_its_removal() {
 fn copy_of_a_running_member_does_not_take_its_address() {
     let mut world = grown(3);
     world.run_for(3 * SECOND);
-    (world.hosts[3].disk, world.plan(3).id) = (world.hosts[2].disk.clone(), 3);
-    let before = world.committed.clone();
+    world.restore(3, 2, world.hosts[2].drive.disk.clone());
+    world.settings(3).id = 3;
+    let before = world.committed(0).0;
     world.hosts[2].cut_until = world.now + 100 * MS;
-    assert!(stays_outside(&mut world, 3).contains("running already") && world.committed == before);
+    assert!(stays_outside(&mut world, 3).contains("running already") && world.committed(0).0 == before);
 }

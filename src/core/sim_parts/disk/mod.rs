@@ -32,7 +32,7 @@ mod tests;
 mod weather;
 
 pub use counts::Counts;
-pub use fault::{DiskFault, Expectation, Wound, refusals};
+pub use fault::{DiskFault, Expectation, Wound};
 pub use weather::{DiskWeather, Pace};
 
 use alloc::borrow::Cow;

@@ -181,7 +181,9 @@ impl Disk {
         Some(Wound { index: Some(first.index), ..wound(DiskFault::MisdirectedWrite, &first.part) })
     }
 
-    pub(super) fn spoil(&mut self, file: FileName, offset: u64, bytes: &[u8]) {
+    /// Overwrites stored data, without a write of the node.
+    #[doc(hidden)]
+    pub fn spoil(&mut self, file: FileName, offset: u64, bytes: &[u8]) {
         if let Ok(contents) = self.contents(file) {
             contents.spoil(offset as usize, bytes);
         }

@@ -7,20 +7,8 @@ use alloc::vec::Vec;
 
 use crate::node::Fault;
 use crate::raft::LogIndex;
+use crate::sim_parts::met;
 use crate::storage::FileName;
-
-/// The names under which a simulator counts the damage that nodes have noticed.
-pub mod refusals {
-    pub const LOST_RECORD: &str = "row 2: bad record refused, with its place";
-    pub const WILD_LENGTH: &str = "row 10: wild length refused";
-    pub const BAD_SNAPSHOT: &str = "row 14: corrupt or short snapshot refused";
-    pub const NO_VOTE: &str = "row 16: lost vote refused";
-    pub const NO_IDENTITY: &str = "row 18: lost identity refused";
-    pub const VERSION: &str = "row 22: unknown version refused";
-    pub const ASTRAY: &str = "row 11: stale or misdirected write refused";
-    pub const WIPED: &str = "row 19: wiped disk fenced";
-    pub const ROLLED_BACK: &str = "row 19: rolled-back disk fenced";
-}
 
 /// A fault that can be injected into a simulated disk. Case numbers refer to the list in
 /// `storage/mod.rs`.
@@ -189,15 +177,15 @@ impl DiskFault {
             | Self::Slow
             | Self::RottenVoteCopy
             | Self::RottenIdentityCopy => return None,
-            Self::RottenRecord | Self::RottenSegmentHeader => refusals::LOST_RECORD,
-            Self::WildLength => refusals::WILD_LENGTH,
-            Self::RottenSnapshot | Self::ShortSnapshot => refusals::BAD_SNAPSHOT,
-            Self::RottenVote => refusals::NO_VOTE,
-            Self::RottenIdentity => refusals::NO_IDENTITY,
-            Self::UnknownVersion => refusals::VERSION,
-            Self::StaleWrite | Self::MisdirectedWrite => refusals::ASTRAY,
-            Self::Wiped => refusals::WIPED,
-            Self::RolledBack => refusals::ROLLED_BACK,
+            Self::RottenRecord | Self::RottenSegmentHeader => met::LOST_RECORD,
+            Self::WildLength => met::WILD_LENGTH,
+            Self::RottenSnapshot | Self::ShortSnapshot => met::BAD_SNAPSHOT,
+            Self::RottenVote => met::NO_VOTE,
+            Self::RottenIdentity => met::NO_IDENTITY,
+            Self::UnknownVersion => met::VERSION,
+            Self::StaleWrite | Self::MisdirectedWrite => met::ASTRAY,
+            Self::Wiped => met::WIPED,
+            Self::RolledBack => met::ROLLED_BACK,
         })
     }
 

@@ -2,16 +2,14 @@
 //! can detect bugs there.
 
 use crate::raft::{Configuration, NodeId};
+use alloc::vec::Vec;
 
 /// Checks whether the nodes for which `counted` is true form a quorum of `configuration`. A joint configuration
 /// needs a majority of both its new and its outgoing voters.
 ///
 /// Returns `None` if there is a quorum. Otherwise returns the number of counted voters and the total number of
 /// voters in the first set that lacks a majority.
-pub(crate) fn short_half(
-    configuration: &Configuration,
-    counted: impl Fn(NodeId) -> bool,
-) -> Option<(usize, usize)> {
+pub fn short_half(configuration: &Configuration, counted: impl Fn(NodeId) -> bool) -> Option<(usize, usize)> {
     let halves = [&configuration.voters, &configuration.outgoing];
     let count = |voters: &Vec<NodeId>| (voters.iter().filter(|&&id| counted(id)).count(), voters.len());
     halves.into_iter().map(count).find(|&(some, all)| all > 0 && 2 * some <= all)
@@ -19,7 +17,7 @@ pub(crate) fn short_half(
 
 /// Returns `None` if `short` finds a quorum in any of `configurations`. Otherwise returns the result of `short`
 /// for the first configuration.
-pub(super) fn short_of_all<'a>(
+pub fn short_of_all<'a>(
     mut configurations: impl Iterator<Item = &'a Configuration>,
     short: impl Fn(&'a Configuration) -> Option<(usize, usize)>,
 ) -> Option<(usize, usize)> {

@@ -1,8 +1,11 @@
 //! A simulated database: a list of the ids of all applied commands. The database uses every freedom that the
 //! contract of `Durable` gives it, and fails where a scenario has set a trap.
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::replica::{Context, Durable, Export, Import, NoRestorer, RawReader, StateError, StateMachine};
@@ -10,7 +13,7 @@ use crate::rng::Rng;
 use crate::typed::{decode, encode};
 
 /// The text of each injected error.
-pub(super) const INJECTED: &str = "the injected error";
+pub const INJECTED: &str = "the injected error";
 
 /// The number of ids in one chunk of an export.
 const CHUNK: usize = 100;
@@ -19,14 +22,14 @@ type Records = BTreeMap<u64, Vec<u8>>;
 
 /// The content of a database after one commit.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Content {
-    pub(super) ids: Vec<u64>,
-    pub(super) records: Records,
+pub struct Content {
+    pub ids: Vec<u64>,
+    pub records: Records,
 }
 
 /// The methods of a database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Call {
+pub enum Call {
     Records,
     Query,
     Begin,
@@ -42,7 +45,7 @@ pub(super) enum Call {
 
 /// The ways in which a database can import.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Style {
+pub enum Style {
     /// One transaction replaces everything, and brings the exporter's records along.
     #[default]
     Atomic,
@@ -54,49 +57,49 @@ pub(super) enum Style {
 
 /// Whether a reader shows the commit at which it was opened, or the latest commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Readers {
+pub enum Readers {
     Frozen,
     Live,
 }
 
 /// Makes one call fail: the one that comes `later` calls after the next call of the kind `from`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Trap {
-    pub(super) from: Option<Call>,
-    pub(super) later: u64,
+pub struct Trap {
+    pub from: Option<Call>,
+    pub later: u64,
 }
 
 /// The files of a database, which outlive its processes.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Storage {
+pub struct Storage {
     synced: Content,
     unsynced: Vec<Content>,
     /// The data that an unsynced import has replaced in the style `Renamed`.
     replaced: Option<Vec<u64>>,
-    pub(super) style: Style,
-    pub(super) readers: Option<Readers>,
-    pub(super) export_len: Option<u64>,
+    pub style: Style,
+    pub readers: Option<Readers>,
+    pub export_len: Option<u64>,
     /// The number of MiB that follow the data in an export. Such an export cannot be imported.
-    pub(super) padding: usize,
-    pub(super) trap: Option<Trap>,
+    pub padding: usize,
+    pub trap: Option<Trap>,
     /// The calls that have failed.
-    pub(super) failed: Vec<Call>,
+    pub failed: Vec<Call>,
     /// The number of calls of each kind, indexed by `Call`.
     calls: [u64; 10],
 }
 
 impl Storage {
-    pub(super) fn content(&self) -> &Content {
+    pub fn content(&self) -> &Content {
         self.unsynced.last().unwrap_or(&self.synced)
     }
 
-    pub(super) fn count(&self, call: Call) -> u64 {
+    pub fn count(&self, call: Call) -> u64 {
         self.calls[call as usize]
     }
 
     /// Keeps none, all, or a random number of the unsynced commits. Mostly an unsynced import in the style `Renamed`
     /// is undone instead, and all commits are kept.
-    pub(super) fn cut_power(&mut self, rng: &mut Rng) {
+    pub fn cut_power(&mut self, rng: &mut Rng) {
         let (all, undone) = (self.unsynced.len(), self.replaced.take().filter(|_| rng.chance(3, 4)));
         if undone.is_none() {
             self.unsynced.truncate([0, all, rng.below(all as u64 + 1) as usize][rng.below(3) as usize]);
@@ -116,7 +119,8 @@ impl Storage {
         self.unsynced.push(content);
     }
 
-    fn enter(&mut self, call: Call) -> Result<(), StateError> {
+    /// Counts a call, and fails it if the trap is due.
+    pub fn enter(&mut self, call: Call) -> Result<(), StateError> {
         self.calls[call as usize] += 1;
         let Some(trap) = self.trap.as_mut().filter(|it| it.from.is_none_or(|from| from == call)) else {
             return Ok(());
@@ -133,10 +137,10 @@ impl Storage {
 
 /// A `Storage` that a scenario shares with a node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Files(Arc<Mutex<Storage>>);
+pub struct Files(Arc<Mutex<Storage>>);
 
 impl Files {
-    pub(super) fn lock(&self) -> MutexGuard<'_, Storage> {
+    pub fn lock(&self) -> MutexGuard<'_, Storage> {
         self.0.lock().expect("no call has panicked")
     }
 }
@@ -144,7 +148,7 @@ impl Files {
 /// An open database. A command starts with its id, and its reply is the number of ids so far, as is the answer to
 /// any query.
 #[derive(Default)]
-pub(super) struct Journal {
+pub struct Journal {
     files: Files,
     /// The ids that the open transaction has added.
     added: Vec<u64>,
@@ -158,9 +162,14 @@ fn hashed(digest: u128, id: &u64) -> u128 {
 }
 
 impl Journal {
-    pub(super) fn open(files: Files) -> Self {
+    pub fn open(files: Files) -> Self {
         let digest = files.lock().content().ids.iter().fold(0, hashed);
         Self { files, digest, ..Self::default() }
+    }
+
+    /// Returns the ids of all applied commands, with those of the open transaction.
+    pub fn ids(&self) -> Vec<u64> {
+        [&self.files.lock().content().ids[..], &self.added].concat()
     }
 
     fn reply(&self, out: &mut Vec<u8>) {

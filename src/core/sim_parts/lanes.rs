@@ -1,7 +1,8 @@
 //! The two queues (*lanes*) of a driver's disk work: one for log writes and one for jobs such as snapshots.
 //! Each queue runs one operation at a time, so a crash can happen during any operation or between any two.
 
-use std::collections::VecDeque;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use crate::node::Job;
 use crate::replica::StateMachine;
@@ -11,7 +12,7 @@ use crate::storage::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskResult}
 /// The queue of log writes. Batches run in order, and several waiting batches are sometimes merged to share an
 /// fsync, as a real driver may do.
 #[derive(Debug, Default)]
-pub(super) struct LogLane {
+pub struct LogLane {
     waiting: VecDeque<DiskBatch>,
     ops: VecDeque<DiskOp>,
     /// The ids of the batches in progress, which complete when all of `ops` have completed.
@@ -21,20 +22,20 @@ pub(super) struct LogLane {
 }
 
 impl LogLane {
-    pub(super) fn push(&mut self, batch: DiskBatch) {
+    pub fn push(&mut self, batch: DiskBatch) {
         if !self.failed {
             self.waiting.push_back(batch);
         }
     }
 
     /// Returns the disk operation in progress, if any.
-    pub(super) fn op(&self) -> Option<&DiskOp> {
+    pub fn op(&self) -> Option<&DiskOp> {
         self.ops.front()
     }
 
     /// Starts one or all of the waiting batches, unless batches are already in progress. Returns whether there
     /// is an operation to perform.
-    pub(super) fn start(&mut self, rng: &mut Rng) -> bool {
+    pub fn start(&mut self, rng: &mut Rng) -> bool {
         if self.group.is_empty() {
             let join = if rng.chance(1, 2) { self.waiting.len() } else { self.waiting.len().min(1) };
             let mut syncs: Vec<DiskOp> = Vec::new();
@@ -59,7 +60,7 @@ impl LogLane {
 
     /// Completes the current operation with `result`. Returns the batch results that must be reported to the
     /// node, in order.
-    pub(super) fn ended(&mut self, result: DiskResult) -> Vec<(BatchId, Result<(), DiskError>)> {
+    pub fn ended(&mut self, result: DiskResult) -> Vec<(BatchId, Result<(), DiskError>)> {
         self.ops.pop_front();
         match result {
             Err(error) => {
@@ -76,7 +77,7 @@ impl LogLane {
 
 /// The queue of background disk jobs, which run one after the other.
 #[derive(Debug)]
-pub(super) struct JobLane<S: StateMachine> {
+pub struct JobLane<S: StateMachine> {
     waiting: VecDeque<Job<S>>,
     job: Option<Job<S>>,
     op: Option<DiskOp>,
@@ -89,18 +90,18 @@ impl<S: StateMachine> Default for JobLane<S> {
 }
 
 impl<S: StateMachine> JobLane<S> {
-    pub(super) fn push(&mut self, job: Job<S>) {
+    pub fn push(&mut self, job: Job<S>) {
         self.waiting.push_back(job);
     }
 
     /// Returns the disk operation in progress, if any.
-    pub(super) fn op(&self) -> Option<&DiskOp> {
+    pub fn op(&self) -> Option<&DiskOp> {
         self.op.as_ref()
     }
 
     /// Passes `last`, the result of the previous operation, to the current job, and advances to the next disk
     /// operation. Appends jobs that finish to `done`. Returns `false` if no job is left.
-    pub(super) fn advance(&mut self, mut last: Option<DiskResult>, done: &mut Vec<Job<S>>) -> bool {
+    pub fn advance(&mut self, mut last: Option<DiskResult>, done: &mut Vec<Job<S>>) -> bool {
         self.op = None;
         loop {
             let Some(mut job) = self.job.take().or_else(|| self.waiting.pop_front()) else { return false };

@@ -1,7 +1,10 @@
 //! The ledger: a global record of every log entry that any node has ever held, and of which entries are
 //! committed. The checkers compare each node's log with it to verify Raft's log invariants.
 
-use std::collections::BTreeMap;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::Xxh3;
@@ -10,7 +13,7 @@ use crate::raft::{
     Configuration, Entry, EntryKind, LogId, LogIndex, NodeId, Raft, Recovered, Role, Stamp, Status, Term,
     Version, offset_set_by,
 };
-use crate::sim::census::met;
+use crate::sim_parts::met;
 use crate::time::Micros;
 
 /// A cumulative hash of a log entry and all entries before it. Two logs with the same hash at an index are
@@ -29,13 +32,14 @@ pub struct Committed {
     /// The simulated time at which a node first reported the entry as committed.
     pub at: Micros,
     /// The new cluster version, if this is an upgrade entry.
-    pub(in crate::sim) raises_to: Option<Version>,
+    #[doc(hidden)]
+    pub raises_to: Option<Version>,
     chain: Chain,
 }
 
 /// Everything that the checker has seen of the logs of all nodes, across restarts.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub struct Ledger {
     /// For each log index, starting at 1: the term and cumulative hash of every entry that was seen at that
     /// index.
     seen: Vec<SmallVec<[(Term, Chain); 1]>>,
@@ -44,22 +48,22 @@ pub(super) struct Ledger {
     uncommitted: BTreeMap<(LogIndex, Term), Entry>,
     configurations: BTreeMap<LogId, Configuration>,
     /// The index and value of each committed entry that sets the offset of Unix time from log time.
-    pub(super) offsets: Vec<(LogIndex, i64)>,
+    pub offsets: Vec<(LogIndex, i64)>,
     /// The highest index that the leader of each term has committed, in ascending order of term.
     by_term: Vec<(Term, LogIndex)>,
 }
 
 /// The checker's view of one node's log, as of the last inspection.
 #[derive(Debug, Default)]
-pub(super) struct Log {
+pub struct Log {
     /// The term and index of the last entry. [`LogId::ZERO`] until the log is first inspected after a restart.
-    pub(super) last: LogId,
+    pub last: LogId,
     /// The term of each entry, starting at index 1. For a compacted entry, this is the term that was seen
     /// before the compaction, or 0.
     terms: Vec<Term>,
     /// The index from which the node truncated its log, if the last inspection found that known entries were
     /// replaced.
-    pub(super) cut: Option<LogIndex>,
+    pub cut: Option<LogIndex>,
 }
 
 fn place(index: LogIndex) -> Option<usize> {
@@ -79,13 +83,13 @@ fn link(before: Chain, entry: &Entry) -> Chain {
 
 impl Log {
     /// Returns the log's cumulative hash at `index`, or `None` if no inspection has seen that entry.
-    pub(super) fn chain(&self, ledger: &Ledger, index: LogIndex) -> Option<Chain> {
+    pub fn chain(&self, ledger: &Ledger, index: LogIndex) -> Option<Chain> {
         let term = *self.terms.get(place(index)?)?;
         ledger.chain(LogId::new(term, index))
     }
 
     /// Returns the term and index of the entry at `index`, or `LogId::ZERO` if the index is outside the log.
-    pub(super) fn position(&self, index: LogIndex) -> LogId {
+    pub fn position(&self, index: LogIndex) -> LogId {
         let term = place(index).and_then(|place| self.terms.get(place)).copied();
         term.map_or(LogId::ZERO, |term| LogId::new(term, index))
     }
@@ -93,12 +97,12 @@ impl Log {
 
 impl Ledger {
     /// Returns all committed entries, starting at index 1.
-    pub(super) fn committed(&self) -> &[Committed] {
+    pub fn committed(&self) -> &[Committed] {
         &self.committed
     }
 
     /// Returns the index of the last committed entry.
-    pub(super) fn last_committed(&self) -> LogIndex {
+    pub fn last_committed(&self) -> LogIndex {
         self.committed.len() as LogIndex
     }
 
@@ -118,13 +122,7 @@ impl Ledger {
 
     /// Records the entries that are new in a node's log, and checks Log Matching (§5.3): entries with the same
     /// index and term are identical on all nodes, and so are all entries before them.
-    pub(super) fn look(
-        &mut self,
-        log: &mut Log,
-        raft: &Raft,
-        first: LogIndex,
-        last: LogId,
-    ) -> Result<(), String> {
+    pub fn look(&mut self, log: &mut Log, raft: &Raft, first: LogIndex, last: LogId) -> Result<(), String> {
         log.cut = None;
         if log.last == last {
             return Ok(());
@@ -195,12 +193,7 @@ impl Ledger {
 
     /// Checks that a node uses the last configuration in its log, whether it is committed or not (dissertation
     /// §4.1). Returns the id of that configuration's entry.
-    pub(super) fn configured(
-        &self,
-        log: &Log,
-        raft: &Raft,
-        first: LogIndex,
-    ) -> Result<Option<LogId>, String> {
+    pub fn configured(&self, log: &Log, raft: &Raft, first: LogIndex) -> Result<Option<LogId>, String> {
         let is_in = |id: &LogId| {
             let committed = || self.committed_at(id.index).is_some_and(|committed| committed.id == *id);
             id.index <= log.last.index
@@ -216,13 +209,13 @@ impl Ledger {
     }
 
     /// Returns the configuration that the entry `id` contains.
-    pub(super) fn configuration(&self, id: LogId) -> Option<&Configuration> {
+    pub fn configuration(&self, id: LogId) -> Option<&Configuration> {
         self.configurations.get(&id)
     }
 
     /// Returns the names of the rare events to count when a node switches from the configuration entry `before`
     /// to `now`: a rolled-back change, or a leader that enters or leaves a joint configuration.
-    pub(super) fn switched(
+    pub fn switched(
         &self,
         before: Option<LogId>,
         now: Option<LogId>,
@@ -249,7 +242,7 @@ impl Ledger {
 
     /// Returns the names of the rare events to count when `node` starts with the configuration entry `now`: a
     /// start in a joint configuration, or as a learner.
-    pub(super) fn begun_in(&self, now: Option<LogId>, node: NodeId) -> Vec<&'static str> {
+    pub fn begun_in(&self, now: Option<LogId>, node: NodeId) -> Vec<&'static str> {
         let Some(configuration) = now.and_then(|now| self.configuration(now)) else { return Vec::new() };
         let mut seldom = Vec::new();
         if configuration.is_joint() {
@@ -262,7 +255,7 @@ impl Ledger {
     }
 
     /// Returns the configurations of all entries after `index` that were seen in any node's log.
-    pub(super) fn configurations_after(&self, index: LogIndex) -> impl Iterator<Item = &Configuration> {
+    pub fn configurations_after(&self, index: LogIndex) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
             .filter(move |(id, _)| id.index > index)
@@ -272,7 +265,7 @@ impl Ledger {
     /// Records as committed the entries that a node committed, applied and dropped from memory within a single
     /// step. The node's in-memory log lacks them, so they are taken from the previous inspection. They must
     /// still be in the log on the node's disk.
-    pub(super) fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
+    pub fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
         let dropped = status.first_index.saturating_sub(1).min(status.applied).min(status.persisted);
         for index in self.last_committed() + 1..=dropped.min(status.commit) {
             let is_in_log = status.snapshot.is_none_or(|it| it.last.index < index);
@@ -284,13 +277,7 @@ impl Ledger {
 
     /// Records the entries that a node has newly committed, and checks State Machine Safety (§5.4.3): no two
     /// nodes ever commit different entries at the same index.
-    pub(super) fn commit(
-        &mut self,
-        log: &Log,
-        raft: &Raft,
-        commit: LogIndex,
-        now: Micros,
-    ) -> Result<(), String> {
+    pub fn commit(&mut self, log: &Log, raft: &Raft, commit: LogIndex, now: Micros) -> Result<(), String> {
         for index in self.last_committed() + 1..=commit {
             let entry = raft.entries(index, index).next();
             let (Some(entry), Some(chain)) = (entry, log.chain(self, index)) else {
@@ -330,7 +317,7 @@ impl Ledger {
 
     /// Resets the ledger for a restored cluster: discards everything after the index `kept`, and appends
     /// `entries` as committed. `members` becomes the only known configuration.
-    pub(super) fn refound(
+    pub fn refound(
         &mut self,
         kept: LogIndex,
         entries: &[Entry],
@@ -349,7 +336,7 @@ impl Ledger {
     }
 
     /// Records that the leader of `term` has reported the commit index `commit`.
-    pub(super) fn committed_by(&mut self, term: Term, commit: LogIndex) {
+    pub fn committed_by(&mut self, term: Term, commit: LogIndex) {
         match self.by_term.last_mut() {
             Some((last, index)) if *last >= term => *index = commit.max(*index),
             _ => self.by_term.push((term, commit)),
@@ -358,7 +345,7 @@ impl Ledger {
 
     /// Checks Leader Completeness (§5.4): the log of the new leader of `term` contains every entry that was
     /// committed in earlier terms.
-    pub(super) fn complete(&self, log: &Log, term: Term, first: LogIndex) -> Result<(), String> {
+    pub fn complete(&self, log: &Log, term: Term, first: LogIndex) -> Result<(), String> {
         let before = self.by_term.iter().rev().find(|(earlier, _)| *earlier < term);
         let Some(&(earlier, index)) = before else { return Ok(()) };
         let expected = self.committed_at(index).map(|committed| committed.chain);
@@ -373,24 +360,24 @@ impl Ledger {
 
     /// Returns the first index at which `log` lacks the committed entry. `first` is the first index that the
     /// log still holds.
-    pub(super) fn lacks(&self, log: &Log, first: LogIndex) -> LogIndex {
+    pub fn lacks(&self, log: &Log, first: LogIndex) -> LogIndex {
         let has = |index: &LogIndex| self.has_committed(log, *index);
         (first..=self.last_committed()).take_while(has).count() as u64 + first
     }
 
     /// Returns whether `log` contains the committed entry at `index`.
-    pub(super) fn has_committed(&self, log: &Log, index: LogIndex) -> bool {
+    pub fn has_committed(&self, log: &Log, index: LogIndex) -> bool {
         self.committed_at(index).is_some_and(|committed| log.chain(self, index) == Some(committed.chain))
     }
 
     /// Returns whether the state recovered from a disk contains the committed entry at `index`.
-    pub(super) fn keeps_committed(&self, disk: &Recovered, index: LogIndex) -> bool {
+    pub fn keeps_committed(&self, disk: &Recovered, index: LogIndex) -> bool {
         self.committed_at(index).is_some_and(|committed| self.holds(disk, index, committed.chain))
     }
 
     /// Returns whether the state recovered from a disk has the entry with the cumulative hash `chain` at
     /// `index`, or a snapshot that covers `index`.
-    pub(super) fn holds(&self, disk: &Recovered, index: LogIndex, chain: Chain) -> bool {
+    pub fn holds(&self, disk: &Recovered, index: LogIndex, chain: Chain) -> bool {
         if disk.snapshot.as_ref().is_some_and(|snapshot| index <= snapshot.id.last.index) {
             return true;
         }

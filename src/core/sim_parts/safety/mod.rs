@@ -1,11 +1,21 @@
 //! Checks Raft's safety invariants after every step of every node: at most one leader per term, Log Matching,
 //! Leader Completeness, one membership change at a time, durability of committed entries, and equal state at
 //! equal applied indexes.
+//!
+//! `ledger.rs` records every log entry that any node has held, and `majority.rs` computes quorums.
 
-use std::collections::BTreeMap;
+pub mod ledger;
+pub mod majority;
+#[cfg(test)]
+mod tests;
 
-use super::ledger::{Committed, Ledger, Log};
-use super::majority::{short_half, short_of_all};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use self::ledger::{Committed, Ledger, Log};
+use self::majority::{short_half, short_of_all};
 use crate::raft::{Configuration, DiskId, Entry, LogId, LogIndex, NodeId, Raft, Role, Status, Term};
 use crate::time::Micros;
 
@@ -17,7 +27,7 @@ const FOUNDING: LogIndex = 1;
 
 /// The root causes of a loss of acknowledged data. Every such loss begins with one of these safety violations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Breach {
+pub enum Breach {
     /// Two nodes were leaders in this term.
     TwoLeaders(Term),
     /// A leader's log lacks committed entries from this index on.
@@ -26,19 +36,19 @@ pub(crate) enum Breach {
 
 /// The state of the safety checker: what it has seen in earlier steps, against which it checks later steps.
 #[derive(Debug, Default)]
-pub(super) struct Safety {
+pub struct Safety {
     /// The first root cause of data loss that was detected, if any.
-    pub(super) breach: Option<Breach>,
-    pub(super) ledger: Ledger,
+    pub breach: Option<Breach>,
+    pub ledger: Ledger,
     /// The leader of each term, as its node id and the number of its process (which changes with each restart).
     leaders: BTreeMap<Term, (NodeId, u64)>,
     digests: BTreeMap<LogIndex, (u128, NodeId)>,
     known: BTreeMap<NodeId, Known>,
     disks: BTreeMap<DiskId, Held>,
     /// The names of rare events that were observed and have not been added to the cluster's counters yet.
-    pub(super) seldom: Vec<&'static str>,
+    pub seldom: Vec<&'static str>,
     /// The number of times that the state digests of two nodes were compared at the same applied index.
-    pub(super) compared: u64,
+    pub compared: u64,
     /// The highest commit index that any node has reported.
     committed: LogIndex,
     /// The configuration that is in effect at the index `committed`.
@@ -47,19 +57,19 @@ pub(super) struct Safety {
 
 /// The last observed state of one node.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub struct Known {
     /// The last term that the node's current process reported.
     term: Term,
     commit: LogIndex,
     applied: LogIndex,
     digest: u128,
-    pub(super) log: Log,
+    pub log: Log,
     /// The id of the log entry with the node's current configuration.
     configuration: Option<LogId>,
     /// The id of the node's disk, as last reported by this process or an earlier process.
     disk: Option<DiskId>,
     /// Whether the node's current process has been checked at least once.
-    pub(super) seen: bool,
+    pub seen: bool,
     /// The number of the node's processes that have ended.
     lives: u64,
 }
@@ -79,26 +89,27 @@ struct Held {
 
 /// The state of a node at the end of a step, as input to the safety checks.
 #[derive(Debug)]
-pub(super) struct Step<'a> {
-    pub(super) node: NodeId,
-    pub(super) raft: &'a Raft,
-    pub(super) status: &'a Status,
+pub struct Step<'a> {
+    /// The number of the machine, which need not be the id of its node.
+    pub node: NodeId,
+    pub raft: &'a Raft,
+    pub status: &'a Status,
     /// The digest of the node's state machine.
-    pub(super) digest: u128,
-    pub(super) now: Micros,
+    pub digest: u128,
+    pub now: Micros,
 }
 
 impl Safety {
     /// Resets what is known about `node` when its process ends. State that was only in memory, such as the
     /// commit index, may be lower after the restart.
-    pub(super) fn process_ended(&mut self, node: NodeId) {
+    pub fn process_ended(&mut self, node: NodeId) {
         let known = self.known.entry(node).or_default();
         *known = Known { disk: known.disk, lives: known.lives + 1, ..Known::default() };
     }
 
     /// Records that the disk of `node` was replaced or rolled back, so that the disk is not expected to hold
     /// its earlier entries.
-    pub(super) fn disk_changed(&mut self, node: NodeId) {
+    pub fn disk_changed(&mut self, node: NodeId) {
         if let Some(disk) = self.known.get(&node).and_then(|known| known.disk) {
             self.disks.entry(disk).or_default().set_back = true;
         }
@@ -107,13 +118,7 @@ impl Safety {
     /// Resets the checker for a new cluster that was restored from the state at `last`. Keeps the committed
     /// entries and the digests from before the entries in `uncommitted`, because the restored state must equal
     /// the state of the old nodes.
-    pub(super) fn refound(
-        &mut self,
-        last: LogId,
-        uncommitted: &[Entry],
-        members: Configuration,
-        now: Micros,
-    ) {
+    pub fn refound(&mut self, last: LogId, uncommitted: &[Entry], members: Configuration, now: Micros) {
         let Self { mut ledger, mut digests, .. } = core::mem::take(self);
         let kept = last.index - uncommitted.len() as LogIndex;
         digests.retain(|index, _| *index <= kept);
@@ -123,23 +128,23 @@ impl Safety {
     }
 
     /// Returns whether the current process of `node` has not been checked yet.
-    pub(super) fn is_new(&self, node: NodeId) -> bool {
+    pub fn is_new(&self, node: NodeId) -> bool {
         self.known.get(&node).is_none_or(|known| !known.seen)
     }
 
     /// Returns all committed entries in log order.
-    pub(super) fn committed(&self) -> &[Committed] {
+    pub fn committed(&self) -> &[Committed] {
         self.ledger.committed()
     }
 
     /// Returns the checker's view of the log of the current process of `node`.
-    pub(super) fn log(&self, node: NodeId) -> Option<&Log> {
+    pub fn log(&self, node: NodeId) -> Option<&Log> {
         self.known.get(&node).map(|known| &known.log)
     }
 
     /// Checks a node's state after a step against everything that was seen before, and records it for later
     /// checks.
-    pub(super) fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
+    pub fn check(&mut self, step: &Step<'_>) -> Result<(), String> {
         let Step { node, raft, status, digest, now } = *step;
         let known = self.known.entry(node).or_default();
         known.goes_on(status)?;
@@ -232,7 +237,7 @@ impl Safety {
             }
             let grants = |id: NodeId| {
                 let disk = configuration.members[&id].disk;
-                let voter = self.known.get(&id).filter(|voter| voter.seen && voter.disk == Some(disk));
+                let voter = self.known.values().find(|voter| voter.seen && voter.disk == Some(disk));
                 is_sound(&disk) && voter.is_some_and(|voter| voter.log.last <= candidate.last)
             };
             let wins = short_half(configuration, grants).is_none();
@@ -247,39 +252,39 @@ impl Safety {
     }
 
     /// Returns the id of the disk of `node`, once the node has reported it.
-    pub(super) fn disk(&self, node: NodeId) -> Option<DiskId> {
+    pub fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.known.get(&node)?.disk
     }
 
     /// Records that a copy of `disk` participates in the cluster. The copy and the original may hold different
     /// entries, so the disk is treated as rolled back.
-    pub(super) fn is_copied(&mut self, disk: DiskId) {
+    pub fn is_copied(&mut self, disk: DiskId) {
         self.disks.entry(disk).or_default().set_back = true;
     }
 
     /// Returns whether a node has reported that the log on `disk` is durable up to `index`.
-    pub(super) fn says_it_has(&self, disk: DiskId, index: LogIndex) -> bool {
+    pub fn says_it_has(&self, disk: DiskId, index: LogIndex) -> bool {
         self.disks.get(&disk).is_some_and(|held| held.persisted >= index)
     }
 
     /// Returns whether `disk` may have been rolled back, so that it may lack entries that were reported as
     /// durable.
-    pub(super) fn was_set_back(&self, disk: DiskId) -> bool {
+    pub fn was_set_back(&self, disk: DiskId) -> bool {
         self.disks.get(&disk).is_some_and(|held| held.set_back)
     }
 
     /// Returns the latest committed configuration, or `None` before the first commit.
-    pub(super) fn configuration(&self) -> Option<&Configuration> {
+    pub fn configuration(&self) -> Option<&Configuration> {
         self.configuration.as_ref()
     }
 
     /// Returns the committed configuration, and all later configurations that were in some node's log.
-    pub(super) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
+    pub fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.configuration.iter().chain(self.ledger.configurations_after(self.committed))
     }
 
     /// Returns the highest commit index that any node has reported.
-    pub(super) fn last_committed(&self) -> LogIndex {
+    pub fn last_committed(&self) -> LogIndex {
         self.committed
     }
 
@@ -369,209 +374,4 @@ fn check_one_change_at_a_time(
         ));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft::{Config, Entry, EntryKind, Member, Recovered, Stamp};
-    use crate::time::Now;
-
-    /// Creates a Raft core whose log holds the founding entry, followed by `entries`, each given as its term
-    /// and data.
-    fn core(id: u64, entries: &[(Term, &'static str)]) -> Raft {
-        let member = |id: u64| {
-            let member =
-                Member { disk: DiskId(id.into()), peer_address: "p".into(), client_address: "c".into() };
-            (NodeId(id), member)
-        };
-        let mut recovered = Recovered::formed(
-            DiskId(u128::from(id)),
-            &Configuration::of_voters((1..=3).map(member).collect()),
-        );
-        let more = entries.iter().zip(2..).map(|(&(term, data), index)| Entry {
-            id: LogId::new(term, index),
-            kind: EntryKind::Command,
-            stamp: Stamp::default(),
-            data: data.as_bytes().into(),
-        });
-        recovered.entries = recovered.entries.iter().cloned().chain(more).collect();
-        recovered.vote.term = 9;
-        Raft::new(Config::new(NodeId(id), 1), recovered, Now::default()).expect("a sound core")
-    }
-
-    /// A fake step for the checker: a Raft core, a status that the test may have edited, and a state digest.
-    struct Shown(Raft, Status, u128);
-
-    fn shown(id: u64, entries: &[(Term, &'static str)], edit: impl FnOnce(&mut Status)) -> Shown {
-        let raft = core(id, entries);
-        let mut status = raft.status();
-        edit(&mut status);
-        let digest = status.applied.into();
-        Shown(raft, status, digest)
-    }
-
-    fn check(safety: &mut Safety, step: &Shown) -> Result<(), String> {
-        let Shown(raft, status, digest) = step;
-        safety.check(&Step { node: status.id, raft, status, digest: *digest, now: 0 })
-    }
-
-    /// Checks `steps` in order, and asserts that only the last step fails, with an error that starts with
-    /// `invariant`.
-    fn broken(invariant: &str, steps: impl IntoIterator<Item = Shown>) {
-        let mut safety = Safety::default();
-        let results: Vec<_> = steps.into_iter().map(|step| check(&mut safety, &step)).collect();
-        let (last, earlier) = results.split_last().expect("at least one step");
-        assert!(earlier.iter().all(Result::is_ok), "{earlier:?}");
-        let error = last.as_ref().expect_err("the last step breaks an invariant");
-        assert!(error.starts_with(invariant), "{error}");
-    }
-
-    /// Returns a step in which node 1 has committed entry 2 and dropped it from memory.
-    fn shortened(entries: &[(Term, &'static str)]) -> Shown {
-        let mut raft = core(1, entries);
-        raft.shorten_log(2, 0);
-        let status = Status { commit: 2, applied: 2, ..raft.status() };
-        assert_eq!(status.first_index, 3);
-        Shown(raft, status, 2)
-    }
-
-    /// Regression test for an entry that is larger than the limit of the in-memory log, and so is dropped as
-    /// soon as it commits. Found by seed 758 of the ten-minute runs.
-    #[test]
-    fn safety_checks_cover_entries_evicted_from_memory_at_commit() {
-        let has_it = |id| shown(id, &[(1, "a")], |_| ());
-        for entries in [&[(1, "a")][..], &[(1, "a"), (1, "b")]] {
-            let another = shown(3, &[(2, "c")], committed(2));
-            broken("state machine safety", [has_it(1), has_it(2), shortened(entries), another]);
-            broken("majority persistence", [has_it(1), shortened(entries)]);
-            broken("log matching", [has_it(2), has_it(3), shortened(entries)]);
-        }
-    }
-
-    fn leads(term: Term) -> impl Fn(&mut Status) {
-        move |status| (status.role, status.term) = (Role::Leader, term)
-    }
-
-    fn committed(index: LogIndex) -> impl Fn(&mut Status) {
-        move |status| status.commit = index
-    }
-
-    const LOG: [(Term, &str); 3] = [(1, "a"), (1, "b"), (2, "c")];
-
-    #[test]
-    fn checker_detects_two_leaders_in_one_term() {
-        broken("election safety", [shown(1, &LOG, leads(9)), shown(2, &LOG, leads(9))]);
-    }
-
-    #[test]
-    fn checker_detects_logs_that_violate_log_matching() {
-        broken("log matching", [shown(1, &LOG, |_| ()), shown(2, &[(1, "a"), (1, "B")], |_| ())]);
-        broken("log matching", [shown(1, &LOG, |_| ()), shown(2, &[(1, "a"), (1, "B"), (2, "c")], |_| ())]);
-    }
-
-    #[test]
-    fn checker_detects_a_decreasing_commit_index() {
-        broken(
-            "monotony",
-            [shown(1, &LOG, |_| ()), shown(2, &LOG, committed(3)), shown(2, &LOG, committed(2))],
-        );
-    }
-
-    #[test]
-    fn checker_detects_different_entries_committed_at_the_same_index() {
-        let other = [(1, "a"), (3, "x"), (3, "y")];
-        let steps = [
-            shown(1, &LOG, |_| ()),
-            shown(2, &LOG, |_| ()),
-            shown(1, &LOG, committed(3)),
-            shown(3, &other, committed(3)),
-        ];
-        broken("state machine safety", steps);
-    }
-
-    #[test]
-    fn checker_detects_a_leader_that_lacks_a_committed_entry() {
-        let by_2 = |status: &mut Status| {
-            leads(2)(status);
-            status.commit = 4;
-        };
-        let steps = [shown(2, &LOG, |_| ()), shown(1, &LOG, by_2), shown(3, &LOG[..2], leads(3))];
-        broken("leader completeness", steps);
-    }
-
-    /// Figure 8 of the Raft paper: an entry of term 2 is on a majority, but the third node has a later last
-    /// term and could be elected without that entry.
-    #[test]
-    fn checker_detects_a_commit_that_a_later_election_could_overwrite() {
-        let steps = |third| {
-            let first = [(1, "a"), (2, "b")];
-            let commits = shown(1, &first, committed(3));
-            [shown(1, &first, |_| ()), shown(2, &first, |_| ()), shown(3, third, |_| ()), commits]
-        };
-        broken("leader completeness", steps(&[(1, "a"), (3, "x")]));
-        let mut safety = Safety::default();
-        assert!(steps(&[(1, "a"), (1, "x")]).iter().all(|step| check(&mut safety, step).is_ok()));
-    }
-
-    #[test]
-    fn checker_detects_log_truncation_without_a_conflicting_entry() {
-        broken("log matching", [shown(1, &LOG, |_| ()), shown(1, &LOG[..2], |_| ())]);
-        let mut safety = Safety::default();
-        let contradicted = [shown(1, &LOG, |_| ()), shown(1, &[(1, "a"), (3, "x")], |_| ())];
-        assert!(
-            contradicted.iter().all(|step| check(&mut safety, step).is_ok()),
-            "a later leader's is another"
-        );
-    }
-
-    #[test]
-    fn checker_detects_a_commit_that_is_on_a_minority_of_disks() {
-        broken("majority", [shown(2, &LOG[..1], |_| ()), shown(1, &LOG, committed(4))]);
-    }
-
-    #[test]
-    fn checker_detects_different_state_digests_at_the_same_index() {
-        let mut odd = shown(2, &LOG, |_| ());
-        odd.2 += 1;
-        broken("state digest", [shown(1, &LOG, |_| ()), odd]);
-    }
-
-    #[test]
-    fn checker_detects_entries_lost_in_a_restart_unless_the_disk_was_replaced() {
-        let mut safety = Safety::default();
-        let mut check = |entries, before: fn(&mut Safety, NodeId)| {
-            before(&mut safety, NodeId(1));
-            check(&mut safety, &shown(1, entries, |_| ()))
-        };
-        assert!(check(&LOG, |_, _| ()).is_ok());
-        assert!(check(&LOG, Safety::process_ended).is_ok());
-        assert!(check(&LOG[..2], Safety::process_ended).is_err());
-        let replace = |safety: &mut Safety, node| {
-            safety.process_ended(node);
-            safety.disk_changed(node);
-        };
-        assert!(check(&LOG[..2], replace).is_ok());
-    }
-
-    /// Regression test: conflicting entries that a leader's snapshot replaced were treated as still present.
-    /// Found by seed 284 of the planted-bug scenario in which nodes truncate their logs.
-    #[test]
-    fn snapshot_that_replaces_conflicting_entries_counts_as_log_truncation() {
-        let mut safety = Safety::default();
-        let from_snapshot = |status: &mut Status| {
-            (status.first_index, status.last) = (5, LogId::new(2, 4));
-            (status.commit, status.applied) = (4, 4);
-        };
-        let steps = [
-            shown(3, &LOG, |_| {}),
-            shown(1, &LOG, committed(4)),
-            shown(2, &[(1, "a"), (1, "b"), (1, "x"), (1, "y")], |_| {}),
-            shown(2, &LOG, from_snapshot),
-        ];
-        for step in &steps {
-            check(&mut safety, step).expect("nothing is broken");
-        }
-        assert_eq!(safety.log(NodeId(2)).and_then(|log| log.cut), Some(4));
-    }
 }

@@ -1,0 +1,126 @@
+//! A user's program, which records the order in which writes have run, and whose code takes simulated time.
+//! `model.rs` keeps that record in memory, and `database.rs` on disk.
+
+mod database;
+mod model;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::panic::{self, AssertUnwindSafe};
+
+use quorate_core::replica::{Context, StateMachine, Supervisor};
+use quorate_core::time::{Micros, Millis};
+use serde::{Deserialize, Serialize};
+
+pub use self::database::Table;
+pub use self::model::Ledger;
+
+/// The program that a host starts. Each build has its own types, as it would in its own executable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    Model,
+    /// The model with one more command, at feature level 1.
+    NextModel,
+    Database,
+}
+
+/// The position of each write that has run, counted from 1, by the write's id.
+pub type Writes = BTreeMap<usize, usize>;
+
+/// The state of any build.
+pub trait State: StateMachine {
+    fn writes(&self) -> Writes;
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Quick(usize),
+    Costly(usize, Micros),
+}
+
+/// The commands of `Build::NextModel`.
+#[derive(Serialize, Deserialize)]
+pub enum NextCommand {
+    Quick(usize),
+    Costly(usize, Micros),
+    Added(usize),
+}
+
+impl From<NextCommand> for Command {
+    fn from(command: NextCommand) -> Self {
+        match command {
+            NextCommand::Quick(id) | NextCommand::Added(id) => Self::Quick(id),
+            NextCommand::Costly(id, cost) => Self::Costly(id, cost),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Query {
+    Find(usize),
+    Count(Micros),
+    Panic,
+}
+
+/// The number of writes so far, and whether `Find` has found its write.
+pub type Reply = (usize, bool);
+
+impl Query {
+    fn answer(self, count: usize, has_run: impl FnOnce(usize) -> bool) -> Reply {
+        match self {
+            Self::Find(id) => return (count, has_run(id)),
+            Self::Count(cost) => spend(cost),
+            Self::Panic => panic::resume_unwind(Box::new(())),
+        }
+        (count, false)
+    }
+}
+
+/// The context of the last command of a state.
+#[derive(Default, Clone, Copy, Serialize, Deserialize)]
+struct Progress {
+    index: u64,
+    unix_ms: Millis,
+}
+
+impl Progress {
+    /// Checks the context of the next command, spends the command's time, and returns its id.
+    fn run(&mut self, context: Context, command: Command) -> usize {
+        assert!(self.index < context.index, "two writes share an index");
+        assert!(self.unix_ms <= context.unix_ms, "time: it runs backwards at index {}", context.index);
+        *self = Self { index: context.index, unix_ms: context.unix_ms };
+        let (id, cost) = match command {
+            Command::Quick(id) => (id, 1),
+            Command::Costly(id, cost) => (id, cost),
+        };
+        spend(cost);
+        id
+    }
+}
+
+std::thread_local! {
+    /// The time that the user's code has taken at all nodes together.
+    static SPENT: Cell<Micros> = const { Cell::new(0) };
+    pub static CLONE_COST: Cell<Micros> = const { Cell::new(0) };
+}
+
+pub const SUPERVISOR: Supervisor =
+    Supervisor::new(|query| panic::catch_unwind(AssertUnwindSafe(query)).err().map(|_| "as asked".into()))
+        .stopwatch(|| SPENT.get() * 1_000)
+        .pulse(|| Some(SPENT.get() / 4_000));
+
+/// Forgets the earlier worlds of this thread, so that a seed runs alone as it does within a series.
+pub fn reset() {
+    SPENT.set(0);
+    CLONE_COST.set(0);
+}
+
+pub fn spend(time: Micros) {
+    SPENT.set(SPENT.get() + time);
+}
+
+/// Runs `work`, and returns its result and the time that the user's code has taken in it.
+pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Micros) {
+    let (before, result) = (SPENT.get(), work());
+    (result, SPENT.get() - before)
+}

@@ -1,0 +1,67 @@
+//! The program as a `Model`. Like most models, it has no digest.
+
+use std::marker::PhantomData;
+
+use quorate_core::{Context, Model, Typed};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::{CLONE_COST, Command, Progress, Query, Reply, State, Writes, spend};
+
+/// The model of a build that knows the commands `C`, up to the feature level `LEVEL`.
+#[derive(Serialize, Deserialize)]
+pub struct Ledger<C, const LEVEL: u64> {
+    writes: Writes,
+    progress: Progress,
+    #[serde(skip)]
+    commands: PhantomData<fn(C)>,
+}
+
+/// A model with a table of fixed size takes as long to make as to clone.
+impl<C, const LEVEL: u64> Default for Ledger<C, LEVEL> {
+    fn default() -> Self {
+        spend(CLONE_COST.get());
+        Self { writes: Writes::new(), progress: Progress::default(), commands: PhantomData }
+    }
+}
+
+impl<C, const LEVEL: u64> Clone for Ledger<C, LEVEL> {
+    fn clone(&self) -> Self {
+        spend(CLONE_COST.get());
+        Self { writes: self.writes.clone(), ..*self }
+    }
+}
+
+impl<C, const LEVEL: u64> Model for Ledger<C, LEVEL>
+where
+    C: Into<Command> + Serialize + DeserializeOwned + Send + 'static,
+{
+    type Command = C;
+    type Query = Query;
+    type Reply = Reply;
+
+    const LEVEL: u64 = LEVEL;
+
+    fn apply(&mut self, context: Context, command: C) -> Reply {
+        let id = self.progress.run(context, command.into());
+        assert_eq!(
+            self.writes.insert(id, self.writes.len() + 1),
+            None,
+            "exactly once: write {id} runs again"
+        );
+        (self.writes.len(), false)
+    }
+
+    fn query(&self, _: Context, query: Query) -> Reply {
+        query.answer(self.writes.len(), |id| self.writes.contains_key(&id))
+    }
+}
+
+impl<C, const LEVEL: u64> State for Typed<Ledger<C, LEVEL>>
+where
+    Ledger<C, LEVEL>: Model,
+{
+    fn writes(&self) -> Writes {
+        self.writes.clone()
+    }
+}
