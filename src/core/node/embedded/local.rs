@@ -118,10 +118,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.is_stirred = true;
     }
 
-    /// Returns the time for the next barrier. The nodes of a test cluster send none, so that an idle cluster is silent.
+    /// Returns the time for the next barrier.
     fn barrier_at(&self) -> Option<Micros> {
         let LocalReads { barrier, barrier_at, pauses_until, by_time, .. } = &self.local;
-        let is_wanted = self.stage == Stage::Serving && self.node.leader().is_some() && self.is_supervised();
+        let is_wanted = self.stage == Stage::Serving && self.node.leader().is_some() && !self.is_lockstep();
         (is_wanted && barrier.is_none())
             .then(|| *pauses_until.max(if by_time.is_empty() { barrier_at } else { &0 }))
     }

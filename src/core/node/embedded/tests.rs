@@ -9,7 +9,7 @@ use crate::replica::{Outcome, testing::Tape};
 
 fn listening() -> Embedded<Tape> {
     let config = Config::new(1, [(1, "a")], 7 << 100);
-    let mut machine = Embedded::created_by(Node::new, config, None, Now::new(0, 0)).unwrap();
+    let mut machine = Embedded::new(config, Supervisor::UNGUARDED, Now::new(0, 0)).unwrap();
     assert_eq!(machine.accept(), None, "the node has not read its disk");
     machine.links.is_listening = true;
     machine

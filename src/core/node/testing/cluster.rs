@@ -26,7 +26,7 @@ use super::{Flight, Message, Recorded};
 use crate::node::embedded::{self, Embedded};
 use crate::node::{Actions, Addresses, Config, Fault, Job, LinkId, Node, Options, RequestId};
 use crate::raft::{ConfigError, DiskId, LogIndex, Member, NodeId, Version};
-use crate::replica::{Durable, Outcome, StateMachine};
+use crate::replica::{Durable, Outcome, StateMachine, Supervisor};
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskOp};
@@ -394,7 +394,7 @@ impl<S: StateMachine> Cluster<S> {
         let (now, node) = (self.clock(), self.machine(id).config.clone());
         let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
         (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));
-        let embedded = Embedded::created_by(&mut self.start, config, None, now)
+        let embedded = Embedded::created_by(&mut self.start, config, Supervisor::LOCKSTEP, now)
             .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
         let (machine, (links, batches, jobs, applied)) = (self.machine_mut(id), Default::default());
         (machine.process, machine.fault) = (Some(Process { embedded, links, batches, jobs, applied }), None);

@@ -126,7 +126,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.end_process(id);
                 return Some(end.map_or_else(Effect::Halt, |()| Effect::Stopped));
             }
-            // The nodes of a test cluster have no supervisor, and so no tasks. They have no subscribers either.
+            // The nodes of a test cluster are in lockstep, and so have no tasks. They have no subscribers either.
             Action::Node(_) | Action::Run(_) | Action::Changed(_) | Action::Listen => {}
         }
         None
