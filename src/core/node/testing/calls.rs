@@ -9,7 +9,7 @@ use super::{Cluster, Effect, Flight, Message, Party};
 use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
 use crate::node::{Event, RequestId};
 use crate::raft::{LogIndex, NodeId};
-use crate::replica::{Outcome, Refused, StateMachine};
+use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
 use crate::typed::{self, TypedMachine};
 
@@ -25,6 +25,12 @@ pub struct Ticket<T> {
     /// The error is that of a call that could not begin.
     id: Result<CallId, CallError>,
     decode: fn(Outcome) -> Result<T, CallError>,
+}
+
+impl Ticket<()> {
+    pub(super) const fn without_reply(id: CallId) -> Self {
+        Self { id: Ok(id), decode: |_| Ok(()) }
+    }
 }
 
 /// A call that the test has made.
@@ -157,16 +163,21 @@ impl<S: StateMachine> Cluster<S> {
             Call::Other(request) => self.checker.note_request(request),
             Call::Read(_) => {}
         }
-        let (id, node) = (self.callers.made.len() as CallId + 1, self.callers.current.unwrap_or(NodeId(1)));
-        self.callers.made.insert(id, Made { node, call: call.clone(), began: self.now, end: None });
-        self.callers.open.insert(id, self.checker.acknowledged);
-        if !self.callers.is_within {
-            self.step_clerk(node, clerk::Event::Call { tag: id, call });
-        } else if self.is_up(node) {
+        let node = self.callers.current.unwrap_or(NodeId(1));
+        let id = self.open_call(node, call.clone());
+        if self.callers.is_within {
             self.call_within(node, id, call);
         } else {
-            self.end_call(id, Err(CallError::Refused(Refused::Stopping)));
+            self.step_clerk(node, clerk::Event::Call { tag: id, call });
         }
+        id
+    }
+
+    /// Records that a call begins.
+    pub(super) fn open_call(&mut self, node: NodeId, call: Call) -> CallId {
+        let id = self.callers.made.len() as CallId + 1;
+        self.callers.made.insert(id, Made { node, call, began: self.now, end: None });
+        self.callers.open.insert(id, self.checker.acknowledged);
         id
     }
 

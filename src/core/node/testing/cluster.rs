@@ -2,13 +2,16 @@
 //!
 //! The cluster acts as the driver of every node. It steps a node, checks the invariants, and queues the
 //! resulting disk writes and messages until the test lets them complete (`cluster/steps.rs` and
-//! `cluster/driver.rs`).
+//! `cluster/driver.rs`). `cluster/members.rs` lets nodes join and leave.
 
 #[cfg(test)]
 mod database_tests;
 mod driver;
+#[cfg(test)]
+mod driver_tests;
 #[cfg(feature = "testing")]
 mod hosts;
+mod members;
 mod steps;
 
 use alloc::boxed::Box;
@@ -23,10 +26,10 @@ use super::calls::{CallId, Callers};
 use super::checker::Checker;
 use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
-use crate::node::embedded::{self, Embedded};
+use crate::node::embedded::{self, Embedded, Health};
 use crate::node::{Actions, Addresses, Config, Fault, Job, LinkId, Node, Options, RequestId};
-use crate::raft::{ConfigError, DiskId, LogIndex, Member, NodeId, Version};
-use crate::replica::{Durable, Outcome, StateMachine, Supervisor};
+use crate::raft::{ConfigError, DiskId, LogIndex, NodeId, Version};
+use crate::replica::{Durable, Outcome, StateMachine, Supervisor, TaskDone};
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskBatch, DiskOp};
@@ -43,6 +46,9 @@ const PATIENCE: Micros = 60_000_000;
 /// A simulated host. The disk and the configuration survive when the node's process ends.
 struct Machine<S: StateMachine> {
     config: Config,
+    /// The nodes through which this node joins by itself, if it does.
+    seeds: Option<Vec<NodeId>>,
+    has_left: bool,
     disk: MemoryDisk,
     is_stalled: bool,
     process: Option<Process<S>>,
@@ -58,6 +64,8 @@ struct Process<S: StateMachine> {
     links: BTreeMap<LinkId, LinkId>,
     batches: Vec<DiskBatch>,
     jobs: Vec<Job<Recorded<S>>>,
+    /// The results of the tasks in progress, each with the time at which the node gets it.
+    tasks: Vec<(Micros, Box<TaskDone<Recorded<S>>>)>,
     /// The log index of the last command that the node's state machine has applied.
     applied: LogIndex,
 }
@@ -78,7 +86,7 @@ type Start<S> = Box<dyn FnMut(Config, Now, &mut Actions<S>) -> Result<Node<S>, C
 /// | --- | --- |
 /// | Raft invariant | the Raft core's own invariants, and equal [digests](StateMachine::digest) |
 /// | election safety | a term has at most one leader |
-/// | state machine safety | all nodes apply the same command at an index, even after a crash |
+/// | state machine safety | all nodes apply the same command at an index, even after a crash; none uses a lent state |
 /// | determinism | all nodes give the same reply to a command, even after they have loaded a snapshot |
 /// | snapshot | the state can be saved; for typed commands, this is tried long before a snapshot is due |
 /// | exactly once | no command runs more often than it was called, and a refused call never runs |
@@ -100,6 +108,7 @@ pub struct Cluster<S: StateMachine> {
     /// until the test makes a typed call.
     pub(super) trial_bytes: Option<i64>,
     options: Options,
+    supervisor: Supervisor,
     start: Start<Recorded<S>>,
     /// Is told which node runs next. A scenario selects that node's build by it.
     enter: fn(NodeId),
@@ -147,8 +156,8 @@ impl<S: StateMachine> Cluster<S> {
         Self::with_options(size, Options::default().keep_alive(true), configure)
     }
 
-    /// Like [`with`](Self::with), but the nodes have the given `options`. With [`Options::embedded`], they behave as
-    /// under the drivers. The cluster neither runs tasks nor asks for chunks, so it turns those two options off.
+    /// Like [`with`](Self::with), but the nodes have the given `options`. The drivers use [`Options::embedded`]; see
+    /// also [`like_drivers`](Self::like_drivers). Heavy work and chunked replies are always turned off.
     pub fn with_options(size: u64, options: Options, configure: impl FnMut(&mut Config)) -> Self {
         Self::started_by(Box::new(Node::new), drop, size, options, configure)
     }
@@ -174,6 +183,32 @@ impl<S: StateMachine> Cluster<S> {
         Self::started_by(Box::new(start), drop, size, Options::default().keep_alive(true), configure)
     }
 
+    /// Lets the nodes also do what a driver's nodes do in the background, which [`health`](Self::health) needs.
+    ///
+    /// Each node then confirms once a second that its state is fresh. It lends a state in memory to a
+    /// [task](crate::replica::Task) for a snapshot, and for the first command or query of each kind. A follower applies
+    /// a large batch in a step of its own, and calls are [gathered](Options::gathering) if the options say so.
+    ///
+    /// This adds steps and messages that a test should not count. Some wait for a timer, so call
+    /// [`run_for`](Self::run_for) in place of [`settle`](Self::settle). A panic of a query still reaches the test.
+    #[must_use]
+    pub fn like_drivers(mut self) -> Self {
+        self.supervise(Supervisor::UNGUARDED);
+        self.settle();
+        self
+    }
+
+    /// Gives this supervisor to the running nodes, and to all that start later.
+    pub(super) fn supervise(&mut self, supervisor: Supervisor) {
+        self.supervisor = supervisor;
+        for id in self.ids() {
+            if let Some(process) = &mut self.machine_mut(id).process {
+                process.embedded.supervise(supervisor);
+                self.step_events(id, Vec::new());
+            }
+        }
+    }
+
     pub(super) fn started_by(
         start: Start<Recorded<S>>,
         enter: fn(NodeId),
@@ -193,6 +228,7 @@ impl<S: StateMachine> Cluster<S> {
             checker: Checker::default(),
             trial_bytes: None,
             options,
+            supervisor: Supervisor::LOCKSTEP,
             start,
             enter,
         };
@@ -201,7 +237,7 @@ impl<S: StateMachine> Cluster<S> {
             (config.segment_bytes, config.snapshot_log_bytes) = (64 << 10, Some(64 << 10));
             config.raft.trailing_bytes = 0;
             configure(&mut config);
-            cluster.add_machine(config);
+            cluster.add_machine(config, None);
         }
         cluster.elect_the_first_node();
         cluster
@@ -226,10 +262,12 @@ impl<S: StateMachine> Cluster<S> {
         self.settle();
     }
 
-    fn add_machine(&mut self, config: Config) {
+    fn add_machine(&mut self, config: Config, seeds: Option<Vec<NodeId>>) {
         let id = config.raft.id;
         let machine = Machine {
             config,
+            seeds,
+            has_left: false,
             disk: MemoryDisk::default(),
             is_stalled: false,
             process: None,
@@ -242,17 +280,6 @@ impl<S: StateMachine> Cluster<S> {
         self.start(id);
     }
 
-    /// Starts another node with an empty disk. Pass the result to
-    /// [`MemberChange::AddLearner`](crate::raft::MemberChange::AddLearner) to make it a member.
-    pub fn join(&mut self, id: NodeId) -> Member {
-        let mut config = self.machine(NodeId(1)).config.clone();
-        (config.raft.id, config.fresh_disk) = (id, disk(id));
-        let Addresses { peer, client } = addresses(id);
-        let member = Member { disk: config.fresh_disk, peer_address: peer, client_address: client };
-        self.add_machine(config);
-        member
-    }
-
     #[track_caller]
     fn machine(&self, id: NodeId) -> &Machine<S> {
         self.machines.get(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"))
@@ -261,6 +288,12 @@ impl<S: StateMachine> Cluster<S> {
     #[track_caller]
     fn machine_mut(&mut self, id: NodeId) -> &mut Machine<S> {
         self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"))
+    }
+
+    #[track_caller]
+    fn process(&self, id: NodeId) -> &Process<S> {
+        let process = self.machine(id).process.as_ref();
+        process.unwrap_or_else(|| panic!("node {id} is not running:\n{self:?}"))
     }
 
     pub(super) fn has(&self, id: NodeId) -> bool {
@@ -310,16 +343,29 @@ impl<S: StateMachine> Cluster<S> {
     /// Returns the node with this id. Panics if the node is not running.
     #[track_caller]
     pub fn node(&self, id: NodeId) -> &Node<Recorded<S>> {
-        let process = self.machine(id).process.as_ref();
-        process.unwrap_or_else(|| panic!("node {id} is not running:\n{self:?}")).embedded.node()
+        self.process(id).embedded.node()
+    }
+
+    /// Returns the condition of a node as of its last step, as a driver's `Handle::health` does. Only a driver times
+    /// its disk, so a [stalled disk](Self::stall_disk) is not named as such.
+    ///
+    /// # Panics
+    ///
+    /// If the node is not running, or if the cluster was created without [`like_drivers`](Self::like_drivers).
+    #[track_caller]
+    pub fn health(&self, id: NodeId) -> Health {
+        assert!(
+            !self.supervisor.is_lockstep(),
+            "these nodes do not check their health: create the cluster as in `Cluster::of(3).like_drivers()`"
+        );
+        self.process(id).embedded.health()
     }
 
     /// Returns the state machine of a node. A follower's state may lag behind the leader's. Panics if the node
     /// is not running, has not yet recovered from its disk, or has lent a state on disk to a job.
     #[track_caller]
     pub fn state(&self, id: NodeId) -> &S {
-        let replica = self.node(id).replica().filter(|it| !it.is_state_lent());
-        replica.unwrap_or_else(|| panic!("node {id} has no state yet: call settle first")).state()
+        self.process(id).state().unwrap_or_else(|| panic!("node {id} has no state yet: call settle first"))
     }
 
     /// Returns the fault that halted the node, or `None` if the node has not halted since its last start.
@@ -334,7 +380,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Returns the time at which the node has asked for its next [`Event::Wake`](crate::node::Event::Wake).
     pub fn wake_at(&self, id: NodeId) -> Option<Micros> {
-        self.machine(id).process.as_ref()?.embedded.deadline()
+        self.machine(id).process.as_ref()?.wake_at()
     }
 
     /// Returns the node's answer to a request that the test submitted with [`step`](Self::step), or `None` if
@@ -394,10 +440,15 @@ impl<S: StateMachine> Cluster<S> {
         let (now, node) = (self.clock(), self.machine(id).config.clone());
         let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
         (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));
-        let embedded = Embedded::created_by(&mut self.start, config, Supervisor::LOCKSTEP, now)
+        config.admits_joiners = true;
+        if let Some(seeds) = &self.machine(id).seeds {
+            config = config.joining(addresses(id).peer, seeds.iter().map(|it| addresses(*it).peer).collect());
+        }
+        let embedded = Embedded::created_by(&mut self.start, config, self.supervisor, now)
             .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
-        let (machine, (links, batches, jobs, applied)) = (self.machine_mut(id), Default::default());
-        (machine.process, machine.fault) = (Some(Process { embedded, links, batches, jobs, applied }), None);
+        let (machine, (links, batches, jobs, tasks, applied)) = (self.machine_mut(id), Default::default());
+        (machine.process, machine.fault) =
+            (Some(Process { embedded, links, batches, jobs, tasks, applied }), None);
         self.step_events(id, Vec::new());
     }
 

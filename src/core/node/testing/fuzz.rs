@@ -25,13 +25,13 @@ impl<S: StateMachine> Cluster<S> {
     /// # Panics
     ///
     /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover. All
-    /// nodes must be members of the cluster, because a removed node halts. The message lists the moves.
+    /// nodes must be members or have [left](Self::leave), because a removed node halts. The message lists the moves.
     pub fn play_calls(&mut self, moves: &[u8], calls: &[Call]) {
         self.play_with(moves, calls, Observer::raw());
     }
 
     fn play_with(&mut self, moves: &[u8], calls: &[Call], mut observer: Observer) {
-        let ids: Vec<_> = self.ids().collect();
+        let ids = self.remaining();
         let mut moves = moves.iter().copied();
         while let Some(byte) = moves.next() {
             let argument = usize::from(byte >> 4);
@@ -109,7 +109,7 @@ impl<S: StateMachine> Cluster<S> {
             let unfit = |why| self.checker.fail(format!("snapshot: node {id} cannot save its state: {why}"));
             (id, observer.observe(self.state(id), context).unwrap_or_else(unfit))
         };
-        let mut observations = self.ids().map(observe);
+        let mut observations = self.remaining().into_iter().map(observe);
         let (one, expected) = observations.next().expect("a node leads");
         for ((other, found), replica) in observations.zip(&replicas[1..]) {
             let digests =

@@ -104,7 +104,7 @@ impl<S: StateMachine> Cluster<S> {
 
     pub(super) fn end_faults(&mut self) {
         self.heal();
-        for id in self.ids() {
+        for id in self.remaining() {
             self.stall_disk(id, false);
             self.start(id);
         }

@@ -6,7 +6,7 @@ use super::*;
 use crate::clerk::Call;
 use crate::node::Event;
 use crate::node::testing::conformance::tests::{Adder, Content, Flaw};
-use crate::raft::{Change, MemberChange};
+use crate::raft::{Change, Member, MemberChange};
 use crate::replica::Request;
 use crate::storage::{FileName, Refounding, remains_of};
 use crate::typed::OnDisk;

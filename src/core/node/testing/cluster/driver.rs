@@ -5,7 +5,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::{Cluster, Process};
+use super::{Cluster, Process, addresses};
 use crate::clerk::Call;
 use crate::codec::frame::Frame;
 use crate::node::embedded::Action;
@@ -14,11 +14,13 @@ use crate::node::testing::{Effect, Recorded};
 use crate::node::{self, Event, Fault, LinkId};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
+use crate::time::{Micros, Now};
 
 /// The input for one step of a node. Links have the network's ids, unless the name says otherwise.
 pub(super) enum Input<S: StateMachine> {
     Events(Vec<Event<Recorded<S>>>),
     Call(CallId, Call),
+    Leave(CallId),
     Accepted(LinkId),
     /// An attempt to connect has ended, and has opened `link` if it has succeeded.
     Dialled {
@@ -36,6 +38,7 @@ impl<S: StateMachine> Process<S> {
         match input {
             Input::Events(events) => events.into_iter().for_each(|it| embedded.report(it)),
             Input::Call(tag, call) => embedded.call(tag, call),
+            Input::Leave(tag) => embedded.leave(tag),
             Input::Accepted(link) => {
                 let own = embedded.accept().expect("the node listens");
                 self.take(Input::Dialled { own, link: Some(link) });
@@ -53,6 +56,37 @@ impl<S: StateMachine> Process<S> {
             }
             Input::Wake => embedded.wake(),
         }
+    }
+
+    /// Returns the time of the node's next timer, or of the end of a task.
+    pub(super) fn wake_at(&self) -> Option<Micros> {
+        self.tasks.iter().map(|(end, _)| *end).chain(self.embedded.deadline()).min()
+    }
+
+    /// Steps the node, and returns its actions other than tasks.
+    ///
+    /// A task runs at once, so that the checks see a node's commands in their order. The node gets its state back only
+    /// after the time that the stopwatch has shown.
+    pub(super) fn step(&mut self, now: Now) -> Vec<Action<Recorded<S>, CallId>> {
+        for (_, done) in self.tasks.extract_if(.., |(end, _)| *end <= now.mono) {
+            self.embedded.report(Event::TaskDone(done));
+        }
+        let mut others = Vec::new();
+        for action in self.embedded.step(now) {
+            if let Action::Run(task) = action {
+                let done = task.run();
+                self.tasks.push((now.mono + done.nanos / 1_000, done));
+            } else {
+                others.push(action);
+            }
+        }
+        others
+    }
+
+    /// Returns the state in the node or in its task, or `None` if there is no state or a job has it.
+    pub(super) fn state(&self) -> Option<&Recorded<S>> {
+        let replica = self.embedded.node().replica()?;
+        if replica.is_state_lent() { Some(self.tasks.last()?.1.state()) } else { Some(replica.state()) }
     }
 
     fn network_id(&self, own: LinkId) -> Option<LinkId> {
@@ -102,7 +136,10 @@ impl<S: StateMachine> Cluster<S> {
                 }
                 return Some(Effect::Reply(request, outcome));
             }
-            Action::Connect { link, peer, .. } => {
+            Action::Connect { link, peer, address } => {
+                // A node knows only the address of a seed.
+                let seed = machine.seeds.iter().flatten().find(|it| addresses(**it).peer == address);
+                let peer = seed.copied().unwrap_or(peer);
                 self.dial(id, link, peer);
                 return Some(Effect::Dial(peer));
             }
@@ -122,11 +159,12 @@ impl<S: StateMachine> Cluster<S> {
                 if let Some(fault) = end.as_ref().err().filter(|it| it.exit_code() == Fault::BROKEN) {
                     self.checker.fail(format_args!("Raft invariant: node {id}: {fault}"));
                 }
+                machine.has_left |= end.is_ok() && machine.process.as_ref()?.embedded.is_removed();
                 machine.fault = end.clone().err();
                 self.end_process(id);
                 return Some(end.map_or_else(Effect::Halt, |()| Effect::Stopped));
             }
-            // The nodes of a test cluster are in lockstep, and so have no tasks. They have no subscribers either.
+            // `Process::step` has taken the tasks, and the nodes of a test cluster have no subscribers.
             Action::Node(_) | Action::Run(_) | Action::Changed(_) | Action::Listen => {}
         }
         None
@@ -134,7 +172,8 @@ impl<S: StateMachine> Cluster<S> {
 
     fn dial(&mut self, from: NodeId, own: LinkId, peer: NodeId) {
         let process = self.machines.get(&peer).and_then(|machine| machine.process.as_ref());
-        let listens = process.is_some_and(|it| !it.embedded.node().is_recovering());
+        // An applicant may dial itself as a former leader, but a link of this network needs two nodes.
+        let listens = from != peer && process.is_some_and(|it| !it.embedded.node().is_recovering());
         let link = listens.then(|| self.network.connect(from, peer)).flatten();
         self.notices.extend(link.map(|link| (peer, Input::Accepted(link))));
         self.notices.push_back((from, Input::Dialled { own, link }));

@@ -6,14 +6,14 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::{Cluster, Input, Machine, PATIENCE, Process};
-use crate::clerk::Call;
+use crate::clerk::{Call, CallError};
 use crate::node::Event;
 use crate::node::testing::calls::CallId;
 use crate::node::testing::network::Route;
 use crate::node::testing::observation::save;
 use crate::node::testing::{Effect, Flight, Message, Party, Recorded};
 use crate::raft::NodeId;
-use crate::replica::StateMachine;
+use crate::replica::{Refused, StateMachine};
 use crate::time::Micros;
 
 /// The simulated time that one message delivery or one fsync takes, in microseconds.
@@ -95,7 +95,16 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(in crate::node::testing) fn call_within(&mut self, id: NodeId, tag: CallId, call: Call) {
-        self.feed(id, Input::Call(tag, call));
+        self.begin_within(id, tag, Input::Call(tag, call));
+    }
+
+    /// Gives a node the `input` that begins the call `tag`, or refuses that call if the node is down.
+    pub(super) fn begin_within(&mut self, id: NodeId, tag: CallId, input: Input<S>) {
+        if self.is_up(id) {
+            self.feed(id, input);
+        } else {
+            self.end_call(tag, Err(CallError::Refused(Refused::Stopping)));
+        }
     }
 
     fn feed(&mut self, id: NodeId, input: Input<S>) -> Vec<Effect> {
@@ -116,8 +125,8 @@ impl<S: StateMachine> Cluster<S> {
         let machine = self.machines.get_mut(&id).unwrap_or_else(|| panic!("the cluster has no node {id}"));
         let Some(process) = &mut machine.process else { return Vec::new() };
         process.take(input);
-        let actions = process.embedded.step(now);
-        let (node, applied) = (process.embedded.node(), &mut process.applied);
+        let actions = process.step(now);
+        let (node, mut applied) = (process.embedded.node(), process.applied);
         if node.leads() {
             self.checker.note_leader(id, node.term);
         }
@@ -125,22 +134,25 @@ impl<S: StateMachine> Cluster<S> {
             if let Err(fault) = replica.raft().check_invariants() {
                 self.checker.fail(format!("Raft invariant: node {id}: {fault}"));
             }
-            let before = *applied;
-            for record in replica.state().take_records() {
-                self.checker.check(id, applied, record);
+            if replica.is_state_lent() && !replica.state().take_records().is_empty() {
+                self.checker.fail(format!(
+                    "state machine safety: node {id} runs a command or a query while its state is lent"
+                ));
             }
-            let is_changed = *applied != before && node.leads() && !node.has_database();
-            let trial = self
-                .trial_bytes
-                .as_mut()
-                .filter(|_| is_changed)
-                .and_then(|it| try_snapshot(replica.state(), it));
+            let state = process.state().unwrap_or(replica.state());
+            for record in state.take_records() {
+                self.checker.check(id, &mut applied, record);
+            }
+            let is_changed = applied != process.applied && node.leads() && !node.has_database();
+            let trial =
+                self.trial_bytes.as_mut().filter(|_| is_changed).and_then(|it| try_snapshot(state, it));
             if let Some(why) = trial.or_else(|| node.disk.view_error.clone()) {
                 self.checker.fail(format!(
                     "snapshot: node {id} cannot save its state after the command at index {applied}: {why}"
                 ));
             }
         }
+        process.applied = applied;
         self.perform(id, actions)
     }
 }
@@ -194,7 +206,7 @@ impl<S: StateMachine> Cluster<S> {
         let nodes = self
             .machines
             .iter()
-            .filter_map(|(&id, it)| Some((it.process.as_ref()?.embedded.deadline()?, Party::Node(id))));
+            .filter_map(|(&id, it)| Some((it.process.as_ref()?.wake_at()?, Party::Node(id))));
         let timer = nodes.chain(self.callers.timers()).min();
         match timer {
             Some((at, party)) if at <= self.now => {

@@ -1,0 +1,75 @@
+//! Lets nodes join a test cluster, and leave it.
+
+use alloc::vec::Vec;
+
+use super::{Cluster, Input, addresses, disk};
+use crate::clerk::{Call, CallError};
+use crate::node::testing::Ticket;
+use crate::node::{Addresses, Config};
+use crate::raft::{Change, Member, MemberChange, NodeId};
+use crate::replica::{Request, StateMachine};
+
+/// Methods that change the members. A new node has an empty disk, and the settings of node 1.
+impl<S: StateMachine> Cluster<S> {
+    /// Starts another node with an empty disk. Pass the result to [`MemberChange::AddLearner`] to make it a member.
+    pub fn join(&mut self, id: NodeId) -> Member {
+        self.add_machine(self.config_for(id), None);
+        let Addresses { peer, client } = addresses(id);
+        Member { disk: disk(id), peer_address: peer, client_address: client }
+    }
+
+    /// Starts another node that [joins by itself](crate::node::embedded::Config::joining) as a voter, but does not run
+    /// the cluster. At each start, the node gets the addresses of the `seeds`, which need not exist yet. Every leader
+    /// of a test cluster admits such nodes.
+    ///
+    /// ```
+    /// use quorate_core::{node::testing::Cluster, raft::NodeId, replica::testing::Tape};
+    ///
+    /// let [old, new] = [1, 2].map(NodeId);
+    /// let mut cluster = Cluster::<Tape>::of(1).like_drivers();
+    /// cluster.join_through(new, [old]);
+    /// cluster.run_until(|cluster| cluster.health(new).is_ready());
+    ///
+    /// cluster.leave(old)?;
+    /// assert_eq!(cluster.leader(), Some(new));
+    /// # Ok::<(), quorate_core::clerk::CallError>(())
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// If there are no seeds, or if the cluster has had a node with this id.
+    pub fn join_through(&mut self, id: NodeId, seeds: impl IntoIterator<Item = NodeId>) {
+        self.add_machine(self.config_for(id), Some(seeds.into_iter().collect()));
+    }
+
+    /// Lets a node [leave](crate::node::embedded::Embedded::leave), as a driver's `Handle::leave` does, and runs the
+    /// cluster until that call has ended. A node that has left is down, and halts if it is started again.
+    ///
+    /// # Errors
+    ///
+    /// The node is down or crashes, is the last voter, or reaches no majority within ten simulated seconds.
+    pub fn leave(&mut self, id: NodeId) -> Result<(), CallError> {
+        let ticket = self.begin_leave(id);
+        self.finish(ticket)
+    }
+
+    /// Begins a [`leave`](Self::leave), but does not run the cluster.
+    pub fn begin_leave(&mut self, id: NodeId) -> Ticket<()> {
+        let removal = Request::Reconfigure(Change::one(MemberChange::Remove(id)));
+        let tag = self.open_call(id, Call::Other(removal));
+        self.begin_within(id, tag, Input::Leave(tag));
+        Ticket::without_reply(tag)
+    }
+
+    /// Returns the ids of the nodes that have not left.
+    pub(in crate::node::testing) fn remaining(&self) -> Vec<NodeId> {
+        self.ids().filter(|id| !self.machine(*id).has_left).collect()
+    }
+
+    fn config_for(&self, id: NodeId) -> Config {
+        let mut config = self.machine(NodeId(1)).config.clone();
+        config.raft.id = id;
+        config.fresh_disk = disk(id);
+        config
+    }
+}
