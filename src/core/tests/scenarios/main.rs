@@ -7,6 +7,7 @@
 mod database;
 mod gallery;
 mod reports;
+mod stopwatch;
 mod upgrades;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -73,13 +73,15 @@ enum Source<'a> {
 pub(super) struct Chooser<'a> {
     source: Source<'a>,
     weights: [(Kind, u64); 8],
+    /// The seed of the stopwatch, if the next move starts it.
+    stopwatch: Option<u64>,
     /// The commands so far. An arbitrary command has the bytes from which it was made.
     pub(super) commands: BTreeMap<Bytes, Vec<u8>>,
 }
 
 impl<'a> Chooser<'a> {
     pub(super) fn of_bytes(bytes: &'a [u8]) -> Self {
-        Self { source: Source::Bytes(bytes), weights: WEIGHTS, commands: BTreeMap::new() }
+        Self { source: Source::Bytes(bytes), weights: WEIGHTS, stopwatch: None, commands: BTreeMap::new() }
     }
 
     /// `number` counts the runs of the seed. Run 0 is that of the cluster, whose moves cost more.
@@ -92,7 +94,12 @@ impl<'a> Chooser<'a> {
             (moves, weights[0].1, weights[1].1) = (400, 400, 1600);
         }
         let favorites = (0..rng.below(2) * (1 + rng.below(6))).map(|_| rng.next_u64()).collect();
-        Self { source: Source::Seed { rng, moves, favorites }, weights, commands: BTreeMap::new() }
+        Self {
+            source: Source::Seed { rng, moves, favorites },
+            weights,
+            stopwatch: None,
+            commands: BTreeMap::new(),
+        }
     }
 
     /// Chooses only writes and jumps of the time, so that the log keeps all commands.
@@ -101,7 +108,13 @@ impl<'a> Chooser<'a> {
         let weights = WEIGHTS.map(|(kind, weight)| {
             (kind, weight * u64::from(matches!(kind, Kind::Write | Kind::Time | Kind::Upgrade)))
         });
-        Self { source, weights, commands: BTreeMap::new() }
+        Self { source, weights, stopwatch: None, commands: BTreeMap::new() }
+    }
+
+    /// Lets a run on a cluster begin by starting the stopwatch.
+    pub(super) fn with_stopwatch(mut self) -> Self {
+        self.stopwatch = Some(self.below(256));
+        self
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -131,6 +144,9 @@ impl<'a> Chooser<'a> {
     }
 
     pub(super) fn next(&mut self, run: &Run) -> Option<Line> {
+        if let Some(seed) = self.stopwatch.take() {
+            return Some(Line::Stopwatch(seed));
+        }
         loop {
             let (kind, point) = self.next_kind()?;
             if let Some(line) = self.choose(kind, point, run) {

@@ -6,6 +6,7 @@
 //! | `build.rs`, `subject.rs` | erase the user's types; wrap the user's state for the nodes |
 //! | `referee/` | checks each change of a state |
 //! | `clock.rs` | lets the state's time jump |
+//! | `stopwatch.rs` | makes the state's code seem slow |
 //! | `script.rs`, `chooser.rs`, `run.rs` | the moves with their text; chooses them; makes them |
 //! | `solo.rs` | runs a state without nodes |
 //! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
@@ -24,6 +25,7 @@ mod script;
 mod search;
 mod shrinker;
 mod solo;
+mod stopwatch;
 mod subject;
 
 use alloc::boxed::Box;
@@ -94,6 +96,12 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// States are equal if their answers to the [queries](Self::queries), their deadlines and their digests are. A
 /// [`Model`](crate::Model) is also compared field by field. The order of a map, a set or a heap does not count, even
 /// that of an `IndexMap`. Replies to commands must be equal byte for byte, as real nodes expect.
+///
+/// # Slow code
+///
+/// Each even seed makes a further run, whose first move is `start the stopwatch with seed N`. From that move on, the
+/// nodes work [like those of the drivers](super::Cluster::like_drivers), and your code seems to take a random time of
+/// up to 352 ms. A node then lends its state to tasks, while calls and faults go on. No real time passes.
 ///
 /// # Solo runs
 ///
@@ -227,7 +235,7 @@ impl<S> Scenario<S> {
         Self { seeds, ..self }
     }
 
-    /// Runs a cluster for each seed. A last run takes a real second, to expose a state that reads a clock of seconds.
+    /// Runs a cluster for each seed. One more run takes a real second, to expose a state that reads a clock of seconds.
     ///
     /// # Panics
     ///

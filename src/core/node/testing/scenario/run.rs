@@ -11,6 +11,7 @@ use super::build::{Build, State};
 use super::host;
 use super::referee::Referee;
 use super::script::Line;
+use super::stopwatch::{SUPERVISOR, Stopwatch};
 use super::subject::Subject;
 use crate::clerk::{Call, CallError};
 use crate::node::testing::calls::CallId;
@@ -133,6 +134,10 @@ impl Run {
             Line::Upgrade(node) => self.upgrade(node),
             Line::FinishUpgrade => self.finish_upgrade(),
             Line::Sleep => host::sleep(1_001),
+            Line::Stopwatch(seed) => {
+                self.referee.stopwatch.replace(Some(Stopwatch::new(seed)));
+                self.cluster.supervise(SUPERVISOR);
+            }
         }
         self.cluster.assert_none_has_halted();
     }
@@ -196,10 +201,13 @@ impl Run {
     }
 
     fn run_until(&mut self, is_reached: impl Fn(&Cluster<Subject>) -> bool) {
+        // Slow code is a fault too. With it, a node could need more than the cluster's patience for a long log.
+        let stopwatch = self.referee.stopwatch.take();
         self.cluster.run_until(|cluster| {
             cluster.assert_none_has_halted();
             is_reached(cluster)
         });
+        self.referee.stopwatch.replace(stopwatch);
     }
 
     /// Ends all faults, and waits until all nodes follow one leader and have applied what it had committed.

@@ -35,6 +35,8 @@ pub(super) enum Line {
     /// Upgrades the remaining nodes, and then the cluster's feature level.
     FinishUpgrade,
     Sleep,
+    /// Ends the nodes' lockstep, and times the state's code by a stopwatch with this seed.
+    Stopwatch(u64),
 }
 
 impl fmt::Display for Line {
@@ -55,6 +57,7 @@ impl fmt::Display for Line {
             Self::Upgrade(node) => write!(f, "upgrade node {node}"),
             Self::FinishUpgrade => write!(f, "finish the upgrade"),
             Self::Sleep => write!(f, "sleep for a real second"),
+            Self::Stopwatch(seed) => write!(f, "start the stopwatch with seed {seed}"),
         }
     }
 }
@@ -75,7 +78,7 @@ impl Line {
         ([Self::Write, Self::Send, Self::Read].map(|it| it(node, value.clone())).into_iter())
             .chain([Self::Skip(number), Self::Deadline, Self::BeforeDeadline])
             .chain([Self::Restart, Self::Add, Self::Remove, Self::LoseDisk, Self::Upgrade].map(|it| it(node)))
-            .chain([Self::FinishUpgrade, Self::Sleep])
+            .chain([Self::FinishUpgrade, Self::Sleep, Self::Stopwatch(number)])
             .chain(faults.map(Self::Fault))
     }
 

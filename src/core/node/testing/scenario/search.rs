@@ -95,25 +95,30 @@ impl Search {
         matches!(&self.builds[..], [build] if build.storage.is_none())
     }
 
-    pub(super) fn seeds(&self, mut seeds: Range<u64>) -> Option<Failure> {
+    pub(super) fn seeds(&self, seeds: Range<u64>) -> Option<Failure> {
         let solos = if self.can_run_solo() { SOLOS } else { 0 };
         let with_seed = |seed| {
             let found =
                 (0..=solos).find_map(|number| self.explore(Chooser::of_seed(seed, number), number > 0));
             found.map(|it| it.found_by(seed))
         };
-        seeds.find_map(with_seed).or_else(|| {
+        let with_late_node = || {
             let (mut chooser, mut tail) = (Chooser::without_faults(), LATE_NODE.into_iter());
             let found = self.run(false, &mut |run| chooser.next(run).or_else(|| tail.next()))?;
             Some(self.shrink(found, chooser))
-        })
+        };
+        let with_stopwatch =
+            |seed| Some(self.explore(Chooser::of_seed(seed, 0).with_stopwatch(), false)?.found_by(seed));
+        // The runs with a stopwatch come last, because a user's test may expect the seed or the script of a failure.
+        let found = seeds.clone().find_map(with_seed).or_else(with_late_node);
+        found.or_else(|| seeds.filter(|it| it.is_multiple_of(2)).find_map(with_stopwatch))
     }
 
     pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {
-        self.explore(
-            Chooser::of_bytes(bytes),
-            self.can_run_solo() && !xxh3_64(bytes).is_multiple_of(CLUSTER_SHARE),
-        )
+        let (hash, chooser) = (xxh3_64(bytes), Chooser::of_bytes(bytes));
+        let is_solo = self.can_run_solo() && !hash.is_multiple_of(CLUSTER_SHARE);
+        let has_stopwatch = !is_solo && (hash / CLUSTER_SHARE).is_multiple_of(2);
+        self.explore(if has_stopwatch { chooser.with_stopwatch() } else { chooser }, is_solo)
     }
 
     fn explore(&self, mut chooser: Chooser<'_>, is_solo: bool) -> Option<Failure> {

@@ -24,6 +24,7 @@ use super::build::{Build, State};
 use super::clock::Clock;
 use super::failure::lost_field;
 use super::host;
+use super::stopwatch::Stopwatch;
 use super::subject::Subject;
 use crate::node::testing::notation::show;
 use crate::node::testing::observation::{CAUSES, Observation, drain};
@@ -100,6 +101,7 @@ pub(super) struct Referee {
     /// Whether a real millisecond passes before each copy changes, which exposes a clock of that resolution.
     pub(super) is_slow: bool,
     pub(super) clock: RefCell<Clock>,
+    pub(super) stopwatch: RefCell<Option<Stopwatch>>,
     /// The build of each node. A node without an entry has the first build.
     pub(super) installed: RefCell<BTreeMap<NodeId, usize>>,
     /// Whether a node runs the old build, and may get a snapshot of the new build.
