@@ -66,10 +66,7 @@ build_old_sql_server() (
 processes_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
   is_full || local -x CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
-  local crate=(--quiet --manifest-path driver/sqlite/Cargo.toml --target-dir examples/databases/target)
-  cargo clippy "${crate[@]}" --all-targets -- -D warnings && cargo test "${crate[@]}" &&
-    RUSTDOCFLAGS="-D warnings" cargo doc "${crate[@]}" --no-deps || return
-  cargo clippy "${example[@]}" --all-targets -- -D warnings && cargo test "${example[@]}" || return
+  cargo test "${example[@]}" || return
   if is_full; then
     cargo build "${example[@]}" --release || return
     profile=release
@@ -93,8 +90,8 @@ step_unnoticed() { sync && benches/unnoticed.py --rounds "$(amount 20 100)" faul
 
 # The build of the tests makes the example, but without optimization it is too slow for 10,000 groups.
 processes_groups() {
-  if is_full; then cargo build --quiet --release --example groups; else cargo test --quiet --workspace --no-run; fi &&
-    GROUPS_COUNT="$(amount 1000 10000)" benches/groups.py "target/$(amount debug release)/examples/groups" idle kill
+  if is_full; then cargo build --quiet --release --example groups; else cargo test-rest --quiet --no-run; fi &&
+    GROUPS_COUNT="$(amount 1000 10000)" benches/groups.py "target/$(amount optimized release)/examples/groups" idle kill
 }
 
 # The follower stays away at least until it needs a snapshot.
@@ -133,7 +130,8 @@ step_no_std() {
   fi
 }
 
-# The compiler and its results have a directory of their own, so that other builds stay valid.
+# The compiler and its results have a directory of their own, so that other builds stay valid. quorate-sqlite needs a
+# newer compiler.
 step_oldest_rust() {
   local version home
   version="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
@@ -141,5 +139,5 @@ step_oldest_rust() {
   home="$PWD/target/rust-$version"
   from_conda "rust-$version/tools" cargo "rust=$version" || return
   PATH="$home/tools/bin:$PATH" RUSTC="$home/tools/bin/rustc" CARGO_INCREMENTAL=0 \
-    cargo check --workspace --all-targets --locked --keep-going --target-dir "$home/target"
+    cargo check --workspace --exclude quorate-sqlite --features slow-tests --all-targets --locked --keep-going --target-dir "$home/target"
 }

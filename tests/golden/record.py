@@ -4,7 +4,7 @@
 usage: record.py QUORATE DIRECTORY
 
 It starts clusters on loopback, writes the same commands each time, sets their wall clocks, stops the nodes, and keeps
-what no start makes anew. Then `QUORATE_UPDATE=RELEASE cargo test --workspace golden` on the code of that build
+what no start makes anew. Then `QUORATE_UPDATE=RELEASE cargo test-rest golden` on the code of that build
 writes down what each entry does.
 """
 

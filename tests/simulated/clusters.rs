@@ -4,7 +4,7 @@
 //! A failure prints its seed. To rerun only that seed and see the end of its trace:
 //!
 //! ```text
-//! QUORATE_SEED=17 cargo test --workspace --test simulated <name of the test> -- --nocapture
+//! QUORATE_SEED=17 cargo test-rest --test simulated <name of the test> -- --nocapture
 //! ```
 //!
 //! `QUORATE_SEEDS=1000` runs 1,000 seeds of each test instead of the default few.

@@ -4,7 +4,7 @@
 //! A failure prints its seed. To rerun only that seed:
 //!
 //! ```text
-//! QUORATE_SEED=17 cargo test --workspace --test simulated lab::<name of the test>
+//! QUORATE_SEED=17 cargo test-rest --test simulated lab::<name of the test>
 //! ```
 //!
 //! `QUORATE_SEEDS=1000` runs 1,000 seeds of each test instead of one. `--nocapture` shows each test's
@@ -29,7 +29,7 @@ fn run(name: &str) {
             Ok(report) => sum.add(&report),
             Err(violation) => {
                 panic!(
-                    "{violation}\nto replay: QUORATE_SEED={seed} cargo test --workspace --test simulated lab::{name}"
+                    "{violation}\nto replay: QUORATE_SEED={seed} cargo test-rest --test simulated lab::{name}"
                 )
             }
         }

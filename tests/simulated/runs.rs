@@ -1,7 +1,7 @@
 //! Runs a few seeds of the random simulation that `quorate sim` runs by the thousand, and compares their trace
 //! hashes with `tests/runs.txt`. Every build, process and machine must produce exactly the same traces.
 //!
-//! After an intended change of behaviour, `QUORATE_UPDATE=1 cargo test --workspace --test simulated runs::`
+//! After an intended change of behaviour, `QUORATE_UPDATE=1 cargo test-rest --test simulated runs::`
 //! writes the new hashes.
 
 use std::fmt::Write;

@@ -5,7 +5,7 @@
 //! A failure prints its seed. To rerun only that seed and see the end of its trace:
 //!
 //! ```text
-//! QUORATE_SEED=17 cargo test --workspace --test simulated <name of the test> -- --nocapture
+//! QUORATE_SEED=17 cargo test-rest --test simulated <name of the test> -- --nocapture
 //! ```
 
 use std::cell::Cell;

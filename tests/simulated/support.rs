@@ -41,7 +41,7 @@ pub(crate) fn with_seeds(
             }
             let test = env!("CARGO_CRATE_NAME");
             panic!(
-                "{what}\nto replay: QUORATE_SEED={seed} cargo test --workspace --test {test} -- --nocapture"
+                "{what}\nto replay: QUORATE_SEED={seed} cargo test-rest --test {test} -- --nocapture"
             );
         }
     }

@@ -1,6 +1,6 @@
 """Runs every command of the README and the tutorial, and checks the output that they show.
 
-usage: QUORATE=target/debug/quorate test_front_door.py target/debug/examples
+usage: QUORATE=target/optimized/quorate test_front_door.py target/debug/examples
 
 Each page runs in one bash, in a temporary directory. A `text` block that directly follows a `sh` or `python` block is
 the output of that block. The pages run as they are written, with these exceptions:
@@ -118,13 +118,13 @@ def check_addresses(block, shift):
 def without_cargo(code, examples, programs):
     """Replaces the known commands of cargo by what they would build. Others remain, and fail as unknown."""
     binary, examples, programs = (shlex.quote(os.path.abspath(it)) for it in (BINARY, examples, programs))
-    if "cargo test --workspace" in code:
-        assert "cargo test --workspace 2>&1" in Path(ROOT, ".ci/run").read_text(), ".ci/run must run the README's tests"
+    for command in re.findall(r"^cargo test-\w+", code, re.M):
+        assert f" {command}\n" in Path(ROOT, ".ci/run").read_text(), ".ci/run must run the README's tests"
     for pattern, replacement in [
-        (r"cargo test --workspace$", "true"),
+        (r"cargo test-\w+", "true"),
         (r"cargo install --locked --path driver$", f"{installed('ln')} -s {binary} {programs}/quorate"),
         (r"cargo run( --release)? -- ", f"{binary} "),
-        (r"cargo run( --release)? -p quorate-driver --example (\w+) -- ", rf"{examples}/\2 "),
+        (r"cargo run -p quorate-mio --example (\w+)", rf"{examples}/\1"),
     ]:
         code = re.sub(f"^{pattern}", replacement, code, flags=re.M)
     return code

@@ -286,7 +286,7 @@ fn transfer_command_moves_leadership_to_the_given_voter() {
 }
 
 /// Measures how long a client's writes stall when the leader shuts down gracefully, and when it is killed. The
-/// test only prints the times and sets no limit on them. Run it with `cargo test --release -p quorate-driver
+/// test only prints the times and sets no limit on them. Run it with `cargo test --release --features slow-tests -p quorate-driver
 /// --test cluster membership:: -- --ignored --nocapture`.
 #[test]
 #[ignore = "measures"]

@@ -2,7 +2,7 @@
 //! Quorate, and require the same replies byte for byte, except for the differences listed in
 //! `src/docs/using/redis_compatibility.md`.
 //!
-//! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` requests a full run
+//! `cargo test-rest` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` requests a full run
 //! of 100,000 commands, which prints how often each command and option succeeded, and fails if any was too
 //! rare. `QUORATE_SEED` selects other random commands.
 //!

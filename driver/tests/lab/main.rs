@@ -1,7 +1,7 @@
 //! The key-value tests of MIT's course 6.824 (labs 3A and 3B), run with real processes and sockets. The tests
 //! keep the lab's titles, numbers of servers and clients, fault schedules and assertions.
 //!
-//! `cargo test` runs three of the tests with shortened durations, and `-- --include-ignored` runs all of them.
+//! `cargo test-rest` runs three of the tests with shortened durations, and `-- --include-ignored` runs all of them.
 //! `QUORATE_LAB=full` uses the lab's original durations and prints the statistics of each test. To avoid
 //! waiting for a disk, put `TMPDIR` on an in-memory file system.
 //!

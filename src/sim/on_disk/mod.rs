@@ -4,7 +4,7 @@
 //! writes from each of the two. Clients write with and without sessions, repeat requests, and read. The checks of
 //! [`Cluster`](super::Cluster) run after every step, and compare the digests of the databases at equal indexes.
 //!
-//! `QUORATE_SEEDS=200 cargo test --workspace --test simulated sim::on_disk` runs more seeds of each
+//! `QUORATE_SEEDS=200 cargo test-rest --test simulated sim::on_disk` runs more seeds of each
 //! scenario.
 //!
 //! | file | contents |

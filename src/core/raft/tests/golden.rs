@@ -2,7 +2,7 @@
 //! [`check`] runs it.
 //!
 //! A line `> command` is executed, and the lines below it list the members' resulting actions.
-//! `UPDATE_GOLDEN=1 cargo test` rewrites the files with the current output. The commands are:
+//! `UPDATE_GOLDEN=1 cargo test -p quorate-core --lib golden` rewrites the files with the current output. The commands are:
 //!
 //! ```text
 //! nodes 3 [learners=1] [setting=value ...]    form a cluster and start all members
