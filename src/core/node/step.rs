@@ -383,6 +383,7 @@ impl<S: StateMachine> Node<S> {
             }
             _ if planted!("halting-node-forgets-finished-work") => {}
             Event::DiskDone { batch, .. } => _ = self.disk.complete(batch),
+            Event::JobDone(job) => self.take_database_back(job),
             Event::ScriptDone(_) | Event::TaskDone(_) => {
                 self.background_tasks = self.background_tasks.saturating_sub(1)
             }

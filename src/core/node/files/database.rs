@@ -151,8 +151,13 @@ impl<S: StateMachine> Node<S> {
                 out.push(Action::Job(Job::new(Work::SaveCopy(copy))));
             }
             Err(len) => {
-                self.counters.snapshots_failed += 1;
-                self.note_shortage("makes no copy", len.saturating_add(self.reserve(len)), free, out);
+                // The batch went by an earlier report. An idle node gets none, so space may have been freed long ago.
+                let needed = len.saturating_add(self.reserve(len));
+                let fits_now = self.room_for_copy().is_some_and(|room| len < room);
+                if !fits_now || planted!("old-shortage-holds-back-a-copy") {
+                    self.counters.snapshots_failed += 1;
+                    self.note_shortage("makes no copy", needed, free, out);
+                }
             }
         }
     }

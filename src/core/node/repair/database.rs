@@ -10,6 +10,7 @@
 //! from the first entry. So it refuses that entry, and a leader withholds it and sends a copy. Until the import, the
 //! records name the earlier disk, by which a start after a crash knows that the database is still outdated.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 
@@ -18,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Job, Node};
 use crate::raft::{Configuration, DiskId, EntryKind, NodeId, Recovered};
-use crate::replica::{Handed, StateMachine};
+use crate::replica::{Handed, Imported, StateMachine};
 use crate::storage::{ClusterId, Identity};
 
 /// What a node knows about the repair of its database.
@@ -36,6 +37,10 @@ pub(in crate::node) struct DatabaseRepair<S: StateMachine> {
 impl<S: StateMachine> DatabaseRepair<S> {
     pub(in crate::node) fn new() -> Self {
         Self { trial: None, cluster: None, needs_copy: false, hand: None }
+    }
+
+    pub(super) fn is_on_trial(&self) -> bool {
+        self.trial.is_some() && !planted!("trial-disk-passes-for-new")
     }
 
     /// Takes note of the `database` and the `log` with which the replica starts.
@@ -139,11 +144,28 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Starts again with the database, after the directory has been set aside. Halts if a job had the database.
+    /// Keeps the database of a `job` that has ended after its node has found a loss. The job's results are ignored.
+    pub(in crate::node) fn take_database_back(&mut self, job: Job<S>) {
+        planted!("busy-database-is-dropped" => return);
+        self.keep_database(match *job.work {
+            Work::Batch(batch) => batch.into_database(),
+            Work::Import(_, load) => load.take().ok().and_then(Result::ok).map(Imported::into_database),
+            _ => None,
+        });
+    }
+
+    /// Keeps the `database` for the start that follows when the directory has been set aside.
+    pub(super) fn keep_database(&mut self, database: Option<S>) {
+        if let Some((hand, database)) = self.startup.database_repair.hand.zip(database) {
+            self.startup.database = Some(Box::new(hand(database)));
+        }
+    }
+
+    /// Starts again with the database, after the directory has been set aside. Halts if its last job has failed.
     pub(super) fn reopen_database(&mut self, out: &mut Actions<S>) {
         let Some(database) = self.startup.database.take() else {
-            let text = "this disk lost synced data, and its files were set aside while the database was busy; the \
-                        database was not replaced; start this node again to go on with its repair";
+            let text = "this disk lost synced data, and its files were set aside; the database has failed meanwhile, \
+                        and was not replaced; start this node again to go on with its repair";
             return self.fault = Some(Fault::Directory(text.into()));
         };
         out.push(Action::Job(Job::new(Work::ReadRecords(*database, Ok(())))));

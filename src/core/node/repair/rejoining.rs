@@ -96,8 +96,9 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    pub(in crate::node) fn has_files_aside(&self) -> bool {
-        !self.rejoining.folders.is_empty()
+    /// Returns whether the directory holds the files of an earlier disk, in their place or set aside.
+    pub(in crate::node) fn has_old_files(&self) -> bool {
+        !self.rejoining.folders.is_empty() || self.startup.database_repair.is_on_trial()
     }
 
     /// Tells the operator what an empty node with a folder of damaged files is waiting for. Returns whether
@@ -147,9 +148,11 @@ impl<S: StateMachine> Node<S> {
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);
         if let Some(Member { mut replica, .. }) = old.member.take() {
             self.startup.runner = replica.take_runner();
-            match old.startup.database_repair.hand.filter(|_| !replica.is_state_lent()) {
-                Some(hand) => self.startup.database = Some(Box::new(hand(replica.into_state().state))),
-                None => out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state())))),
+            self.startup.database_repair.hand = old.startup.database_repair.hand;
+            if self.has_database() {
+                self.keep_database(replica.into_database());
+            } else {
+                out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
             }
         }
         self.counters.repairs += 1;
@@ -172,6 +175,7 @@ impl<S: StateMachine> Node<S> {
             (Stage::Using, _) => return Some(job),
             (Stage::Waiting(markers), Work::Marker(_)) => *markers = markers.saturating_sub(1),
             (Stage::Moving, Work::SetAside(_)) => return Some(job),
+            (_, Work::Batch(_) | Work::Import(..)) => self.take_database_back(job),
             _ => out.push(Action::Discard(Garbage::Leftovers(Box::new(job)))),
         }
         None

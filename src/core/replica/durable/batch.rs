@@ -92,6 +92,11 @@ impl<S: StateMachine> Batch<S> {
         self.results.failure.take()
     }
 
+    /// Drops the results, and returns the database unless it has failed.
+    pub(crate) fn into_database(self) -> Option<S> {
+        self.results.failure.is_none().then_some(self.machine.state)
+    }
+
     fn database(&mut self) -> &mut dyn Durable {
         (self.casts.exclusive)(&mut self.machine.state)
     }

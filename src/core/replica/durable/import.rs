@@ -19,6 +19,12 @@ pub(crate) struct Importer<S: StateMachine> {
 /// A database that has imported a snapshot and has synced, with the sessions and the position of that snapshot.
 pub(crate) struct Imported<S>(pub(super) Machine<S>);
 
+impl<S> Imported<S> {
+    pub(crate) fn into_database(self) -> S {
+        self.0.state
+    }
+}
+
 impl<S: StateMachine> Importer<S> {
     pub(super) fn new(state: S, casts: Casts<S>, home: Home) -> Self {
         Self { state, casts, home, parser: ReplicaRestorer::for_state(true), outcome: None }

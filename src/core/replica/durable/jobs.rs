@@ -190,6 +190,17 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Ends the replica, and returns its database unless a job has it.
+    pub(crate) fn into_database(mut self) -> Option<S> {
+        match self.on_disk.take()?.place {
+            Place::Home => Some(self.machine.state),
+            Place::InBatch | Place::InImport => None,
+            Place::AfterBatch(batch) => batch.into_database(),
+            Place::AfterImport(_, imported) => Some(imported.into_database()),
+            Place::Outdated(state) => Some(state),
+        }
+    }
+
     /// Lends the database to an import, if it waits for a snapshot whose switch `is_durable` in the log.
     pub(crate) fn next_import(
         &mut self,

@@ -132,7 +132,7 @@ fn only_a_failed_disk_shows_an_ignored_error() {
 }
 
 #[test]
-fn only_a_power_cut_shows_a_missing_fsync_of_the_log() {
+fn only_a_power_cut_shows_a_missing_fsync_of_the_directory() {
     needs(Fault::PowerCut, Build::Model, "directory-is-not-synced");
 }
 

@@ -147,7 +147,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
         let as_founder = node.config.founders.get(&facts.node).map(|it| &it.peer);
         let address = joining.map(|it| &it.address).or(as_founder).cloned().unwrap_or_default();
-        let (term, can_do, has_lost_data) = (node.term, node.can_do(), node.has_files_aside());
+        let (term, can_do, has_lost_data) = (node.term, node.can_do(), node.has_old_files());
         Some(Application {
             node: facts.node,
             disk: facts.disk,

@@ -200,3 +200,32 @@ fn copy_of_a_running_member_does_not_take_its_address() {
     world.hosts[2].cut_until = world.now + 100 * MS;
     assert!(stays_outside(&mut world, 3).contains("running already") && world.committed(0).0 == before);
 }
+
+#[test]
+fn database_that_has_left_stays_outside_when_it_loses_data() {
+    check(&["trial-disk-passes-for-new"], || {
+        let mut world = World::empty(1).of_one(Build::Database, true);
+        join(&mut world, 1);
+        world.finish_order(1, Ask::Leave).expect("it leaves");
+        assert!(world.damage(1) && stays_outside(&mut world, 1).contains("was removed"));
+    });
+}
+
+#[test]
+fn database_that_was_restored_from_a_copy_repairs_itself_while_it_is_busy() {
+    check(&["busy-database-is-dropped"], || {
+        let mut world = World::empty(1).of_one(Build::Database, true);
+        (1..3).for_each(|host| join(&mut world, host));
+        let database = world.hosts[2].database.lock().clone();
+        // The restarted node applies this write again while its peers prove the rollback.
+        world.call(0, Op::Write(500 * MS));
+        world.run_for(3 * SECOND);
+        let disk = world.hosts[2].drive.disk.clone();
+        world.call(0, Op::Write(0));
+        world.run_for(3 * SECOND);
+        world.restore(2, 2, disk);
+        *world.hosts[2].database.lock() = database;
+        join(&mut world, 2);
+        world.judge_members(&[0, 1, 2]);
+    });
+}

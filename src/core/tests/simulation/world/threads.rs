@@ -26,9 +26,16 @@ pub struct Drive {
     pub hangs_until: Micros,
     /// Until this time even overwriting the log needs space that is not there, as on a copy-on-write file system.
     pub log_is_full_until: Micros,
+    enlargements: u64,
 }
 
 impl Drive {
+    /// Ends a shortage of space as the node's warnings advise: the disk gets more free space than it ever had.
+    pub fn enlarge(&mut self) {
+        self.enlargements += u64::from(self.disk.is_bounded());
+        self.disk.set_capacity(None);
+    }
+
     /// Draws the time at which an operation ends that begins at `now`.
     fn end_of(&self, op: Option<&DiskOp>, now: Micros, rng: &mut Rng) -> Micros {
         match op {
@@ -148,7 +155,7 @@ impl<S: StateMachine> Threads<S> {
             return;
         }
         for job in done {
-            let free = drive.disk.free().unwrap_or(1 << 40);
+            let free = drive.disk.free().unwrap_or((1 + drive.enlargements) << 36);
             self.agenda.push(now + time, Due::Report(Event::JobDone(job)));
             self.agenda.push(now + time, Due::Report(Event::DiskFree(free)));
         }
