@@ -71,7 +71,7 @@ fn main() -> Result<()> {
     append_while_stopping(&leader, &nodes)?;
     println!("Node {} leads now, and all appends are acknowledged.\n", nodes[find_leader(&nodes)?].id());
 
-    let mut config = Config::new(leader.id(), founders.clone());
+    let mut config = Config::new(leader.id().0, founders.clone());
     // Only the first start may found a cluster. A node that has lost its files must not found a second one.
     config.may_found = false;
     nodes.push(start(config, data.path(), Tcp::bind(founders[&leader.id().0])?)?);
