@@ -248,6 +248,13 @@ impl ChangeRefused {
             Self::TooEarly | Self::UnderWay { .. } | Self::NotCaughtUp { .. } | Self::Unreachable(_)
         )
     }
+
+    /// Returns whether the refusal follows from who is a member. A deposed leader may be wrong about that, so a node
+    /// passes such a refusal on only after a majority has confirmed its leadership.
+    pub(crate) fn rests_on_the_membership(self) -> bool {
+        planted!("deposed-leader-judges-the-membership" => return false);
+        !self.is_temporary() && !matches!(self, Self::CouldNotCommit { .. })
+    }
 }
 
 impl fmt::Display for ChangeRefused {

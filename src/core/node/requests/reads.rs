@@ -227,7 +227,40 @@ impl<S: StateMachine> Node<S> {
             self.requests.reads.queue.push(asked);
             return self.requests.reads.retry_local();
         }
+        if matches!(asked.request, Request::Reconfigure(_)) {
+            return self.end_change(asked, outcome, out);
+        }
         self.answer(&asked, outcome, out);
+    }
+
+    /// Handles the outcome of a membership change. A refusal such as "node 6 is not a member" is a read of the
+    /// membership: it waits for a round of heartbeats, and is then checked again. Otherwise a leader that wakes from a
+    /// pause could deny a voter that its successor has added, and an operator would wipe that voter.
+    #[cold]
+    fn end_change(&mut self, asked: Asked, outcome: Outcome, out: &mut Actions<S>) {
+        match (outcome, &asked.request) {
+            (Outcome::Refused(Refused::Change(why)), _) if why.rests_on_the_membership() => {
+                let (tag, client, deadline) = (self.requests.tag(), asked.id.connection, asked.deadline);
+                self.inbox.push(replica::Event::Request {
+                    tag,
+                    client,
+                    deadline,
+                    request: Request::ReadIndex,
+                });
+                self.requests.reads.local.insert(tag, asked);
+            }
+            (Outcome::ReadIndex(_), Request::Reconfigure(change)) => {
+                let refusal =
+                    match self.replica().filter(|_| self.leads()).map(|it| it.raft().check_change(change)) {
+                        Some(Err(why)) => Refused::Change(why),
+                        // Another change has come in between.
+                        Some(Ok(_)) => Refused::Busy,
+                        None => self.leader.map_or(Refused::NoLeader, Refused::NotLeader),
+                    };
+                self.refuse(&asked, refusal, out);
+            }
+            (outcome, _) => self.answer(&asked, outcome, out),
+        }
     }
 
     /// Handles the leader's answer to a forwarded read. The answer is ignored if the read has been retried or

@@ -231,6 +231,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if self.application().is_none_or(|it| (it.disk, it.is_leaving) != (sent.disk, sent.is_leaving)) {
             return;
         }
+        // The address may be outdated, and would hide the one in this node's own log. A member's answer names it again.
+        if !planted!("applicant-keeps-an-outdated-address") {
+            self.members.applicant.members.retain(|it| it.1 != address);
+        }
         let decision = match letter_in(answer) {
             Ok(Content::Decision { decision, leader, members }) => {
                 if (1..=MAX_MEMBERS).contains(&members.len()) {
@@ -264,6 +268,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
         };
         let obstacle = match decision {
             Decision::Removed | Decision::Rejected(_) if is_in => return,
+            // A removed leader halts by itself once it has handed over.
+            Decision::Removed if node.leads() && !planted!("leaving-leader-halts-at-once") => return,
             Decision::Removed => return node.halt_as_removed(),
             Decision::Rejected(text) => return node.fault = Some(Fault::Fenced(plain(text))),
             Decision::Settled => return *settled = disk,

@@ -2,7 +2,8 @@
 //!
 //! Each such call is an *order*. A follower sends it to the leader, which treats it like an order of its own. The change
 //! itself often destroys the answer, for example if it removes the leader. The order is then *in doubt*, and is
-//! repeated. A refusal such as "node 3 is not a member" shows that the earlier attempt has succeeded.
+//! repeated. A refusal such as "node 3 is not a member" shows that the earlier attempt has succeeded. So a leader
+//! gives such a refusal only after a majority has confirmed that it still leads.
 
 use alloc::format;
 use alloc::string::String;
@@ -38,6 +39,8 @@ pub(super) struct OpenOrder<T> {
     /// The reason for which the latest attempt has failed.
     refusal: Refused,
     is_in_doubt: bool,
+    /// Whether a round of heartbeats has ended since the order began.
+    is_confirmed: bool,
 }
 
 enum Caller<T> {
@@ -51,6 +54,8 @@ enum Progress {
     Due(Micros),
     /// The attempt has this number. It is on the link to the leader, or else in this node.
     Sent(u64, Option<LinkId>),
+    /// The request with this number waits for a round of heartbeats. It cannot change anything.
+    Confirming(u64),
     Answered(Receipt),
 }
 
@@ -64,6 +69,7 @@ impl<T> OpenOrder<T> {
             term,
             refusal: Refused::NoLeader,
             is_in_doubt: false,
+            is_confirmed: false,
         }
     }
 
@@ -110,8 +116,21 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
     }
 
+    /// Takes this node's own outcome for the request with this `number`.
+    pub(in crate::node::embedded) fn take_outcome(&mut self, number: u64, outcome: Outcome) {
+        let is_it =
+            |it: &&mut OpenOrder<T>| matches!(it.progress, Progress::Confirming(sent) if sent == number);
+        let Some(open) = self.members.orders.iter_mut().find(is_it) else {
+            return self.take_receipt(number, outcome.into());
+        };
+        open.is_confirmed = matches!(outcome, Outcome::ReadIndex(_));
+        open.progress =
+            Progress::Due(if open.is_confirmed { 0 } else { self.now.mono.saturating_add(PAUSE) });
+        self.members.wake_at = Some(0);
+    }
+
     /// Takes the result of the attempt with this `number`, from the leader or from this node.
-    pub(in crate::node::embedded) fn take_receipt(&mut self, number: u64, receipt: Receipt) {
+    pub(super) fn take_receipt(&mut self, number: u64, receipt: Receipt) {
         let is_it = |it: &&mut OpenOrder<T>| matches!(it.progress, Progress::Sent(sent, _) if sent == number);
         if let Some(open) = self.members.orders.iter_mut().find(is_it) {
             (open.progress, self.members.wake_at) = (Progress::Answered(receipt), Some(0));
@@ -168,18 +187,21 @@ impl<S: StateMachine, T> Embedded<S, T> {
             }
             Progress::Answered(receipt) => self.conclude(open, receipt),
             Progress::Due(_) if self.observed_success(open).is_some() => self.observed_success(open),
-            Progress::Due(_) if deadline <= now => Some(open.failure()),
+            Progress::Due(_) | Progress::Confirming(_) if deadline <= now => Some(open.failure()),
             // The follower finds the next leader itself.
             Progress::Due(_) if matches!(open.caller, Caller::Peer(link, _) if is_deposed || is_lost(link)) =>
             {
                 open.refusal = Refused::NoLeader;
                 Some(open.failure())
             }
-            Progress::Due(at) if at <= now => {
-                let why = self.attempt_order(open, deadline).err()?;
-                self.conclude(open, Receipt::Refused(why))
-            }
-            Progress::Due(_) | Progress::Sent(..) => None,
+            Progress::Due(at) if at <= now => match self.attempt_order(open, deadline).err()? {
+                Refused::Change(why) if why.rests_on_the_membership() && !open.is_confirmed => {
+                    open.progress = Progress::Confirming(self.ask_node(Request::ReadIndex, deadline));
+                    None
+                }
+                why => self.conclude(open, Receipt::Refused(why)),
+            },
+            Progress::Due(_) | Progress::Sent(..) | Progress::Confirming(_) => None,
         }
     }
 

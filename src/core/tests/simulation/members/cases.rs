@@ -12,7 +12,7 @@ use crate::world::{Ask, World, address};
 use crate::{MS, SECOND};
 
 /// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
-fn grown(count: usize) -> World {
+pub(super) fn grown(count: usize) -> World {
     let mut world = World::empty(1).of_one(Build::Model, true);
     world.network.delay = MS;
     for host in 1..count {
@@ -23,7 +23,7 @@ fn grown(count: usize) -> World {
 }
 
 #[track_caller]
-fn join(world: &mut World, host: usize) {
+pub(super) fn join(world: &mut World, host: usize) {
     world.start(host);
     world.run_until(|it| it.is_ready(host));
     assert!(world.voters().contains(&host));
@@ -227,5 +227,74 @@ fn database_that_was_restored_from_a_copy_repairs_itself_while_it_is_busy() {
         *world.hosts[2].database.lock() = database;
         join(&mut world, 2);
         world.judge_members(&[0, 1, 2]);
+    });
+}
+
+/// Returns the answer of a leader that has been paused and cut off while the others have let host 3 join, and host 4
+/// leave. The partition ends soon after the question.
+fn ask_deposed_leader(ask: Ask) -> Result<Outcome, CallError> {
+    let mut world = grown(3);
+    join(&mut world, 4);
+    let wakes_at = world.now + 8 * SECOND;
+    world.hosts[0].busy_until = wakes_at;
+    world.hosts[0].cut_until = wakes_at + SECOND;
+    world.settings(3).seeds = vec![address(1)];
+    join(&mut world, 3);
+    world.finish_order(4, Ask::Leave).expect("it leaves");
+    assert!(world.now < wakes_at && world.leads(0));
+    world.wipe(4);
+    world.settings(4).seeds.clear();
+    world.start(4);
+    world.finish_order(0, ask)
+}
+
+#[test]
+fn deposed_leader_gives_no_final_answer_about_the_membership() {
+    let cases: [fn(); 3] = [
+        || assert!(ask_deposed_leader(change(MemberChange::Remove(NodeId(4)))).is_ok()),
+        || assert!(ask_deposed_leader(Ask::AddLearner(NodeId(5), address(4))).is_ok()),
+        || {
+            let refusal = CallError::Refused(Refused::Change(ChangeRefused::AlreadyVoter(NodeId(4))));
+            assert_eq!(ask_deposed_leader(change(MemberChange::Promote(NodeId(4)))), Err(refusal));
+        },
+    ];
+    for case in cases {
+        check(&["deposed-leader-judges-the-membership"], case);
+    }
+}
+
+fn elect(world: &mut World, host: usize) {
+    let id = NodeId(world.settings(host).id);
+    if !world.leads(host) {
+        world.finish_order(host, Ask::Call(Call::Other(Request::Transfer(Some(id))))).expect("it leads");
+    }
+}
+
+#[test]
+fn node_leaves_after_its_leader_has_moved() {
+    check(&["applicant-keeps-an-outdated-address"], || {
+        let mut world = grown(4);
+        world.swap_addresses(0, 4);
+        world.settings(0).announced = address(4);
+        world.settings(0).seeds = vec![address(1)];
+        join(&mut world, 0);
+        elect(&mut world, 0);
+        world.finish_order(3, Ask::Leave).expect("it leaves");
+    });
+}
+
+#[test]
+fn leader_whose_first_connections_came_too_early_still_repairs_an_empty_node() {
+    check(&["early-dial-never-ends"], || {
+        let mut world = World::empty(1).of_one(Build::Database, true);
+        (1..3).for_each(|host| join(&mut world, host));
+        world.kill(2);
+        world.hosts[2].drive.slow_job = "read promises";
+        world.start(2);
+        world.run_for(50 * MS);
+        world.wipe(1);
+        join(&mut world, 2);
+        elect(&mut world, 2);
+        join(&mut world, 1);
     });
 }

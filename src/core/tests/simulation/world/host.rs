@@ -63,8 +63,8 @@ pub struct Host {
     pub process: Option<Box<dyn Process>>,
     /// The number of processes that have ended here.
     pub(super) life: u64,
-    /// The end of the node's last step.
-    pub(super) busy_until: Micros,
+    /// The end of the node's last step. A later time pauses the node.
+    pub busy_until: Micros,
 }
 
 impl Host {

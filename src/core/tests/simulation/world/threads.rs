@@ -26,6 +26,8 @@ pub struct Drive {
     pub hangs_until: Micros,
     /// Until this time even overwriting the log needs space that is not there, as on a copy-on-write file system.
     pub log_is_full_until: Micros,
+    /// The name of a job whose end is reported a tenth of a second late.
+    pub slow_job: &'static str,
     enlargements: u64,
 }
 
@@ -149,7 +151,10 @@ impl<S: StateMachine> Threads<S> {
         let lane = self.jobs.get_mut(&class).expect("the lane has work");
         let result = lane.op().map(|op| drive.disk.perform(op, rng));
         let mut done = Vec::new();
-        let (is_busy, time) = timed(|| lane.advance(result, &mut done));
+        let (is_busy, mut time) = timed(|| lane.advance(result, &mut done));
+        if done.iter().any(|it| it.name() == drive.slow_job) {
+            time += 100 * MS;
+        }
         if !is_busy && done.is_empty() {
             self.jobs.remove(&class);
             return;
