@@ -235,6 +235,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("leaving-leader-halts-at-once", Node, "a leader that leaves halts before it has handed over", "embedded"),
     bug("stopping-node-campaigns", Raft, "a node that is about to stop takes the leadership with it", "embedded"),
     bug("only-one-successor-is-tried", Raft, "a departing leader leaves the others to an election if its successor stops too", "embedded"),
+    bug("copy-is-charged-for-other-files", Node, "after another program has filled the disk, a copy waits for more space than was ever free", "embedded"),
+    bug("repair-fails-a-promotion", Node, "a node that was just added is called no member, because it repairs itself", "embedded"),
     bug("stop-refuses-queued-calls", Node, "a shutdown refuses calls in progress at once", "embedded"),
     bug("change-before-an-own-entry", Raft, "a leader changes the membership before it knows what is committed", "trap 15"),
     bug("joint-is-not-left", Raft, "a joint configuration stays for ever", "trap 17"),

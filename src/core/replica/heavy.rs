@@ -373,7 +373,7 @@ impl<S: StateMachine> Replica<S> {
     /// state do count, because they may follow each other for ever.
     #[inline]
     fn is_paused(&self) -> bool {
-        (self.is_state_stalled() && self.supervised.is_none())
+        (self.is_state_stalled() && !self.is_paced())
             || self.policy.lacks_memory()
             || (self.has_long_write() && self.is_long_write_advancing())
     }

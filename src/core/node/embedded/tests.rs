@@ -1,4 +1,5 @@
-//! Tests of the bounds on links, and of calls within a node of the test cluster. `tests/simulation` has the rest.
+//! Tests of the bounds on links, and of calls within a node of the test cluster. This crate's
+//! `tests/simulation` has the rest.
 
 use super::*;
 use crate::codec::frame::Frame;

@@ -151,6 +151,7 @@ impl<S: StateMachine> Node<S> {
                 out.push(Action::Job(Job::new(Work::SaveCopy(copy))));
             }
             Err(len) => {
+                copies.reserve.free_before = 0;
                 // The batch went by an earlier report. An idle node gets none, so space may have been freed long ago.
                 let needed = len.saturating_add(self.reserve(len));
                 let fits_now = self.room_for_copy().is_some_and(|room| len < room);
@@ -243,6 +244,7 @@ impl<S: StateMachine> Node<S> {
         match (saved, export_error) {
             (Ok(snapshot), _) => {
                 self.counters.snapshots_saved += 1;
+                copies.reserve.free_before = 0;
                 log.keep_track(snapshot.id);
                 log.pin(snapshot.id);
                 copies.offered.replace(snapshot.id).into_iter().for_each(|older| log.unpin(older));

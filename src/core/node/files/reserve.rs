@@ -69,7 +69,7 @@ impl DiskJob for SaveCopy {
 pub(super) struct Reserve {
     /// The job that waits between two slices.
     pub(super) paused: Option<SaveCopy>,
-    /// The free bytes at the start of the latest copy.
+    /// The free bytes at the start of the copy that is being made or was cut short, and otherwise 0.
     pub(super) free_before: u64,
     /// After a copy did not fit: the free bytes that the next attempt needs, and until when.
     pub(super) shortage: Option<(u64, Micros)>,
@@ -78,6 +78,18 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
+    /// Takes note of the `free` bytes while no copy is being made.
+    ///
+    /// A copy that was cut short is charged with all space that went away while it ran. Whatever is still missing
+    /// without the copy was taken by others, so the next attempt does not need it.
+    pub(super) fn discount_others(&mut self, free: u64) {
+        planted!("copy-is-charged-for-other-files" => return);
+        if let Some((needed, _)) = &mut self.shortage {
+            *needed = needed.saturating_sub(self.free_before.saturating_sub(free));
+            self.free_before = self.free_before.min(free);
+        }
+    }
+
     pub(super) fn publish(&self, free_bytes: u64) {
         self.free_kib.store(usize::try_from(free_bytes >> 10).unwrap_or(usize::MAX), Relaxed);
     }
@@ -172,13 +184,15 @@ impl<S: StateMachine> Node<S> {
             self.reserve(paused.as_ref().map_or(0, |it| it.written)).saturating_sub(self.free_bytes());
         let Some(Member { replica, .. }) = &mut self.member else { return };
         if missing > 0 {
-            let is_kept =
-                replica.raft().offered_snapshot().is_some() && !planted!("kept-copy-fills-the-disk");
-            if is_kept {
+            let kept = replica.raft().offered_snapshot().map(|it| it.len);
+            if let Some(len) = kept.filter(|_| !planted!("kept-copy-fills-the-disk")) {
                 replica.withdraw_export();
+                let (needed, free) =
+                    (len.saturating_add(self.reserve(len)), len.saturating_add(self.free_bytes()));
+                self.note_shortage("has abandoned a copy", needed, free, out);
             }
             let running = paused.as_mut().filter(|_| !planted!("copy-fills-the-disk"));
-            if is_kept || running.is_some() {
+            if running.is_some() {
                 self.note_shortage("has abandoned a copy", before.saturating_add(missing), before, out);
             }
             // After an error, the job drops its export and removes its file. The name in the error is not used.

@@ -184,7 +184,12 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn disk_free(&mut self, bytes: u64) {
         self.disk.free_bytes = Some(bytes);
-        self.disk.copies.iter().for_each(|it| it.reserve.publish(bytes));
+        if let Some(copies) = &mut self.disk.copies {
+            copies.reserve.publish(bytes);
+            if copies.making.is_none() {
+                copies.reserve.discount_others(bytes);
+            }
+        }
         if let Some(member) = &mut self.member {
             member.replica.set_free_disk_bytes(bytes);
         }

@@ -19,7 +19,7 @@ use super::Destination;
 use super::queue::{Asked, Queue};
 use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, LinkId, Node, Phase};
-use crate::raft::{Role, Term};
+use crate::raft::{ChangeRefused, MemberChange, Role, Term};
 use crate::replica::{self, Outcome, Refused, Request, StateMachine, Tag};
 use crate::tags::Tagged;
 use crate::time::Micros;
@@ -252,6 +252,14 @@ impl<S: StateMachine> Node<S> {
             (Outcome::ReadIndex(_), Request::Reconfigure(change)) => {
                 let refusal =
                     match self.replica().filter(|_| self.leads()).map(|it| it.raft().check_change(change)) {
+                        // A repair has taken the node out for a moment, as it does after a database's node is added.
+                        Some(Err(ChangeRefused::NotMember(id)))
+                            if self.repaired_node() == Some(id)
+                                && change.steps == [MemberChange::Promote(id)]
+                                && !planted!("repair-fails-a-promotion") =>
+                        {
+                            Refused::Change(ChangeRefused::Unreachable(id))
+                        }
                         Some(Err(why)) => Refused::Change(why),
                         // Another change has come in between.
                         Some(Ok(_)) => Refused::Busy,

@@ -47,7 +47,7 @@ pub(super) struct Callers {
     /// Each clerk and the time of its next timer, keyed by the node that the clerk contacts first.
     clerks: BTreeMap<NodeId, (Clerk<CallId>, Option<Micros>)>,
     /// The key of the clerk that makes the next call. `None` selects the clerk of node 1.
-    current: Option<NodeId>,
+    pub(super) current: Option<NodeId>,
     /// Whether calls are made within the node `current`, and not by its clerk on the network.
     is_within: bool,
     nodes: Vec<NodeId>,

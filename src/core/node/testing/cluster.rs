@@ -49,6 +49,8 @@ struct Machine<S: StateMachine> {
     /// The nodes through which this node joins by itself, if it does.
     seeds: Option<Vec<NodeId>>,
     has_left: bool,
+    /// Whether a `leave` has begun. It may take effect although its node crashes.
+    may_leave: bool,
     disk: MemoryDisk,
     is_stalled: bool,
     process: Option<Process<S>>,
@@ -268,6 +270,7 @@ impl<S: StateMachine> Cluster<S> {
             config,
             seeds,
             has_left: false,
+            may_leave: false,
             disk: MemoryDisk::default(),
             is_stalled: false,
             process: None,
@@ -301,7 +304,8 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(super) fn assert_none_has_halted(&self) {
-        if let Some((id, fault)) = self.machines.iter().find_map(|(id, it)| Some((id, it.fault.as_ref()?))) {
+        let mut remaining = self.machines.iter().filter(|(_, it)| !it.has_left);
+        if let Some((id, fault)) = remaining.find_map(|(id, it)| Some((id, it.fault.as_ref()?))) {
             self.checker.fail(format!("halt: node {id} has halted: {fault}"));
         }
     }

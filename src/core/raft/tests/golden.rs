@@ -41,8 +41,7 @@ struct Script {
     watched: Vec<String>,
 }
 
-/// The folder of the scripts. The path holds from both packages that compile this file: `src/core` and
-/// `tests/core`.
+/// The folder of the scripts.
 const TESTDATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/testdata");
 
 /// Runs the script `testdata/<name>.txt`, and asserts that its output equals the output recorded in that file.

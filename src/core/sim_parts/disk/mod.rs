@@ -49,7 +49,7 @@ use crate::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName
 use crate::time::Micros;
 
 /// The `errno` value for an input/output error.
-const EIO: i32 = 5;
+pub const EIO: i32 = 5;
 
 /// The probability, in parts per million, that an fsync fails with "no space" while the disk's capacity is
 /// limited.

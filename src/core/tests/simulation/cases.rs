@@ -5,7 +5,7 @@ use quorate_core::planted::assert_fails;
 use quorate_core::time::Micros;
 
 use crate::calls::{Op, Record};
-use crate::program::{Build, CLONE_COST};
+use crate::program::CLONE_COST;
 use crate::world::{Input, World};
 use crate::{MS, SECOND};
 
@@ -82,7 +82,7 @@ fn slow_clone_for_a_snapshot_or_a_backup_leaves_the_step() {
 }
 
 /// Begins `count` calls at each of `hosts` every 20 ms, for `seconds`.
-fn offer(world: &mut World, hosts: &[usize], op: Op, count: usize, seconds: u64) {
+pub fn offer(world: &mut World, hosts: &[usize], op: Op, count: usize, seconds: u64) {
     for _ in 0..50 * seconds {
         hosts.repeat(count).into_iter().for_each(|host| _ = world.call(host, op));
         world.run_for(20 * MS);
@@ -240,25 +240,4 @@ fn stand_in_for_a_lent_state_makes_no_default_model() {
         3,
         "a microsecond for the command at each node"
     );
-}
-
-#[test]
-fn idle_leader_copies_its_database_at_once_after_space_was_freed() {
-    check(&["old-shortage-holds-back-a-copy"], || {
-        let mut world = World::empty(1);
-        world.add_cluster(3, Build::Database);
-        world.has_small_files = true;
-        world.form();
-        let leader = (0..3).find(|host| world.leads(*host)).expect("a leader");
-        world.kill((leader + 1) % 3);
-        // The leader stops making copies for a follower that has long been silent.
-        world.run_for(70 * SECOND);
-        world.hosts[leader].drive.disk.fill_up(1 << 20);
-        offer(&mut world, &[leader], Op::Write(0), 5, 1);
-        world.run_for(5 * SECOND);
-        world.hosts[leader].drive.enlarge();
-        world.hosts[leader].drive.hangs_until = world.now + 200 * MS;
-        world.start_all();
-        world.judge();
-    });
 }

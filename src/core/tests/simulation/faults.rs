@@ -54,7 +54,7 @@ impl World {
         if self.rng.chance(1, 3) {
             for host in &mut self.hosts {
                 if self.rng.chance(1, 2) {
-                    host.drive.enlarge();
+                    host.drive.disk.set_capacity(None);
                 }
             }
             return self.start_all();
@@ -119,7 +119,7 @@ impl World {
         let mut end = self.now;
         for host in &mut self.hosts {
             host.drive.disk.disarm();
-            host.drive.enlarge();
+            host.drive.disk.set_capacity(None);
             host.database.lock().trap = None;
             end = end.max(host.cut_until).max(host.drive.hangs_until).max(host.drive.log_is_full_until);
         }

@@ -23,6 +23,7 @@
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
 //! | `batches.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
+//! | `space.rs` | copies of a database on a disk that is full for a while |
 //! | `members/` | clusters that grow, shrink and repair themselves |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 
@@ -34,6 +35,7 @@ mod faults;
 mod members;
 mod program;
 mod random;
+mod space;
 mod watchers;
 mod world;
 

@@ -119,6 +119,7 @@ fn needs(fault: Fault, build: Build, bug: &str) {
     let found = (0..20).find(fails).expect("some seed finds the bug");
     println!("{fault:?} finds {} at seed {found}", bug.name);
     run(found, build, &few);
+    planted::with(bug, || run(found, build, &[Fault::Kill, Fault::Snapshot]));
 
     let others = Vec::from_iter(Fault::ALL.into_iter().filter(|it| *it != fault));
     for seed in seeds(1).take(100) {

@@ -159,7 +159,7 @@ impl<S: StateMachine> Cluster<S> {
                 if let Some(fault) = end.as_ref().err().filter(|it| it.exit_code() == Fault::BROKEN) {
                     self.checker.fail(format_args!("Raft invariant: node {id}: {fault}"));
                 }
-                machine.has_left |= end.is_ok() && machine.process.as_ref()?.embedded.is_removed();
+                machine.has_left |= machine.may_leave && machine.process.as_ref()?.embedded.is_removed();
                 machine.fault = end.clone().err();
                 self.end_process(id);
                 return Some(end.map_or_else(Effect::Halt, |()| Effect::Stopped));

@@ -175,11 +175,42 @@ fn follower_in_lockstep_applies_a_batch_in_the_step_that_commits_it() {
 
 #[test]
 fn log_in_memory_is_trimmed_as_under_the_drivers() {
-    let mut cluster = Cluster::<Tape>::with(1, |config| config.snapshot_log_bytes = None);
+    let mut cluster = Cluster::<Tape>::with(1, |config| config.snapshot_log_bytes = None).like_drivers();
     let first = |cluster: &Cluster<Tape>| cluster.node(A).replica().unwrap().raft().status().first_index;
     let before = first(&cluster);
     for _ in 0..20 {
         cluster.call(Call::Write(vec![0; 20_000].into())).unwrap();
     }
     assert!(first(&cluster) > before);
+}
+
+#[test]
+fn play_accepts_a_node_at_any_stage_of_leaving() {
+    let stages: [fn(&mut Sums); 3] = [
+        |cluster| _ = cluster.begin_leave(C),
+        |cluster| cluster.at(A).leave(A).unwrap(),
+        |cluster| {
+            cluster.leave(A).unwrap();
+            cluster.start(A);
+            cluster.run_until(|it| it.fault(A).is_some());
+        },
+    ];
+    for stage in stages {
+        for count in [0, 20, 40, 60] {
+            let mut rng = crate::rng::Rng::new(count);
+            let moves = Vec::from_iter((0..count).map(|_| rng.next_u64() as u8));
+            let mut cluster = Sums::of(3).like_drivers();
+            stage(&mut cluster);
+            cluster.play(&moves, &[1], &[()]);
+        }
+    }
+}
+
+#[test]
+fn local_read_in_lockstep_is_answered_whatever_its_deadline() {
+    let mut cluster = Cluster::<Tape>::of(1);
+    let id = RequestId { connection: 1, number: 1 };
+    cluster
+        .step(A, Event::Request { id, epoch: 0, deadline: Some(0), request: Request::ReadLocal("".into()) });
+    assert!(matches!(cluster.outcome(A, id), Some(crate::replica::Outcome::Reply(_))));
 }

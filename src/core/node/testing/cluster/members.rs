@@ -55,6 +55,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Begins a [`leave`](Self::leave), but does not run the cluster.
     pub fn begin_leave(&mut self, id: NodeId) -> Ticket<()> {
+        self.machine_mut(id).may_leave = true;
         let removal = Request::Reconfigure(Change::one(MemberChange::Remove(id)));
         let tag = self.open_call(id, Call::Other(removal));
         self.begin_within(id, tag, Input::Leave(tag));
@@ -64,6 +65,13 @@ impl<S: StateMachine> Cluster<S> {
     /// Returns the ids of the nodes that have not left.
     pub(in crate::node::testing) fn remaining(&self) -> Vec<NodeId> {
         self.ids().filter(|id| !self.machine(*id).has_left).collect()
+    }
+
+    /// Lets a clerk make the next calls, if they would be made within a node that may have left.
+    pub(in crate::node::testing) fn call_from_outside_of_leavers(&mut self) {
+        if let Some(id) = self.callers.current.filter(|id| self.machine(*id).may_leave) {
+            self.via(id);
+        }
     }
 
     fn config_for(&self, id: NodeId) -> Config {

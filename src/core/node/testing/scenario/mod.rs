@@ -12,7 +12,7 @@
 //! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
 //! | `host.rs` | catches panics |
 //!
-//! The tests are in `tests/scenarios`.
+//! The tests are in this crate's `tests/scenarios`.
 
 mod build;
 mod chooser;

@@ -298,3 +298,34 @@ fn leader_whose_first_connections_came_too_early_still_repairs_an_empty_node() {
         join(&mut world, 1);
     });
 }
+
+#[test]
+fn database_that_has_left_comes_back_as_its_health_advises() {
+    check(&["repair-fails-a-promotion"], || {
+        let sizes =
+            |world: &World| [0, 1].map(|it| world.node(it).status().roster.configuration.members.len());
+        for restarts in [false, true] {
+            let mut world = World::empty(1).of_one(Build::Database, true);
+            (1..3).for_each(|host| join(&mut world, host));
+            world.finish_order(2, Ask::Leave).expect("it leaves");
+            for host in 0..2 {
+                world.kill(host);
+                world.settings(host).admits_joiners = false;
+                join(&mut world, host);
+            }
+            assert!(world.damage(2) && stays_outside(&mut world, 2).contains("add_learner(3, \"3\")"));
+            world.finish_order(0, Ask::AddLearner(NodeId(3), address(2))).expect("it is added");
+            world.run_at_most(SECOND, |it| sizes(it) == [3, 3]);
+            let promotion = world.order(0, change(MemberChange::Promote(NodeId(3))));
+            if restarts {
+                // The node stays outside for longer between its trial disk and its new disk.
+                world.run_at_most(5 * SECOND, |it| sizes(it).contains(&2));
+                world.kill(2);
+                world.run_for(SECOND);
+            }
+            join(&mut world, 2);
+            world.run_for(SECOND);
+            assert!(matches!(world.calls.orders[promotion], Some(Ok(_))));
+        }
+    });
+}

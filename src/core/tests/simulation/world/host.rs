@@ -3,6 +3,7 @@
 use quorate_core::node::Fault;
 use quorate_core::node::embedded::Config;
 use quorate_core::sim_parts::clock::Clock;
+use quorate_core::sim_parts::disk::EIO;
 use quorate_core::sim_parts::journal::{Files, INJECTED};
 use quorate_core::storage::DiskError;
 use quorate_core::time::Micros;
@@ -104,7 +105,7 @@ impl Host {
 /// node from starting, but must not halt a node that `has_served`.
 pub(super) fn is_injected(fault: &Fault, has_served: bool) -> bool {
     match fault {
-        Fault::Disk(DiskError::Io(..)) => true,
+        Fault::Disk(DiskError::Io(_, errno)) => *errno == EIO,
         Fault::Disk(error) => error.is_full() && !has_served,
         Fault::State(text) => text.contains(INJECTED),
         _ => false,

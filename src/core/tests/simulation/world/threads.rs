@@ -28,16 +28,9 @@ pub struct Drive {
     pub log_is_full_until: Micros,
     /// The name of a job whose end is reported a tenth of a second late.
     pub slow_job: &'static str,
-    enlargements: u64,
 }
 
 impl Drive {
-    /// Ends a shortage of space as the node's warnings advise: the disk gets more free space than it ever had.
-    pub fn enlarge(&mut self) {
-        self.enlargements += u64::from(self.disk.is_bounded());
-        self.disk.set_capacity(None);
-    }
-
     /// Draws the time at which an operation ends that begins at `now`.
     fn end_of(&self, op: Option<&DiskOp>, now: Micros, rng: &mut Rng) -> Micros {
         match op {
@@ -107,7 +100,7 @@ impl<S: StateMachine> Threads<S> {
         self.agenda.next_at()
     }
 
-    /// Does the next piece of work, and returns an event if one is due for the node.
+    /// Does the next work that is due, and returns its event for the node, if any.
     pub fn work(&mut self, now: Micros, drive: &mut Drive, rng: &mut Rng) -> Option<Event<S>> {
         match self.agenda.pop()? {
             Due::Log => self.advance_log(now, drive, rng),
@@ -160,7 +153,7 @@ impl<S: StateMachine> Threads<S> {
             return;
         }
         for job in done {
-            let free = drive.disk.free().unwrap_or((1 + drive.enlargements) << 36);
+            let free = drive.disk.free().unwrap_or(1 << 36);
             self.agenda.push(now + time, Due::Report(Event::JobDone(job)));
             self.agenda.push(now + time, Due::Report(Event::DiskFree(free)));
         }
