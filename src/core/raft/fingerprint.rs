@@ -65,8 +65,6 @@ impl Raft {
             is_full,
             // Only a replica with a database sets this, and no search has one.
             state_health: _,
-            // Only a whole node sets this.
-            is_retiring: _,
             commit,
             applied,
             life,
@@ -200,9 +198,8 @@ impl Raft {
                 // Hash the peers that a read would ask. Ties between equally near peers are broken by the real
                 // node id, so two states that differ only by renaming can still choose differently.
                 self.nearest().map(|few| few.into_iter().map(names).collect::<Vec<_>>()).hash(hasher);
-                if let Some(Handover { to, deadline, told, transfer, passed_over }) = handover {
+                if let Some(Handover { to, deadline, told, transfer }) = handover {
                     (names(*to), left(*deadline), told, transfer).hash(hasher);
-                    passed_over.iter().for_each(|id| names(*id).hash(hasher));
                 }
                 let departed: Vec<_> =
                     departed.iter().map(|(round, at)| (round, self.age(*at, timeout))).collect();

@@ -50,8 +50,7 @@ pub enum Message {
         /// have recently heard from that leader (dissertation §4.2.3).
         transfer: bool,
     },
-    /// The answer to a [`Vote`](Self::Vote). A granted vote is sent only when it is durable. A node that is about
-    /// to stop also answers [`TimeoutNow`](Self::TimeoutNow) with a refusal.
+    /// The answer to a [`Vote`](Self::Vote). A granted vote is sent only when it is durable.
     VoteReply {
         /// The responder's term.
         term: Term,

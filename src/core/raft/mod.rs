@@ -100,7 +100,6 @@
 //! | extensions | contents |
 //! | --- | --- |
 //! | `transfer.rs` | leadership transfer |
-//! | `departure.rs` | a leader that stops or was removed tries each successor |
 //! | `priority.rs` | moves leadership to preferred nodes |
 //! | `disk_health.rs` | moves leadership away from a node whose disk hangs or is full |
 //! | `lease.rs` | read leases |
@@ -121,7 +120,6 @@ mod change;
 mod checkpoint;
 mod commit;
 mod config;
-mod departure;
 mod disk_health;
 mod election;
 mod entry;
@@ -280,8 +278,6 @@ pub struct Raft {
     /// Whether the disk has no space for the log.
     is_full: bool,
     state_health: StateHealth,
-    /// Whether the node is about to stop. See `departure.rs`.
-    is_retiring: bool,
 
     commit: LogIndex,
     applied: LogIndex,
@@ -455,7 +451,6 @@ impl Raft {
             staged_bytes: 0,
             is_full: false,
             state_health: StateHealth::Fit,
-            is_retiring: false,
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),

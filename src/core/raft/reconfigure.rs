@@ -242,7 +242,7 @@ impl Raft {
         let (me, disk) = (self.config.id, self.disk);
         let mut is_installing = self.incoming.as_ref().is_some_and(|incoming| incoming.installing);
         planted!("installing-node-campaigns" => is_installing = false);
-        if is_installing || self.is_retiring {
+        if is_installing {
             return false;
         }
         let mut since = self.commit;

@@ -52,10 +52,7 @@ impl Raft {
                 Follower | PreCandidate(_) | Candidate(_) => self.on_read_elsewhere(*read, out),
             },
             Event::Unreachable { peer } => match &self.state {
-                Leader(_) => {
-                    self.on_unreachable(*peer);
-                    self.lose_successor(*peer, out);
-                }
+                Leader(_) => self.on_unreachable(*peer),
                 Follower | PreCandidate(_) | Candidate(_) => self.lose_patience(*peer),
             },
             Event::Restarted { peer } => match &self.state {
@@ -161,9 +158,6 @@ impl Raft {
             Message::PreVote { .. } | Message::PreVoteReply { granted: true, .. } => {}
             Message::PreVoteReply { granted: false, .. } => self.on_pre_vote_reply(from, false),
             &mut Message::Vote { last, transfer, .. } => self.on_vote(from, last, transfer, out),
-            Message::VoteReply { granted: false, .. } if self.transferring() == Some(from) => {
-                self.lose_successor(from, out)
-            }
             &mut Message::VoteReply { granted, wall, .. } => {
                 self.on_vote_reply(from, granted, wall, None, out);
             }

@@ -6,9 +6,6 @@
 //! recently heard from the leader. If the successor has not taken over within an election timeout, the leader
 //! gives up and accepts proposals again.
 
-use alloc::vec::Vec;
-
-use super::progress::Sending;
 use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, Raft};
 use crate::time::Micros;
@@ -71,8 +68,6 @@ pub(super) struct Handover {
     pub(super) told: bool,
     /// The id of the embedder's request, or `None` if the leader started the transfer by itself.
     pub(super) transfer: Option<TransferId>,
-    /// The earlier successors of a departing leader, which have not taken over.
-    pub(super) passed_over: Vec<NodeId>,
 }
 
 impl Raft {
@@ -143,18 +138,13 @@ impl Raft {
     }
 
     /// Returns the best reachable voter to transfer leadership to. Voters are ranked by how many committed
-    /// entries they have, then by priority, then by match index. Ties go to the lowest id. A departing leader first
-    /// prefers the voters to which it streams entries, because any other may have stopped a moment ago.
-    pub(super) fn best_successor(&self) -> Option<NodeId> {
+    /// entries they have, then by priority, then by match index. Ties go to the lowest id.
+    fn best_successor(&self) -> Option<NodeId> {
         let State::Leader(lead) = &self.state else { return None };
         let matched = |id: &NodeId| lead.peers.get(*id).map_or(0, |peer| peer.matched);
         let voters = self.membership.latest().voters.iter().copied();
-        let streams = |id| lead.peers.get(id).is_some_and(|it| matches!(it.sending, Sending::Replicate(_)));
-        let rank = |id: &NodeId| {
-            (self.departs() && streams(*id), matched(id).min(self.commit), self.priority(*id), matched(id))
-        };
-        let is_untried = |id: &NodeId| lead.handover.as_ref().is_none_or(|it| !it.passed_over.contains(id));
-        voters.filter(|id| self.is_in_contact(*id) && is_untried(id)).rev().max_by_key(rank)
+        let rank = |id: &NodeId| (matched(id).min(self.commit), self.priority(*id), matched(id));
+        voters.filter(|&id| self.is_in_contact(id)).rev().max_by_key(rank)
     }
 
     pub(super) fn begin_handover(&mut self, to: NodeId, transfer: Option<TransferId>) {
@@ -165,7 +155,7 @@ impl Raft {
         if !planted!("lease-outlives-a-transfer") {
             lead.lease.revoke();
         }
-        lead.handover = Some(Handover { to, deadline, told: false, transfer, passed_over: Vec::new() });
+        lead.handover = Some(Handover { to, deadline, told: false, transfer });
     }
 
     /// Gives up leadership after this leader's removal or demotion has been committed. Starts a transfer if a
@@ -192,14 +182,12 @@ impl Raft {
             return true;
         }
         let to = handover.to;
-        // A removed leader steps down instead, because the voters can elect a leader just as quickly.
-        (self.is_retiring && self.try_next_successor())
-            || self.abort_handover(TransferFailed::TimedOut(to), out)
+        self.abort_handover(TransferFailed::TimedOut(to), out)
     }
 
     /// Aborts the transfer in progress. If this leader's own removal or demotion is committed, it steps down
     /// anyway. Returns whether this node is still the leader.
-    pub(super) fn abort_handover(&mut self, reason: TransferFailed, out: &mut Actions) -> bool {
+    fn abort_handover(&mut self, reason: TransferFailed, out: &mut Actions) -> bool {
         let votes = self.membership.latest().is_voter(self.config.id);
         let State::Leader(lead) = &mut self.state else { return false };
         if let Some(transfer) = lead.handover.take().and_then(|handover| handover.transfer) {
@@ -233,14 +221,9 @@ impl Raft {
     }
 
     /// Handles `TimeoutNow` from the leader by starting an election immediately, without a pre-vote. A node
-    /// with a failing disk ignores the message, so the transfer times out. A node that is about to stop declines.
+    /// with a failing disk ignores the message, so the transfer times out.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, out: &mut Actions) {
-        if !self.hear_leader(from, out) {
-            return;
-        }
-        if self.is_retiring {
-            self.decline_succession(from, out);
-        } else if self.may_campaign() && self.is_fit_to_succeed() {
+        if self.hear_leader(from, out) && self.may_campaign() && self.is_fit_to_succeed() {
             self.campaign(true);
         }
     }

@@ -112,19 +112,11 @@ impl<S: StateMachine> Node<S> {
         self.withdraw(.., out);
         self.phase = Phase::Stopping;
         self.refuse_queued(Refused::Stopping, out);
-        self.retire();
         let leads = self.role == Role::Leader && self.member.is_some();
         let hands_over = leads && !planted!("stopping-leader-keeps-its-office");
         let begun = self.draining.take().and_then(|it| it.transfer);
         let transfer = begun.or_else(|| hands_over.then(|| self.begin_transfer()));
         self.stopping = Some(Stopping { until: self.stop_deadline(), transfer, stage: Stage::Finishing });
-    }
-
-    /// Keeps this node from becoming the leader, because it is about to stop (`raft/departure.rs`).
-    pub(in crate::node) fn retire(&mut self) {
-        if let Some(member) = &mut self.member {
-            member.replica.retire();
-        }
     }
 
     /// Marks the leadership transfer of a drain or a shutdown as finished if `tag` identifies it. Returns
@@ -145,9 +137,7 @@ impl<S: StateMachine> Node<S> {
         let Some(stopping) = self.stopping.filter(|stopping| stopping.stage == Stage::Finishing) else {
             return;
         };
-        // The stop's own request is refused if another transfer has begun earlier.
-        let is_transferring = self.replica().is_some_and(|it| it.raft().transferring().is_some());
-        let done = stopping.transfer.is_none() && !is_transferring && self.requests.is_idle();
+        let done = stopping.transfer.is_none() && self.requests.is_idle();
         if !done && self.now.mono < stopping.until {
             return;
         }

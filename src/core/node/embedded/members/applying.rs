@@ -268,8 +268,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
         };
         let obstacle = match decision {
             Decision::Removed | Decision::Rejected(_) if is_in => return,
-            // A removed leader halts by itself once it has handed over.
-            Decision::Removed if node.leads() && !planted!("leaving-leader-halts-at-once") => return,
             Decision::Removed => return node.halt_as_removed(),
             Decision::Rejected(text) => return node.fault = Some(Fault::Fenced(plain(text))),
             Decision::Settled => return *settled = disk,

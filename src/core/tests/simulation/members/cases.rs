@@ -12,7 +12,7 @@ use crate::world::{Ask, World, address};
 use crate::{MS, SECOND};
 
 /// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
-pub(super) fn grown(count: usize) -> World {
+fn grown(count: usize) -> World {
     let mut world = World::empty(1).of_one(Build::Model, true);
     world.network.delay = MS;
     for host in 1..count {
@@ -23,7 +23,7 @@ pub(super) fn grown(count: usize) -> World {
 }
 
 #[track_caller]
-pub(super) fn join(world: &mut World, host: usize) {
+fn join(world: &mut World, host: usize) {
     world.start(host);
     world.run_until(|it| it.is_ready(host));
     assert!(world.voters().contains(&host));

@@ -1,11 +1,10 @@
 //! Clusters that begin with one node, and then grow, shrink and repair themselves under all faults. `cases.rs` has single
-//! situations with their planted bugs, and `departures.rs` has those in which a leader goes.
+//! situations with their planted bugs.
 //!
 //! Six hosts try to be members, and the last two have the same id. A supervisor restarts every node, including those that
 //! have left or were removed. Nobody calls `add_learner` or `promote`.
 
 mod cases;
-mod departures;
 
 use std::collections::BTreeSet;
 
