@@ -76,8 +76,8 @@ impl<S: StateMachine> Cluster<S> {
 
     fn recover(&mut self, calls: &[Call], observer: &Observer) {
         self.play_move(Move::Heal);
-        self.call_from_outside_of_leavers();
         self.run_until(|cluster| cluster.callers.open.is_empty());
+        self.conclude_leaves();
         // Compare the states before the final calls as well as after them, because those calls could overwrite
         // a value on which the nodes differ.
         self.compare_states(observer);

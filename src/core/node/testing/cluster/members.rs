@@ -67,11 +67,31 @@ impl<S: StateMachine> Cluster<S> {
         self.ids().filter(|id| !self.machine(*id).has_left).collect()
     }
 
-    /// Lets a clerk make the next calls, if they would be made within a node that may have left.
-    pub(in crate::node::testing) fn call_from_outside_of_leavers(&mut self) {
-        if let Some(id) = self.callers.current.filter(|id| self.machine(*id).may_leave) {
-            self.via(id);
+    /// Finds out which calls of `leave` have taken effect, and ends those nodes. A node that has crashed meanwhile may
+    /// not know of its removal. The cluster must have no faults, and no calls in progress.
+    pub(in crate::node::testing) fn conclude_leaves(&mut self) {
+        let leavers = Vec::from_iter(self.ids().filter(|id| self.machine(*id).may_leave));
+        for id in leavers {
+            self.run_until(|cluster| cluster.is_surely_member(id).is_some());
+            if self.is_surely_member(id) == Some(true) {
+                continue;
+            }
+            self.machine_mut(id).has_left = true;
+            if self.is_up(id) {
+                self.crash(id);
+            }
+            if self.callers.current == Some(id) {
+                self.via(id);
+            }
         }
+    }
+
+    /// Returns `None` until there is a leader without a change under way.
+    fn is_surely_member(&self, id: NodeId) -> Option<bool> {
+        let leader = self.node(self.leader()?);
+        let is_newest = self.running().all(|node| node.role().term <= leader.role().term);
+        (is_newest && leader.is_settled_leader())
+            .then(|| leader.roster.configuration.members.contains_key(&id))
     }
 
     fn config_for(&self, id: NodeId) -> Config {
