@@ -40,9 +40,7 @@ pub(crate) fn with_seeds(
                 sim.iter().flat_map(|sim| sim.trace.lines()).for_each(|line| println!("{line}"));
             }
             let test = env!("CARGO_CRATE_NAME");
-            panic!(
-                "{what}\nto replay: QUORATE_SEED={seed} cargo test-rest --test {test} -- --nocapture"
-            );
+            panic!("{what}\nto replay: QUORATE_SEED={seed} cargo test-rest --test {test} -- --nocapture");
         }
     }
 }

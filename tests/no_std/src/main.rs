@@ -86,7 +86,8 @@ fn run() -> Option<()> {
     let id = NodeId(1);
     let member = Member { disk: DiskId(1), peer_address: String::new(), client_address: String::new() };
     let configuration = Configuration::of_voters(BTreeMap::from([(id, member)]));
-    let mut raft = Raft::new(Config::new(id, 7), Recovered::formed(DiskId(1), &configuration), Now::new(0, 0)).ok()?;
+    let mut raft =
+        Raft::new(Config::new(id, 7), Recovered::formed(DiskId(1), &configuration), Now::new(0, 0)).ok()?;
     let mut now = Now::new(0, 0);
     while raft.status().role != Role::Leader {
         now.mono += 100_000;
@@ -108,7 +109,9 @@ fn drive(raft: &mut Raft, now: Now, mut actions: Actions) -> bool {
         let mut next = Actions::new();
         for action in actions {
             match action {
-                Action::Persist(persist) => raft.step_into(now, [Event::Persisted { id: persist.id }], &mut next),
+                Action::Persist(persist) => {
+                    raft.step_into(now, [Event::Persisted { id: persist.id }], &mut next)
+                }
                 Action::Apply(entries) => applied |= entries.iter().any(|entry| &entry.data[..] == b"hello"),
                 _ => {}
             }
