@@ -110,10 +110,11 @@ fn calls_to_a_database_keep_their_promises_under_random_faults() {
     run_series(Build::Database, 8);
 }
 
-/// Checks that runs with `fault` find `bug`, and that runs with all other faults miss it.
-fn needs(fault: Fault, build: Build, bug: &str) {
+/// Checks that runs with the first of `faults` find `bug`, and that runs with all faults but those miss it.
+fn needs(faults: &[Fault], build: Build, bug: &str) {
     let bug = planted::find(bug).expect("the bug is in the catalogue");
     // A run with few kinds of faults has more of each, which keeps the search short.
+    let fault = faults[0];
     let few = [fault, Fault::Snapshot];
     let fails = |seed: &u64| planted::with(bug, || catch_unwind(|| run(*seed, build, &few))).0.is_err();
     let found = (0..20).find(fails).expect("some seed finds the bug");
@@ -121,7 +122,7 @@ fn needs(fault: Fault, build: Build, bug: &str) {
     run(found, build, &few);
     planted::with(bug, || run(found, build, &[Fault::Kill, Fault::Snapshot]));
 
-    let others = Vec::from_iter(Fault::ALL.into_iter().filter(|it| *it != fault));
+    let others = Vec::from_iter(Fault::ALL.into_iter().filter(|it| !faults.contains(it)));
     for seed in seeds(1).take(100) {
         planted::with(bug, || run(seed, build, &others));
     }
@@ -129,35 +130,36 @@ fn needs(fault: Fault, build: Build, bug: &str) {
 
 #[test]
 fn only_a_failed_disk_shows_an_ignored_error() {
-    needs(Fault::FailedDisk, Build::Model, "failed-sync-is-ignored");
+    needs(&[Fault::FailedDisk], Build::Model, "failed-sync-is-ignored");
 }
 
 #[test]
 fn only_a_power_cut_shows_a_missing_fsync_of_the_directory() {
-    needs(Fault::PowerCut, Build::Model, "directory-is-not-synced");
+    needs(&[Fault::PowerCut], Build::Model, "directory-is-not-synced");
 }
 
 #[test]
-fn only_a_power_cut_shows_a_torn_record() {
-    needs(Fault::PowerCut, Build::Model, "torn-record-is-whole");
+fn only_a_torn_write_shows_an_ignored_checksum() {
+    // A write that fails is torn too.
+    needs(&[Fault::PowerCut, Fault::FailedDisk], Build::Model, "torn-record-is-whole");
 }
 
 #[test]
 fn only_a_power_cut_shows_a_missing_fsync_of_the_database() {
-    needs(Fault::PowerCut, Build::Database, "log-is-cut-before-the-state-syncs");
+    needs(&[Fault::PowerCut], Build::Database, "log-is-cut-before-the-state-syncs");
 }
 
 #[test]
 fn only_a_full_disk_shows_a_node_that_overlooks_free_space() {
-    needs(Fault::FullDisk, Build::Model, "disk-stays-full");
+    needs(&[Fault::FullDisk], Build::Model, "disk-stays-full");
 }
 
 #[test]
 fn only_a_wrong_clock_shows_a_time_that_runs_backwards() {
-    needs(Fault::WrongClock, Build::Model, "time-follows-clocks-backwards");
+    needs(&[Fault::WrongClock], Build::Model, "time-follows-clocks-backwards");
 }
 
 #[test]
 fn only_a_failed_database_shows_a_skipped_command() {
-    needs(Fault::FailedDatabase, Build::Database, "failed-command-is-skipped");
+    needs(&[Fault::FailedDatabase], Build::Database, "failed-command-is-skipped");
 }
