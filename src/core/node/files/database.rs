@@ -152,7 +152,8 @@ impl<S: StateMachine> Node<S> {
             }
             Err(len) => {
                 copies.reserve.free_before = 0;
-                // The batch went by an earlier report. An idle node gets none, so space may have been freed long ago.
+                // The batch has used an earlier report of the free space. An idle node gets no reports, so the
+                // shortage may have ended long ago.
                 let needed = len.saturating_add(self.reserve(len));
                 let fits_now = self.room_for_copy().is_some_and(|room| len < room);
                 if !fits_now || planted!("old-shortage-holds-back-a-copy") {

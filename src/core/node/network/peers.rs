@@ -32,7 +32,7 @@ impl<S: StateMachine> Node<S> {
     ) {
         let facts = self.facts();
         if facts.is_none() || !self.links.opened(link, dialled, self.now.mono) {
-            // Every dial ends in a link or in another dial. An empty peer may never call back.
+            // Schedule another dial, because a peer with an empty directory may never dial this node.
             if let Some(peer) = dialled.filter(|_| !planted!("early-dial-never-ends")) {
                 self.links.dial_failed(peer, self.now.mono);
             }

@@ -252,7 +252,8 @@ impl<S: StateMachine> Node<S> {
             (Outcome::ReadIndex(_), Request::Reconfigure(change)) => {
                 let refusal =
                     match self.replica().filter(|_| self.leads()).map(|it| it.raft().check_change(change)) {
-                        // A repair has taken the node out for a moment, as it does after a database's node is added.
+                        // A repair removes its node and adds it again with a new disk. In between, a promotion gets
+                        // a temporary refusal, so that the caller retries it.
                         Some(Err(ChangeRefused::NotMember(id)))
                             if self.repaired_node() == Some(id)
                                 && change.steps == [MemberChange::Promote(id)]

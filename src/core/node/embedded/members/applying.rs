@@ -231,7 +231,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if self.application().is_none_or(|it| (it.disk, it.is_leaving) != (sent.disk, sent.is_leaving)) {
             return;
         }
-        // The address may be outdated, and would hide the one in this node's own log. A member's answer names it again.
+        // Forget the address that was just tried. If its member has moved, the old address would hide the new
+        // address in this node's log. A successful answer brings a fresh list of addresses.
         if !planted!("applicant-keeps-an-outdated-address") {
             self.members.applicant.members.retain(|it| it.1 != address);
         }
