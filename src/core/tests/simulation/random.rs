@@ -97,7 +97,25 @@ fn run_series(build: Build, usual: u64) {
     let shown = Vec::from_iter(seeds(usual).map(|seed| run(seed, build, &Fault::ALL)));
     let [lost, done] = [0, 1].map(|at| shown.iter().map(|it| it[at]).sum::<usize>());
     println!("reads have shown {lost} undetermined writes as not done, and {done} as done");
-    assert!(shown.len() < usual as usize || (lost > 0 && done > 0));
+    // Only a few seeds in a hundred show a write as not done, so the next test brings that about.
+    assert!(shown.len() < usual as usize || done > 0);
+}
+
+#[test]
+fn read_shows_an_undetermined_write_as_not_done() {
+    for build in [Build::Model, Build::Database] {
+        let mut world = World::empty(1);
+        world.add_cluster(3, build);
+        world.form();
+        let leader = (0..3).find(|host| world.leads(*host)).expect("a leader");
+        world.call(leader, Op::Write(0));
+        world.finish_calls();
+        world.hosts[leader].cut_until = world.now + 20 * SECOND;
+        let write = world.call(leader, Op::Write(0));
+        world.run_for(25 * SECOND);
+        world.call(leader, Op::Find(write));
+        assert_eq!(world.judge(), [1, 0]);
+    }
 }
 
 #[test]
