@@ -21,7 +21,7 @@ use super::peer::{PeerMessage, sealed};
 use crate::raft::{CLUSTER_VERSION, LogId, Version};
 
 /// The highest [`PeerMessage::level`] that this build supports.
-pub const LINK_LEVEL: u16 = 5;
+pub const LINK_LEVEL: u16 = 6;
 
 /// The ASCII bytes "QUOR" in the upper 32 bits of the first CBOR tag, which mark the tag as an announcement.
 const MARK: u64 = 0x5155_4f52 << 32;

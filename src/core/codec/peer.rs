@@ -378,6 +378,7 @@ fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame 
         }
         Message::Asleep { term, round, wall } => header(kind::ASLEEP, &(term, round, wall)),
         Message::Takeover { term } => header(kind::TAKEOVER, &(term,)),
+        Message::Retiring { term } => header(kind::RETIRING, &(term,)),
         Message::TimeoutNow { term } => numbers(kind::TIMEOUT_NOW, [*term]),
         Message::ReadIndex { term, query } => numbers(kind::READ_INDEX, [*term, query.life, query.number]),
         Message::ReadIndexReply { term, query, index } => {
@@ -518,6 +519,7 @@ mod tests {
             Message::Vote { term: u64::MAX, last, transfer: false },
             Message::Vote { term: 3, last, transfer: true },
             Message::TimeoutNow { term: 3 },
+            Message::Retiring { term: 3 },
             Message::ReadIndex { term: 3, query: QueryId { life: 4, number: 5 } },
             Message::ReadIndexReply { term: 3, query: QueryId { life: 4, number: 5 }, index: 9 },
             Message::VoteReply { term: 3, granted: false, wall: 1_700_000_000_000 },

@@ -67,6 +67,7 @@ pub(super) mod kind {
     pub(in crate::codec) const REPLIES: u8 = 41;
     pub(in crate::codec) const CLAIM: u8 = 42;
     pub(in crate::codec) const LETTER: u8 = 43;
+    pub(in crate::codec) const RETIRING: u8 = 44;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -152,6 +153,7 @@ pub(super) enum Wire {
     Sleep((u64, u64, u64, u64, u64)),
     Asleep((u64, u64, u64)),
     Takeover((u64,)),
+    Retiring((u64,)),
     SnapshotChunk((u64, SnapshotMeta, u64, u64)),
     SnapshotReply((u64, (u64, u64, u64), u8, u64)),
 }
@@ -292,6 +294,7 @@ impl Wire {
             }
             Self::Asleep((term, round, wall)) => Message::Asleep { term, round, wall },
             Self::Takeover((term,)) => Message::Takeover { term },
+            Self::Retiring((term,)) => Message::Retiring { term },
             Self::TimeoutNow((term,)) => Message::TimeoutNow { term },
             Self::ReadIndex((term, life, number)) => {
                 Message::ReadIndex { term, query: QueryId { life, number } }
@@ -390,6 +393,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::SLEEP => Wire::Sleep(next(&mut seq)?),
             kind::ASLEEP => Wire::Asleep(next(&mut seq)?),
             kind::TAKEOVER => Wire::Takeover(next(&mut seq)?),
+            kind::RETIRING => Wire::Retiring(next(&mut seq)?),
             kind::SNAPSHOT_CHUNK => Wire::SnapshotChunk(next(&mut seq)?),
             kind::SNAPSHOT_REPLY => Wire::SnapshotReply(next(&mut seq)?),
             _ => return Ok(Envelope(Err(FrameError::Malformed("a message has an unknown kind")))),

@@ -216,6 +216,8 @@ pub struct Node<S: StateMachine> {
     caution: guards::second_cluster::Caution,
     draining: Option<lifecycle::stop::Draining>,
     stopping: Option<Stopping>,
+    /// Whether this node was removed, and halts as soon as it has handed over its leadership.
+    is_halt_deferred: bool,
 
     // State about peers and the connections to them.
     links: Links,
@@ -316,6 +318,7 @@ impl<S: StateMachine> Node<S> {
             caution: Default::default(),
             draining: None,
             stopping: None,
+            is_halt_deferred: false,
             links: Links::new(own, configured, rng),
             silence: Default::default(),
             roster: Arc::default(),

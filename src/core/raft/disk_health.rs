@@ -111,7 +111,7 @@ impl Raft {
         if let State::Leader(lead) = &mut self.state {
             lead.relief = Relief { rests_until, asked: Some(to) };
         }
-        self.begin_handover(to, None);
+        self.begin_handover(to, false, None);
         out.push(Action::HandingOver { to, trouble });
     }
 
@@ -133,7 +133,7 @@ impl Raft {
             // Acknowledgements say nothing about a database, so the successor judges its own.
             DiskTrouble::DatabaseStalls => true,
         };
-        let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.is_in_contact(*id);
+        let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);
         fit().find(|&id| Some(id) > lead.relief.asked).or_else(|| fit().next())
     }

@@ -53,7 +53,7 @@ impl Raft {
             // Wait until this node's vote is durable. If disk writes take longer than an election timeout, each
             // timeout would otherwise start a new term before the previous vote is on disk, and no leader would
             // ever be elected.
-        } else if !self.may_campaign() {
+        } else if !self.may_campaign() || self.is_retiring() {
             self.state = State::Follower;
         } else if self.config.pre_vote {
             self.pre_campaign(out);
@@ -181,6 +181,7 @@ impl Raft {
         }
         asking.votes.take(from, granted);
         match asking.votes.verdict(self.membership.latest()) {
+            Verdict::Won if self.is_retiring() => {}
             Verdict::Won => self.campaign(false),
             Verdict::Lost => self.state = self.take_campaign().map_or(State::Follower, State::Candidate),
             Verdict::Open => {}

@@ -65,6 +65,8 @@ impl Raft {
             is_full,
             // Only a replica with a database sets this, and no search has one.
             state_health: _,
+            // Only a whole node sets this.
+            retirement: _,
             commit,
             applied,
             life,
@@ -198,8 +200,8 @@ impl Raft {
                 // Hash the peers that a read would ask. Ties between equally near peers are broken by the real
                 // node id, so two states that differ only by renaming can still choose differently.
                 self.nearest().map(|few| few.into_iter().map(names).collect::<Vec<_>>()).hash(hasher);
-                if let Some(Handover { to, deadline, told, transfer }) = handover {
-                    (names(*to), left(*deadline), told, transfer).hash(hasher);
+                if let Some(Handover { to, deadline, told, was_told, takes_any, transfer }) = handover {
+                    (names(*to), left(*deadline), told, was_told, takes_any, transfer).hash(hasher);
                 }
                 let departed: Vec<_> =
                     departed.iter().map(|(round, at)| (round, self.age(*at, timeout))).collect();
@@ -245,7 +247,9 @@ impl Raft {
             clock: _,
             timed,
             trip,
+            is_passed_over,
         } = peer;
+        is_passed_over.hash(hasher);
         let timeout = self.config.election_timeout;
         // The age of `contact` is compared with the timeout by both `>=` and `>`, so cap it at `timeout + 1` to
         // keep the two cases distinct.

@@ -239,6 +239,12 @@ pub enum Message {
         /// The sender's term.
         term: Term,
     },
+    /// Tells the leader that the sender is about to stop, and ignores [`TimeoutNow`](Self::TimeoutNow) in this term.
+    /// Only a whole [`Node`](crate::node::Node) sends this message.
+    Retiring {
+        /// The sender's term.
+        term: Term,
+    },
 }
 
 /// A receiver's progress with one snapshot.
@@ -279,6 +285,7 @@ impl Message {
             | Self::Sleep { term, .. }
             | Self::Asleep { term, .. }
             | Self::Takeover { term }
+            | Self::Retiring { term }
             | Self::SnapshotReply { term, .. } => *term,
         }
     }
@@ -306,8 +313,9 @@ impl Message {
             | Self::SnapshotReply { .. } => 0,
             Self::Lease { .. } | Self::LeaseGranted { .. } => 1,
             Self::VoteGranted { .. } | Self::TimedHeartbeat { .. } | Self::TimedReadIndexReply { .. } => 2,
-            // No `Node` sends these messages, so no link has their level.
+            // No `Node` sends these messages.
             Self::Sleep { .. } | Self::Asleep { .. } | Self::Takeover { .. } => 5,
+            Self::Retiring { .. } => 6,
         }
     }
 
@@ -336,6 +344,7 @@ impl Message {
             | Self::ReadIndex { .. }
             | Self::Sleep { .. }
             | Self::Takeover { .. }
+            | Self::Retiring { .. }
             | Self::SnapshotChunk { .. } => false,
         }
     }

@@ -100,6 +100,7 @@
 //! | extensions | contents |
 //! | --- | --- |
 //! | `transfer.rs` | leadership transfer |
+//! | `departure.rs` | a node that stops starts no election, and a leader that goes tries each successor |
 //! | `priority.rs` | moves leadership to preferred nodes |
 //! | `disk_health.rs` | moves leadership away from a node whose disk hangs or is full |
 //! | `lease.rs` | read leases |
@@ -120,6 +121,7 @@ mod change;
 mod checkpoint;
 mod commit;
 mod config;
+mod departure;
 mod disk_health;
 mod election;
 mod entry;
@@ -278,6 +280,8 @@ pub struct Raft {
     /// Whether the disk has no space for the log.
     is_full: bool,
     state_health: StateHealth,
+    /// `Some` once the node is about to stop.
+    retirement: Option<departure::Retirement>,
 
     commit: LogIndex,
     applied: LogIndex,
@@ -451,6 +455,7 @@ impl Raft {
             staged_bytes: 0,
             is_full: false,
             state_health: StateHealth::Fit,
+            retirement: None,
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),

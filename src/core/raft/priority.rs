@@ -151,7 +151,7 @@ impl Raft {
         let (_, index) = self.preference.check;
         let is_healthy = |id: &NodeId| {
             let has_kept_up = lead.peers.get(*id).is_some_and(|peer| peer.matched >= index);
-            has_kept_up && self.is_in_contact(*id) && self.preference.asked != Some(*id)
+            has_kept_up && self.can_succeed(*id) && self.preference.asked != Some(*id)
         };
         let streak = |id| (id, self.preference.streaks.get(&id).map_or(1, |streak| streak + 1));
         self.preference.streaks = self.superiors().filter(is_healthy).map(streak).collect();
@@ -161,7 +161,7 @@ impl Raft {
         }
         if let Some(to) = self.worthier() {
             self.preference.asked = Some(to);
-            self.begin_handover(to, None);
+            self.begin_handover(to, false, None);
             out.push(Action::Yielding { to });
         }
     }

@@ -59,6 +59,9 @@ pub(super) struct Progress {
     pub(super) trip: Micros,
     /// The latest reading of the peer's wall clock, if the peer has reported any.
     pub(super) clock: Option<Report>,
+    /// Whether the peer is ruled out as a successor, because it is about to stop or has had its turn. See
+    /// `departure.rs`.
+    pub(super) is_passed_over: bool,
 }
 
 /// The mode in which the leader replicates to a peer.
@@ -168,6 +171,7 @@ impl Progress {
             timed: None,
             trip: 0,
             clock: None,
+            is_passed_over: false,
         }
     }
 

@@ -129,7 +129,7 @@ impl Raft {
         Ok(())
     }
 
-    fn progress_of(&self, id: NodeId) -> Option<&Progress> {
+    pub(super) fn progress_of(&self, id: NodeId) -> Option<&Progress> {
         match &self.state {
             State::Leader(lead) => lead.peers.get(id),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => None,

@@ -131,6 +131,7 @@ impl Raft {
             | Message::Sleep { .. }
             | Message::Asleep { .. }
             | Message::Takeover { .. }
+            | Message::Retiring { .. }
             | Message::SnapshotReply { .. } => {}
         }
         let mut is_stale = term < self.hard.term;
@@ -187,6 +188,7 @@ impl Raft {
             &mut Message::LeaseGranted { round, .. } => self.on_lease_granted(from, round),
             Message::TimeoutNow { .. } => self.on_timeout_now(from, out),
             Message::Takeover { .. } => self.on_takeover(from),
+            Message::Retiring { .. } => self.on_retiring(from, out),
             &mut Message::Sleep { round, last, time, .. } => self.on_sleep(from, round, last, time, out),
             &mut Message::Asleep { round, wall, .. } => self.on_asleep(from, round, wall, out),
             &mut Message::ReadIndex { query, .. } => self.on_read(Asker::Peer(from, query), out),
@@ -246,6 +248,7 @@ impl Raft {
             | Message::TimedReadIndexReply { .. }
             | Message::Asleep { .. }
             | Message::Takeover { .. }
+            | Message::Retiring { .. }
             | Message::SnapshotReply { .. } => return,
         };
         self.send(from, reply, out);

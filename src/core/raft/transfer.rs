@@ -4,7 +4,8 @@
 //! The leader stops accepting proposals, brings the successor's log up to date, and tells the successor to
 //! start an election immediately (`TimeoutNow`). Voters then vote for the successor even though they have
 //! recently heard from the leader. If the successor has not taken over within an election timeout, the leader
-//! gives up and accepts proposals again.
+//! gives up and accepts proposals again. A leader that stops or was removed tries the next voter instead
+//! (`departure.rs`).
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, Raft};
@@ -25,7 +26,7 @@ pub enum TransferFailed {
     UnderWay(NodeId),
     /// The requested target is not a voter.
     NotVoter(NodeId),
-    /// The leader has not heard from the requested target for an election timeout.
+    /// The leader has not heard from the requested target for an election timeout, or the target is about to stop.
     Unreachable(NodeId),
     /// The leader has not heard from any other voter within an election timeout.
     NoSuccessor,
@@ -66,6 +67,10 @@ pub(super) struct Handover {
     /// Whether `TimeoutNow` has been sent to the successor. Reset on every heartbeat tick, so that a lost
     /// message is sent again.
     pub(super) told: bool,
+    /// Whether `TimeoutNow` has ever been sent to the successor, which may therefore campaign.
+    pub(super) was_told: bool,
+    /// Whether the leader may choose another successor, because any voter serves the purpose.
+    pub(super) takes_any: bool,
     /// The id of the embedder's request, or `None` if the leader started the transfer by itself.
     pub(super) transfer: Option<TransferId>,
 }
@@ -93,7 +98,7 @@ impl Raft {
             return self.postpone_transfer(transfer, to, out);
         }
         match self.successor(to) {
-            Ok(to) => self.begin_handover(to, Some(transfer)),
+            Ok(successor) => self.begin_handover(successor, to.is_none(), Some(transfer)),
             Err(reason) => out.push(Action::TransferEnded { transfer, outcome: Err(reason) }),
         }
     }
@@ -106,7 +111,7 @@ impl Raft {
             self.on_sign_of_life(from);
         }
         if let Ok(to) = self.successor(Some(from)) {
-            self.begin_handover(to, None);
+            self.begin_handover(to, false, None);
         }
     }
 
@@ -125,29 +130,29 @@ impl Raft {
         if let Some(handover) = &lead.handover {
             return Err(TransferFailed::UnderWay(handover.to));
         }
-        let Some(to) = to else { return self.best_successor().ok_or(TransferFailed::NoSuccessor) };
+        let Some(to) = to else { return self.best_successor(|_| true).ok_or(TransferFailed::NoSuccessor) };
         if to == self.config.id {
             Err(TransferFailed::AlreadyLeads)
         } else if !self.membership.latest().voters.contains(&to) {
             Err(TransferFailed::NotVoter(to))
-        } else if !self.is_in_contact(to) {
+        } else if !self.can_succeed(to) {
             Err(TransferFailed::Unreachable(to))
         } else {
             Ok(to)
         }
     }
 
-    /// Returns the best reachable voter to transfer leadership to. Voters are ranked by how many committed
-    /// entries they have, then by priority, then by match index. Ties go to the lowest id.
-    fn best_successor(&self) -> Option<NodeId> {
+    /// Returns the best reachable voter that `is_eligible`. Voters are ranked by how many committed entries they
+    /// have, then by priority, then by match index. Ties go to the lowest id.
+    pub(super) fn best_successor(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let State::Leader(lead) = &self.state else { return None };
         let matched = |id: &NodeId| lead.peers.get(*id).map_or(0, |peer| peer.matched);
         let voters = self.membership.latest().voters.iter().copied();
         let rank = |id: &NodeId| (matched(id).min(self.commit), self.priority(*id), matched(id));
-        voters.filter(|&id| self.is_in_contact(id)).rev().max_by_key(rank)
+        voters.filter(|&id| self.can_succeed(id) && is_eligible(id)).rev().max_by_key(rank)
     }
 
-    pub(super) fn begin_handover(&mut self, to: NodeId, transfer: Option<TransferId>) {
+    pub(super) fn begin_handover(&mut self, to: NodeId, takes_any: bool, transfer: Option<TransferId>) {
         let deadline = self.now.mono.saturating_add(self.config.election_timeout);
         let State::Leader(lead) = &mut self.state else { return };
         // Disable leases for the rest of the term. `TimeoutNow` may arrive at any later time, even after the
@@ -155,19 +160,19 @@ impl Raft {
         if !planted!("lease-outlives-a-transfer") {
             lead.lease.revoke();
         }
-        lead.handover = Some(Handover { to, deadline, told: false, transfer });
+        lead.handover = Some(Handover { to, deadline, told: false, was_told: false, takes_any, transfer });
     }
 
     /// Gives up leadership after this leader's removal or demotion has been committed. Starts a transfer if a
     /// successor is reachable, and otherwise steps down immediately.
     pub(super) fn resign(&mut self, out: &mut Actions) {
-        let best = self.best_successor();
+        let best = self.best_successor(|_| true);
         let State::Leader(lead) = &self.state else { return };
         if lead.handover.is_some() {
             return;
         }
         match best {
-            Some(to) => self.begin_handover(to, None),
+            Some(to) => self.begin_handover(to, true, None),
             None => self.become_follower(self.hard.term, None, out),
         }
     }
@@ -182,18 +187,23 @@ impl Raft {
             return true;
         }
         let to = handover.to;
-        self.abort_handover(TransferFailed::TimedOut(to), out)
+        self.replace_late_successor(to) || self.abort_handover(TransferFailed::TimedOut(to), out)
+    }
+
+    /// Returns whether this node leads, although its removal or demotion is committed.
+    pub(super) fn has_lost_its_vote(&self) -> bool {
+        matches!(&self.state, State::Leader(lead) if lead.settled == Some(self.membership.latest_index()))
+            && !self.membership.latest().is_voter(self.config.id)
     }
 
     /// Aborts the transfer in progress. If this leader's own removal or demotion is committed, it steps down
     /// anyway. Returns whether this node is still the leader.
-    fn abort_handover(&mut self, reason: TransferFailed, out: &mut Actions) -> bool {
-        let votes = self.membership.latest().is_voter(self.config.id);
+    pub(super) fn abort_handover(&mut self, reason: TransferFailed, out: &mut Actions) -> bool {
         let State::Leader(lead) = &mut self.state else { return false };
         if let Some(transfer) = lead.handover.take().and_then(|handover| handover.transfer) {
             out.push(Action::TransferEnded { transfer, outcome: Err(reason) });
         }
-        if !votes && lead.settled == Some(self.membership.latest_index()) {
+        if self.has_lost_its_vote() {
             self.become_follower(self.hard.term, None, out);
             return false;
         }
@@ -204,6 +214,7 @@ impl Raft {
     #[inline]
     pub(super) fn hand_over(&mut self, out: &mut Actions) {
         if matches!(&self.state, State::Leader(lead) if lead.handover.is_some()) {
+            self.replace_lost_successor();
             self.tell_successor(out);
         }
     }
@@ -216,6 +227,7 @@ impl Raft {
         planted!("successor-lacks-entries" => has_all = true);
         if has_all {
             handover.told = true;
+            handover.was_told = true;
             out.push(Action::Send { to: handover.to, message: Message::TimeoutNow { term } });
         }
     }
@@ -223,7 +235,11 @@ impl Raft {
     /// Handles `TimeoutNow` from the leader by starting an election immediately, without a pre-vote. A node
     /// with a failing disk ignores the message, so the transfer times out.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, out: &mut Actions) {
-        if self.hear_leader(from, out) && self.may_campaign() && self.is_fit_to_succeed() {
+        if self.hear_leader(from, out)
+            && self.may_campaign()
+            && self.is_fit_to_succeed()
+            && self.accepts_succession(from)
+        {
             self.campaign(true);
         }
     }

@@ -84,6 +84,7 @@ fn message(message: &Message) -> String {
         Message::Sleep { round, last, .. } => format!("Sleep@{term} #{round} last={last:?}"),
         Message::Asleep { round, .. } => format!("Asleep@{term} #{round}"),
         Message::Takeover { .. } => format!("Takeover@{term}"),
+        Message::Retiring { .. } => format!("Retiring@{term}"),
         Message::TimeoutNow { .. } => format!("TimeoutNow@{term}"),
         Message::ReadIndex { query, .. } => format!("ReadIndex@{term} {}.{}", query.life, query.number),
         Message::ReadIndexReply { query, index, .. } => {

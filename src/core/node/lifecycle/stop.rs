@@ -5,11 +5,15 @@
 //! Requests that were already sent get their result if it arrives within two election timeouts. Otherwise they
 //! are answered with an unknown outcome.
 //!
+//! A stopping node starts no election, and tells its leader to choose another successor. A leader that leaves the
+//! cluster hands over in the same way as a leader that stops. `raft/departure.rs` has the rules for both.
+//!
 //! A driver that wants to move its clients away first begins with a *drain*. A draining node gives up its
 //! leadership, but refuses no requests.
 
-use crate::node::{Action, Actions, Node, Phase};
-use crate::raft::{Role, Term};
+use crate::codec::peer::PeerMessage;
+use crate::node::{Action, Actions, LinkId, Node, Phase};
+use crate::raft::{Message, Term};
 use crate::replica::{self, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -37,6 +41,10 @@ pub(in crate::node) struct Stopping {
     until: Micros,
     /// The tag of the leadership transfer request, while that is in progress.
     transfer: Option<Tag>,
+    /// The last term in which the shutdown has requested a transfer.
+    tried_in: Term,
+    /// The last term whose leader was told of the shutdown, and the link that carried the message.
+    informed: Option<(Term, LinkId)>,
     stage: Stage,
 }
 
@@ -99,8 +107,8 @@ impl<S: StateMachine> Node<S> {
         self.now.mono.saturating_add(self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS))
     }
 
-    /// Begins a graceful shutdown: cancels blocking commands, refuses the requests that are still queued, and
-    /// starts a leadership transfer if this node is the leader.
+    /// Begins a graceful shutdown: cancels blocking commands, and refuses the requests that are still queued.
+    /// `advance_stop` does the rest, beginning in the same step.
     #[cold]
     pub(in crate::node) fn stop(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Stopping {
@@ -112,11 +120,54 @@ impl<S: StateMachine> Node<S> {
         self.withdraw(.., out);
         self.phase = Phase::Stopping;
         self.refuse_queued(Refused::Stopping, out);
-        let leads = self.role == Role::Leader && self.member.is_some();
-        let hands_over = leads && !planted!("stopping-leader-keeps-its-office");
-        let begun = self.draining.take().and_then(|it| it.transfer);
-        let transfer = begun.or_else(|| hands_over.then(|| self.begin_transfer()));
-        self.stopping = Some(Stopping { until: self.stop_deadline(), transfer, stage: Stage::Finishing });
+        self.stopping = Some(Stopping {
+            until: self.stop_deadline(),
+            transfer: self.draining.take().and_then(|it| it.transfer),
+            tried_in: 0,
+            informed: None,
+            stage: Stage::Finishing,
+        });
+    }
+
+    /// Puts off the halt of a removed leader while its successor needs it, and returns whether it does.
+    /// `advance_stop` then halts the node when the transfer ends, which takes at most one turn for each voter.
+    pub(in crate::node) fn defer_halt_for_successor(&mut self) -> bool {
+        planted!("leaving-leader-halts-at-once" => return false);
+        let member = self.member.as_mut().filter(|it| it.replica.raft().awaits_successor());
+        self.is_halt_deferred = member.is_some();
+        if let Some(member) = member {
+            member.replica.retire(None);
+        }
+        self.is_halt_deferred
+    }
+
+    /// Keeps this node from campaigning, and tells the leader so if its build can read that. The message is
+    /// repeated for each new term and each new link.
+    fn retire(&mut self, stopping: &mut Stopping, out: &mut Actions<S>) {
+        let notice = PeerMessage::Raft(Message::Retiring { term: self.term });
+        if let Some(route) = self.leader.and_then(|it| self.links.route_to(it))
+            && route.level >= notice.level()
+            && stopping.informed != Some((self.term, route.link))
+        {
+            stopping.informed = Some((self.term, route.link));
+            self.send_on(route.link, &notice, out);
+        }
+        if let Some(member) = &mut self.member {
+            member.replica.retire(stopping.informed.map(|(term, _)| term));
+        }
+    }
+
+    /// Starts a leadership transfer if this node leads and has a successor, once per term. A node can become the
+    /// leader during its shutdown, for example if it was a candidate before.
+    fn hand_over(&mut self, stopping: &mut Stopping) {
+        planted!("stopping-leader-keeps-its-office" => return);
+        if stopping.transfer.is_none()
+            && stopping.tried_in < self.term
+            && self.replica().is_some_and(|it| it.raft().has_successor())
+        {
+            stopping.tried_in = self.term;
+            stopping.transfer = Some(self.begin_transfer());
+        }
     }
 
     /// Marks the leadership transfer of a drain or a shutdown as finished if `tag` identifies it. Returns
@@ -131,14 +182,30 @@ impl<S: StateMachine> Node<S> {
         both.into_iter().flatten().any(|transfer| transfer.take_if(|it| *it == tag).is_some())
     }
 
-    /// Stops the replica once the leadership transfer and all requests have finished, or once the shutdown's
-    /// time limit has passed.
+    /// Advances a shutdown, or the halt of a removed leader. Runs before each step of the replica, and after the last one.
+    #[inline]
     pub(in crate::node) fn advance_stop(&mut self, out: &mut Actions<S>) {
-        let Some(stopping) = self.stopping.filter(|stopping| stopping.stage == Stage::Finishing) else {
-            return;
-        };
-        let done = stopping.transfer.is_none() && self.requests.is_idle();
-        if !done && self.now.mono < stopping.until {
+        if self.is_halt_deferred && self.fault.is_none() && self.phase != Phase::Halted {
+            self.halt_as_removed();
+        }
+        if let Some(mut stopping) = self.stopping.filter(|it| it.stage != Stage::Stopped) {
+            self.retire(&mut stopping, out);
+            if stopping.stage == Stage::Finishing {
+                self.hand_over(&mut stopping);
+            }
+            self.stopping = Some(stopping);
+            self.stop_replica_when_done(stopping, out);
+        }
+    }
+
+    /// Stops the replica once the change of the leader and all requests have finished, or once the shutdown's
+    /// time limit has passed.
+    fn stop_replica_when_done(&mut self, stopping: Stopping, out: &mut Actions<S>) {
+        // The inbox may hold a message that makes this node a candidate.
+        let is_needed =
+            self.replica().is_some_and(|it| it.raft().is_changing_leader() || !self.inbox.is_empty());
+        let done = stopping.transfer.is_none() && !is_needed && self.requests.is_idle();
+        if stopping.stage != Stage::Finishing || (!done && self.now.mono < stopping.until) {
             return;
         }
         self.stopping = Some(Stopping { stage: Stage::Flushing, ..stopping });

@@ -203,6 +203,9 @@ impl<S: StateMachine> Node<S> {
 
     /// Halts this node with a message that explains how to add it again.
     pub(in crate::node) fn halt_as_removed(&mut self) {
+        if self.defer_halt_for_successor() {
+            return;
+        }
         self.rejections.is_removed = true;
         self.fault = Some(Fault::Fenced(format!(
             "node {} was removed from the cluster; to bring it back, start it with an empty directory and {}, then add \

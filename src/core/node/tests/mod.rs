@@ -10,6 +10,7 @@
 //! | `budgets` | work that is split over several steps, and backpressure on writes |
 //! | `chaos` | replies and the log under random faults |
 //! | `chunks` | large replies that are streamed in chunks |
+//! | `departures` | a stopping node whose leader has an older build |
 //! | `disks` | stalled and full disks |
 //! | `divergence` | digests that differ, and the verdict that a node stores |
 //! | `failovers` | client requests while the leader or a connection to it fails |
@@ -28,6 +29,7 @@ mod blocked;
 mod budgets;
 mod chaos;
 mod chunks;
+mod departures;
 mod disks;
 mod divergence;
 mod failovers;

@@ -198,9 +198,9 @@ impl Bench {
     }
 
     fn message(&self, source: &mut Source<'_>, status: &Status) -> Option<Message> {
-        let kind = source.byte()? % 22;
+        let kind = source.byte()?;
         let term = source.near(status.term)?;
-        Some(match kind {
+        Some(match kind % 22 {
             0 => Message::PreVote { term, last: source.position(status.last.term, status.last.index)? },
             1 => Message::PreVoteReply { term, granted: source.byte()? % 2 == 0 },
             2 => {
@@ -256,7 +256,9 @@ impl Bench {
                 Message::Sleep { term, round, last, time: source.near(self.now.wall)? }
             }
             19 => Message::Asleep { term, round: source.near(2)?, wall: source.near(self.now.wall)? },
-            20 => Message::Takeover { term },
+            // Two messages share a number, because another modulus would change the meaning of the whole corpus.
+            20 if kind < 128 => Message::Takeover { term },
+            20 => Message::Retiring { term },
             _ => {
                 let snapshot = self.snapshot(source, status)?.id;
                 let progress = match source.byte()? % 3 {

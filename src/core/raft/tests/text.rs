@@ -57,6 +57,7 @@ pub(super) fn message(message: &Message) -> String {
         Message::Sleep { round, last, .. } => format!("Sleep@{term} #{round} last={last:?}"),
         Message::Asleep { round, .. } => format!("Asleep@{term} #{round}"),
         Message::Takeover { .. } => format!("Takeover@{term}"),
+        Message::Retiring { .. } => format!("Retiring@{term}"),
         Message::Lease { round, length, .. } => format!("Lease@{term} #{round} for {length}"),
         Message::LeaseGranted { round, .. } => format!("LeaseGranted@{term} #{round}"),
         Message::VoteReply { granted, .. } => format!("VoteReply@{term} {}", yes(*granted)),

@@ -24,12 +24,14 @@
 //! | `batches.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
+//! | `departures.rs` | leaders that stop or leave, also together with their successors |
 //! | `members/` | clusters that grow, shrink and repair themselves |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 
 mod batches;
 mod calls;
 mod cases;
+mod departures;
 mod deployments;
 mod faults;
 mod members;
