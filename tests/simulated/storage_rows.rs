@@ -732,8 +732,13 @@ fn row_18_node_with_a_directory_from_another_cluster_is_refused() {
         work(sim, &mut clients, SECOND / 5)?;
         let node = chosen(sim, seed);
         sim.roll_back(node, image);
-        let says = ["cluster".into()].into();
-        start_expecting(sim, node, &mut clients, &Expectation::Refuses { exit_code: 4, says })
+        sim.start(node)?;
+        // The node first waits 2.5 s for a call of its own cluster, which may only have moved.
+        work(sim, &mut clients, 5 * SECOND)?;
+        outlive(sim, node, &mut clients)?;
+        let expected = Expectation::Refuses { exit_code: 4, says: ["cluster".into()].into() };
+        expected.met_by(sim.fault(node)).unwrap_or_else(|what| panic!("{what}"));
+        nothing_is_lost(sim, &mut clients)
     });
 }
 

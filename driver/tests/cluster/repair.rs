@@ -86,9 +86,10 @@ fn damaged_wiped_and_rolled_back_nodes_become_voters_again_without_a_command() {
         cluster.wait_for(&format!("the repair of a {fault} node"), || {
             let info = cluster.info(node)?;
             let is_back = info.number("repairs") == Some(1) && info.text("membership") == Some("voter");
-            let is_tidy = fault == "rolled back" || !data.join("damaged").exists();
-            (is_back && info.text("repairing_node").is_none() && is_tidy).then_some(())
+            (is_back && info.text("repairing_node").is_none()).then_some(())
         });
+        // Even a damaged directory may be a copy that an operator has restored.
+        assert_eq!(data.join("damaged").exists(), fault != "wiped");
         cluster.client().write(&["SET", "last", fault]).unwrap();
         cluster.converged();
     }

@@ -45,9 +45,7 @@ def writing(nodes, ids, done):
 def await_three_voters(nodes, i):
     def is_back():
         infos = [nodes.info(j) for j in nodes.ids]
-        # A folder without the cluster's id stays, because an operator may have restored its files.
-        has_folder = any(not it.name.startswith("0" * 16) for it in Path(nodes.data_dir(i)).glob("damaged/*"))
-        return not has_folder and all(it["membership"] == "voter" and "repairing_node" not in it for it in infos)
+        return all(it["membership"] == "voter" and "repairing_node" not in it for it in infos)
 
     nodes.ready(*nodes.ids)
     until(is_back)

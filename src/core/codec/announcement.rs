@@ -12,9 +12,15 @@
 //! newest entry that changed the catalog. A node that asks to be replaced adds a last tag, which makes the number
 //! of these optional tags odd. Older builds skip that tag. A handshake without any tags comes from a build that
 //! supports only what release 0.1.0 supports.
+//!
+//! The [enclosure](super::card) stands in front of the first field, where older builds skip tags without counting them.
+//! Each of its tags holds a length from 1 to 7 in its highest byte, followed by that many bytes of CBOR.
+
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::card::Enclosure;
 use super::frame::Frame;
 use super::numbers;
 use super::peer::{PeerMessage, sealed};
@@ -63,11 +69,17 @@ impl Announcement {
 
     /// Encodes a handshake message (`Hello`, `Welcome` or `Refuse`) as a frame that includes this announcement.
     pub fn seal(&self, message: &PeerMessage) -> Frame {
-        self.seal_applying(message, false)
+        self.seal_with(message, false, None)
     }
 
-    /// Like `seal`. If `applies` is set, the handshake also asks the leader to replace the sender's lost disk.
-    pub(crate) fn seal_applying(&self, message: &PeerMessage, applies: bool) -> Frame {
+    /// Like `seal`, with an `enclosure`. If `applies` is set, the handshake also asks a leader without cards to replace the
+    /// sender's lost disk.
+    pub(crate) fn seal_with(
+        &self,
+        message: &PeerMessage,
+        applies: bool,
+        enclosure: Option<&Enclosure>,
+    ) -> Frame {
         let payload = sealed(message);
         let Some((before, fields)) = payload.split_at_checked(BEFORE_FIELDS) else {
             return Frame::seal([payload]);
@@ -85,8 +97,33 @@ impl Announcement {
                 numbers::put_tag(&mut out, APPLIES);
             }
         }
+        // A handshake has fewer than 24 fields, so the head of their list is one byte.
+        let (head, fields) = fields.split_at(fields.len().min(1));
+        out.extend_from_slice(head);
+        let mut enclosed = Vec::new();
+        if let Some(enclosure) = enclosure {
+            // Writing numbers and strings to memory cannot fail.
+            let _ = ciborium::into_writer(enclosure, &mut enclosed);
+        }
+        for chunk in enclosed.chunks(7) {
+            let mut tag = [chunk.len() as u8; 8];
+            tag[1..=chunk.len()].copy_from_slice(chunk);
+            numbers::put_tag(&mut out, u64::from_be_bytes(tag));
+        }
         out.extend_from_slice(fields);
         Frame::seal([Bytes::from(out)])
+    }
+
+    /// Decodes the enclosure in the payload of a handshake, if it has a valid one.
+    pub(crate) fn enclosure(payload: &[u8]) -> Option<Enclosure> {
+        let mut rest = payload.get(BEFORE_FIELDS..)?;
+        while numbers::take_tag(&mut rest).is_some() {}
+        rest = rest.get(1..)?;
+        let mut enclosed = Vec::new();
+        while let Some([len, bytes @ ..]) = numbers::take_tag(&mut rest).map(u64::to_be_bytes) {
+            enclosed.extend_from_slice(bytes.get(..usize::from(len))?);
+        }
+        ciborium::de::from_reader_with_recursion_limit(enclosed.as_slice(), 16).ok()
     }
 
     /// Returns whether the handshake in `payload` asks the leader to replace the sender's lost disk.
@@ -119,6 +156,7 @@ impl Announcement {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::card::Card;
     use crate::codec::peer::{Facts, Severity};
     use crate::raft::{DiskId, NodeId};
 
@@ -158,10 +196,25 @@ mod tests {
         for amendment in [None, Some(LogId::new(APPLIES, APPLIES))] {
             let said = Announcement { amendment, ..Announcement::of_this_build(APPLIES, 0) };
             for (message, applies) in greetings().into_iter().zip([true, false, true]) {
-                let payload = payload(&said.seal_applying(&message, applies));
+                let payload = payload(&said.seal_with(&message, applies, None));
                 assert_eq!((Announcement::read(&payload), Announcement::applies(&payload)), (said, applies));
                 assert_eq!(PeerMessage::open(&payload), Ok((message, Bytes::new())));
             }
+        }
+    }
+
+    #[test]
+    fn enclosure_of_any_length_leaves_the_rest_of_a_handshake_unchanged() {
+        let said = Announcement::of_this_build(7, 0);
+        for (length, message) in (0..9).zip(greetings().into_iter().cycle()) {
+            let card =
+                Card { name: Some("n".repeat(length)), is_guessed: false, ..Card::guessed(NodeId(3), None) };
+            let enclosure = Enclosure { card, application: None, decision: None };
+            let enclosing = payload(&said.seal_with(&message, true, Some(&enclosure)));
+            assert_eq!(Announcement::enclosure(&enclosing), Some(enclosure));
+            assert_eq!((Announcement::read(&enclosing), Announcement::applies(&enclosing)), (said, true));
+            assert_eq!(Announcement::enclosure(&payload(&said.seal(&message))), None);
+            assert_eq!(PeerMessage::open(&enclosing), Ok((message, Bytes::new())));
         }
     }
 

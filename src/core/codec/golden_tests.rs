@@ -53,6 +53,7 @@ fn letters() -> impl Iterator<Item = Content> {
         address: "peer".into(),
         is_leaving: true,
         has_lost_data: false,
+        terms: None,
     };
     orders
         .map(|order| Content::Order { id: 1, term: 2, timeout: 3, order })
@@ -61,6 +62,7 @@ fn letters() -> impl Iterator<Item = Content> {
             decision,
             leader: Some(id),
             members: vec![(id, "peer".into())],
+            card: None,
         }))
         .chain([Content::Application(application), Content::WhoIsThere])
 }

@@ -1,12 +1,13 @@
-//! The *letters* with which embedded nodes manage their cluster (`node/embedded/members/`). They are rare, so they are
-//! encoded with the names of their fields and variants, which must therefore stay.
+//! The *letters* with which nodes manage their cluster (`node/belonging/`, `node/embedded/members/`). They are rare, so
+//! they are encoded with the names of their fields and variants, which must therefore stay.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{Change, DiskId, LogIndex, NodeId, Term, Version};
+use super::card::Card;
+use crate::raft::{Change, DiskId, LogIndex, NodeId, Priority, Term, Version};
 use crate::replica::{Outcome, Refused};
 use crate::time::Micros;
 
@@ -21,12 +22,21 @@ pub(crate) enum Content {
     Order { id: u64, term: Term, timeout: Micros, order: Order },
     /// The result of the order `id`.
     Receipt { id: u64, receipt: Receipt },
-    /// A node asks to join or to leave. This takes the place of a `Hello`, or answers `WhoIsThere`.
+    /// A node asks to join, to move or to leave. This comes on an open link, takes the place of a `Hello`, or answers
+    /// `WhoIsThere`.
     Application(Application),
-    /// The answer to an application, with the members that the applicant can ask next.
-    Decision { decision: Decision, leader: Option<NodeId>, members: Vec<(NodeId, String)> },
-    /// The leader asks the node at an applicant's address for its application, in place of a `Hello`.
+    /// The answer to an application. An applicant of release 0.1.8 asks the `members` next, and sends no `card`.
+    Decision {
+        decision: Decision,
+        leader: Option<NodeId>,
+        members: Vec<(NodeId, String)>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        card: Option<Card>,
+    },
+    /// A leader of release 0.1.8 asks the node at an applicant's address for its application, in place of a `Hello`.
     WhoIsThere,
+    /// A leader asks a follower to dial it at this address, which it cannot check by itself.
+    CallMe(String),
 }
 
 /// A call that only the leader can carry out.
@@ -40,6 +50,9 @@ pub(crate) enum Order {
     },
     Transfer(Option<NodeId>),
     Raise(Version),
+    /// Set a member's priority. Any node can write that record, so this order is never sent.
+    #[serde(skip)]
+    Priority(NodeId, Priority),
 }
 
 /// The outcomes that an order can have.
@@ -64,7 +77,7 @@ impl From<Outcome> for Receipt {
     }
 }
 
-/// What a node that wants to join or to leave says about itself.
+/// What a node that wants to join, to move or to leave says about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Application {
     pub(crate) node: NodeId,
@@ -74,11 +87,51 @@ pub(crate) struct Application {
     pub(crate) process: u64,
     pub(crate) term: Term,
     pub(crate) can_do: Version,
-    /// The node's address according to its settings. It may be empty if the node leaves.
+    /// The node's address according to its settings. It is empty if they have none.
     pub(crate) address: String,
     pub(crate) is_leaving: bool,
     /// Whether the directory is empty only because self-repair has moved its files aside.
     pub(crate) has_lost_data: bool,
+    /// `None` from a node of release 0.1.8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) terms: Option<Terms>,
+}
+
+/// The part of an application that release 0.1.8 lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Terms {
+    /// The name of the cluster in the node's settings.
+    pub(crate) name: Option<String>,
+    /// The cluster that the node means. With `None`, an empty node only asks who is there.
+    pub(crate) seeks: Option<u128>,
+    pub(crate) wish: Wish,
+    pub(crate) client_address: String,
+    /// Whether the node asks to replace a lost disk of its id.
+    pub(crate) repairs: bool,
+    /// Whether the node knows that its disk has been a committed member.
+    pub(crate) was_member: bool,
+}
+
+/// The place in its cluster that a node's settings ask for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Wish {
+    /// An operator adds and moves this node.
+    #[default]
+    Nothing,
+    /// The node joins as a voter if it is new, and moves if its stored address fails. Otherwise an operator's changes
+    /// stay. This is the wish of an embedded founder without a name.
+    Modest,
+    /// The node has no vote, and the address in its settings.
+    Learner,
+    /// The node has a vote, and the address in its settings.
+    Voter,
+}
+
+impl Wish {
+    /// Returns whether the settings take precedence over the stored membership.
+    pub(crate) const fn is_firm(self) -> bool {
+        matches!(self, Self::Learner | Self::Voter)
+    }
 }
 
 /// A member's answer to an application.

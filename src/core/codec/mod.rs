@@ -6,12 +6,14 @@
 //! * `peer.rs` defines the messages that those frames carry, and `wire.rs` encodes them.
 //! * `numbers.rs` is a fast CBOR codec for the integers of which the most frequent messages consist.
 //! * `announcement.rs` adds the versions that a build supports to the handshake.
+//! * `card.rs` has what a handshake says about a node's cluster and settings.
 //! * `forward.rs` encodes client requests that are forwarded to the leader, and their outcomes.
-//! * `letter.rs` has the messages with which embedded nodes join, leave and change their cluster.
+//! * `letter.rs` has the messages with which nodes join, leave and change their cluster.
 //! * `vitals.rs` encodes the health reports of nodes.
 
 #[doc(hidden)]
 pub mod announcement;
+pub(crate) mod card;
 #[doc(hidden)]
 pub mod forward;
 pub mod frame;

@@ -198,14 +198,14 @@ pub enum PeerMessage {
         hash: u64,
     },
     /// An answer to a [`Refuse`](Self::Refuse), which says that the sender has dialled this address to reach a member
-    /// of its cluster. A node with that id that has just founded another cluster halts.
+    /// of its cluster. A node of release 0.1.8 with that id halts if it has just founded another cluster.
     Claim {
         /// The id of the member.
         node: NodeId,
         /// The id of the sender's cluster.
         cluster: u128,
     },
-    /// A message between embedded nodes about the management of their cluster.
+    /// A message about the management of the cluster.
     Letter(alloc::boxed::Box<super::letter::Letter>),
 }
 

@@ -12,7 +12,7 @@ use crate::storage::Settings;
 use crate::time::Micros;
 
 /// The network addresses of a cluster member.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Addresses {
     /// The address to which other nodes connect, as `host:port`.
     pub peer: String,

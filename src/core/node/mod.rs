@@ -67,11 +67,12 @@
 //! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
-//! | `lifecycle/` | the start, the founding, upgrades and the shutdown |
+//! | `lifecycle/` | the start, upgrades and the shutdown |
+//! | `belonging/` | which cluster the node belongs to: founding, joining, moving and replacing a lost disk |
 //! | `network/` | connections to peers, handshakes and the table of members |
-//! | `guards/` | detects copied, rolled-back and diverged nodes, and second clusters |
+//! | `guards/` | detects copied, rolled-back and diverged nodes |
 //! | `files/` | log writes, snapshots and all other disk work |
-//! | `repair/` | replaces a member whose disk has lost data |
+//! | `repair/` | gives up a directory that has lost data |
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | [`embedded`] | a node together with its program's calls and its connections, for a thin driver |
@@ -82,6 +83,7 @@
 //! | `tests/` | the tests of whole nodes |
 
 mod action;
+mod belonging;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub mod census;
@@ -136,13 +138,11 @@ use files::space::Space;
 use files::transfers::Transfers;
 use guards::duplicates::Duplicates;
 use guards::promises::Promises;
-use lifecycle::formation::Founding;
 use lifecycle::startup::Startup;
 use lifecycle::stop::Stopping;
 use network::links::Links;
 use network::packing::Packing;
 use network::reach::Search;
-use network::rejections::PeerRejections;
 use notices::Notices;
 use redis::subscriptions::Subscriptions;
 use requests::Requests;
@@ -212,8 +212,7 @@ pub struct Node<S: StateMachine> {
 
     // State for startup and shutdown.
     startup: Startup<S>,
-    founding: Founding,
-    caution: guards::second_cluster::Caution,
+    belonging: belonging::Belonging,
     draining: Option<lifecycle::stop::Draining>,
     stopping: Option<Stopping>,
     /// Whether this node was removed, and halts as soon as it has handed over its leadership.
@@ -223,7 +222,6 @@ pub struct Node<S: StateMachine> {
     links: Links,
     silence: network::silence::Silence,
     roster: Arc<Roster>,
-    rejections: PeerRejections,
     duplicates: Duplicates,
     promises: Promises,
     divergence: guards::divergence::Divergence,
@@ -247,7 +245,6 @@ pub struct Node<S: StateMachine> {
     space: Space<S>,
     transfers: Transfers<S>,
     scrubs: files::scrub::Scrubs,
-    repairs: repair::Repairs,
     rejoining: repair::Rejoining,
     /// The number of scripts and tasks that the driver is running on other threads.
     background_tasks: usize,
@@ -296,7 +293,7 @@ impl<S: StateMachine> Node<S> {
         // Derive a separate random stream for dial jitter, because the Raft core draws from the same seed.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
         let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
-        let founding = Founding::new(own, &config.founders);
+        let belonging = belonging::Belonging::new(&config);
         Self {
             config,
             options: Options::default(),
@@ -314,15 +311,13 @@ impl<S: StateMachine> Node<S> {
             search: None,
             process_number: 0,
             startup: Startup::new(),
-            founding,
-            caution: Default::default(),
+            belonging,
             draining: None,
             stopping: None,
             is_halt_deferred: false,
             links: Links::new(own, configured, rng),
             silence: Default::default(),
             roster: Arc::default(),
-            rejections: PeerRejections::default(),
             duplicates: Duplicates::default(),
             promises: Promises::default(),
             divergence: Default::default(),
@@ -338,7 +333,6 @@ impl<S: StateMachine> Node<S> {
             space: Space::new(),
             transfers: Transfers::new(),
             scrubs: files::scrub::Scrubs::default(),
-            repairs: repair::Repairs::default(),
             rejoining: repair::Rejoining::default(),
             background_tasks: 0,
             timers: Timers::default(),

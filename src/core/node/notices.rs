@@ -6,7 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::lifecycle::formation::Founding;
+use super::belonging::Founding;
 use super::network::links::Links;
 use super::{Action, Actions, Note};
 use crate::raft::NodeId;

@@ -466,7 +466,7 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(delegated) = self.requests.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
         } else if !self.end_stop_transfer(tag)
-            && !self.end_repair_step(tag, &outcome, out)
+            && !self.end_step(tag, &outcome, out)
             && !self.end_stray(tag, outcome, out)
         {
             self.marker_applied(tag, out);

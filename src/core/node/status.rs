@@ -164,10 +164,10 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or
-    /// loaded, a stalled database, a peer whose state or replies differ, and settings that could found a
-    /// second cluster.
+    /// loaded, a stalled database, a peer whose state or replies differ, settings that could found a second
+    /// cluster, and an own address that cannot be dialled.
     pub fn warnings(&self) -> Vec<String> {
-        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
+        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.risky_settings());
         let all = all.chain(self.database_stall());
         all.map(|text| format!("node {} {text}", self.config.raft.id)).collect()
     }

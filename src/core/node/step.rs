@@ -39,7 +39,7 @@ impl<S: StateMachine> Node<S> {
             Event::ScriptDone(done) => self.background_task_done(replica::Event::ScriptDone(done)),
             Event::TaskDone(done) => self.background_task_done(replica::Event::TaskDone(done)),
             Event::LinkOpened { link, dialled } => self.link_opened(link, dialled, out),
-            Event::DialFailed { peer } => self.links.dial_failed(peer, self.now.mono),
+            Event::DialFailed { peer } => self.dial_failed(peer, out),
             Event::LinkFrame { link, frame } => self.link_frame(link, &frame, out),
             Event::LinkProgress { link } => {
                 self.heard(link);
@@ -108,8 +108,8 @@ impl<S: StateMachine> Node<S> {
             self.tend_subscriptions(out);
             self.release_writes();
             self.dispatch(out);
-            if self.repairs.due_at.is_some_and(|at| at <= self.now.mono) {
-                self.tend_repair(out);
+            if self.belonging.due_at().is_some_and(|at| at <= self.now.mono) && self.phase != Phase::Halted {
+                self.tend_belonging(out);
             }
             self.advance_drain();
             self.advance_stop(out);
@@ -349,12 +349,12 @@ impl<S: StateMachine> Node<S> {
             self.update_peers(out);
         }
         if let Some(leader) = leader {
-            self.rejections.leader_found();
+            self.belonging.standing.leader_found();
             self.note_election(leader, term);
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }
-        self.look_for_repair();
+        self.review_belonging();
         self.check_reach();
         self.check_removed();
     }

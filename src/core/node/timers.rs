@@ -82,9 +82,6 @@ impl<S: StateMachine> Node<S> {
         for link in self.links.overdue(now) {
             self.close_link(link, out);
         }
-        if self.caution.listens_until.take_if(|at| *at <= now).is_some() {
-            self.advance_formation(out);
-        }
         self.resolve_duplicates(out);
         self.seek_leader(out);
         self.check_freshness(out);
@@ -96,7 +93,7 @@ impl<S: StateMachine> Node<S> {
         if self.timers.scrub_at.take_if(|at| *at <= now).is_some() {
             self.continue_scrub(out);
         }
-        if self.founding.is_complete {
+        if self.founding().is_complete {
             self.timers.fire_replica(now);
         }
     }
@@ -106,7 +103,7 @@ impl<S: StateMachine> Node<S> {
         self.housekeep_scrubs(out);
         self.housekeep_disk(out);
         self.housekeep_database(out);
-        self.look_for_repair();
+        self.review_belonging();
         self.end_rejoining(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();
         for peer in peers {
@@ -128,14 +125,14 @@ impl<S: StateMachine> Node<S> {
         if self.phase == Phase::Halted {
             return;
         }
-        let replica = self.timers.replica_at.filter(|_| self.founding.is_complete);
+        let replica = self.timers.replica_at.filter(|_| self.founding().is_complete);
         let times = [
             self.links.wake_at(),
             replica,
             self.timers.housekeeping_at,
             self.timers.cleanup_at,
             self.timers.scrub_at,
-            self.caution.listens_until,
+            self.belonging.due_at().map(|at| at.max(self.now.mono)),
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),

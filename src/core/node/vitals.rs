@@ -102,7 +102,7 @@ impl<S: StateMachine> Node<S> {
         };
         self.report_scrubs(&mut own);
         own.snapshot_trouble = self.snapshot_trouble();
-        own.warnings = self.differences().chain(self.founding_risk()).chain(self.database_stall()).collect();
+        own.warnings = self.differences().chain(self.risky_settings()).chain(self.database_stall()).collect();
         let commit = if self.leads() { raft.commit } else { 0 };
         let committed = mem::replace(&mut self.watch.committed, commit);
         (own.term, own.leader, own.last, own.applied) =

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 9;
+pub const CLUSTER_VERSION: u16 = 10;
 
 /// A version of the log format and of the state machine. Describes either what a cluster's log may contain, or
 /// what a build supports.
@@ -145,10 +145,16 @@ impl Version {
         self.cluster >= 8
     }
 
-    /// Returns whether an embedded leader records the nodes that it removes (from version 9). Only then may nodes join by
+    /// Returns whether a leader that can admit nodes records the nodes that it removes (from version 9). Only then may nodes join by
     /// themselves.
     pub(crate) const fn has_bars(self) -> bool {
         self.cluster >= 9
+    }
+
+    /// Returns whether a leader keeps seats for several nodes at once (from version 10). An older leader knows only the
+    /// record of one repair.
+    pub(crate) const fn has_seats(self) -> bool {
+        self.cluster >= 10
     }
 
     /// Returns whether typed commands and snapshots are refused for any unknown field, even within `flatten`, `tag`

@@ -240,7 +240,7 @@ pub(crate) use reapply::{Reapply, ReapplyError};
 pub use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
-pub(crate) use set_aside::SetAside;
+pub(crate) use set_aside::{SetAside, home_of, is_of_cluster};
 #[doc(hidden)]
 pub use snapshot_check::CheckSnapshot;
 #[doc(hidden)]

@@ -59,9 +59,9 @@ pub enum FileName {
     /// can ignore it. A driver lists each folder like an empty file. `Create` creates the folder unless it
     /// exists, `Sync` makes its list of files durable, and `Remove` deletes it with everything in it.
     Damaged {
-        /// The lower 64 bits of the id of the disk's cluster, or 0 if only an operator may delete the folder.
+        /// The lower 64 bits of the id of the disk's cluster, or 0 for an intact directory or a second copy.
         cluster: u64,
-        /// The lower 64 bits of the disk's id.
+        /// The lower 64 bits of the disk's id, or after a 0 a number that has bits of both ids.
         disk: u64,
     },
     /// An empty file which says that this node's state has differed from the majority's: `diverged-<index 16 hex>`.

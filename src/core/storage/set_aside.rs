@@ -1,11 +1,11 @@
 //! Empties a data directory that has lost data, by moving its files into the folder
 //! `damaged/CLUSTER-DISK`.
 //!
-//! The node can then start as a new disk. The old files may hold the last copy of a write, so they stay
-//! available to `quorate recover` until the cluster has taken the node back.
+//! The node can then start as a new disk. The old files may hold the last copy of a write, or be a copy that an
+//! operator has restored. So they stay available to `quorate recover` until an operator deletes them.
 //!
-//! A directory that is intact but old may be a copy that an operator has restored, and the only copy of data that
-//! clients have deleted since. Its folder gets 0 in place of the cluster's id, and no node deletes such a folder.
+//! Releases up to 0.1.8 delete a folder that names their cluster. The folder of a directory that is intact but old
+//! therefore gets 0 in place of the cluster's id, and names the cluster in its second number: see `kept_number`.
 //!
 //! The move can be interrupted at any point. What remains must never pass for a complete directory: a log
 //! without its last segments could look valid, and the node would vote with its old disk id although it has
@@ -19,6 +19,33 @@ use super::identity::{IDENTITY_LEN, Stored};
 use super::record::SegmentHeader;
 use super::steps::Steps;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
+
+/// The bits that tell a [`kept_number`] from the disk id that earlier releases have put in its place.
+const KEPT_MARK: u64 = 0xc1d << 20;
+
+/// Returns the second number in the name of a folder whose first is 0: 32 bits of the cluster's id, a mark of 12 bits,
+/// 12 bits of the disk's id, and a byte that counts the copies of that disk.
+const fn kept_number(cluster: u64, disk: u64) -> u64 {
+    (cluster & !0xffff_ffff) | KEPT_MARK | ((disk & 0xfff) << 8)
+}
+
+const fn is_kept_number(number: u64) -> bool {
+    number & (0xfff << 20) == KEPT_MARK
+}
+
+/// Returns the number by which `folder` names the cluster of its files, if it does.
+pub(crate) const fn home_of(folder: FileName) -> Option<u64> {
+    match folder {
+        FileName::Damaged { cluster: home @ 1.., .. } => Some(home),
+        FileName::Damaged { disk, .. } if is_kept_number(disk) => Some(disk),
+        _ => None,
+    }
+}
+
+/// Returns whether `home`, the result of [`home_of`] or the lower half of a cluster's id, stands for `cluster`.
+pub(crate) const fn is_of_cluster(home: u64, cluster: u128) -> bool {
+    home == cluster as u64 || (is_kept_number(home) && home >> 32 == (cluster as u64) >> 32)
+}
 
 /// A disk job that moves all files of the data directory into a folder, and deletes those that hold no data.
 #[derive(Debug, Default)]
@@ -35,7 +62,7 @@ pub(crate) struct SetAside {
 }
 
 impl SetAside {
-    /// Creates the job. `is_kept` says that only an operator may delete the folder.
+    /// Creates the job. `is_kept` says that the directory is intact.
     pub(crate) fn new(is_kept: bool) -> Self {
         Self { is_kept, ..Self::default() }
     }
@@ -58,14 +85,20 @@ impl SetAside {
         }
     }
 
-    /// Chooses the folder. Each restored copy of one disk gets a folder of its own, numbered upwards from the disk's id.
+    /// Chooses the folder. Each restored copy of one disk gets a folder of its own, numbered upwards.
     fn folder_for(&self, cluster: u64, disk: u64) -> FileName {
-        let kept = |number: u64| FileName::Damaged { cluster: 0, disk: disk.wrapping_add(number) };
-        match (0..).take_while(|number| self.folders.contains(&kept(*number))).count() as u64 {
-            taken if self.is_kept => kept(taken),
-            0 => FileName::Damaged { cluster, disk },
-            // After an interrupted move the directory looks damaged, and only the folder shows that it was not.
-            taken => kept(taken - 1),
+        let kept = |number: u64| FileName::Damaged {
+            cluster: 0,
+            disk: kept_number(cluster, disk).wrapping_add(number),
+        };
+        let taken = (0..).take_while(|number| self.folders.contains(&kept(*number))).count() as u64;
+        let named = FileName::Damaged { cluster, disk };
+        // The vote moves first. Without it, this may be the rest of an interrupted move, which belongs in the last folder.
+        let may_go_on = !self.files.contains(&FileName::Vote);
+        match taken {
+            0 if may_go_on || !(self.is_kept || self.folders.contains(&named)) => named,
+            _ if may_go_on => kept(taken - 1),
+            _ => kept(taken),
         }
     }
 
@@ -136,13 +169,26 @@ impl DiskJob for SetAside {
 
 #[test]
 fn each_restored_copy_gets_its_own_folder_and_an_interrupted_move_goes_on_there() {
-    let folder = |cluster, disk| FileName::Damaged { cluster, disk };
-    let choose = |is_kept, folders: &[FileName]| {
-        SetAside { folders: folders.into(), ..SetAside::new(is_kept) }.folder_for(9, 5)
+    let kept = |copy: u64| FileName::Damaged { cluster: 0, disk: kept_number(9, 5) + copy };
+    let named = FileName::Damaged { cluster: 9, disk: 5 };
+    let choose = |is_kept, files: &[FileName], folders: &[FileName]| {
+        SetAside { folders: folders.into(), files: files.into(), ..SetAside::new(is_kept) }.folder_for(9, 5)
     };
-    assert_eq!([choose(false, &[]), choose(true, &[folder(9, 5)])], [folder(9, 5), folder(0, 5)]);
-    assert_eq!(
-        [choose(true, &[folder(0, 5)]), choose(false, &[folder(0, 5), folder(0, 6)])],
-        [folder(0, 6); 2]
-    );
+    let whole = &[FileName::Vote];
+    assert_eq!([choose(false, whole, &[]), choose(true, whole, &[])], [named, kept(0)]);
+    for is_intact in [false, true] {
+        assert_eq!(choose(is_intact, whole, &[named]), kept(0));
+        assert_eq!(choose(is_intact, whole, &[kept(0)]), kept(1));
+    }
+    assert_eq!(choose(false, &[], &[named]), named);
+    assert_eq!(choose(false, &[], &[kept(0), kept(1)]), kept(1));
+}
+
+#[test]
+fn folder_of_an_intact_directory_names_its_cluster_too() {
+    let cluster = u128::MAX / 7;
+    let job = SetAside { files: [FileName::Vote].into(), ..SetAside::new(true) };
+    let home = home_of(job.folder_for(cluster as u64, 5)).expect("it names one");
+    assert!(is_of_cluster(home, cluster) && !is_of_cluster(home, !cluster));
+    assert_eq!(home_of(FileName::Damaged { cluster: 0, disk: 5 }), None, "that of release 0.1.8");
 }

@@ -79,7 +79,8 @@ pub(super) fn wiped_minority(seed: u64) -> Checked<()> {
 }
 
 /// All founders of a grown cluster are wiped, and found again before the other members reach them. They must stop as
-/// soon as they are reached, keep their files, and stay stopped. The other members must go on.
+/// soon as they are reached, keep their files, and stay stopped. The other members must go on. Members without a leader
+/// could be stale, so they stop the founders only in their first seconds.
 pub(super) fn claimed_founders(seed: u64) -> Checked<()> {
     let (founders, size) = [(1, 3), (1, 2), (3, 5), (1, 5)][seed as usize % 4];
     let mut world = grown(seed, (founders, size), &[])?;
@@ -94,9 +95,10 @@ pub(super) fn claimed_founders(seed: u64) -> Checked<()> {
     world.cluster.network.partition(wiped, all.clone());
     world.cluster.start_all()?;
     world.wait_for("the founders do not found", |sim| wiped.iter().all(|it| sim.is_running(*it)))?;
-    let apart = MS << world.rng.below(14);
+    let has_leader = others.len() > wiped.len();
+    let apart = MS << world.rng.below(if has_leader { 14 } else { 9 });
     world.run_for(apart)?;
-    if seed.is_multiple_of(3) {
+    if seed.is_multiple_of(3) && has_leader {
         world.cluster.crash(FIRST, Crash::Power);
         world.cluster.start(FIRST)?;
     }
@@ -113,7 +115,7 @@ pub(super) fn claimed_founders(seed: u64) -> Checked<()> {
     world.require(others.iter().all(|it| world.cluster.is_running(*it)), || {
         "an old member has halted".into()
     })?;
-    if others.len() <= wiped.len() {
+    if !has_leader {
         return Ok(());
     }
     remove(&mut world, FIRST)?;

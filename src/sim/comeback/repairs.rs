@@ -27,7 +27,8 @@ struct Loss {
     disk: Option<DiskId>,
     /// The disk just after the fault.
     image: Disk,
-    is_rollback: bool,
+    /// Whether the directory had any files.
+    had_files: bool,
 }
 
 impl Loss {
@@ -51,12 +52,8 @@ impl Loss {
         } else {
             world.cluster.machine(node).disk.clone()
         };
-        Ok(Self {
-            node,
-            disk: disk_in(&world.cluster, node),
-            image,
-            is_rollback: fault == DiskFault::RolledBack,
-        })
+        let had_files = !world.cluster.machine(node).disk.list().is_empty();
+        Ok(Self { node, disk: disk_in(&world.cluster, node), image, had_files })
     }
 
     /// Injects a random kind of damage at `node`, and starts the node again.
@@ -72,14 +69,12 @@ impl Loss {
         disk_in(sim, self.node).is_some_and(|disk| Some(disk) != self.disk)
     }
 
-    /// Checks that the node still has every segment that it had at the fault, unless it has been replaced.
+    /// Checks that the node still has every segment that it had at the fault.
     fn check_files(&self, world: &mut World) -> Checked<()> {
-        let (is_replaced, disk) = (self.is_replaced(&world.cluster), &world.cluster.machine(self.node).disk);
+        let disk = &world.cluster.machine(self.node).disk;
         let is_gone = |file: &FileName| self.image.read(*file).is_some_and(|bytes| !disk.keeps(*file, bytes));
         let gone = self.image.list().into_iter().map(|(file, _)| file).filter(is_segment).find(is_gone);
-        world.require(is_replaced || gone.is_none(), || {
-            format!("node {} has deleted {gone:?} too early", self.node)
-        })
+        world.require(gone.is_none(), || format!("node {} has deleted {gone:?}", self.node))
     }
 }
 
@@ -93,17 +88,15 @@ fn is_listed(sim: &Sim, node: NodeId) -> Option<bool> {
     Some(sim.replica(sim.leader()?)?.raft().configuration().members.contains_key(&node))
 }
 
-/// Waits until exactly `voters` vote, every member runs with the disk that the membership lists, and neither a
-/// record of a repair nor a folder of damaged files is left.
+/// Waits until exactly `voters` vote, every member runs with the disk that the membership lists, and no record
+/// of a repair is left.
 pub(super) fn all_are_back(world: &mut World, voters: &[NodeId]) -> Checked<()> {
     let is_back = |sim: &mut Sim, node: NodeId| {
-        let is_member = sim.replica(node).is_some_and(|it| {
+        sim.replica(node).is_some_and(|it| {
             Some(it.raft().disk()) == disk_in(sim, node)
                 && it.raft().status().leader.is_some()
                 && it.catalog().get(b"repair").is_empty()
-        });
-        is_member
-            && files(sim, node, |file| matches!(file, FileName::Damaged { cluster: 1.., .. })).is_empty()
+        })
     };
     world.wait_for("a node does not come back", |sim| {
         sim.committed_configuration().is_some_and(|it| it.voters == voters && !it.is_joint())
@@ -115,9 +108,10 @@ pub(super) fn all_are_back(world: &mut World, voters: &[NodeId]) -> Checked<()> 
 fn is_repaired(mut world: World, loss: &Loss, voters: &[NodeId]) -> Checked<()> {
     world.wait_for("the lost disk is not replaced", |sim| loss.is_replaced(sim))?;
     all_are_back(&mut world, voters)?;
-    // Only a directory that an operator may have restored is kept.
+    // An operator may have restored the directory, so its files are kept even if they are damaged.
+    world.run_for(2 * SECOND)?;
     let folders = files(&mut world.cluster, loss.node, |file| matches!(file, FileName::Damaged { .. }));
-    world.require(folders.len() == usize::from(loss.is_rollback), || {
+    world.require(folders.is_empty() != loss.had_files, || {
         format!("the node keeps the folders {folders:?}")
     })?;
     world.finish()
@@ -155,7 +149,7 @@ pub(super) fn power_cut_during_the_move(seed: u64) -> Checked<()> {
     if let Some(last) = disk.survey().and_then(|it| Some(it.proven().last()?.part)) {
         disk.rot(last.file, last.offset, 1);
     }
-    let loss = Loss { node, is_rollback: false, image: disk.clone(), disk: disk_in(&world.cluster, node) };
+    let loss = Loss { node, had_files: true, image: disk.clone(), disk: disk_in(&world.cluster, node) };
     world.cluster.start(node)?;
     let gives_up = |sim: &mut Sim| running(sim, node).is_some_and(|it| it.status().counters.repairs > 0);
     world.wait_for("the node does not give up its directory", gives_up)?;
@@ -252,7 +246,9 @@ pub(super) fn folder_of_another_cluster(seed: u64) -> Checked<()> {
     world.wait_for("the lost disk is not replaced", |sim| loss.is_replaced(sim))?;
     world.run_for(3 * SECOND)?;
     let folders = files(&mut world.cluster, node, |it| matches!(it, FileName::Damaged { .. }));
-    world.require(folders == [file], || format!("the node has the folders {folders:?}"))?;
+    world.require(folders.len() == 2 && folders.contains(&file), || {
+        format!("the node has the folders {folders:?}")
+    })?;
     world.finish()
 }
 

@@ -67,9 +67,9 @@ tests! {
         ["damaged-files-are-deleted", "vote-is-set-aside-last"];
     next_leader_finishes_a_repair_from_any_step: leader_changes, 10, [];
     node_applies_and_keeps_its_files_until_its_addition_is_committed: addition_is_cut, 2,
-        ["applicant-stops-once-it-is-added", "old-files-go-before-the-addition-commits"];
+        ["applicant-stops-once-it-is-added"];
     damaged_majority_founds_no_cluster_and_deletes_no_file: damaged_majority, 3, ["damaged-node-founds-a-cluster"];
-    node_keeps_the_files_of_another_cluster: folder_of_another_cluster, 2, ["folder-of-another-cluster-is-deleted"];
+    node_keeps_the_files_of_another_cluster: folder_of_another_cluster, 2, [];
     node_replaces_deleted_spares_before_it_closes_a_damaged_segment: deleted_spares, 2, ["damaged-spare-is-used"];
     leader_of_two_voters_does_not_go_on_alone: two_voters, 2, ["removal-precedes-the-record"];
     stray_process_does_not_get_a_member_removed: stray_process, 2, ["any-applicant-is-believed"];

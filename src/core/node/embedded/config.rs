@@ -2,12 +2,12 @@
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::net::SocketAddr;
 
-use super::members::Joining;
 use crate::clerk;
+use crate::codec::letter::Wish;
+use crate::node::belonging::{Enrolment, can_be_dialled, check_name, check_peers};
 use crate::node::{self, Addresses, Options};
-use crate::raft::{ConfigError, DiskId, MAX_ADDRESS, NodeId};
+use crate::raft::{ConfigError, DiskId, NodeId};
 use crate::time::Micros;
 
 /// The length of a log segment, in bytes. It is smaller than the server's, because even an empty node keeps about three
@@ -33,9 +33,14 @@ pub struct Config {
     pub options: Options,
     /// How long a call is retried before it fails, in microseconds. The default is 10 s.
     pub call_timeout: Micros,
-    /// Whether this node, while it leads, adds and promotes the nodes that [ask for it](Self::joining). Off by default.
+    /// Whether this node, while it leads, adds and promotes the nodes that ask for it. The default is on for a
+    /// [named](Self::named) cluster, and off otherwise.
     pub admits_joiners: bool,
-    pub(super) joining: Option<Joining>,
+    /// Whether this node wants no vote, and only keeps a copy of the state. Off by default. This needs a name or seeds.
+    pub is_learner: bool,
+    name: Option<String>,
+    /// The own address and the seeds of a node that joins.
+    joining: Option<(String, Vec<String>)>,
     nonce: u128,
 }
 
@@ -71,6 +76,8 @@ impl Config {
             options: Options::embedded(),
             call_timeout: 10_000_000,
             admits_joiners: false,
+            is_learner: false,
+            name: None,
             joining: None,
             nonce: random,
         }
@@ -81,24 +88,58 @@ impl Config {
     #[must_use]
     pub fn joining(mut self, address: String, seeds: Vec<String>) -> Self {
         self.node.founders.clear();
-        Self { joining: Some(Joining { address, seeds }), ..self }
+        Self { joining: Some((address, seeds)), ..self }
+    }
+
+    /// Gives the cluster a `name` of 1 to 255 bytes, which all its nodes share and no other cluster has. The founders are
+    /// then a list of peers that includes this node. With that list, the node founds, joins, moves and repairs itself.
+    ///
+    /// This turns on `admits_joiners` and the option [`self_repair`](Options::self_repair).
+    #[must_use]
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self {
+            name: Some(name.into()),
+            admits_joiners: true,
+            options: self.options.self_repair(true),
+            ..self
+        }
+    }
+
+    pub(super) fn enrolment(&self) -> Enrolment {
+        let wish = if self.is_learner {
+            Wish::Learner
+        } else if self.name.is_some() || self.joining.is_some() {
+            Wish::Voter
+        } else if self.node.founders.contains_key(&self.node.raft.id) {
+            Wish::Modest
+        } else {
+            Wish::Nothing
+        };
+        let (address, seeds) = self.joining.clone().unzip();
+        let (name, admits) = (self.name.clone(), self.admits_joiners);
+        Enrolment { name, wish, address, seeds: seeds.unwrap_or_default(), admits }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let node::Config { founders, raft, .. } = &self.node;
-        if let Some(Joining { address, seeds }) = &self.joining {
-            if seeds.is_empty() || !founders.is_empty() {
+        self.name.as_deref().map_or(Ok(()), check_name)?;
+        match &self.joining {
+            Some((_, seeds)) if seeds.is_empty() || !founders.is_empty() => {
                 return Err(ConfigError(
                     "a node that joins needs the address of a member as its seed, and no founders",
                 ));
-            } else if !(1..=MAX_ADDRESS).contains(&address.len())
-                || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified() || it.port() == 0)
-            {
+            }
+            Some((address, _)) if !can_be_dialled(address) => {
                 return Err(ConfigError(
                     "a node that joins needs the address at which the others reach it, with at most 255 bytes; 0.0.0.0 and \
                      port 0 serve only for binding",
                 ));
             }
+            None if self.name.is_some() => check_peers(raft.id, founders)?,
+            None if self.is_learner => {
+                return Err(ConfigError("a learner needs the name of its cluster, or seeds"));
+            }
+            Some(_) | None => {}
         }
         if (founders.is_empty() && self.joining.is_none())
             || raft.id.0 == 0

@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::local::INTERVAL;
 use super::{Embedded, Stage};
+use crate::node::belonging::Lack;
 use crate::node::metrics::{self, Page};
 use crate::node::{Phase, Vitals};
 use crate::replica::StateMachine;
@@ -56,7 +57,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));
-        let moved = self.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
+        let moved = node.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
                  Handle::change_members with MemberChange::Readdress"));
         let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         Health {
@@ -73,16 +74,22 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn why_not_ready(&self) -> Option<String> {
         let (node, id) = (&self.node, self.node.config.raft.id);
         if self.stage == Stage::Serving && !node.is_recovering() {
-            match (node.own_repair(), self.obstacle()) {
-                (Some(repair), obstacle) => {
-                    let (stage, more) =
-                        (repair.stage, obstacle.map(|it| format!("; {it}")).unwrap_or_default());
-                    return Some(format!(
-                        "it has lost its data, and needs a majority without it: {stage}{more}"
-                    ));
+            if let Some(repair) = node.own_repair() {
+                let (stage, obstacle) = (repair.stage, node.obstacle());
+                return Some(format!(
+                    "it has lost its data, and needs a majority without it: {stage}; {obstacle}"
+                ));
+            }
+            let is_firm = node.belonging.enrolment.wish.is_firm();
+            match node.lack() {
+                Some(Lack::Address) => return Some(format!("it has moved: {}", node.obstacle())),
+                Some(Lack::Membership | Lack::Role) if is_firm => {
+                    return Some(format!("it joins its cluster: {}", node.obstacle()));
                 }
-                (None, Some(obstacle)) => return Some(format!("it joins its cluster: {obstacle}")),
-                (None, None) => {}
+                _ if node.replica().is_none() && node.founding().is_joining() => {
+                    return Some(format!("it waits until a cluster adds it: {}", node.obstacle()));
+                }
+                Some(Lack::Membership | Lack::Role) | None => {}
             }
         }
         let is_stale = |at: u64| self.now.mono - at > self.call_timeout.saturating_add(INTERVAL);
@@ -91,7 +98,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
             _ if self.stage != Stage::Serving => "it stops",
             Phase::Stopping | Phase::Halted => "it stops",
             Phase::Recovering => "it reads its directory",
-            Phase::Forming if node.founding.is_joining() => "it waits until a cluster adds it",
             Phase::Forming => "it waits until all founders run, and no older cluster calls it",
             Phase::Running if node.is_outsider() => "it is not a member, as far as it knows",
             Phase::Running if node.is_stranded() => "only other nodes reach the leader",
@@ -103,9 +109,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Phase::Running if self.local.confirmed_at.is_none_or(is_stale) => {
                 "it has not caught up with the leader"
             }
-            Phase::Running if node.repaired_node() == Some(id) => {
-                "it replaces its lost data: it waits for its vote"
-            }
+            Phase::Running if node.has_seat(id) => "it waits for its vote",
             Phase::Running => return None,
         }))
     }

@@ -200,6 +200,7 @@ impl<S: StateMachine> Node<S> {
         let Some(job) = self.job_done_while_leaving(job, out) else { return };
         match *job.work {
             Work::Recover(recovery) => {
+                self.fix_settings();
                 self.note_folders(recovery.damaged());
                 self.recovered(recovery.take(), out);
             }

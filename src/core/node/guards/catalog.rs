@@ -35,9 +35,9 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn lacks_catalog(&self) -> bool {
         match self.replica() {
-            Some(replica) => self.founding.is_joining() && replica.applied().index == 0,
+            Some(replica) => self.founding().is_joining() && replica.applied().index == 0,
             // An empty founder that repairs itself may turn out to be an old member, and then keeps running.
-            None => self.founding.is_joining() || self.options.repairs_itself,
+            None => self.founding().is_joining() || self.options.repairs_itself,
         }
     }
 
@@ -53,7 +53,7 @@ impl<S: StateMachine> Node<S> {
     /// positions mean nothing in this cluster's log, so only what the members of `cluster` announced is kept.
     pub(in crate::node) fn await_amendments_of(&mut self, cluster: ClusterId) {
         planted!("amendment-of-another-cluster-is-awaited" => return);
-        let members = self.links.peers().filter(|peer| self.founding.cluster_of(*peer) == Some(cluster));
+        let members = self.links.peers().filter(|peer| self.founding().cluster_of(*peer) == Some(cluster));
         let named = members.filter_map(|peer| self.links.incarnation(peer)?.announcement.amendment);
         self.awaited_amendment = named.max_by_key(rank);
     }

@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 
 use crate::codec::peer::{Facts, PeerMessage, Severity};
-use crate::node::network::handshake::Rejection;
+use crate::node::belonging::Rejection;
 use crate::node::network::links::{Incarnation, Links};
 use crate::node::{Actions, LinkId, Node};
 use crate::raft::NodeId;
@@ -102,7 +102,7 @@ impl<S: StateMachine> Node<S> {
             "a copy of this directory is running already as node {peer}, at {address}: stop one of \
              them and delete its directory"
         );
-        self.reject(newcomer.link, Rejection { text, severity: Severity::Proof }, out);
+        self.reject(newcomer.link, peer, Rejection { text, severity: Severity::Proof }, out);
     }
 
     /// Accepts each waiting process whose predecessor has disconnected or has not answered the ping. Such a

@@ -4,7 +4,6 @@
 //! | --- | --- |
 //! | `duplicates.rs` | detects two processes that run on copies of one directory |
 //! | `promises.rs` | detects a directory that was rolled back |
-//! | `second_cluster.rs` | keeps a member that has lost its directory from founding again |
 //! | `divergence/` | detects nodes whose states differ |
 //! | `verdict.rs` | halts a node so that a restart does not undo it |
 //! | `catalog.rs` | refuses requests while the list of users may be outdated |
@@ -13,5 +12,4 @@ pub(super) mod catalog;
 pub(super) mod divergence;
 pub(super) mod duplicates;
 pub(super) mod promises;
-pub(super) mod second_cluster;
 pub(super) mod verdict;

@@ -82,7 +82,7 @@
 //!
 //! **7. A node listens to the record of a peer that it rejects,** if the peer belongs to the same cluster.
 //! The members that it has forgotten are the only *witnesses* of the rollback, and reply to the rejection
-//! with their records. (`node/network/peers.rs`; `refused-witness-is-not-heard`)
+//! with their records. (`node/network/handshake.rs`; `refused-witness-is-not-heard`)
 //!
 //! **8. A rejection by such a node halts no peer that it has not met as a member since its start.** A node
 //! normally halts when it learns that it was removed from the cluster. Here the healthy members would halt,
@@ -93,7 +93,7 @@
 //!
 //! **9. A member is a node id together with a disk id.** A new directory gets a new disk id. So a node whose
 //! directory was wiped does not count as the member, whose votes and entries it lacks. It has to be added
-//! again. (`node/network/handshake.rs`, `node/network/peers.rs`; `wiped-disk-is-welcome`, `stranger-counts`)
+//! again. (`node/belonging/greeting.rs`, `node/network/peers.rs`; `wiped-disk-is-welcome`, `stranger-counts`)
 //!
 //! **10. Of two running processes with the same disk id, the later one is rejected.** Both could vote in the
 //! same term. When a second process connects, the peer pings the first. If the first answers, the second is a

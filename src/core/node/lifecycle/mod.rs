@@ -1,13 +1,11 @@
-//! The life of a node and of its cluster: the start, the founding, upgrades and the shutdown.
+//! The life of a node and of its cluster: the start, upgrades and the shutdown.
 //!
 //! | file | purpose |
 //! | --- | --- |
 //! | `startup.rs` | recovery, formation and the start of the replica |
-//! | `formation.rs` | what is known about the founders; derives the cluster id |
 //! | `stop.rs` | draining and graceful shutdown |
 //! | `upgrade.rs` | upgrades of the cluster version |
 
-pub(super) mod formation;
 pub(super) mod startup;
 pub(super) mod stop;
 pub(super) mod upgrade;

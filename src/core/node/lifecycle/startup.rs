@@ -26,7 +26,7 @@ use crate::node::files::database::home;
 use crate::node::files::job::Work;
 use crate::node::repair::{DatabaseRepair, is_only_voter};
 use crate::node::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
-use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
+use crate::raft::{Configuration, EntryKind, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
     Exported, Handed, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start,
     StateMachine,
@@ -93,6 +93,11 @@ impl<S: StateMachine> Startup<S> {
         }
     }
 
+    /// Returns whether a job is making the empty directory part of a cluster.
+    pub(in crate::node) const fn is_forming(&self) -> bool {
+        self.forming.is_some()
+    }
+
     /// Starts the job that repairs what a crash left in the data directory. The directory has passed every
     /// check by now, so it is safe to modify.
     fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
@@ -154,7 +159,6 @@ impl<S: StateMachine> Node<S> {
                     out.warn(note);
                 }
                 self.identity = Some(identity);
-                self.founding.learn(identity.node, identity.disk, identity.cluster);
                 if self.has_database() {
                     return self.fit_database(&identity, recovered, mend, out);
                 }
@@ -167,12 +171,20 @@ impl<S: StateMachine> Node<S> {
     /// Starts to look for peers, with an `identity` that belongs to no cluster yet.
     pub(in crate::node) fn begin_forming(&mut self, identity: Identity, out: &mut Actions<S>) {
         self.identity = Some(identity);
-        self.founding.learn(identity.node, identity.disk, None);
+        let was_founder = self.is_founder();
+        self.belonging.standing.begin_empty(identity.disk, self.now.mono);
         self.enter(Phase::Forming);
-        self.restrain_founding(out);
-        if !self.explain_wait(out) && self.options.may_found {
-            self.notices.log_missing_founders(&self.founding, out);
+        if was_founder && !self.is_founder() {
+            out.warn(format!(
+                "the directory is empty, so this node waits until a cluster adds or replaces it; only for the first \
+                 start of a new cluster, use {}",
+                self.options.advice.may_found(true)
+            ));
         }
+        if !self.explain_wait(out) && self.options.may_found {
+            self.notices.log_missing_founders(&self.belonging.standing.founding, out);
+        }
+        self.review_belonging();
         self.update_peers(out);
         if !self.is_founder() {
             // The members do not know this joining node and will never dial it. Dial them at once,
@@ -330,8 +342,7 @@ impl<S: StateMachine> Node<S> {
         if self.startup.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
             return;
         }
-        let is_patient = self.caution.listens_until.is_some();
-        if let Some((cluster, configuration)) = self.founding.first_configuration().filter(|_| !is_patient) {
+        if let Some((cluster, configuration)) = self.belonging.standing.may_found() {
             self.form(identity, cluster, Recovered::formed(identity.disk, &configuration), out);
         }
     }
@@ -344,8 +355,8 @@ impl<S: StateMachine> Node<S> {
         if self.startup.forming.is_some() || self.phase != Phase::Forming || self.is_founder() {
             return;
         }
-        let Some(cluster) = self.founding.cluster_of(peer) else { return };
-        if self.halt_in_other_cluster(peer, Some(cluster)) || self.end_trial() {
+        let Some(cluster) = self.founding().cluster_of(peer) else { return };
+        if !self.belonging.standing.tolerates(cluster) || self.end_trial() {
             return;
         }
         let (disk, vote) = (identity.disk, HardState::default());
@@ -354,30 +365,8 @@ impl<S: StateMachine> Node<S> {
         self.form(identity, cluster, empty, out);
     }
 
-    /// Turns a founder with an empty directory into a node that waits to be added, whatever its settings say.
-    ///
-    /// Called when a member of an existing cluster does not know this node, knows it with another disk, or has
-    /// added it. Either this node's directory was wiped, or the cluster was founded again from another node's data.
-    ///
-    /// Only a message from such a member may trigger this. As long as no cluster exists, formation needs every
-    /// founder.
-    pub(in crate::node) fn give_up_founding(&mut self, out: &mut Actions<S>) {
-        let is_unformed = self.identity.is_some_and(|identity| identity.cluster.is_none());
-        if !is_unformed
-            || self.startup.forming.is_some()
-            || self.phase != Phase::Forming
-            || !self.is_founder()
-        {
-            return;
-        }
-        self.founding.wait_to_be_added();
-        out.push(Action::Note(Note("the cluster exists already; this node waits to be added".into())));
-        self.update_peers(out);
-        self.links.redial_now(self.now.mono);
-    }
-
     fn is_founder(&self) -> bool {
-        !self.founding.is_joining()
+        !self.founding().is_joining()
     }
 
     /// Starts the job that makes an empty directory part of `cluster`, with `recovered` as its initial Raft
@@ -413,7 +402,6 @@ impl<S: StateMachine> Node<S> {
         self.startup.has_founded = self.is_founder();
         self.identity = Some(identity);
         recovered.life = identity.boots;
-        self.founding.learn(identity.node, identity.disk, identity.cluster);
         if let Some(cluster) = identity.cluster {
             self.await_amendments_of(cluster);
         }
@@ -443,7 +431,7 @@ impl<S: StateMachine> Node<S> {
         };
         self.startup.raised_in_term = recovered.snapshot.as_ref().map_or(last == 1, is_founding).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
-        self.begin_probation(&recovered);
+        self.begin_membership(&recovered);
         let vote = recovered.vote;
         self.term = vote.term;
         self.startup.applied_at_start =
@@ -495,7 +483,9 @@ impl<S: StateMachine> Node<S> {
             self.inbox.push(crate::replica::Event::Stop);
         }
         self.update_peers(out);
-        self.warn_of_founding(out);
+        self.warn_of_settings(out);
+        self.review_belonging();
+        self.name_kept_folders(out);
         self.links.redial_now(self.now.mono);
         if is_past_formation {
             self.complete_formation(out);
@@ -503,10 +493,28 @@ impl<S: StateMachine> Node<S> {
         self.check_formation(out);
     }
 
+    /// Tells the node's side that the directory belongs to a cluster. A founder is on probation if `recovered` is the
+    /// log of a new cluster that has no command yet. A restored or recovered cluster starts from a snapshot.
+    fn begin_membership(&mut self, recovered: &Recovered) {
+        let Some(Identity { node, disk, cluster: Some(cluster), .. }) = self.identity else { return };
+        self.belonging.standing.begin_formed(disk, cluster);
+        let count = |kind| recovered.entries.iter().filter(|entry| entry.kind == kind).count();
+        if let Some(first) = recovered.entries.iter().next().filter(|it| it.id.index == 1)
+            && recovered.snapshot.is_none()
+            && (count(EntryKind::Configuration), count(EntryKind::Command)) == (1, 0)
+            && let Ok(Configuration { members, .. }) = Configuration::from_cbor(&first.data)
+            && members.contains_key(&node)
+        {
+            let members = members.into_keys().collect();
+            self.belonging.standing.begin_probation(members, self.startup.has_founded, self.now.mono);
+        }
+    }
+
     /// Warns about each member whose address in the settings differs from its address in the log. The log takes
     /// precedence, so an operator who has moved a node by changing only its command line needs to be told.
     fn compare_addresses(&self, configuration: &Configuration, out: &mut Actions<S>) {
-        for (id, member) in &configuration.members {
+        // With a name, the leader stores a node's new address by itself.
+        for (id, member) in configuration.members.iter().filter(|_| self.belonging.enrolment.name.is_none()) {
             let Some(flag) = self.config.founders.get(id) else { continue };
             let (peer, client) = (&member.peer_address, &member.client_address);
             if (peer, client) != (&flag.peer, &flag.client) {
@@ -525,7 +533,7 @@ impl<S: StateMachine> Node<S> {
     /// Completes the formation if every founder is known to have stored this cluster's first configuration.
     pub(in crate::node) fn check_formation(&mut self, out: &mut Actions<S>) {
         let cluster = self.identity.and_then(|identity| identity.cluster);
-        if cluster.is_some_and(|cluster| self.founding.all_formed(cluster)) {
+        if cluster.is_some_and(|cluster| self.founding().all_formed(cluster)) {
             self.complete_formation(out);
         }
     }
@@ -533,10 +541,10 @@ impl<S: StateMachine> Node<S> {
     /// Marks the formation as complete and enters `Phase::Running`. This starts the housekeeping and the timers
     /// of the Raft core, which may campaign from here on.
     pub(in crate::node) fn complete_formation(&mut self, out: &mut Actions<S>) {
-        if self.founding.is_complete || self.member.is_none() {
+        if self.founding().is_complete || self.member.is_none() {
             return;
         }
-        self.founding.is_complete = true;
+        self.belonging.standing.founding.is_complete = true;
         self.enter(Phase::Running);
         self.timers.replica_woken = true;
         self.timers.housekeep_from(self.now.mono);
@@ -576,8 +584,8 @@ impl<S: StateMachine> Node<S> {
             cluster: identity.cluster,
             boots: identity.boots,
             last,
-            founders: self.founding.hash(),
-            complete: self.founding.is_complete,
+            founders: self.founding().hash(),
+            complete: self.founding().is_complete,
         })
     }
 }

@@ -1,288 +1,331 @@
-//! Decides whether to accept a connecting peer, from its handshake and from what this node knows. The decision
-//! is a pure function; `peers.rs` acts on it.
+//! Runs the handshake on connections to other nodes.
 //!
-//! | the peer has | result |
-//! | --- | --- |
-//! | another cluster id | rejected, with a message that names both clusters (`storage_rows` 18) |
-//! | a node id that this node knows with another disk id | rejected, with instructions (`storage_rows` 19) |
-//! | another list of founders, before the cluster is formed | rejected |
-//! | lost its data, while this node is an empty founder | rejected, so that the two found no new cluster |
-//! | an unknown node id or disk id, but this cluster's id and a log that is not behind this node's | accepted, but its votes and acknowledgements are ignored |
-//! | any cluster id, while this node's directory is empty | accepted (`second_cluster.rs`) |
-//! | a node id that is not a member | rejected; it may be added later |
-//!
-//! Each rejection has a severity, which tells the rejected node whether to halt (`rejections.rs`). A member may
-//! lag behind and know only an old configuration, so one rejection alone does not normally halt a node. Halting
-//! needs rejections from a majority, or from a member that is not behind the rejected node. A removed node may
-//! still be running, and its rejections about membership never halt a node.
-//!
-//! This file does not detect disks that were rolled back. Each node checks that for its own disk, in
-//! `promises.rs`.
+//! The node that dialled sends `Hello`, and the other node answers with `Welcome` or `Refuse`. Each of these encloses
+//! the sender's card, and each side checks the other in `check_greeting`, by the rules of `belonging/`. Once a peer is
+//! accepted, both sides first exchange what their disks have acknowledged (`guards/promises.rs`), and then any message
+//! may follow.
 
 use alloc::format;
 use alloc::string::String;
 
-use crate::codec::peer::{Facts, Severity};
-use crate::node::options::Advice;
-use crate::raft::{DiskId, LogIndex, NodeId};
-use crate::storage::ClusterId;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The local knowledge against which a peer's handshake is checked.
-#[derive(Debug)]
-pub(in crate::node) struct Known {
-    /// The means that the reader of a rejection has. All nodes of a cluster run the same program.
-    pub(in crate::node) advice: Advice,
-    /// The id of this node.
-    pub(in crate::node) own: NodeId,
-    /// The id of this node's cluster, or `None` if its directory belongs to no cluster yet.
-    pub(in crate::node) cluster: Option<ClusterId>,
-    /// Whether this node is waiting to be added to a cluster, and so founds none.
-    pub(in crate::node) is_joining: bool,
-    /// The hash of the founder list in this node's settings.
-    pub(in crate::node) founders: u128,
-    /// This node's commit index.
-    pub(in crate::node) commit: LogIndex,
-    /// Whether this node is the leader or follows a leader. If so, its commit index is close to current.
-    pub(in crate::node) has_leader: bool,
-    /// Whether a rejection by this node may halt the peer. `false` if this node was removed and may have missed
-    /// later additions, or if its directory may have been rolled back to a time before the peer was added.
-    pub(in crate::node) is_authoritative: bool,
-    /// The peer's membership: `None` if it is not a member, `Some(None)` if it is a member whose disk id is not
-    /// known yet, and otherwise its known disk id.
-    pub(in crate::node) member: Option<Option<DiskId>>,
-}
+use super::links::{Incarnation, Stage};
+use crate::codec::announcement::Announcement;
+use crate::codec::card::{Card, Enclosure};
+use crate::codec::frame::Frame;
+use crate::codec::letter::Decision;
+use crate::codec::peer::{Facts, MAX_TEXT, PeerMessage, Severity};
+use crate::node::belonging::{Intake, Known, Rejection};
+use crate::node::{Action, Actions, LinkId, Node};
+use crate::raft::NodeId;
+use crate::replica::{self, StateMachine};
 
-/// The rejection of a peer: a message for the operator, and a severity that tells the peer whether to retry or
-/// to halt.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node) struct Rejection {
-    pub(in crate::node) text: String,
-    pub(in crate::node) severity: Severity,
-}
-
-/// Checks the `facts` that a peer has sent in its handshake against what this node knows. Returns the rejection
-/// to send if the peer must not connect. The head of this file lists the cases. `applies` says whether the peer
-/// asks to be replaced.
-pub(in crate::node) fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejection> {
-    let reject = |severity, text| Err(Rejection { text, severity });
-    let of_members = |severity| if known.is_authoritative { severity } else { Severity::Retry };
-    let (id, advice) = (facts.node, known.advice);
-    if id == known.own {
-        return reject(
-            Severity::Retry,
-            format!("node id {id} is used twice: give each node its own {}", advice.id()),
-        );
-    }
-    if let Some(text) = foreign_cluster(known.own, known.cluster, facts) {
-        planted!("other-cluster-is-welcome" => return Ok(()));
-        return reject(Severity::Identity, text);
-    }
-    // An unknown peer of this cluster whose log is not behind ours may have been added by an entry that we have
-    // not received yet. Accept such a peer, because it may be the new leader. Its replies are ignored until our
-    // configuration lists it with its disk id.
-    //
-    // An empty node accepts any member of any cluster. That member may bring the news that this node was added, or
-    // that it is a member already and has lost its directory.
-    let is_open = known.cluster.is_none() && (known.is_joining || !planted!("founder-hears-only-founders"));
-    let is_of_cluster = facts.cluster.is_some() && (facts.cluster == known.cluster || is_open);
-    // While we have a leader, our commit index is current, so the peer's log must reach beyond it to count as
-    // newer. A peer whose log ends exactly at our commit index is usually a removed node that has received its
-    // own removal and keeps dialling.
-    let may_be_newer = is_of_cluster && facts.last >= known.commit + u64::from(known.has_leader);
-    let Some(disk) = known.member else {
-        if may_be_newer {
-            return Ok(());
+impl<S: StateMachine> Node<S> {
+    /// Handles a newly opened connection. If this node dialled it, sends the `Hello` that starts the handshake.
+    /// Until recovery has established this node's own identity, every connection is closed at once.
+    #[cold]
+    pub(in crate::node) fn link_opened(
+        &mut self,
+        link: LinkId,
+        dialled: Option<NodeId>,
+        out: &mut Actions<S>,
+    ) {
+        let facts = self.facts();
+        if facts.is_none() || !self.links.opened(link, dialled, self.now.mono) {
+            // Schedule another dial, because a peer with an empty directory may never dial this node.
+            if let Some(peer) = dialled.filter(|_| !planted!("early-dial-never-ends")) {
+                self.links.dial_failed(peer, self.now.mono);
+            }
+            out.push(Action::CloseLink { link });
+            return;
         }
-        return reject(
-            of_members(Severity::Stranger(known.commit)),
-            format!(
-                "node {id} is not a member of this cluster as node {} knows it; to add it: {}",
-                known.own,
-                advice.adding(id)
-            ),
-        );
-    };
-    let is_other = |disk: &DiskId| *disk != facts.disk && !planted!("wiped-disk-is-welcome");
-    if let Some(disk) = disk.filter(is_other) {
-        if may_be_newer && known.commit > 0 {
-            return Ok(());
+        if let Some((facts, peer)) = facts.zip(dialled) {
+            let dialled = self.links.dialled_address(link).map(|address| (peer, address.into()));
+            self.send_greeting(
+                link,
+                &PeerMessage::Hello(facts),
+                Card { dialled, ..self.card(peer) },
+                true,
+                out,
+            );
         }
-        return reject(
-            // With nothing committed yet, we know the peer's disk id only from its earlier handshake. Send the
-            // weaker `Identity`, which halts the peer only if a majority of its peers agree.
-            if known.commit > 0 { of_members(Severity::Replaced(known.commit)) } else { Severity::Identity },
-            format!(
-                "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
-                 restore its directory (the original, never an older copy), or remove node {id} and add it again with its new disk: {}",
-                facts.disk,
-                advice.replace_and_start(id)
-            ),
-        );
     }
-    if applies && known.cluster.is_none() && !known.is_joining && facts.cluster.is_none() {
-        let text = format!(
-            "node {id} has lost its data and waits for its old cluster, so no new cluster is founded; if that \
-             cluster has no majority left, stop all nodes and {}",
-            advice.recover("run 'quorate recover'")
-        );
-        return reject(Severity::Retry, text);
+
+    #[cold]
+    pub(in crate::node) fn dial_failed(&mut self, peer: NodeId, out: &mut Actions<S>) {
+        if let Some(address) = self.links.dial_failed(peer, self.now.mono) {
+            self.miss(&address, out);
+        }
     }
-    if known.cluster.is_none() && facts.cluster.is_none() && facts.founders != known.founders {
-        let own = known.own;
-        // A founder inverts its hash when it gives up founding.
-        let text = match facts.founders == !known.founders {
-            true => format!(
-                "node {id} and node {own} do not found a cluster, because one of them waits to be added: it has \
-                 {}, or an existing cluster has called it; see its log",
-                advice.may_found(false)
-            ),
-            false => format!(
-                "node {id} and node {own} were started with different lists in {}; use the same list for both",
-                advice.founders()
-            ),
+
+    /// Returns a number that identifies this process among all processes of all nodes.
+    ///
+    /// The number is a hash of the random seed, the node id, the disk id and the boot count. The seed should
+    /// differ at each start. If a driver reuses it, the disk id or the boot count still differs.
+    pub(in crate::node) fn name_process(&self) -> u64 {
+        let (disk, boots) = self.identity.map_or((0, 0), |identity| (identity.disk.0, identity.boots));
+        let name = [self.config.raft.id.0.into(), disk, boots.into()].map(u128::to_le_bytes);
+        xxh3_64_with_seed(name.as_flattened(), self.config.raft.seed)
+    }
+
+    /// Sends a `Hello` or a `Welcome`, with this node's application if it `may_apply` there.
+    fn send_greeting(
+        &mut self,
+        link: LinkId,
+        message: &PeerMessage,
+        card: Card,
+        may_apply: bool,
+        out: &mut Actions<S>,
+    ) {
+        let enclosure =
+            Enclosure { card, application: self.application().filter(|_| may_apply), decision: None };
+        self.counters.frames_out += 1;
+        out.push(Action::Send { link, frame: self.seal_handshake(message, &enclosure) });
+    }
+
+    /// Encodes a handshake message, together with this process's id, the versions that this build supports, and
+    /// the newest catalog change that this node knows of.
+    pub(in crate::node) fn seal_handshake(&self, message: &PeerMessage, enclosure: &Enclosure) -> Frame {
+        let (process, amendment) = (self.name_process(), self.newest_amendment());
+        let announcement =
+            Announcement { amendment, ..Announcement::of_this_build(process, S::feature_level()) };
+        let terms = enclosure.application.as_ref().and_then(|it| it.terms.as_ref());
+        announcement.seal_with(message, terms.is_some_and(|it| it.repairs), Some(enclosure))
+    }
+
+    /// Checks the handshake of a peer, and then accepts it, rejects it, or puts it on hold.
+    ///
+    /// The checks run in this order:
+    ///
+    /// 1. The peer must mean this node and its cluster.
+    /// 2. Its build must support the cluster version.
+    /// 3. Its node id and disk id must fit the configuration. A peer that is no member may apply instead.
+    /// 4. A peer of release 0.1.0 must not report a shorter log than it has acknowledged (`promises.rs`).
+    /// 5. If another process with the same disk id is connected, the peer waits until it is known whether that
+    ///    process still runs (`duplicates.rs`).
+    #[cold]
+    pub(super) fn check_greeting(&mut self, link: LinkId, facts: &Facts, frame: &[u8], out: &mut Actions<S>) {
+        let (peer, announcement, applies) =
+            (facts.node, Announcement::read(frame), Announcement::applies(frame));
+        let (card, application) = match Announcement::enclosure(frame) {
+            Some(it) => (Card { node: peer, cluster: facts.cluster, ..it.card }, it.application),
+            None => {
+                (Card::guessed(peer, Some(facts)), self.implied_application(facts, &announcement, applies))
+            }
         };
-        return reject(Severity::Retry, text);
-    }
-    Ok(())
-}
-
-/// Returns the rejection message if this node and the peer belong to different clusters (disk fault test
-/// `storage_rows` 18).
-///
-/// Neither node can tell by itself which of the two is in the wrong place. The node that dialled therefore
-/// counts the mismatch as a rejection of itself, and halts if a majority of its peers belong to another
-/// cluster.
-pub(in crate::node) fn foreign_cluster(
-    own: NodeId,
-    cluster: Option<ClusterId>,
-    facts: &Facts,
-) -> Option<String> {
-    let (theirs, ours) = (facts.cluster?, cluster?);
-    (theirs != ours).then(|| {
-        format!(
-            "node {} belongs to cluster {theirs:032x}, node {own} to cluster {ours:032x}: the data directory or the address \
-             of one of them is another cluster's; start each with its own",
-            facts.node
-        )
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn facts() -> Facts {
-        Facts {
-            node: NodeId(3),
-            disk: DiskId(33),
-            cluster: Some(7),
-            boots: 2,
-            last: 50,
-            founders: 1,
-            complete: true,
+        self.meet_on(link, &card, out);
+        if self.fault.is_some() || self.verdict.is_some() {
+            return;
+        }
+        if let Some(Stage::Dialled { peer: wanted, .. }) = self.links.stage(link)
+            && wanted != peer
+        {
+            let text = format!("the address of node {wanted} belongs to node {peer}");
+            return self.reject(link, peer, Rejection { text, severity: Severity::Retry }, out);
+        }
+        if let Err(rejection) = self.belonging.standing.check_card(&card, self.leader.is_some()) {
+            return self.reject(link, peer, rejection, out);
+        }
+        self.note_applicant(facts);
+        if let Some(text) = self.is_too_old(facts, &announcement) {
+            return self.reject(link, peer, Rejection { text, severity: Severity::Proof }, out);
+        }
+        let verdict = self.belonging.standing.check_peer(&self.known_of(facts), facts, applies);
+        let intake = match application.filter(|it| (it.node, it.disk) == (peer, facts.disk)) {
+            Some(application) => self.take_application(link, &application, verdict, out),
+            None => Intake::Passed(verdict, None),
+        };
+        match intake {
+            Intake::Held => {}
+            Intake::Passed(Ok(()), _) => self.check_process(link, facts, announcement, out),
+            Intake::Passed(Err(rejection), decision) => {
+                self.send_rejection(link, peer, rejection, decision, out);
+                // We may be the node that is wrong: a rolled-back disk can have forgotten that this peer was added.
+                // Keep the connection open, so that the peer can reply with what our disk once acknowledged.
+                let may_witness = facts.cluster.is_some() && !planted!("refused-witness-is-not-heard");
+                if !(may_witness && self.links.await_witness(link, facts)) {
+                    self.close_link(link, out);
+                }
+            }
         }
     }
 
-    #[test]
-    fn embedded_node_advises_methods_and_no_command_or_flag() {
-        let known = || Known { advice: Advice::Methods, ..known() };
-        let unformed = || Known { cluster: None, member: Some(None), ..known() };
-        let founder = |founders| Facts { cluster: None, founders, ..facts() };
-        for (known, facts, applies) in [
-            (Known { own: NodeId(3), ..known() }, facts(), false),
-            (Known { member: None, ..known() }, facts(), false),
-            (known(), Facts { disk: DiskId(34), ..facts() }, false),
-            (unformed(), founder(1), true),
-            (unformed(), founder(2), false),
-            (unformed(), founder(!1), false),
-        ] {
-            let text = check_peer(&known, &facts, applies).expect_err("it is rejected").text;
-            assert!(text.contains("::") && !text.contains("quorate") && !text.contains("--"), "{text}");
+    /// Passes the `card` that has arrived on `link` to the node's side. Returns the address if it is an answer.
+    fn meet_on(&mut self, link: LinkId, card: &Card, out: &mut Actions<S>) -> Option<String> {
+        let dialled = self.links.dialled_address(link).map(String::from);
+        self.links.mark_answered(link);
+        self.meet(card, dialled.as_deref(), out);
+        dialled
+    }
+
+    fn known_of(&self, facts: &Facts) -> Known {
+        let raft = self.replica().map(|it| it.raft());
+        let member = match raft.filter(|it| !it.configuration().members.is_empty()) {
+            Some(raft) => raft.acquaintances().get(&facts.node).map(|member| Some(member.disk)),
+            // Disk ids are recorded in the first configuration. Until that exists, only the founders' node ids
+            // are known.
+            None => self.config.founders.contains_key(&facts.node).then_some(None),
+        };
+        let commit = raft.map_or(0, |it| it.status().commit);
+        let may_be_rolled_back = facts.cluster.is_some() && self.promises.may_have_forgotten(facts.disk);
+        let is_authoritative = raft.is_none() || (self.is_member_at(commit) && !may_be_rolled_back);
+        Known { commit, has_leader: self.leader.is_some(), is_authoritative, member }
+    }
+
+    fn check_process(
+        &mut self,
+        link: LinkId,
+        facts: &Facts,
+        announcement: Announcement,
+        out: &mut Actions<S>,
+    ) {
+        let incarnation = Incarnation::new(facts, announcement);
+        if let Some(text) = self.legacy_rollback(&incarnation, facts) {
+            let is_proved = self.links.suspect(facts.node, link, self.now.mono);
+            let severity = if is_proved { Severity::Proof } else { Severity::Retry };
+            return self.reject(link, facts.node, Rejection { text, severity }, out);
+        }
+        if !self.probe_predecessor(link, facts, incarnation, out) {
+            self.accept_peer(link, facts, incarnation, out);
         }
     }
 
-    fn known() -> Known {
-        let member = Some(Some(DiskId(33)));
-        Known {
-            advice: Advice::Commands,
-            own: NodeId(1),
-            cluster: Some(7),
-            is_joining: false,
-            founders: 1,
-            commit: 60,
-            has_leader: false,
-            is_authoritative: true,
-            member,
+    /// Completes the handshake and makes `link` the connection to `peer`.
+    ///
+    /// This closes any older connection to the peer, tells the replica if the peer has restarted, and advances
+    /// cluster formation. It then sends `Welcome` if the peer dialled, followed by the acknowledged state of
+    /// both disks, and schedules a report of this node's subscriber counts.
+    #[cold]
+    pub(in crate::node) fn accept_peer(
+        &mut self,
+        link: LinkId,
+        facts: &Facts,
+        incarnation: Incarnation,
+        out: &mut Actions<S>,
+    ) {
+        let peer = facts.node;
+        let cluster = self.identity.and_then(|identity| identity.cluster);
+        let is_joining = self.founding().is_joining() && self.member.is_none();
+        let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
+        if (self.member.is_some() || is_joining || facts.cluster.is_some()) && !self.links.admit_guest(peer) {
+            return self.close_link(link, out);
         }
+        if let Some(older) = self.links.establish(link, peer) {
+            out.push(Action::CloseLink { link: older });
+            self.link_lost(peer, older, out);
+        }
+        if self.links.peer_of(link) != Some(peer) {
+            // The link could not be assigned, because the peer is not in the table of peers. It is a founder
+            // that has since been removed.
+            return self.close_link(link, out);
+        }
+        // Trust the announced catalog change only if the peer belongs to a cluster. An empty node of release
+        // 0.1.4 repeats positions that it has heard from any cluster.
+        self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
+        let is_unknown = self.links.incarnation(peer).is_none();
+        let has_restarted = self.links.set_incarnation(peer, incarnation);
+        if has_restarted && self.member.is_some() {
+            self.inbox.push(replica::Event::Restarted { peer });
+        }
+        self.divergence.peer_connected(peer, is_unknown || has_restarted);
+        self.belonging.standing.forget_refusals(|it| it == peer);
+        self.check_reach();
+        // A node that waits for its repair is accepted and rejected in turns, and would repeat each warning.
+        if !self.asks_for_repair() {
+            self.notices.forget_warnings();
+        }
+        if !self.founding().is_complete {
+            self.belonging.standing.founding.learn(peer, facts.disk, facts.cluster);
+            if self.member.is_none() && !self.asks_for_repair() {
+                self.notices.log_missing_founders(&self.belonging.standing.founding, out);
+            }
+            self.advance_formation(out);
+            if facts.complete && facts.cluster == cluster && cluster.is_some() {
+                self.complete_formation(out);
+            }
+            self.check_formation(out);
+        }
+        if let Some(own) = self.facts().filter(|_| !has_dialled) {
+            // Only the cluster that this node has chosen may learn that it applies, or another could add it.
+            let is_meant =
+                facts.cluster.is_none() || facts.cluster == self.belonging.standing.meant_cluster();
+            self.send_greeting(link, &PeerMessage::Welcome(own), self.card(peer), is_meant, out);
+        }
+        self.belonging.applying.due_at = Some(0);
+        self.exchange_promises(peer, (incarnation.disk, link), out);
+        self.repeat_digest(peer, out);
+        self.subscriptions.introduce_to(peer);
     }
 
-    fn rejected(known: &Known, facts: &Facts) -> (Severity, String) {
-        let rejection = check_peer(known, facts, false).expect_err("it is rejected");
-        (rejection.severity, rejection.text)
+    /// Refuses `peer`, and closes `link`.
+    #[cold]
+    pub(in crate::node) fn reject(
+        &mut self,
+        link: LinkId,
+        peer: NodeId,
+        rejection: Rejection,
+        out: &mut Actions<S>,
+    ) {
+        self.send_rejection(link, peer, rejection, None, out);
+        self.close_link(link, out);
     }
 
-    #[test]
-    fn handshake_accepts_a_member_with_its_known_disk_id() {
-        assert_eq!(check_peer(&known(), &facts(), false), Ok(()));
-        let unformed = Known { cluster: None, member: Some(None), ..known() };
-        assert_eq!(check_peer(&unformed, &facts(), false), Ok(()));
+    fn send_rejection(
+        &mut self,
+        link: LinkId,
+        peer: NodeId,
+        Rejection { mut text, severity }: Rejection,
+        decision: Option<Decision>,
+        out: &mut Actions<S>,
+    ) {
+        // The text may quote two long names, and the peer takes no longer one.
+        while text.len() > MAX_TEXT {
+            text.pop();
+        }
+        let is_stranger = matches!(severity, Severity::Stranger(_));
+        // A node that joins by itself is refused until it has been added, which needs no operator.
+        if !(self.belonging.enrolment.admits && self.roster.applicants.contains_key(&peer) && is_stranger) {
+            self.notices.warn_once(format!("another node was refused, and told: {text}"), out);
+        }
+        // Only a member of a formed cluster may make another node halt.
+        let is_formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
+        let message =
+            PeerMessage::Refuse { text, severity: if is_formed { severity } else { Severity::Retry } };
+        let enclosure = Enclosure { card: self.card(peer), application: None, decision };
+        self.counters.frames_out += 1;
+        out.push(Action::Send { link, frame: self.seal_handshake(&message, &enclosure) });
     }
 
-    #[test]
-    fn row_18_handshake_rejects_a_peer_of_another_cluster_and_names_its_id() {
-        let (severity, text) = rejected(&known(), &Facts { cluster: Some(0xabc), ..facts() });
-        assert_eq!(severity, Severity::Identity);
-        assert!(text.contains("cluster 00000000000000000000000000000abc"), "{text}");
-    }
-
-    #[test]
-    fn row_19_handshake_rejects_a_wiped_disk_with_repair_instructions() {
-        let (severity, text) =
-            rejected(&known(), &Facts { disk: DiskId(34), cluster: None, last: 0, ..facts() });
-        assert_eq!(severity, Severity::Replaced(60));
-        assert!(text.starts_with(
-            "node 3 is known with disk 00000000000000000000000000000021, this directory has disk"
-        ));
-        assert!(text.contains("quorate member replace 3=PEER/CLIENT"));
-    }
-
-    #[test]
-    fn removed_node_never_rejects_a_peer_permanently() {
-        let removed = Known { is_authoritative: false, ..known() };
-        assert_eq!(rejected(&Known { member: None, ..removed }, &facts()).0, Severity::Retry);
-        let removed = Known { is_authoritative: false, ..known() };
-        assert_eq!(rejected(&removed, &Facts { disk: DiskId(34), last: 0, ..facts() }).0, Severity::Retry);
-    }
-
-    #[test]
-    fn handshake_rejection_is_not_fatal_for_a_misconfigured_peer() {
-        let stranger = Known { member: None, ..known() };
-        assert_eq!(rejected(&stranger, &facts()).0, Severity::Stranger(60));
-        assert_eq!(rejected(&Known { own: NodeId(3), ..known() }, &facts()).0, Severity::Retry);
-        let unformed = Known { cluster: None, member: Some(None), ..known() };
-        assert_eq!(rejected(&unformed, &Facts { cluster: None, founders: 2, ..facts() }).0, Severity::Retry);
-    }
-
-    /// Regression test: a member that was offline while all other members were replaced rejected its new
-    /// leader, whose id it did not know.
-    #[test]
-    fn handshake_accepts_an_unknown_peer_whose_log_may_be_newer() {
-        let stranger = Known { member: None, ..known() };
-        assert_eq!(check_peer(&stranger, &Facts { last: 60, ..facts() }, false), Ok(()));
-        assert_eq!(check_peer(&known(), &Facts { disk: DiskId(34), last: 60, ..facts() }, false), Ok(()));
-        // Regression: a joining node rejected a leader that had become a member after the joining node was
-        // started.
-        let joining = Known { cluster: None, is_joining: true, commit: 0, member: None, ..known() };
-        assert_eq!(check_peer(&joining, &facts(), false), Ok(()));
-        assert!(check_peer(&joining, &Facts { cluster: None, ..facts() }, false).is_err());
-        assert_eq!(check_peer(&Known { is_joining: false, ..joining }, &facts(), false), Ok(()));
-        // Regression: a removed node restarted with every committed entry in its log, was accepted, and stayed
-        // connected for ever.
-        let led = Known { has_leader: true, member: None, ..known() };
-        assert!(check_peer(&led, &Facts { last: 60, ..facts() }, false).is_err());
-        assert_eq!(check_peer(&led, &Facts { last: 61, ..facts() }, false), Ok(()));
-        // A peer whose log ends before our commit index cannot know a newer configuration, so it is rejected.
-        assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }, false).is_err());
-        assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }, false).is_err());
+    /// Handles the `refusal` in `frame`, which answers this node's `Hello` or `Welcome` to `peer`, and closes `link`.
+    #[cold]
+    pub(super) fn take_refusal(
+        &mut self,
+        (link, peer): (LinkId, NodeId),
+        refusal: (String, Severity),
+        frame: &[u8],
+        out: &mut Actions<S>,
+    ) {
+        let enclosure = Announcement::enclosure(frame);
+        let (card, decision) =
+            enclosure.map_or((Card::guessed(peer, None), None), |it| (it.card, it.decision));
+        let (mut dialled, mut link_level) = (None, self.links.route_to(peer).map_or(0, |it| it.level));
+        if self.links.peer_of(link).is_none() {
+            dialled = self.meet_on(link, &card, out);
+            link_level = Announcement::read(frame).link_level;
+            if refusal.1 == Severity::Retry {
+                self.claim_member(link, peer, link_level, out);
+            }
+            if link_level > 0 {
+                self.return_promise(link, peer, out);
+            }
+        }
+        self.refused(&card, refusal, (dialled.as_deref(), link_level), out);
+        if let Some(decision) =
+            decision.filter(|_| self.fault.is_none() && self.belonging.standing.means(&card))
+        {
+            self.follow_decision(decision, &format!("node {}", card.node));
+        }
+        self.close_link(link, out);
     }
 }

@@ -9,7 +9,11 @@
 //! the handshake, the newer replaces the older.
 //!
 //! A *guest* is a connected node that is not in this node's configuration. Guests are tolerated because this
-//! node may be lagging, and may not have received the entry that added them.
+//! node may be lagging, and may not have received the entry that added them. A *contact* is no member either, but
+//! is dialled: an applicant at the leader, or the leader at an applicant.
+//!
+//! An address is only a hint. After each failure, the next dial takes the next of the peer's addresses: that in the
+//! membership, that in this node's settings, and that which the peer has last announced.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -49,9 +53,12 @@ pub(in crate::node) struct Links {
     own: NodeId,
     links: BTreeMap<LinkId, Stage>,
     peers: BTreeMap<NodeId, Peer>,
-    /// The peer addresses from this node's settings. After each failure, dialling alternates between a peer's
-    /// address here and its address in the replicated membership.
+    /// The peer addresses from this node's settings.
     configured: BTreeMap<NodeId, String>,
+    /// The address of each connection that this node has dialled.
+    addresses: BTreeMap<LinkId, String>,
+    /// Whether this node looks for its cluster. It then needs the answers of its peers, and not their calls.
+    pub(in crate::node) is_seeking: bool,
     rng: Rng,
 }
 
@@ -62,6 +69,8 @@ pub(in crate::node) struct Incarnation {
     pub(in crate::node) disk: DiskId,
     /// The number of times that a process has started on the peer's disk.
     pub(in crate::node) boots: u64,
+    /// The hash of the peer's settings.
+    pub(in crate::node) settings: u128,
     /// The peer's process id and the protocol versions that its build supports.
     pub(in crate::node) announcement: Announcement,
 }
@@ -80,20 +89,18 @@ pub(in crate::node) struct Route {
 
 impl Incarnation {
     pub(in crate::node) fn new(facts: &Facts, announcement: Announcement) -> Self {
-        Self { disk: facts.disk, boots: facts.boots, announcement }
+        Self { disk: facts.disk, boots: facts.boots, settings: facts.founders, announcement }
     }
 }
 
 /// The state of a connection's handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum Stage {
-    /// This node has dialled `peer` and sent its `Hello`, and waits for the answer until `until`. `is_disputed`
-    /// is true if it dialled the peer's address from the membership although its own settings name a different
-    /// address. `is_listed` is true if it dialled the address from the membership at all.
-    Dialled { peer: NodeId, until: Micros, is_disputed: bool, is_listed: bool },
-    /// This leader has dialled the member `peer`, and a node with the new disk `disk` has answered that it asks
-    /// to be replaced. The request holds while the connection is open, at most until `until`.
-    Applicant { peer: NodeId, disk: DiskId, until: Micros },
+    /// This node has dialled `peer` and sent its `Hello`. The handshake must end before `until`.
+    Dialled { peer: NodeId, until: Micros, is_answered: bool },
+    /// This leader has dialled `peer`, and an applicant has answered. The connection proves that the applicant runs at
+    /// that address, and stays open at most until `until`.
+    Applicant { peer: NodeId, until: Micros },
     /// Another node has connected, and must send its `Hello` before `until`.
     Incoming { until: Micros },
     /// This node has rejected `peer`, whose disk id is `witness`. The connection stays open until `until`,
@@ -121,13 +128,13 @@ impl Stage {
 #[derive(Debug)]
 struct Peer {
     address: String,
-    /// Whether the next dial uses the address from the settings instead of the address from the membership.
-    /// Toggles after each failure.
-    uses_configured_address: bool,
-    /// Whether the last dial went to an address that differs from the peer's address in this node's settings.
-    is_dial_disputed: bool,
-    /// Whether the last dial went to the peer's address in the membership.
-    is_dial_listed: bool,
+    /// The address that the peer has last announced.
+    announced: Option<String>,
+    /// The number of dials that have failed, which selects the address of the next.
+    failures: usize,
+    /// The address for the next dial only, and the address of the last dial.
+    next_address: Option<String>,
+    last_address: String,
     link: Option<LinkId>,
     /// The peer's process, as described by its latest handshake.
     incarnation: Option<Incarnation>,
@@ -140,6 +147,7 @@ struct Peer {
     backoff: Micros,
     /// Whether the peer is a guest: connected, but not in this node's configuration, which may be outdated.
     is_guest: bool,
+    is_contact: bool,
     /// Whether the peer was already connected as a non-member at the previous once-a-second housekeeping.
     is_lingering: bool,
 }
@@ -148,9 +156,10 @@ impl Peer {
     fn new(address: String, dial: Dial, is_guest: bool) -> Self {
         Self {
             address,
-            uses_configured_address: false,
-            is_dial_disputed: false,
-            is_dial_listed: false,
+            announced: None,
+            failures: 0,
+            next_address: None,
+            last_address: String::new(),
             link: None,
             incarnation: None,
             stamped_term: None,
@@ -158,6 +167,7 @@ impl Peer {
             dial,
             backoff: BACKOFF_MIN,
             is_guest,
+            is_contact: false,
             is_lingering: false,
         }
     }
@@ -172,35 +182,55 @@ enum Dial {
     InProgress,
 }
 
+/// Returns how long node `own` leaves it to `peer` to dial first.
+fn delay(own: NodeId, peer: NodeId, is_eager: bool) -> Micros {
+    if own > peer || is_eager { 0 } else { LOWER_ID_DELAY }
+}
+
 impl Links {
     pub(in crate::node) fn new(own: NodeId, configured: BTreeMap<NodeId, String>, rng: Rng) -> Self {
-        Self { own, links: BTreeMap::new(), peers: BTreeMap::new(), configured, rng }
+        Self {
+            own,
+            links: BTreeMap::new(),
+            peers: BTreeMap::new(),
+            configured,
+            addresses: BTreeMap::new(),
+            is_seeking: false,
+            rng,
+        }
     }
 
-    /// Replaces the set of peers and their addresses, and schedules a dial to each new peer. Returns the
-    /// connections of removed peers, which the caller must close.
+    /// Replaces the `members` and the `contacts` with their addresses, and schedules a dial to each new peer. Returns
+    /// the connections of removed members, which the caller must close.
     ///
     /// Connected guests are kept. The connection of `leader` is kept too, because a leader that was just
     /// removed may still use it to transfer its leadership.
     pub(in crate::node) fn set_peers<'a>(
         &mut self,
-        peers: impl Iterator<Item = (NodeId, &'a str)>,
+        members: impl Iterator<Item = (NodeId, &'a str)>,
+        contacts: &'a BTreeMap<NodeId, String>,
         leader: Option<NodeId>,
         now: Micros,
     ) -> Vec<LinkId> {
-        let own = self.own;
         let mut old = core::mem::take(&mut self.peers);
-        for (id, address) in peers.filter(|(id, _)| *id != own) {
-            let dial = Dial::At(if own > id { now } else { now.saturating_add(LOWER_ID_DELAY) });
+        let contacts = contacts.iter().map(|(id, address)| ((*id, address.as_str()), true));
+        for ((id, address), is_contact) in members.map(|it| (it, false)).chain(contacts) {
+            if id == self.own || self.peers.contains_key(&id) {
+                continue;
+            }
+            let dial = Dial::At(now.saturating_add(delay(self.own, id, is_contact || self.is_seeking)));
             let mut peer = old.remove(&id).unwrap_or_else(|| Peer::new(String::new(), dial, false));
             peer.is_guest = false;
+            peer.is_contact = is_contact;
             if peer.address != address {
                 peer.address = address.into();
+                peer.failures = 0;
             }
             self.peers.insert(id, peer);
         }
         let mut gone = Vec::new();
-        for (id, peer) in old {
+        for (id, mut peer) in old {
+            peer.is_guest |= core::mem::take(&mut peer.is_contact);
             match peer.link {
                 Some(_) if peer.is_guest => drop(self.peers.insert(id, peer)),
                 Some(_) if leader == Some(id) => {
@@ -223,11 +253,15 @@ impl Links {
         for (id, peer) in &mut self.peers {
             if matches!(peer.dial, Dial::At(at) if at <= now) {
                 peer.dial = Dial::InProgress;
-                let configured = self.configured.get(id);
-                let address = configured.filter(|_| peer.uses_configured_address).unwrap_or(&peer.address);
-                peer.is_dial_disputed = configured.is_some_and(|it| it != address);
-                peer.is_dial_listed = *address == peer.address;
-                due.push((*id, address.clone()));
+                let mut known = Vec::from([&peer.address]);
+                for address in self.configured.get(id).into_iter().chain(&peer.announced) {
+                    if !known.contains(&address) {
+                        known.push(address);
+                    }
+                }
+                let in_turn = known[peer.failures % known.len()];
+                peer.last_address = peer.next_address.take().unwrap_or_else(|| in_turn.clone());
+                due.push((*id, peer.last_address.clone()));
             }
         }
         due
@@ -240,17 +274,23 @@ impl Links {
         let is_unidentified =
             |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Rejected { .. });
         let stage = match dialled {
-            Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) => {
-                let is_disputed = self.peers.get(&peer).is_some_and(|it| it.is_dial_disputed);
-                let is_listed = self.peers.get(&peer).is_some_and(|it| it.is_dial_listed);
-                Stage::Dialled { peer, until, is_disputed, is_listed }
+            Some(peer) => {
+                let Some(entry) = self.peers.get(&peer).filter(|it| it.dial == Dial::InProgress) else {
+                    return false;
+                };
+                self.addresses.retain(|link, _| self.links.contains_key(link));
+                self.addresses.insert(link, entry.last_address.clone());
+                Stage::Dialled { peer, until, is_answered: false }
             }
-            Some(_) => return false,
             None if self.links.values().filter(is_unidentified).count() < MAX_UNIDENTIFIED => {
                 Stage::Incoming { until }
             }
             None => return false,
         };
+        if dialled.is_none() {
+            // A driver may use the id of a closed connection again.
+            self.addresses.remove(&link);
+        }
         self.links.insert(link, stage);
         true
     }
@@ -277,25 +317,55 @@ impl Links {
         true
     }
 
-    /// Keeps `link` open as proof that the sender of `facts` asks to be replaced. Returns `false`, and changes
-    /// nothing, unless this node has dialled the member's listed address.
-    pub(in crate::node) fn hold_applicant(&mut self, link: LinkId, facts: &Facts) -> bool {
-        let until = match self.links.get(&link) {
-            Some(&Stage::Dialled { until, is_listed: true, .. }) => until,
-            Some(&Stage::Incoming { until }) if planted!("any-applicant-is-believed") => until,
-            _ => return false,
-        };
-        self.links.insert(link, Stage::Applicant { peer: facts.node, disk: facts.disk, until });
+    /// Keeps `link` open as proof that an applicant runs at its address. Returns `false`, and changes nothing, unless
+    /// this node has dialled.
+    pub(in crate::node) fn hold_applicant(&mut self, link: LinkId) -> bool {
+        let Some(&Stage::Dialled { peer, until, .. }) = self.links.get(&link) else { return false };
+        self.links.insert(link, Stage::Applicant { peer, until });
         true
     }
 
-    /// Returns the connection, the node id and the disk id of each node that asks to be replaced.
-    pub(in crate::node) fn applicants(&self) -> Vec<(LinkId, NodeId, DiskId)> {
-        let applicant = |(link, stage): (&LinkId, &Stage)| match *stage {
-            Stage::Applicant { peer, disk, .. } => Some((*link, peer, disk)),
-            _ => None,
-        };
-        self.links.iter().filter_map(applicant).collect()
+    /// Returns the address at which this node has dialled `link`, or `None` if the other node has dialled.
+    pub(in crate::node) fn dialled_address(&self, link: LinkId) -> Option<&str> {
+        self.addresses.get(&link).filter(|_| self.links.contains_key(&link)).map(String::as_str)
+    }
+
+    /// Records that the `Hello` on `link` has been answered.
+    pub(in crate::node) fn mark_answered(&mut self, link: LinkId) {
+        if let Some(Stage::Dialled { is_answered, .. }) = self.links.get_mut(&link) {
+            *is_answered = true;
+        }
+    }
+
+    /// Records the `address` that `peer` has announced. A new address is dialled at once, unless the peer is connected.
+    pub(in crate::node) fn announce(&mut self, peer: NodeId, address: &str, now: Micros) {
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        let is_new =
+            entry.announced.replace(address.into()).as_deref() != Some(address) && entry.address != address;
+        if is_new && entry.link.is_none() {
+            self.dial_at(peer, address, now);
+        }
+    }
+
+    /// Returns the address at which `peer` is most likely found.
+    pub(in crate::node) fn best_address(&self, peer: NodeId) -> Option<&str> {
+        let entry = self.peers.get(&peer)?;
+        let dialled = entry.link.and_then(|link| self.dialled_address(link));
+        dialled.or(entry.announced.as_deref()).or(Some(entry.address.as_str())).filter(|it| !it.is_empty())
+    }
+
+    /// Dials `peer` once at `address`, even if it is connected. A dial that is in progress ends first.
+    pub(in crate::node) fn dial_at(&mut self, peer: NodeId, address: &str, now: Micros) {
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        if entry.dial != Dial::InProgress {
+            entry.dial = Dial::At(now);
+        }
+        entry.next_address = Some(address.into());
+    }
+
+    /// Returns whether a dial to `peer` or its handshake is in progress.
+    pub(in crate::node) fn is_dialling(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|it| it.dial == Dial::InProgress || it.next_address.is_some())
     }
 
     /// Returns all connections, whether or not their handshake is complete.
@@ -314,9 +384,9 @@ impl Links {
         lasting.collect()
     }
 
-    /// Returns the peers that are members as far as this node knows, which excludes guests.
+    /// Returns the peers that are members as far as this node knows, which excludes guests and contacts.
     pub(in crate::node) fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.peers.iter().filter(|(_, peer)| !peer.is_guest).map(|(&id, _)| id)
+        self.peers.iter().filter(|(_, peer)| !peer.is_guest && !peer.is_contact).map(|(&id, _)| id)
     }
 
     /// Assigns `link` to `peer` after a successful handshake, and resets the peer's backoff. Returns the peer's
@@ -326,6 +396,7 @@ impl Links {
         self.links.insert(link, Stage::Open(peer));
         entry.backoff = BACKOFF_MIN;
         entry.dial = Dial::Idle;
+        entry.next_address = None;
         (entry.stamped_term, entry.suspected) = (None, None);
         let older = entry.link.replace(link)?;
         self.links.remove(&older);
@@ -339,7 +410,7 @@ impl Links {
             Stage::Incoming { .. } | Stage::Rejected { .. } => None,
             Stage::Dialled { peer, .. } | Stage::Applicant { peer, .. } => {
                 if !planted!("failed-handshake-is-not-redialled") {
-                    self.retry(peer, now);
+                    self.fail(peer, now);
                 }
                 None
             }
@@ -356,19 +427,31 @@ impl Links {
         }
     }
 
-    /// Records that the dial to `peer` has failed, and schedules a retry.
-    pub(in crate::node) fn dial_failed(&mut self, peer: NodeId, now: Micros) {
-        if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) {
+    /// Records that the dial to `peer` has failed, and schedules a retry. Returns the address that was dialled.
+    pub(in crate::node) fn dial_failed(&mut self, peer: NodeId, now: Micros) -> Option<String> {
+        let address = self.peers.get(&peer).filter(|it| it.dial == Dial::InProgress)?.last_address.clone();
+        self.fail(peer, now);
+        Some(address)
+    }
+
+    fn fail(&mut self, peer: NodeId, now: Micros) {
+        let Some(entry) = self.peers.get_mut(&peer) else { return };
+        if entry.link.is_some() {
+            // The dial has crossed the peer's own, or has only checked an address.
+            entry.dial = Dial::Idle;
+            entry.next_address = None;
+        } else if entry.next_address.is_some() {
+            entry.dial = Dial::At(now);
+        } else {
+            entry.failures = entry.failures.wrapping_add(1);
             self.retry(peer, now);
         }
     }
 
     /// Schedules the next dial to `peer` after a random 50 to 100 % of its backoff, and doubles the backoff.
-    /// The next dial uses the peer's other address, if the settings and the membership differ.
     fn retry(&mut self, peer: NodeId, now: Micros) {
-        let late = if self.own > peer { 0 } else { LOWER_ID_DELAY };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        entry.uses_configured_address = !entry.uses_configured_address;
+        let late = delay(self.own, peer, entry.is_contact || self.is_seeking);
         let wait = late + entry.backoff / 2 + self.rng.below(entry.backoff / 2 + 1);
         entry.dial = Dial::At(now.saturating_add(wait));
         entry.backoff = (entry.backoff * 2).min(BACKOFF_MAX);
@@ -382,13 +465,6 @@ impl Links {
             if let Dial::At(at) = &mut peer.dial {
                 *at = now;
             }
-        }
-    }
-
-    /// Makes the scheduled dial to `peer` due at once, and directs it to the address in the membership.
-    pub(in crate::node) fn dial_now(&mut self, peer: NodeId, now: Micros) {
-        if let Some(Peer { dial: Dial::At(at), uses_configured_address, .. }) = self.peers.get_mut(&peer) {
-            (*at, *uses_configured_address) = (now, false);
         }
     }
 

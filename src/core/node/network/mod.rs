@@ -3,9 +3,8 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `links.rs` | the table of connections, and when to dial |
-//! | `peers.rs` | runs the handshake, and dispatches the messages of peers |
-//! | `handshake.rs` | decides whether to accept a peer |
-//! | `rejections.rs` | decides whether rejections by peers halt this node |
+//! | `handshake.rs` | runs the handshake; `belonging/` decides whom to accept |
+//! | `peers.rs` | dispatches the messages of peers |
 //! | `roster.rs` | keeps the table of peers in line with the membership |
 //! | `silence.rs` | closes dead connections |
 //! | `reach.rs` | finds out whether a node without a leader can expect to get a leader |
@@ -16,6 +15,5 @@ pub(super) mod links;
 pub(super) mod packing;
 pub(super) mod peers;
 pub(super) mod reach;
-pub(super) mod rejections;
 pub(super) mod roster;
 pub(super) mod silence;

@@ -34,13 +34,14 @@ impl<S: StateMachine> Node<S> {
         }
         let peers: BTreeSet<NodeId> = self.links.peers().collect();
         self.unpin_former_peers(&peers);
-        self.rejections.retain(&peers);
-        self.warn_of_founding(out);
+        self.belonging.standing.forget_refusals(|peer| !peers.contains(&peer));
+        self.warn_of_settings(out);
+        self.review_belonging();
         self.check_removed();
     }
 
     /// Rebuilds the table of peers from the committed and all later configurations, or from the founders if
-    /// there is no configuration yet. A node that this leader is repairing stays a peer. Closes the connections of nodes that are not peers any more.
+    /// there is no configuration yet. Closes the connections of nodes that are not peers any more.
     pub(in crate::node) fn update_peers(&mut self, out: &mut Actions<S>) {
         self.update_roster();
         let members = self.member.as_ref().map(|member| member.replica.raft().acquaintances());
@@ -48,12 +49,11 @@ impl<S: StateMachine> Node<S> {
         let gone = match members.filter(|members| !members.is_empty()) {
             Some(members) => {
                 let peers = members.iter().map(|(id, member)| (*id, member.peer_address.as_str()));
-                let patient = self.repairs.patient().filter(|(id, _)| !members.contains_key(id));
-                self.links.set_peers(peers.chain(patient), self.leader, now)
+                self.links.set_peers(peers, &self.belonging.contacts, self.leader, now)
             }
             None => {
                 let peers = self.config.founders.iter().map(|(id, at)| (*id, at.peer.as_str()));
-                self.links.set_peers(peers, self.leader, now)
+                self.links.set_peers(peers, &self.belonging.contacts, self.leader, now)
             }
         };
         for link in gone {

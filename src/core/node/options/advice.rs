@@ -14,7 +14,7 @@ const RESTORE: &str = "call restore with a backup from Handle::backup or backup_
      directories of all nodes";
 
 /// The means that the reader of a message has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::node) enum Advice {
     /// The commands and flags of `quorate`.
     Commands,
@@ -38,9 +38,32 @@ impl Advice {
         )
     }
 
-    /// Names the command or the method that removes a member.
-    pub(in crate::node) fn removing(self) -> &'static str {
-        self.choose("'quorate member remove'", "Handle::remove")
+    /// Names the command or the method that removes member `id`.
+    pub(in crate::node) fn removing(self, id: NodeId) -> String {
+        self.choose(format!("'quorate member remove {id}'"), format!("Handle::remove({id})"))
+    }
+
+    /// Says how to make a member of node `id`, which waits at `address`.
+    pub(in crate::node) fn admitting(self, id: NodeId, address: &str) -> String {
+        self.choose(
+            format!("run 'quorate member add {id}=PEER/CLIENT'"),
+            format!("call Handle::add_learner({id}, {address:?}) and promote at any member"),
+        )
+    }
+
+    /// Names the setting with which a leader admits nodes.
+    pub(in crate::node) fn admission(self) -> &'static str {
+        self.choose("--cluster-name", "Config::admits_joiners")
+    }
+
+    /// Says how to upgrade the cluster's version.
+    pub(in crate::node) fn upgrading(self) -> &'static str {
+        self.choose("run 'quorate upgrade'", "call Handle::upgrade")
+    }
+
+    /// Names the setting with the cluster's name.
+    pub(in crate::node) fn naming(self) -> &'static str {
+        self.choose("--cluster-name", "Config::cluster")
     }
 
     /// Names the command or the method that gives member `id` new addresses.

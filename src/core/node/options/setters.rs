@@ -122,8 +122,8 @@ impl<S: StateMachine> Node<S> {
     /// empty. Call this before the first step.
     ///
     /// The node moves its files into a [folder](crate::storage::FileName::Damaged), and starts again with a new disk id. The
-    /// leader then removes the member, adds it again, and promotes it if it was a voter. The node deletes the
-    /// folder once its addition is committed. This needs cluster version 8, and a majority without the node.
+    /// leader then removes the member, adds it again, and promotes it if it was a voter. The folder stays
+    /// until an operator deletes it. This needs cluster version 8, and a majority without the node.
     ///
     /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
     /// The ids of log batches start at 1 again after a repair.

@@ -26,8 +26,6 @@ use crate::storage::{ClusterId, Identity};
 pub(in crate::node) struct DatabaseRepair<S: StateMachine> {
     /// The proof of the loss, while the node applies with a trial disk id.
     trial: Option<String>,
-    /// The only cluster that the node may join, because its database or its directory belongs to it.
-    cluster: Option<ClusterId>,
     /// Whether the replica has started with a used database and an empty log.
     needs_copy: bool,
     /// Wraps the replica's state for another start.
@@ -36,11 +34,7 @@ pub(in crate::node) struct DatabaseRepair<S: StateMachine> {
 
 impl<S: StateMachine> DatabaseRepair<S> {
     pub(in crate::node) fn new() -> Self {
-        Self { trial: None, cluster: None, needs_copy: false, hand: None }
-    }
-
-    pub(super) fn is_on_trial(&self) -> bool {
-        self.trial.is_some() && !planted!("trial-disk-passes-for-new")
+        Self { trial: None, needs_copy: false, hand: None }
     }
 
     /// Takes note of the `database` and the `log` with which the replica starts.
@@ -76,8 +70,8 @@ impl<S: StateMachine> Node<S> {
     /// Keeps this node from founding a cluster, and from joining any other than its own.
     pub(in crate::node) fn await_own_cluster(&mut self, finding: &str, out: &mut Actions<S>) {
         let of_database = self.startup.database.as_ref().and_then(|it| it.cluster_of(self.config.raft.id));
-        self.startup.database_repair.cluster = self.identity.and_then(|it| it.cluster).or(of_database);
-        self.founding.wait_to_be_added();
+        let home = self.identity.and_then(|it| it.cluster).or(of_database);
+        self.belonging.standing.remember(home.map(|it| it as u64), true);
         self.rejoining.since.get_or_insert(self.now.mono);
         out.warn(format!(
             "{finding}; this node asks to be replaced, and keeps its data until a majority has agreed; if a path is \
@@ -102,23 +96,6 @@ impl<S: StateMachine> Node<S> {
         true
     }
 
-    /// Halts a node that waits for its own cluster, if `peer` belongs to another `cluster`. Returns whether it has.
-    pub(in crate::node) fn halt_in_other_cluster(
-        &mut self,
-        peer: NodeId,
-        cluster: Option<ClusterId>,
-    ) -> bool {
-        let is_other = self.startup.database_repair.cluster.zip(cluster).is_some_and(|(own, it)| own != it)
-            && !planted!("database-joins-another-cluster");
-        if is_other {
-            self.fault = Some(Fault::Directory(format!(
-                "this node's data belongs to another cluster than node {peer}, and was not changed; start with the \
-                 right database and directory, or stop node {peer} if it is left over from an earlier cluster"
-            )));
-        }
-        is_other
-    }
-
     /// Returns whether this node must drop an append that begins with the log's first entry.
     #[cold]
     pub(in crate::node) fn refuses_first_entry(&mut self, out: &mut Actions<S>) -> bool {
@@ -135,7 +112,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Makes a leader send a copy to each node with an empty log, if such a node may have a used database.
     pub(in crate::node) fn prefer_copies(&mut self) {
-        if (self.options.repairs_itself || self.repairs.patient().is_some())
+        if (self.options.repairs_itself || self.belonging.leading.has_seats_since.is_some())
             && self.leads()
             && !planted!("used-database-gets-no-copy")
             && let Some(member) = &mut self.member

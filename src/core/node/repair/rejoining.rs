@@ -1,5 +1,8 @@
-//! The side of the node that has lost its data: gives up its directory, starts again as an empty node, and asks
-//! to be replaced until the cluster has taken it back.
+//! Gives up a directory that has lost data, and starts again as an empty node.
+//!
+//! The old files stay in a folder until an operator deletes them. They may be a copy that the operator has restored, and
+//! the only copy of data that clients have deleted since. Damage does not rule that out, because a copy of a running
+//! node's directory looks damaged too.
 //!
 //! The node starts again in place, so its driver notices nothing but closed connections. Its earlier disk work
 //! and tasks may still be running at that point. The node waits for all of them before it moves a file, and
@@ -15,7 +18,7 @@ use crate::codec::vitals::RepairReport;
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Garbage, Job, Member, Node, Note, Pace};
 use crate::replica::StateMachine;
-use crate::storage::{FileName, RemoveFile, SetAside};
+use crate::storage::{FileName, SetAside, home_of};
 use crate::time::Micros;
 
 /// The state of a node's own repair.
@@ -55,23 +58,8 @@ impl<S: StateMachine> Node<S> {
         self.rejoining.loss = Some(finding).filter(|_| self.options.repairs_itself);
     }
 
-    /// Returns whether this node asks the leader to replace it. It does so until it knows that its addition is
-    /// committed, because a new leader may cut an uncommitted addition off the log.
-    pub(in crate::node) fn applies(&self) -> bool {
-        let is_outside = match self.replica() {
-            Some(_) if planted!("applicant-stops-once-it-is-added") => false,
-            Some(replica) => !self.is_member_at(replica.raft().status().commit),
-            None => self.founding.is_joining(),
-        };
-        is_outside && (self.options.repairs_itself || !self.rejoining.folders.is_empty())
-    }
-
-    /// Handles a member's statement that it knows this empty node's id with another disk. Returns `false` if
-    /// this node does not repair itself.
-    pub(in crate::node) fn apply_as_empty(&mut self, out: &mut Actions<S>) -> bool {
-        if !self.options.repairs_itself {
-            return false;
-        }
+    /// Takes note that the cluster knows this empty node's id with another disk.
+    pub(in crate::node) fn begin_repair_as_empty(&mut self, out: &mut Actions<S>) {
         if self.rejoining.since.is_none() {
             self.rejoining.since = Some(self.now.mono);
             self.counters.repairs += 1;
@@ -80,31 +68,21 @@ impl<S: StateMachine> Node<S> {
                     .into(),
             );
         }
-        self.give_up_founding(out);
-        true
     }
 
-    /// Takes note of the `folders` with damaged files that recovery has found. A node that has such a folder
-    /// belonged to a cluster, so it must not found a new and empty cluster.
+    /// Takes note of the `folders` with old files that recovery has found, and of the clusters that they name.
     pub(in crate::node) fn note_folders(&mut self, folders: &[FileName]) {
         self.rejoining.folders = folders.into();
-        if !folders.is_empty() {
-            self.rejoining.since.get_or_insert(self.now.mono);
-            if !planted!("damaged-node-founds-a-cluster") {
-                self.founding.wait_to_be_added();
-            }
+        for folder in folders {
+            self.belonging.standing.remember(home_of(*folder), false);
         }
-    }
-
-    /// Returns whether the directory holds the files of an earlier disk, in their place or set aside.
-    pub(in crate::node) fn has_old_files(&self) -> bool {
-        !self.rejoining.folders.is_empty() || self.startup.database_repair.is_on_trial()
     }
 
     /// Tells the operator what an empty node with a folder of damaged files is waiting for. Returns whether
     /// the node has such a folder.
-    pub(in crate::node) fn explain_wait(&self, out: &mut Actions<S>) -> bool {
+    pub(in crate::node) fn explain_wait(&mut self, out: &mut Actions<S>) -> bool {
         let Some(folder) = self.rejoining.folders.last() else { return false };
+        self.rejoining.since.get_or_insert(self.now.mono);
         out.warn(format!(
             "this node waits for a leader to replace it, and keeps its old files in {folder}; if the other \
              nodes have lost their data too, stop all nodes and {}; a node that was removed from the cluster must be \
@@ -144,6 +122,7 @@ impl<S: StateMachine> Node<S> {
         (self.disk.copies, self.startup.database) =
             (old.disk.copies.map(|_| Box::default()), old.startup.database);
         (self.options, self.embedding, self.memory_budget) = (old.options, old.embedding, old.memory_budget);
+        self.belonging.enrolment = old.belonging.enrolment;
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);
         if let Some(Member { mut replica, .. }) = old.member.take() {
@@ -200,43 +179,24 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends this node's repair once it knows that its addition is committed, and deletes its old files. A
-    /// majority without the lost disk has then committed an entry, so that disk holds nothing that the cluster
-    /// lacks. Called once a second.
-    ///
-    /// The node deletes only the folders of its own cluster. A cluster that was recovered or restored from
-    /// other files has a new id, and may lack writes that an older folder holds.
+    /// Ends this node's repair once it knows that its addition is committed. Called once a second.
     pub(in crate::node) fn end_rejoining(&mut self, out: &mut Actions<S>) {
         let Some(replica) = self.replica().filter(|_| self.rejoining.since.is_some()) else { return };
-        let is_back = self.leader.is_some() && self.is_member_at(replica.raft().status().commit);
-        if !is_back && !planted!("old-files-go-before-the-addition-commits") {
-            return;
-        }
-        self.rejoining.since = None;
-        let own = self.identity.and_then(|it| it.cluster).map(|id| id as u64);
-        let is_own = |folder: &FileName| {
-            matches!(*folder, FileName::Damaged { cluster, .. } if Some(cluster) == own)
-                || planted!("folder-of-another-cluster-is-deleted")
-        };
-        let (ours, foreign): (Vec<_>, Vec<_>) =
-            mem::take(&mut self.rejoining.folders).into_iter().partition(is_own);
-        if foreign.is_empty() || !ours.is_empty() || self.rejoining.was_intact {
+        if self.leader.is_some() && self.is_member_at(replica.raft().status().commit) {
+            self.rejoining.since = None;
             out.push(Action::Note(Note("this node is a member again, with a new disk".into())));
+            self.name_kept_folders(out);
         }
-        for file in ours {
-            out.push(Action::Note(Note(format!("deleting {file}, because the cluster has all its writes"))));
-            out.push(Action::Job(Job::new(Work::Remove { file, remove: RemoveFile::new(file) })));
-        }
-        for folder in foreign {
-            let has_command = self.options.advice == crate::node::options::Advice::Commands;
-            let look = if has_command { "'quorate recover --dry-run' shows them; " } else { "" };
-            let origin = match folder {
-                FileName::Damaged { cluster: 0, .. } => "may have been restored from a copy",
-                _ => "is not from this cluster",
-            };
+    }
+
+    /// Reminds the operator of the folders with old files, unless the node is still being repaired.
+    pub(in crate::node) fn name_kept_folders(&self, out: &mut Actions<S>) {
+        let has_command = self.options.advice == crate::node::options::Advice::Commands;
+        let look = if has_command { "'quorate recover --dry-run' shows that data; " } else { "" };
+        for folder in self.rejoining.folders.iter().filter(|_| self.rejoining.since.is_none()) {
             out.warn(format!(
-                "{folder} is kept, because it {origin} and may hold writes that this cluster \
-                 lacks; {look}delete the folder if you do not need them"
+                "{folder} is kept, because it may have been restored from a copy, and may hold data that this cluster \
+                 lacks; {look}delete the folder if you do not need it"
             ));
         }
     }

@@ -155,9 +155,11 @@ impl<S: StateMachine> Node<S> {
                     Ok(version) => self.ask_replica(Asked { request: Request::Raise(version), ..asked }),
                     Err(refused) => self.refuse(&asked, Refused::Raise(refused), out),
                 },
-                (Destination::Here, Request::Reconfigure(change)) if self.holds_back(change) => {
-                    held.push(asked)
-                }
+                (Destination::Here, Request::Reconfigure(change)) => match self.holds_back(change) {
+                    Ok(true) => held.push(asked),
+                    Ok(false) => self.ask_replica(asked),
+                    Err(why) => self.end_change(asked, Outcome::Refused(why), out),
+                },
                 (Destination::Here, _) => self.ask_replica(asked),
                 (Destination::Link(_), Request::Read(_))
                     if self.requests.reads.forwards_until.is_some() && self.is_long(&asked.request) =>
@@ -255,7 +257,7 @@ impl<S: StateMachine> Node<S> {
                         // A repair removes its node and adds it again with a new disk. In between, a promotion gets
                         // a temporary refusal, so that the caller retries it.
                         Some(Err(ChangeRefused::NotMember(id)))
-                            if self.repaired_node() == Some(id)
+                            if self.has_seat(id)
                                 && change.steps == [MemberChange::Promote(id)]
                                 && !planted!("repair-fails-a-promotion") =>
                         {

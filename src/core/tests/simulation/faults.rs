@@ -59,6 +59,11 @@ impl World {
             }
             return self.start_all();
         }
+        self.strike_one(faults);
+    }
+
+    /// Injects one of `faults`.
+    pub fn strike_one(&mut self, faults: &[Fault]) {
         let (fault, host) = (faults[self.rng.below(faults.len() as u64) as usize], self.any_host());
         let count = match fault {
             Fault::HungDisks => 2,

@@ -26,6 +26,7 @@
 //! | `space.rs` | copies of a database on a disk that is full for a while |
 //! | `departures.rs` | leaders that stop or leave, also together with their successors |
 //! | `members/` | clusters that grow, shrink and repair themselves |
+//! | `neighbours.rs` | named clusters that move, grow and lose disks on shared addresses |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 
 mod batches;
@@ -35,6 +36,7 @@ mod departures;
 mod deployments;
 mod faults;
 mod members;
+mod neighbours;
 mod program;
 mod random;
 mod space;

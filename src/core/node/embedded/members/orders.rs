@@ -7,19 +7,21 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 use core::mem;
 
 use super::probes::{Answer, Purpose};
 use super::{PAUSE, seal};
 use crate::clerk::CallError;
 use crate::codec::announcement::Announcement;
+use crate::codec::card::Enclosure;
 use crate::codec::letter::{Content, Order, Receipt};
 use crate::codec::peer::{LETTER_LEVEL, MAX_HEADER, PeerMessage};
 use crate::node::LinkId;
 use crate::node::embedded::{Action, Embedded, Stage, refusal};
-use crate::raft::{Change, ChangeRefused, Member, MemberChange, NodeId, Term, TransferFailed};
-use crate::replica::{Outcome, RaiseRefused, Refused, Request, StateMachine};
+use crate::raft::{
+    Change, ChangeRefused, DEFAULT_PRIORITY, Member, MemberChange, NodeId, Priority, Term, TransferFailed,
+};
+use crate::replica::{Amended, Amendment, Catalog, Outcome, RaiseRefused, Refused, Request, StateMachine};
 use crate::time::Micros;
 
 /// The number of orders that may be in progress at once.
@@ -91,6 +93,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.begin_order(tag, Order::AddLearner { id, address });
     }
 
+    /// Starts a call that sets the `priority` of the member `id`, and ends with an [`Action::Done`] that returns `tag`.
+    /// See [`Raft::set_priorities`](crate::raft::Raft::set_priorities).
+    pub fn set_priority(&mut self, tag: T, id: NodeId, priority: Priority) {
+        self.begin_order(tag, Order::Priority(id, priority));
+    }
+
     #[cold]
     pub(in crate::node::embedded) fn begin_order(&mut self, tag: T, order: Order) {
         match () {
@@ -121,9 +129,18 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let is_it =
             |it: &&mut OpenOrder<T>| matches!(it.progress, Progress::Confirming(sent) if sent == number);
         let Some(open) = self.members.orders.iter_mut().find(is_it) else {
-            return self.take_receipt(number, outcome.into());
+            let receipt = match outcome {
+                Outcome::Reply(reply) => match Amended::decode(&reply) {
+                    Some((Amended::Done, _)) => Receipt::Reconfigured(self.applied()),
+                    // Another call has changed the same record, and this node has not applied that yet.
+                    Some((Amended::Conflict, _)) => Receipt::Refused(Refused::Busy),
+                    Some((Amended::Refused, _)) | None => Receipt::Refused(Refused::TooLarge),
+                },
+                other => other.into(),
+            };
+            return self.take_receipt(number, receipt);
         };
-        open.is_confirmed = matches!(outcome, Outcome::ReadIndex(_));
+        open.is_confirmed = matches!(outcome, Outcome::ReadIndex(_) | Outcome::Applied(_));
         open.progress =
             Progress::Due(if open.is_confirmed { 0 } else { self.now.mono.saturating_add(PAUSE) });
         self.members.wake_at = Some(0);
@@ -207,6 +224,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     fn attempt_order(&mut self, open: &mut OpenOrder<T>, deadline: Micros) -> Result<(), Refused> {
         let (leader, term) = (self.node.leader().ok_or(Refused::NoLeader)?, self.node.term);
+        if let Order::Priority(id, priority) = open.order {
+            return self.attempt_priority(open, (id, priority), deadline);
+        }
         if !self.node.leads() {
             let route = self.node.links.route_to(leader).ok_or(Refused::NoLeader)?;
             if route.level < LETTER_LEVEL || !self.node.config.forward {
@@ -223,11 +243,48 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
         let request = match open.order.clone() {
             Order::AddLearner { id, address } => return Err(self.greet(id, address)),
-            Order::Change(change) => self.bar_before(open, &change).map(|()| Request::Reconfigure(change))?,
+            Order::Change(change) => {
+                // A repair has taken the node out for a moment. The attempt ends that repair, and so has an effect.
+                open.is_in_doubt |=
+                    matches!(*change.steps, [MemberChange::Remove(id)] if self.node.has_seat(id));
+                Request::Reconfigure(change)
+            }
             Order::Transfer(to) => Request::Transfer(to),
             Order::Raise(version) => Request::Raise(version),
+            // No peer sends this order.
+            Order::Priority(..) => return Err(Refused::Busy),
         };
         (open.progress, open.term) = (Progress::Sent(self.ask_node(request, deadline), None), term);
+        Ok(())
+    }
+
+    /// Writes the record of a priority, after a barrier has brought this node's membership and catalog up to date.
+    fn attempt_priority(
+        &mut self,
+        open: &mut OpenOrder<T>,
+        (id, priority): (NodeId, Priority),
+        deadline: Micros,
+    ) -> Result<(), Refused> {
+        if !open.is_confirmed {
+            open.progress = Progress::Confirming(self.ask_node(Request::Barrier, deadline));
+            return Ok(());
+        }
+        let (node, is_default) = (&self.node, priority == DEFAULT_PRIORITY);
+        if !node.version().has_priorities() {
+            return Err(if node.startup.raised_in_term.is_some() {
+                Refused::Busy
+            } else {
+                Refused::NotRaised
+            });
+        }
+        // The default needs no record, so it also clears the priority of a node that has left.
+        if !(is_default || node.roster.configuration.members.contains_key(&id) || node.has_seat(id)) {
+            return Err(Refused::Change(ChangeRefused::NotMember(id)));
+        }
+        let value = if is_default { String::new() } else { format!("{priority}") };
+        let (mut amendment, name) = (Amendment::default(), format!("{}{id}", Catalog::PRIORITY));
+        amendment.set(node.replica().ok_or(Refused::NoLeader)?.catalog(), name.as_bytes(), value.as_bytes());
+        open.progress = Progress::Sent(self.ask_node(amendment.into_request(), deadline), None);
         Ok(())
     }
 
@@ -296,41 +353,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
         is_done.then(|| Receipt::Reconfigured(raft.status().commit))
     }
 
-    /// Bars the nodes that `change` removes or demotes. Returns a temporary refusal until the bars are applied.
-    fn bar_before(&mut self, open: &mut OpenOrder<T>, change: &Change) -> Result<(), Refused> {
-        let (node, bars) = (&self.node, self.node.bars());
-        let raft = node.replica().ok_or(Refused::NoLeader)?.raft();
-        let unbarred = change.steps.iter().filter_map(|step| match *step {
-            MemberChange::Remove(id) | MemberChange::Demote(id) => Some(id).filter(|id| !bars.has(*id, None)),
-            MemberChange::AddLearner { .. } | MemberChange::Promote(_) | MemberChange::Readdress { .. } => {
-                None
-            }
-        });
-        let ids: Vec<_> = unbarred.collect();
-        let verdict = raft.check_change(&Change { force: false, ..change.clone() });
-        // A repair has taken the node out for a moment. The attempt ends that repair, and so has an effect.
-        let ends_repair =
-            matches!(verdict, Err(ChangeRefused::NotMember(id)) if node.repaired_node() == Some(id));
-        match verdict {
-            _ if ids.is_empty() || (node.is_settled_leader() && !node.version().has_bars()) => {
-                open.is_in_doubt |=
-                    node.repaired_node().is_some_and(|id| change.steps == [MemberChange::Remove(id)]);
-                return Ok(());
-            }
-            // The bar could not be committed either.
-            Err(ChangeRefused::CouldNotCommit { .. }) if change.force => return Ok(()),
-            Err(ChangeRefused::NotCaughtUp { .. } | ChangeRefused::Unreachable(_)) if change.force => {}
-            Err(why) if !ends_repair => return Err(Refused::Change(why)),
-            _ if node.is_disk_full() => return Err(Refused::DiskFull),
-            _ => {}
-        }
-        if node.is_settled_leader() {
-            let note = format!("{ids:?} will not join or get a vote without a call of the program");
-            self.node.propose_bars(&ids.into_iter().fold(bars, |bars, id| bars.with(id, None)), note);
-        }
-        Err(Refused::Busy)
-    }
-
     /// Asks the node at `address` for its disk, and returns the reason why it cannot be added now.
     fn greet(&mut self, id: NodeId, address: String) -> Refused {
         if self.node.roster.configuration.members.contains_key(&id) {
@@ -342,7 +364,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
             };
         }
         if let Some(facts) = self.node.facts() {
-            let hello = self.node.seal_handshake(&PeerMessage::Hello(facts));
+            let enclosure = Enclosure { card: self.node.card(id), application: None, decision: None };
+            let hello = self.node.seal_handshake(&PeerMessage::Hello(facts), &enclosure);
             self.probe(Purpose::Greet(id), (id, address), hello);
         }
         Refused::Change(ChangeRefused::Unreachable(id))

@@ -7,12 +7,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::codec::frame::Frame;
-use crate::codec::letter::{Application, Content};
+use crate::codec::letter::Content;
 use crate::codec::peer::PeerMessage;
 use crate::node::embedded::dialling::{LIFETIME, PATIENCE};
 use crate::node::embedded::{Action, Embedded};
 use crate::node::{Event, LinkId};
-use crate::raft::NodeId;
+use crate::raft::{DiskId, NodeId};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
@@ -23,10 +23,8 @@ const HAS_CLOSED: &str = "it has closed the connection without an answer, as a n
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Bring this node's application to a member.
-    Apply(Application),
-    /// Check that an applicant answers at the address that it has given.
-    Verify(NodeId),
+    /// Bring a member the application of this node's disk. The flag says whether the node leaves.
+    Apply(DiskId, bool),
     /// Learn the disk of a node that the program adds. A `Hello` asks for it, which every release answers.
     Greet(NodeId),
 }

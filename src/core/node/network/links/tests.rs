@@ -4,7 +4,7 @@ use super::*;
 
 fn links(own: u64, others: &[u64]) -> Links {
     let mut links = Links::new(NodeId(own), BTreeMap::new(), Rng::new(1));
-    links.set_peers(others.iter().map(|id| (NodeId(*id), "h:1")), None, 0);
+    links.set_peers(others.iter().map(|id| (NodeId(*id), "h:1")), &BTreeMap::new(), None, 0);
     links
 }
 
@@ -27,7 +27,11 @@ fn node_limits_the_number_of_connections_from_non_members() {
     assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));
     assert!(links.opened(7, None, 0));
     links.establish(7, NodeId(10));
-    assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [], "guests stay");
+    assert_eq!(
+        links.set_peers([(NodeId(3), "h:1")].into_iter(), &BTreeMap::new(), None, 0),
+        [],
+        "guests stay"
+    );
     assert_eq!(links.peer_of(7), Some(NodeId(10)));
     assert_eq!(links.closed(7, 0), Some(NodeId(10)));
     assert!(!links.peers().any(|id| id == NodeId(10)));
@@ -55,7 +59,7 @@ fn failed_dial_is_retried_with_exponential_backoff() {
 fn dial_falls_back_to_the_configured_address() {
     let configured = BTreeMap::from([(NodeId(1), "new:1".into())]);
     let mut links = Links::new(NodeId(3), configured, Rng::new(1));
-    links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), None, 0);
+    links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), &BTreeMap::new(), None, 0);
     let mut looked = Vec::new();
     for _ in 0..4 {
         let now = links.wake_at().expect("it is tried again");
@@ -110,7 +114,7 @@ fn connection_to_a_removed_member_is_closed() {
     let mut links = links(1, &[2, 3]);
     assert!(links.opened(7, None, 0));
     links.establish(7, NodeId(2));
-    assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [7]);
+    assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), &BTreeMap::new(), None, 0), [7]);
     assert_eq!(links.peer_of(7), None);
     assert!(!links.opened(8, Some(NodeId(2)), 0), "nobody dialled that");
 }
@@ -123,7 +127,7 @@ fn connection_to_a_removed_leader_stays_open_while_it_leads() {
     assert!(links.opened(7, None, 0));
     links.establish(7, NodeId(2));
     let members = || [(NodeId(3), "h:1")].into_iter();
-    assert_eq!(links.set_peers(members(), Some(NodeId(2)), 0), []);
+    assert_eq!(links.set_peers(members(), &BTreeMap::new(), Some(NodeId(2)), 0), []);
     assert_eq!(links.peer_of(7), Some(NodeId(2)));
-    assert_eq!(links.set_peers(members(), None, 0), [7]);
+    assert_eq!(links.set_peers(members(), &BTreeMap::new(), None, 0), [7]);
 }

@@ -103,7 +103,7 @@ fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
     check(&["joiner-is-added-at-any-address"], || {
         let mut world = grown(2);
         world.settings(2).announced = address(3);
-        assert!(stays_outside(&mut world, 2).contains("has not added this node at \"4\": refused"));
+        assert!(stays_outside(&mut world, 2).contains("has not reached this node at \"4\""));
         world.settings(4).id = 1;
         assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
         world.start(4);
@@ -272,15 +272,13 @@ fn elect(world: &mut World, host: usize) {
 
 #[test]
 fn node_leaves_after_its_leader_has_moved() {
-    check(&["applicant-keeps-an-outdated-address"], || {
-        let mut world = grown(4);
-        world.swap_addresses(0, 4);
-        world.settings(0).announced = address(4);
-        world.settings(0).seeds = vec![address(1)];
-        join(&mut world, 0);
-        elect(&mut world, 0);
-        world.finish_order(3, Ask::Leave).expect("it leaves");
-    });
+    let mut world = grown(4);
+    world.swap_addresses(0, 4);
+    world.settings(0).announced = address(4);
+    world.settings(0).seeds = vec![address(1)];
+    join(&mut world, 0);
+    elect(&mut world, 0);
+    world.finish_order(3, Ask::Leave).expect("it leaves");
 }
 
 #[test]

@@ -52,7 +52,7 @@ impl World {
     }
 
     /// Spoils the log of `host`. Returns `false` if it has none.
-    fn damage(&mut self, host: usize) -> bool {
+    pub fn damage(&mut self, host: usize) -> bool {
         self.crash(host);
         let disk = &mut self.hosts[host].drive.disk;
         let mut segments = disk.list();

@@ -73,8 +73,7 @@ impl World {
     /// Adds the founders of a new cluster, with the default settings and with ids from 1 on. Returns their hosts.
     pub fn add_cluster(&mut self, count: usize, build: Build) -> Vec<usize> {
         let founders = Vec::from_iter((1..).zip((self.hosts.len()..).map(address)).take(count));
-        let cluster = self.clusters.len();
-        self.clusters.push(Safety::default());
+        let cluster = self.add_history();
         let settings = |(id, announced)| Settings {
             cluster,
             build,
@@ -85,8 +84,16 @@ impl World {
             may_found: true,
             admits_joiners: false,
             self_repair: false,
+            name: None,
+            is_learner: false,
         };
         founders.iter().cloned().map(|it| self.add_host(settings(it))).collect()
+    }
+
+    /// Returns the number of a new cluster, which has no hosts yet.
+    pub fn add_history(&mut self) -> usize {
+        self.clusters.push(Safety::default());
+        self.clusters.len() - 1
     }
 
     pub fn add_host(&mut self, settings: Settings) -> usize {

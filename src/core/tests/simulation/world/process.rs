@@ -26,6 +26,7 @@ pub enum Ask {
     ReadLocal(Bytes, Freshness),
     AddLearner(NodeId, String),
     Leave,
+    SetPriority(NodeId, u8),
     Snapshot,
 }
 
@@ -156,6 +157,7 @@ impl<S: State> Process for Running<S> {
             Ask::Call(call) => self.machine.call(tag, call),
             Ask::ReadLocal(query, freshness) => self.machine.read_local(tag, query, freshness),
             Ask::AddLearner(id, address) => self.machine.add_learner(tag, id, address),
+            Ask::SetPriority(id, priority) => self.machine.set_priority(tag, id, priority),
             Ask::Leave => self.machine.leave(tag),
             Ask::Snapshot => self.machine.snapshot(tag),
         }

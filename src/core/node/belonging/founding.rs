@@ -1,5 +1,4 @@
-//! Tracks the formation of a new cluster. This is a pure data structure; `startup.rs` performs the side
-//! effects.
+//! Tracks the formation of a new cluster. This is part of the node's side (`standing.rs`).
 //!
 //! Raft is only safe if a voter never forgets its vote, so a member is identified by its node id together with
 //! its disk id. Before any node votes, the founders (the initial members) therefore learn each other's disk ids
@@ -7,14 +6,15 @@
 //! stores them. A founder campaigns only when it knows that all founders have done so.
 //!
 //! No founder is special. Because each waits for all the others, a node that has lost its disk cannot help to
-//! found a second cluster while another founder has its data. `guards/second_cluster.rs` protects a cluster
-//! that has members beyond its founders.
+//! found a second cluster while another founder has its data. `standing.rs` protects a cluster that has
+//! members beyond its founders.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::settings::{Settings, push_founder};
 use crate::node::Addresses;
 use crate::raft::{Configuration, DiskId, MAX_MEMBERS, Member, NodeId};
 use crate::storage::ClusterId;
@@ -24,7 +24,7 @@ const MAX_KNOWN_NODES: usize = MAX_MEMBERS;
 
 /// What this node knows about the founders (the initial members): their addresses, their disk ids, and which
 /// cluster each disk already belongs to.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Founding {
     /// Whether this node joins an existing cluster instead of founding it. A joining node waits until any
     /// member of the cluster adds it.
@@ -39,19 +39,13 @@ pub(in crate::node) struct Founding {
 }
 
 impl Founding {
-    pub(in crate::node) fn new(own: NodeId, founders: &BTreeMap<NodeId, Addresses>) -> Self {
-        let is_joining = !founders.contains_key(&own);
-        let mut input = Vec::new();
-        for (id, addresses) in founders {
-            push_founder(&mut input, *id, addresses);
-        }
-        let (disks, formed) = (BTreeMap::new(), BTreeMap::new());
+    pub(super) fn new(settings: &Settings) -> Self {
         Self {
-            is_joining,
-            founders: founders.clone(),
-            hash: xxh3_128(&input),
-            disks,
-            formed,
+            is_joining: !settings.founders.contains_key(&settings.id),
+            founders: settings.founders.clone(),
+            hash: settings.hash(),
+            disks: BTreeMap::new(),
+            formed: BTreeMap::new(),
             is_complete: false,
         }
     }
@@ -69,7 +63,7 @@ impl Founding {
 
     /// Turns this node from a founder into a joining node. Its hash changes, so that the other founders do not
     /// found a cluster with its disk.
-    pub(in crate::node) fn wait_to_be_added(&mut self) {
+    pub(super) fn wait_to_be_added(&mut self) {
         if !core::mem::replace(&mut self.is_joining, true) {
             self.hash = !self.hash;
         }
@@ -112,7 +106,10 @@ impl Founding {
         let mut input = Vec::from(*b"quorate");
         let mut members = BTreeMap::new();
         for (id, addresses) in &self.founders {
-            let disk = *self.disks.get(id)?;
+            let Some(&disk) = self.disks.get(id) else {
+                planted!("founders-do-not-wait-for-each-other" => continue);
+                return None;
+            };
             push_founder(&mut input, *id, addresses);
             input.extend_from_slice(&disk.0.to_le_bytes());
             let Addresses { peer: peer_address, client: client_address } = addresses.clone();
@@ -138,16 +135,6 @@ impl Founding {
     }
 }
 
-/// Appends a founder's id and addresses to the input of a hash. Each address has a length prefix, so that
-/// different addresses cannot produce the same bytes.
-fn push_founder(input: &mut Vec<u8>, id: NodeId, addresses: &Addresses) {
-    input.extend_from_slice(&id.0.to_le_bytes());
-    for address in [&addresses.peer, &addresses.client] {
-        input.extend_from_slice(&(address.len() as u64).to_le_bytes());
-        input.extend_from_slice(address.as_bytes());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,9 +148,13 @@ mod tests {
             .collect()
     }
 
+    fn first_of(founders: &BTreeMap<NodeId, Addresses>) -> Founding {
+        Founding::new(&Settings::new(NodeId(1), founders.clone()))
+    }
+
     #[test]
     fn initial_members_derive_the_same_cluster_id_in_any_handshake_order() {
-        let (mut a, mut b) = (Founding::new(NodeId(1), &founders(3)), Founding::new(NodeId(1), &founders(3)));
+        let (mut a, mut b) = (first_of(&founders(3)), first_of(&founders(3)));
         for i in [1, 2, 3] {
             assert_eq!(a.first_configuration(), None);
             a.learn(NodeId(i), DiskId(u128::from(i) * 7), None);
@@ -177,7 +168,7 @@ mod tests {
     #[test]
     fn cluster_id_depends_on_the_disks_and_addresses_of_initial_members() {
         let charter = |n: &BTreeMap<NodeId, Addresses>, last: u128| {
-            let mut f = Founding::new(NodeId(1), n);
+            let mut f = first_of(n);
             (1..=3).for_each(|i| f.learn(NodeId(i), DiskId(if i == 3 { last } else { 1 }), None));
             f.first_configuration().map(|(cluster, _)| cluster)
         };
@@ -185,14 +176,14 @@ mod tests {
         moved.get_mut(&NodeId(2)).expect("it is there").peer = "h:9".into();
         assert_ne!(charter(&founders(3), 5), charter(&founders(3), 6));
         assert_ne!(charter(&founders(3), 5), charter(&moved, 5));
-        assert_ne!(Founding::new(NodeId(1), &founders(3)).hash(), Founding::new(NodeId(1), &moved).hash());
+        assert_ne!(first_of(&founders(3)).hash(), first_of(&moved).hash());
     }
 
     /// If one founder already belongs to a cluster that was formed with other disk ids, the founders must not
     /// form a second cluster (trap 25).
     #[test]
     fn trap_25_bootstrap_stops_if_a_node_belongs_to_another_cluster() {
-        let mut f = Founding::new(NodeId(1), &founders(3));
+        let mut f = first_of(&founders(3));
         f.learn(NodeId(1), DiskId(1), Some(99));
         f.learn(NodeId(2), DiskId(2), None);
         f.learn(NodeId(3), DiskId(3), None);
@@ -201,7 +192,7 @@ mod tests {
 
     #[test]
     fn bootstrap_completes_only_when_all_nodes_report_the_same_cluster() {
-        let mut f = Founding::new(NodeId(1), &founders(2));
+        let mut f = first_of(&founders(2));
         f.learn(NodeId(1), DiskId(1), None);
         f.learn(NodeId(2), DiskId(2), None);
         let (cluster, _) = f.first_configuration().expect("all are known");

@@ -1,0 +1,78 @@
+//! A *card* says who a node is and which cluster it means. Each handshake encloses one, so that no node takes an
+//! address for an identity (`node/belonging/`). Cards are encoded with the names of their fields, which must stay.
+
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use super::letter::{Application, Decision};
+use super::peer::Facts;
+use crate::raft::NodeId;
+
+/// The lowest link level of a build that encloses cards, and takes applications on an open link.
+pub(crate) const CARD_LEVEL: u16 = 6;
+
+/// What a node says about itself, and about the receiver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Card {
+    pub(crate) node: NodeId,
+    /// The name of the cluster in the sender's settings.
+    pub(crate) name: Option<String>,
+    /// A hash of the name and the peers in the sender's settings.
+    pub(crate) settings: u128,
+    /// The sender's address according to its settings, or nothing if they have none.
+    pub(crate) address: String,
+    /// `None` while the sender's directory is empty.
+    pub(crate) cluster: Option<u128>,
+    /// The cluster that a sender with an empty directory has chosen.
+    pub(crate) seeks: Option<u128>,
+    /// The leader that the sender is in contact with, and its address.
+    pub(crate) leader: Option<(NodeId, String)>,
+    /// The node and the address that the sender of a `Hello` has dialled.
+    pub(crate) dialled: Option<(NodeId, String)>,
+    pub(crate) memory: Memory,
+    /// Whether the sender has a build without cards, so that the receiver has filled this card in.
+    #[serde(skip)]
+    pub(crate) is_guessed: bool,
+}
+
+/// What the sender of a card knows about the receiver's id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Memory {
+    /// The id is no member of the sender's cluster.
+    Stranger,
+    /// The id is a member, of which the sender knows nothing else.
+    Member,
+    /// The id is a member, and the sender's settings list both nodes as founders.
+    Founder,
+    /// The sender's process has met this member, whose settings then had this hash.
+    Met(u128),
+}
+
+impl Card {
+    /// Returns the card of `node`, whose build has sent none. Its refusals have no `facts` either.
+    pub(crate) fn guessed(node: NodeId, facts: Option<&Facts>) -> Self {
+        Self {
+            node,
+            name: None,
+            settings: facts.map_or(0, |it| it.founders),
+            address: String::new(),
+            cluster: facts.and_then(|it| it.cluster),
+            seeks: None,
+            leader: None,
+            dialled: None,
+            memory: Memory::Member,
+            is_guessed: true,
+        }
+    }
+}
+
+/// What a handshake carries beside its message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Enclosure {
+    pub(crate) card: Card,
+    /// What the sender of a `Hello` or a `Welcome` asks of the leader.
+    pub(crate) application: Option<Application>,
+    /// A refusing leader's answer to such an application.
+    pub(crate) decision: Option<Decision>,
+}

@@ -1,0 +1,344 @@
+//! The leader's side: pure functions from the committed membership and one application to at most one log entry.
+//!
+//! | the applicant | the leader |
+//! | --- | --- |
+//! | is no member | dials its address, and adds it as a learner |
+//! | is a member at another address | dials the new address, and stores it |
+//! | is a member with the wrong role | promotes it once it has caught up, or demotes it |
+//! | has a member's id, but another disk | dials it, keeps its *seat*, and removes the lost disk |
+//! | has a seat, and is no member | adds it; then promotes it if the seat has a vote, and frees the seat |
+//! | wants to leave | *bars* its disk, and then removes it |
+//!
+//! Neither side remembers anything between two applications, so either can crash at any point. The commit of a seat
+//! proves that a majority exists without the lost disk. A removal could not prove that, because it takes effect as soon
+//! as it is appended.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::records::{Bars, Seat, Seats};
+use crate::codec::letter::{Application, Decision, Terms, Wish};
+use crate::node::options::Advice;
+use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, Version};
+use crate::replica::Refused;
+
+/// What a leader knows. Its log must hold no later change to the membership or to the records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub(super) members: &'a Configuration,
+    pub(super) bars: &'a Bars,
+    pub(super) seats: &'a Seats,
+    pub(super) version: Version,
+    pub(super) admits: bool,
+    pub(super) advice: Advice,
+}
+
+/// An application, and what the leader's links say about it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Applicant<'a> {
+    pub(super) application: &'a Application,
+    pub(super) terms: &'a Terms,
+    /// The address at which the leader has dialled, and this applicant has answered.
+    pub(super) answered_at: Option<&'a str>,
+    /// Whether another process is connected as the member with this id.
+    pub(super) has_rival: bool,
+    /// Whether the leader may have been rolled back to a time before this disk was added.
+    pub(super) may_be_forgotten: bool,
+}
+
+/// What the leader does next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    Answer(Decision),
+    /// Dial the applicant at these addresses in turn.
+    Call(Vec<String>),
+    Change(MemberChange),
+    /// Store these records. The text is for the log.
+    Bars(Bars, String),
+    Seats(Seats, String),
+}
+
+fn wait(text: impl Into<String>) -> Step {
+    Step::Answer(Decision::Wait(text.into()))
+}
+
+impl Cluster<'_> {
+    /// Returns the next step for an applicant that means this cluster.
+    pub(super) fn next_step(&self, applicant: &Applicant<'_>) -> Step {
+        let &Application { node: id, disk, .. } = applicant.application;
+        let has_left = self.bars.has(id, Some(disk)) && !planted!("node-that-has-left-is-admitted");
+        match self.members.members.get(&id) {
+            _ if self.members.is_joint() => wait("the leader waits for the end of a joint configuration"),
+            Some(member) if member.disk == disk => self.serve_member(applicant, member),
+            _ if has_left => Step::Answer(Decision::Removed),
+            Some(lost) => self.replace(applicant, lost),
+            None => self.add(applicant),
+        }
+    }
+
+    fn serve_member(&self, applicant: &Applicant<'_>, member: &Member) -> Step {
+        let &Application { node: id, disk, is_leaving, .. } = applicant.application;
+        if let Some(step) = self.readdress(applicant, member).filter(|_| !is_leaving) {
+            return step;
+        }
+        let (wish, is_voter) = (applicant.terms.wish, self.members.is_voter(id));
+        let is_demoted = self.is_barred(id);
+        if self.seats.of(id).is_some() {
+            wait("the leader waits until this node has caught up")
+        } else if is_leaving && self.bars.has(id, Some(disk)) {
+            Step::Change(MemberChange::Remove(id))
+        } else if is_leaving {
+            self.bar(id, disk)
+        } else if wish == Wish::Voter && !is_voter && !is_demoted {
+            self.bar_to_admission(applicant).unwrap_or(Step::Change(MemberChange::Promote(id)))
+        } else if wish == Wish::Learner && is_voter && self.members.voters.len() > 1 {
+            Step::Change(MemberChange::Demote(id))
+        } else {
+            Step::Answer(Decision::Settled)
+        }
+    }
+
+    /// Returns the next step of a member's move, or `None` if the member stays where it is (rule 6).
+    fn readdress(&self, applicant: &Applicant<'_>, member: &Member) -> Option<Step> {
+        let moved = placed(applicant, member.clone(), &applicant.application.address);
+        let may_stay = !applicant.terms.wish.is_firm();
+        if moved.peer_address.is_empty() || moved == *member {
+            None
+        } else if applicant.has_rival && !planted!("copy-takes-the-address") {
+            Some(wait("another process runs with a copy of this node's directory"))
+        } else if applicant.has_answered_at(&moved.peer_address) {
+            let (id, Member { peer_address, client_address, .. }) = (applicant.application.node, moved);
+            Some(Step::Change(MemberChange::Readdress { id, peer_address, client_address }))
+        } else if may_stay && applicant.answered_at == Some(&member.peer_address) {
+            None
+        } else {
+            let stored = may_stay.then(|| member.peer_address.clone());
+            Some(Step::Call(stored.into_iter().chain([moved.peer_address]).collect()))
+        }
+    }
+
+    /// Handles an applicant whose id belongs to the member `lost`, which has another disk (rule 7).
+    fn replace(&self, applicant: &Applicant<'_>, lost: &Member) -> Step {
+        let (&Application { node: id, is_leaving, has_lost_data, .. }, terms) =
+            (applicant.application, applicant.terms);
+        let Some(address) = applicant.place_of(lost) else {
+            return Step::Answer(match is_leaving {
+                true if has_lost_data && self.bars.mention(id) => Decision::Removed,
+                // The id stays a member, so the caller must not believe that it has left.
+                true => Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id))),
+                false => Decision::Rejected(format!(
+                    "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory \
+                     and an id of its own. If the other node is gone for good, use {} at any member",
+                    lost.peer_address,
+                    self.advice.removing(id)
+                )),
+            });
+        };
+        let is_voter = self.members.is_voter(id);
+        let (seat, needs_no_seat) = (self.seats.of(id), planted!("removal-precedes-the-record"));
+        if !terms.repairs || terms.was_member {
+            wait("the cluster knows this id with another disk, and awaits its self-repair")
+        } else if !self.version.has_repair() {
+            self.await_upgrade()
+        } else if applicant.has_rival {
+            wait(format!("another node runs with the id {id}; stop one of the two"))
+        } else if is_voter && self.members.voters.len() <= 2 && !needs_no_seat {
+            wait(format!(
+                "a repair needs two voters beside this node; if a lost node is being repaired, start it; otherwise stop \
+                 all nodes and {}",
+                self.advice.recover("run 'quorate recover'")
+            ))
+        } else if !applicant.has_answered_at(address) && !planted!("any-applicant-is-believed") {
+            Step::Call([address.into()].into())
+        } else if seat.is_some_and(|it| it.lost.disk == lost.disk) || needs_no_seat {
+            Step::Change(MemberChange::Remove(id))
+        } else {
+            let had_vote =
+                is_voter || seat.is_some_and(|it| it.has_vote) || planted!("repair-promotes-a-learner");
+            let seat =
+                Seat { node: id, lost: lost.clone(), has_vote: had_vote && terms.wish != Wish::Learner };
+            self.reserve(seat, format!("node {id} has lost the disk {}: repairing it", lost.disk))
+        }
+    }
+
+    /// Handles an applicant whose id is no member.
+    fn add(&self, applicant: &Applicant<'_>) -> Step {
+        let (application, terms) = (applicant.application, applicant.terms);
+        let &Application { node: id, disk, is_leaving, ref address, .. } = application;
+        let seat = self.seats.of(id);
+        let is_gone = terms.was_member || seat.is_some_and(|it| it.lost.disk == disk);
+        if is_gone && !planted!("removed-disk-is-admitted") {
+            return match applicant.may_be_forgotten && !is_leaving {
+                true => wait(format!("the leader does not know node {id}")),
+                false => Step::Answer(Decision::Removed),
+            };
+        }
+        if let Some(Seat { lost, .. }) = seat {
+            return match applicant.place_of(lost) {
+                Some(address) => applicant.add_at(address, Member { disk, ..lost.clone() }),
+                None => wait(format!(
+                    "the leader repairs node {id} at {:?}, so start it there; to give that repair up, use {}",
+                    lost.peer_address,
+                    self.advice.removing(id)
+                )),
+            };
+        }
+        let is_removed = self.is_barred(id);
+        let occupant = self.members.members.iter().find(|it| it.1.peer_address == *address);
+        let blank = Member { disk, peer_address: String::new(), client_address: String::new() };
+        if is_removed && application.cluster.is_some() {
+            Step::Answer(Decision::Removed)
+        } else if is_leaving && self.admits && !is_removed && !self.bars.has(id, Some(disk)) {
+            // An earlier application to join may still be on its way.
+            self.bar(id, disk)
+        } else if is_leaving {
+            Step::Answer(Decision::Removed)
+        } else if is_removed || (application.has_lost_data && self.bars.mention(id)) {
+            wait(format!(
+                "node {id} was removed from the cluster; to bring it back, {}, or give it a new id and an empty directory",
+                self.advice.admitting(id, address)
+            ))
+        } else if address.is_empty() || (!terms.wish.is_firm() && application.cluster.is_some()) {
+            wait(format!("node {id} is not a member; to add it: {}", self.advice.adding(id)))
+        } else if let Some((&other, _)) = occupant.filter(|_| terms.name.is_none()) {
+            let removing = self.advice.removing(other);
+            wait(format!(
+                "the member {other} has the address {address:?} too; if this node replaces it, use {removing}"
+            ))
+        } else if let Some(step) = self.bar_to_admission(applicant) {
+            step
+        } else if terms.wish.is_firm() || !applicant.has_answered_at(address) {
+            applicant.add_at(address, blank)
+        } else if self.version.has_seats() {
+            // A modest learner does not ask for a vote, so the leader must remember that it owes one.
+            let lost = placed(applicant, Member { disk: DiskId(0), ..blank }, address);
+            self.reserve(Seat { node: id, lost, has_vote: true }, format!("node {id} asks to join"))
+        } else {
+            self.await_upgrade()
+        }
+    }
+
+    /// Returns the answer that keeps `applicant` from being added or promoted, if there is any.
+    fn bar_to_admission(&self, applicant: &Applicant<'_>) -> Option<Step> {
+        let &Application { node: id, ref address, .. } = applicant.application;
+        if !self.admits {
+            let (setting, by_hand) = (self.advice.admission(), self.advice.admitting(id, address));
+            return Some(wait(format!(
+                "the leader admits no nodes; restart the members with {setting}, or {by_hand}"
+            )));
+        }
+        (!self.version.has_bars()).then(|| self.await_upgrade())
+    }
+
+    /// Returns whether an operator has removed or demoted the node `id`.
+    fn is_barred(&self, id: NodeId) -> bool {
+        self.bars.has(id, None) && !planted!("removed-id-is-admitted")
+    }
+
+    fn await_upgrade(&self) -> Step {
+        wait(format!("the cluster has the formats of an older release; {}", self.advice.upgrading()))
+    }
+
+    fn bar(&self, id: NodeId, disk: DiskId) -> Step {
+        Step::Bars(self.bars.clone().with(id, Some(disk)), format!("node {id} asks to leave"))
+    }
+
+    fn reserve(&self, seat: Seat, note: String) -> Step {
+        let is_limited = !self.version.has_seats() || planted!("one-repair-at-a-time");
+        match self.seats.iter().find(|it| it.node != seat.node) {
+            Some(other) if is_limited => wait(format!(
+                "the leader first repairs node {}; to repair several nodes at once, {}",
+                other.node,
+                self.advice.upgrading()
+            )),
+            _ if self.seats.is_full() => wait("too many nodes have died in their repairs; remove them"),
+            _ => Step::Seats(self.seats.clone().with(seat), note),
+        }
+    }
+
+    /// Returns the next step for each seat whose node is a member again, and `follows` this leader.
+    pub(super) fn finish_repairs(&self, follows: impl Fn(NodeId) -> bool) -> Vec<Step> {
+        let is_back = |it: &&Seat| self.members.members.contains_key(&it.node) && follows(it.node);
+        let finish = |&Seat { node, has_vote, .. }: &Seat| {
+            if has_vote && !self.members.is_voter(node) {
+                return Step::Change(MemberChange::Promote(node));
+            }
+            // The new disk has the old disk's role, or the old disk has come back before its removal.
+            self.free_seat(node)
+        };
+        self.seats.iter().filter(is_back).filter(|_| !self.members.is_joint()).map(finish).collect()
+    }
+
+    fn free_seat(&self, node: NodeId) -> Step {
+        Step::Seats(self.seats.clone().without(node), format!("the repair of node {node} has ended"))
+    }
+
+    /// Returns the record that must bar the nodes which an operator's `change` removes or demotes, unless they are
+    /// barred. Their machines may come back at any time, and must not undo the change.
+    pub(super) fn bars_before(&self, change: &Change) -> Option<Step> {
+        let unbarred = change.steps.iter().filter_map(|step| match *step {
+            MemberChange::Remove(id) | MemberChange::Demote(id) => {
+                Some(id).filter(|id| !self.bars.has(*id, None))
+            }
+            MemberChange::AddLearner { .. } | MemberChange::Promote(_) | MemberChange::Readdress { .. } => {
+                None
+            }
+        });
+        let ids = Vec::from_iter(unbarred);
+        let bars = ids.iter().fold(self.bars.clone(), |bars, id| bars.with(*id, None));
+        let note = format!("{ids:?} will not join or get a vote without an operator");
+        (!ids.is_empty()).then_some(Step::Bars(bars, note))
+    }
+
+    /// Returns the record that ends the repair of a node which an operator's `change` concerns. The repair would
+    /// otherwise add a removed node again. A promotion ends no repair, because it may be refused as too early.
+    pub(super) fn seats_before(&self, change: &Change) -> Option<Step> {
+        let concerned = change.steps.iter().filter_map(|step| match step {
+            MemberChange::AddLearner { id, .. } | MemberChange::Readdress { id, .. } => Some(*id),
+            MemberChange::Demote(id) | MemberChange::Remove(id) => Some(*id),
+            MemberChange::Promote(_) => None,
+        });
+        concerned.filter(|id| self.seats.of(*id).is_some()).map(|id| self.free_seat(id)).next()
+    }
+}
+
+impl Applicant<'_> {
+    fn has_answered_at(&self, address: &str) -> bool {
+        self.answered_at == Some(address)
+    }
+
+    /// Returns the address at which this applicant may take the place of `lost`, or `None` if it is another node with
+    /// the same id. Only a name shows that a node at another address is meant as the same member.
+    fn place_of<'a>(&'a self, lost: &'a Member) -> Option<&'a str> {
+        let own = &self.application.address;
+        if !self.terms.wish.is_firm() || own.is_empty() {
+            return Some(&lost.peer_address);
+        }
+        (*own == lost.peer_address || self.terms.name.is_some()).then_some(own)
+    }
+
+    /// Adds the applicant as `member` at `address`, once it has answered there. Otherwise the cluster could get a
+    /// member that it cannot reach.
+    fn add_at(&self, address: &str, member: Member) -> Step {
+        if !self.has_answered_at(address) && !planted!("joiner-is-added-at-any-address") {
+            return Step::Call([address.into()].into());
+        }
+        Step::Change(MemberChange::AddLearner {
+            id: self.application.node,
+            member: placed(self, member, address),
+        })
+    }
+}
+
+/// Returns `member` at `address`, and with the applicant's address for clients if it has one.
+fn placed(applicant: &Applicant<'_>, mut member: Member, address: &str) -> Member {
+    member.peer_address = address.into();
+    if !applicant.terms.client_address.is_empty() {
+        member.client_address.clone_from(&applicant.terms.client_address);
+    }
+    member
+}
+
+#[cfg(test)]
+mod tests;

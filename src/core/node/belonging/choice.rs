@@ -1,0 +1,256 @@
+//! How a node with an empty directory chooses its cluster (rules 1 to 3).
+//!
+//! The node collects what others say. An *answer* comes from an address that the node's settings list, so the operator
+//! vouches for it. A *call* can come from anywhere, and counts only if the settings identify the caller's cluster.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::settings::Settings;
+use crate::codec::card::{Card, Memory};
+use crate::raft::NodeId;
+use crate::storage::{ClusterId, is_of_cluster};
+use crate::time::Micros;
+
+/// The time for which a call counts. A cluster calls a missing member every few seconds.
+const CALL_LASTS: Micros = 10_000_000;
+
+/// What an empty node's files say about its earlier life.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(in crate::node) struct Past {
+    /// Whether the directory or the database holds the data of an earlier disk.
+    pub(in crate::node) has_old_files: bool,
+    /// The numbers by which those files name their clusters.
+    pub(in crate::node) homes: Vec<u64>,
+    /// Whether a database holds that data. A join would overwrite it, so not even an operator may add the node to
+    /// another cluster.
+    pub(in crate::node) is_in_database: bool,
+}
+
+impl Past {
+    fn is_home(&self, cluster: Option<ClusterId>) -> bool {
+        cluster.is_some_and(|cluster| self.homes.iter().any(|home| is_of_cluster(*home, cluster)))
+    }
+
+    fn has_home(&self) -> bool {
+        planted!("database-joins-another-cluster" => return !self.is_in_database && !self.homes.is_empty());
+        !self.homes.is_empty()
+    }
+}
+
+/// A node of some cluster that this node has heard from.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Heard {
+    node: NodeId,
+    /// `None` for a build whose refusals do not name their cluster.
+    cluster: Option<ClusterId>,
+    name: Option<String>,
+    has_leader: bool,
+}
+
+/// The result of the evidence so far.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) enum Choice {
+    /// Apply to this cluster. `None` stands for that of the listed peers, whose build does not name it.
+    Join(Option<ClusterId>),
+    /// Some listed peers have not been asked yet.
+    Ask,
+    /// Wait for the given reason.
+    Wait(String),
+    /// The listed peers serve another cluster than that of this node's database. The given node is one of them.
+    Halt(NodeId),
+}
+
+/// What an empty node has heard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Evidence {
+    /// The result of the last dial to each listed address: `None` if no member of a cluster has answered.
+    answers: BTreeMap<String, Option<Heard>>,
+    /// The last call that counts, and the time until which it does.
+    call: Option<(Heard, Micros)>,
+}
+
+impl Evidence {
+    /// Records the `card` of a node that has called, or has answered at the address `dialled`.
+    pub(super) fn hear(
+        &mut self,
+        settings: &Settings,
+        past: &Past,
+        card: &Card,
+        dialled: Option<&str>,
+        now: Micros,
+    ) {
+        let heard = Heard {
+            node: card.node,
+            cluster: card.cluster,
+            name: if is_akin(settings, card) { &settings.enrolment.name } else { &card.name }.clone(),
+            has_leader: card.leader.is_some(),
+        };
+        let is_identified = card.cluster.is_some() && self.identifies(settings, past, card);
+        match dialled {
+            Some(address) if settings.lists(card.node, address) => {
+                let is_member = card.cluster.is_some() || (card.is_guessed && card.settings == 0);
+                self.answers.insert(address.into(), is_member.then_some(heard));
+                return;
+            }
+            Some(address) => self.miss(settings, address),
+            // This node does not dial a peer that stays connected, so it must not wait for that peer's answer.
+            None if is_identified || card.cluster.is_none() => {
+                if let Some(listed) = settings.founders.get(&card.node) {
+                    self.answers.entry(listed.peer.clone()).or_default();
+                }
+            }
+            None => {}
+        }
+        let is_outranked = |(last, _): &(Heard, _)| last.has_leader && !heard.has_leader;
+        if is_identified && !self.call.as_ref().is_some_and(is_outranked) {
+            self.call = Some((heard, now.saturating_add(CALL_LASTS)));
+        }
+    }
+
+    /// Records that no listed peer has answered at `address`.
+    pub(super) fn miss(&mut self, settings: &Settings, address: &str) {
+        if settings.listed().any(|it| it.1 == address) {
+            self.answers.insert(address.into(), None);
+        }
+    }
+
+    pub(super) fn elapse(&mut self, now: Micros) {
+        self.call.take_if(|it| it.1 <= now);
+    }
+
+    /// Returns whether the files or the settings of this node identify the cluster of a caller.
+    fn identifies(&self, settings: &Settings, past: &Past, card: &Card) -> bool {
+        let has_old_peers = self.answers.values().flatten().any(|it| it.cluster.is_none());
+        past.is_home(card.cluster) || settings_identify(settings, card) || (card.is_guessed && has_old_peers)
+    }
+
+    /// Returns the answers and the call that count. A caller without a leader may be left over from an earlier cluster,
+    /// so any answer outranks it.
+    fn witnesses<'a>(&'a self, settings: &'a Settings) -> impl Iterator<Item = &'a Heard> {
+        let has_name = |it: &&Heard| has_same_name(settings, it.name.as_deref());
+        let answers = self.answers.values().flatten().filter(has_name);
+        let has_answer = answers.clone().any(|it| it.cluster.is_some());
+        let call = self.call.iter().map(|it| &it.0).filter(move |it| it.has_leader || !has_answer);
+        answers.chain(call.filter(has_name))
+    }
+
+    pub(super) fn choice(&self, settings: &Settings, past: &Past) -> Choice {
+        let mut all = self.answers.values().flatten().chain(self.call.iter().map(|it| &it.0));
+        if let Some(heard) = all.find(|it| past.is_home(it.cluster) && !names_conflict(settings, &it.name)) {
+            return Choice::Join(heard.cluster);
+        }
+        let has_asked_all = settings.listed().all(|it| self.answers.contains_key(it.1));
+        if !has_asked_all && !planted!("first-answer-decides") {
+            return Choice::Ask;
+        }
+        if past.has_home() {
+            return self.miss_home(settings, past);
+        }
+        let mut named = self.witnesses(settings).filter(|it| it.cluster.is_some());
+        let Some(first) = named.next() else {
+            return match self.witnesses(settings).next() {
+                Some(_) => Choice::Join(None),
+                None => Choice::Wait(self.explain_silence(settings)),
+            };
+        };
+        match named.find(|it| it.cluster != first.cluster) {
+            Some(other) => Choice::Wait(format!(
+                "{} and {} belong to different clusters, so this node joins neither; stop the node that is left over, \
+                 or correct this node's list of peers",
+                self.describe(first),
+                self.describe(other)
+            )),
+            None => Choice::Join(first.cluster),
+        }
+    }
+
+    fn miss_home(&self, settings: &Settings, past: &Past) -> Choice {
+        let is_foreign = |it: &&Heard| it.cluster.is_some() && has_same_name(settings, it.name.as_deref());
+        let mut foreign = self.answers.values().flatten().filter(is_foreign);
+        let is_unanimous = foreign.clone().count() == settings.listed().count();
+        match foreign.find(|it| it.has_leader) {
+            Some(heard) if past.is_in_database && is_unanimous => Choice::Halt(heard.node),
+            Some(heard) => Choice::Wait(format!(
+                "this node's old files belong to another cluster than {}, and it waits for its own; to join that other \
+                 cluster, stop this node, move its data away, and start it again",
+                self.describe(heard)
+            )),
+            None => {
+                Choice::Wait("no member of the cluster that this node's old files name has answered".into())
+            }
+        }
+    }
+
+    fn explain_silence(&self, settings: &Settings) -> String {
+        match self.answers.values().flatten().next() {
+            Some(heard) => format!(
+                "{} belongs to {}, but this node to {}; check the list of peers, and the name in {}",
+                self.describe(heard),
+                cluster_called(heard.name.as_deref()),
+                cluster_called(settings.name()),
+                settings.advice.naming()
+            ),
+            None => "no member has answered at a listed address; if they have all left or moved, list a present member"
+                .into(),
+        }
+    }
+
+    fn describe(&self, heard: &Heard) -> String {
+        let place = self.answers.iter().find(|it| it.1.as_ref().is_some_and(|it| core::ptr::eq(it, heard)));
+        match place {
+            Some((address, _)) => format!("node {} at {address:?}", heard.node),
+            None => format!("node {}, which calls this node", heard.node),
+        }
+    }
+
+    /// Returns whether an operator of `cluster` may add this node. That needs less than a choice: nothing that the
+    /// node knows may speak against it.
+    pub(super) fn tolerates(&self, settings: &Settings, past: &Past, cluster: ClusterId) -> bool {
+        if let Choice::Join(Some(chosen)) = self.choice(settings, past) {
+            return chosen == cluster;
+        }
+        if past.is_in_database && past.has_home() {
+            return past.is_home(Some(cluster));
+        }
+        let known = BTreeSet::from_iter(self.witnesses(settings).filter_map(|it| it.cluster));
+        known.is_empty() || known.contains(&cluster)
+    }
+}
+
+/// Returns whether the settings alone show that the caller with `card` is of the cluster that they mean.
+pub(super) fn settings_identify(settings: &Settings, card: &Card) -> bool {
+    planted!("any-call-adopts" => return has_same_name(settings, card.name.as_deref()));
+    // A founder inverts its hash when it gives up founding.
+    let is_own = |hash: u128| hash == settings.hash() || !hash == settings.hash();
+    let is_recognized = match card.memory {
+        Memory::Met(hash) => is_own(hash),
+        // The first node of a grown cluster lists nobody. Its id at its address is all that it can go by.
+        Memory::Member => settings.founders.keys().eq([&settings.id]),
+        Memory::Founder | Memory::Stranger => false,
+    };
+    is_akin(settings, card) && (settings.name().is_some() || is_own(card.settings) || is_recognized)
+}
+
+/// Returns whether the sender of `card` has the name in the settings, or has the same settings without a name. The
+/// latter is the case while a cluster gets its name.
+pub(super) fn is_akin(settings: &Settings, card: &Card) -> bool {
+    has_same_name(settings, card.name.as_deref())
+        || (card.name.is_none() && [card.settings, !card.settings].contains(&settings.hash_with(None)))
+}
+
+/// Returns whether `name` is that in the settings. Having no name is a name too.
+pub(super) fn has_same_name(settings: &Settings, name: Option<&str>) -> bool {
+    settings.name() == name || planted!("names-are-not-compared")
+}
+
+/// Returns whether both sides have a name, and the names differ. A cluster that gets its name has nodes without one.
+pub(super) fn names_conflict(settings: &Settings, name: &Option<String>) -> bool {
+    settings.name().is_some() && name.is_some() && !has_same_name(settings, name.as_deref())
+}
+
+pub(super) fn cluster_called(name: Option<&str>) -> String {
+    name.map_or("a cluster without a name".into(), |name| format!("the cluster {name:?}"))
+}

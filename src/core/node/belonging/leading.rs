@@ -1,0 +1,334 @@
+//! Passes applications to the leader's side, and takes its steps.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::PAUSE;
+use super::admission::{Applicant, Cluster, Step};
+use super::callbacks::Callback;
+use super::choice::names_conflict;
+use super::records::{BARS, Bars, SEATS, Seats};
+use crate::codec::letter::{Application, Content, Decision, Terms, Wish};
+use crate::codec::vitals::RepairReport;
+use crate::node::{Action, Actions, Node, Note};
+use crate::raft::{Change, ChangeRefused, DiskId, LogIndex, MemberChange, NodeId};
+use crate::replica::{self, Amendment, Outcome, Refused, Request, StateMachine, Tag, last_amendment};
+use crate::time::Micros;
+
+/// What a leader keeps about applicants, beyond the records in the catalog.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Leading {
+    pub(super) due_at: Option<Micros>,
+    pub(super) callbacks: BTreeMap<NodeId, Callback>,
+    /// The request for the step that is in progress, and the line to log when the step has succeeded.
+    step: Option<(Tag, String)>,
+    /// The time since which this leader has known of a seat.
+    pub(in crate::node) has_seats_since: Option<Micros>,
+    /// Whether an operator's membership change is waiting. No new step of a repair begins then.
+    is_operator_waiting: bool,
+    /// The earliest time at which to try again to change a record for an operator.
+    amends_at: Micros,
+}
+
+pub(super) fn wait(text: impl Into<String>) -> Decision {
+    Decision::Wait(text.into())
+}
+
+impl<S: StateMachine> Node<S> {
+    pub(super) fn cluster_id(&self) -> Option<u128> {
+        self.identity?.cluster
+    }
+
+    fn bars(&self) -> Bars {
+        let read = || Bars::decode(self.replica()?.catalog().get(BARS), self.cluster_id()?);
+        read().unwrap_or_default()
+    }
+
+    pub(super) fn seats(&self) -> Seats {
+        let read = || Seats::decode(self.replica()?.catalog().get(SEATS), self.cluster_id()?);
+        read().unwrap_or_default()
+    }
+
+    /// Returns whether the cluster keeps a seat for node `id`, according to the entries that this node has applied.
+    pub(in crate::node) fn has_seat(&self, id: NodeId) -> bool {
+        self.seats().of(id).is_some()
+    }
+
+    /// Runs a function of the leader's side. Returns `None` while the directory is empty.
+    fn decide<R>(&self, function: impl FnOnce(Cluster<'_>) -> R) -> Option<R> {
+        Some(function(Cluster {
+            members: self.replica()?.raft().configuration(),
+            bars: &self.bars(),
+            seats: &self.seats(),
+            version: self.version(),
+            admits: self.belonging.enrolment.admits,
+            advice: self.options.advice,
+        }))
+    }
+
+    /// Returns the terms of `application` if it is meant for this cluster. A node of release 0.1.8 chooses no cluster,
+    /// and means any without a name.
+    pub(super) fn terms_of(&self, application: &Application) -> Option<Terms> {
+        let (own, settings) = (self.cluster_id()?, self.belonging.standing.settings());
+        let seeks = application.cluster.or(settings.name().is_none().then_some(own));
+        let terms =
+            application.terms.clone().unwrap_or(Terms { seeks, wish: Wish::Voter, ..Terms::default() });
+        (terms.seeks == Some(own) && !names_conflict(settings, &terms.name)).then_some(terms)
+    }
+
+    /// Returns the letter that answers `application`.
+    pub(in crate::node) fn answer_application(
+        &mut self,
+        application: &Application,
+        out: &mut Actions<S>,
+    ) -> Content {
+        let decision = self.consider(application, out);
+        let needs_members = application.terms.is_none() && self.terms_of(application).is_some();
+        let members = self.roster.configuration.members.iter().filter(|_| needs_members);
+        Content::Decision {
+            decision,
+            leader: self.leader,
+            members: members.map(|(id, member)| (*id, member.peer_address.clone())).collect(),
+            card: application.terms.is_some().then(|| self.card(application.node)),
+        }
+    }
+
+    /// Takes the next step for `application` if this node leads, and returns the answer.
+    pub(super) fn consider(&mut self, application: &Application, out: &mut Actions<S>) -> Decision {
+        let (id, version) = (application.node, self.version());
+        let Some(terms) = self.terms_of(application).filter(|_| self.member.is_some()) else {
+            return wait("the node there is not a member of the cluster that this node means");
+        };
+        if !self.leads() || self.term < application.term {
+            let leader = self.leader.filter(|_| !self.leads());
+            return Decision::Refused(leader.map_or(Refused::NoLeader, Refused::NotLeader));
+        }
+        if !self.is_settled_leader() {
+            return wait("the leader waits for a change to be committed");
+        }
+        if application.is_leaving && !version.has_bars() {
+            // Only an old cluster refuses. A new cluster is about to upgrade itself, so its applicant waits.
+            let is_new = self.startup.raised_in_term.is_some();
+            return if is_new { wait("the cluster is new") } else { Decision::Refused(Refused::NotRaised) };
+        }
+        if !application.can_do.covers(&version) {
+            return Decision::Rejected(format!(
+                "the cluster is at version {version}, but this node supports only {}; start it with a newer build",
+                application.can_do
+            ));
+        }
+        let running = match self.links.link_of(id).filter(|_| self.is_known_member(id)) {
+            _ if id == self.config.raft.id => Some(self.name_process()),
+            Some(_) => self.links.incarnation(id).and_then(|it| it.announcement.process),
+            None => None,
+        };
+        let applicant = Applicant {
+            application,
+            terms: &terms,
+            answered_at: self.answered_at(application, terms.wish),
+            has_rival: running.is_some_and(|it| it != application.process),
+            may_be_forgotten: self.promises.may_have_forgotten(application.disk),
+        };
+        match self.decide(|cluster| cluster.next_step(&applicant)) {
+            Some(Step::Call(addresses)) => self.call_back(application, &addresses, out),
+            Some(step) => {
+                // A bar must not outlive a removal that cannot be made.
+                let is_leaver =
+                    application.is_leaving && self.roster.configuration.names(id, application.disk);
+                let removal =
+                    Some(MemberChange::Remove(id)).filter(|_| is_leaver && matches!(step, Step::Bars(..)));
+                let checked = removal.map_or(Ok(()), |it| self.check_step(&Change::one(it)));
+                checked.and_then(|()| self.take_step(step)).unwrap_or_else(Decision::Refused)
+            }
+            None => Decision::Refused(Refused::NoLeader),
+        }
+    }
+
+    fn check_step(&self, change: &Change) -> Result<(), Refused> {
+        self.replica().ok_or(Refused::NoLeader)?.raft().check_change(change).map_err(Refused::Change)?;
+        if self.is_disk_full() { Err(Refused::DiskFull) } else { Ok(()) }
+    }
+
+    /// Submits `step` to the replica. No other step begins until that has ended.
+    fn take_step(&mut self, step: Step) -> Result<Decision, Refused> {
+        let (replica, cluster) = self.replica().zip(self.cluster_id()).ok_or(Refused::NoLeader)?;
+        let amend = |name, value: &[u8]| {
+            let mut amendment = Amendment::default();
+            amendment.set(replica.catalog(), name, value);
+            amendment.into_request()
+        };
+        let (request, note) = match step {
+            Step::Answer(decision) => return Ok(decision),
+            Step::Call(_) => return Err(Refused::Busy),
+            Step::Bars(bars, note) => (amend(BARS, bars.encode(cluster).as_bytes()), note),
+            Step::Seats(seats, note) => (amend(SEATS, &seats.encode(cluster)), note),
+            Step::Change(step) => {
+                let (note, change) = (self.describe(&step), Change::one(step));
+                self.check_step(&change)?;
+                (Request::Reconfigure(change), note)
+            }
+        };
+        let (tag, deadline) =
+            (self.requests.tag(), self.now.mono.saturating_add(self.config.request_timeout));
+        self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
+        self.belonging.leading.step = Some((tag, note));
+        Ok(wait("the leader changes the membership"))
+    }
+
+    fn describe(&self, step: &MemberChange) -> String {
+        match step {
+            MemberChange::AddLearner { id, member } => {
+                format!(
+                    "node {id} at {:?} has joined as a learner with disk {}",
+                    member.peer_address, member.disk
+                )
+            }
+            MemberChange::Promote(id) => format!("node {id} has caught up, and is a voter"),
+            MemberChange::Demote(id) => format!("node {id} is a learner, as its settings say"),
+            MemberChange::Remove(id) if self.has_seat(*id) => {
+                format!("node {id} was removed with its lost disk")
+            }
+            MemberChange::Remove(id) => format!("node {id} has left"),
+            MemberChange::Readdress { id, peer_address, .. } => {
+                format!("node {id} has moved to {peer_address:?}")
+            }
+        }
+    }
+
+    /// Handles the outcome of a step, if `tag` identifies one. Returns whether it does. A step that has failed
+    /// needs no handling, because the next step follows from the log alone.
+    pub(in crate::node) fn end_step(&mut self, tag: Tag, outcome: &Outcome, out: &mut Actions<S>) -> bool {
+        let leading = &mut self.belonging.leading;
+        let Some((_, text)) = leading.step.take_if(|(step, _)| *step == tag) else { return false };
+        let has_succeeded = matches!(outcome, Outcome::Reply(_) | Outcome::Reconfigured(_));
+        if has_succeeded {
+            out.push(Action::Note(Note(text)));
+        }
+        leading.due_at = Some(if has_succeeded { 0 } else { self.now.mono.saturating_add(PAUSE) });
+        true
+    }
+
+    /// Returns whether this node leads, and knows the current membership and catalog: no change to either is under way.
+    pub(in crate::node) fn is_settled_leader(&self) -> bool {
+        let Some(replica) = self.replica() else { return false };
+        let is_current = replica.applied().term == self.term && self.is_catalog_settled();
+        self.leads()
+            && self.is_running()
+            && self.belonging.leading.step.is_none()
+            && replica.raft().configurations(replica.status().commit).count() == 1
+            && (is_current || planted!("repair-acts-on-an-outdated-record"))
+    }
+
+    /// Returns whether every change to the catalog that is in the log has been applied.
+    fn is_catalog_settled(&self) -> bool {
+        self.replica().is_some_and(|it| {
+            last_amendment(it.raft().entries(it.applied().index + 1, LogIndex::MAX)).is_none()
+        })
+    }
+
+    /// Takes the next step for the seats, or for an applicant that has answered.
+    pub(super) fn tend_applicants(&mut self, out: &mut Actions<S>) {
+        let (now, seats) = (self.now.mono, if self.leads() { self.seats() } else { Seats::default() });
+        self.end_callbacks(out);
+        for id in seats.iter().map(|it| it.node) {
+            // This node may have accepted the applicant as a guest before it became the leader. It dials no node to
+            // which it is connected.
+            if let Some(link) = self.links.link_of(id).filter(|_| !self.is_known_member(id)) {
+                self.close_link(link, out);
+            }
+        }
+        let is_change = |event: &replica::Event<S>| {
+            matches!(event, replica::Event::Request { request: Request::Reconfigure(_), .. })
+        };
+        let leading = &mut self.belonging.leading;
+        let has_operator =
+            core::mem::take(&mut leading.is_operator_waiting) || self.inbox.iter().any(is_change);
+        leading.has_seats_since = seats.iter().next().map(|_| leading.has_seats_since.unwrap_or(now));
+        if leading.has_seats_since.is_none() && leading.callbacks.is_empty() {
+            return;
+        }
+        leading.due_at = Some(now.saturating_add(PAUSE));
+        let Some(raft) =
+            self.replica().map(|it| it.raft()).filter(|_| !has_operator && self.is_settled_leader())
+        else {
+            return;
+        };
+        let follows = |id| {
+            let has_acknowledged = raft.matched().any(|it| it.0 == id && it.1 > 0);
+            id == self.config.raft.id || (self.links.link_of(id).is_some() && has_acknowledged)
+        };
+        for step in self.decide(|cluster| cluster.finish_repairs(follows)).unwrap_or_default() {
+            if self.take_step(step).is_ok() {
+                return;
+            }
+        }
+        let callbacks = self.belonging.leading.callbacks.values().filter(|it| self.proof_of(it).is_some());
+        for application in Vec::from_iter(callbacks.map(|it| it.application.clone())) {
+            self.consider(&application, out);
+        }
+    }
+
+    /// Returns whether an operator's `change` must wait at this leader, and changes the records that it concerns.
+    ///
+    /// # Errors
+    ///
+    /// The change needs a bar, but cannot be made.
+    #[cold]
+    pub(in crate::node) fn holds_back(&mut self, change: &Change) -> Result<bool, Refused> {
+        planted!("repair-outlives-a-removal" => return Ok(false));
+        let (bars, seats) =
+            self.decide(|it| (it.bars_before(change), it.seats_before(change))).ok_or(Refused::NoLeader)?;
+        let is_settled = self.is_settled_leader();
+        let keeps_bars = self.embedding.is_some() || self.belonging.enrolment.admits;
+        let mut bars = bars.filter(|_| keeps_bars && (self.version().has_bars() || !is_settled));
+        if bars.is_some() {
+            match self.check_step(&Change { force: false, ..change.clone() }) {
+                // The bar could not be committed either.
+                Err(Refused::Change(ChangeRefused::CouldNotCommit { .. })) if change.force => bars = None,
+                Err(Refused::Change(ChangeRefused::NotCaughtUp { .. } | ChangeRefused::Unreachable(_)))
+                    if change.force => {}
+                // A repair has taken the node out for a moment.
+                Err(Refused::Change(ChangeRefused::NotMember(id))) if self.has_seat(id) => {}
+                checked => checked?,
+            }
+        }
+        let is_busy = self.belonging.leading.step.is_some() || !self.is_catalog_settled();
+        let is_held = bars.is_some() || seats.is_some() || is_busy;
+        let may_amend = if bars.is_some() { is_settled } else { !is_busy };
+        let leading = &mut self.belonging.leading;
+        leading.is_operator_waiting |= is_held;
+        if is_held {
+            leading.due_at.get_or_insert(self.now.mono.saturating_add(PAUSE));
+        }
+        if let Some(step) = bars.or(seats).filter(|_| may_amend && leading.amends_at <= self.now.mono) {
+            // The replica may refuse the record within this step, so pause before the next attempt.
+            leading.amends_at = self.now.mono.saturating_add(PAUSE);
+            self.take_step(step)?;
+        }
+        Ok(is_held)
+    }
+
+    /// Describes a repair that this node leads, for its health report.
+    pub(in crate::node) fn led_repair(&self) -> Option<RepairReport> {
+        let (since, raft, seats) =
+            (self.belonging.leading.has_seats_since?, self.replica()?.raft(), self.seats());
+        let seat = seats.iter().find(|it| it.lost.disk != DiskId(0))?;
+        let (node, callback) = (seat.node, self.belonging.leading.callbacks.get(&seat.node));
+        let stage = match raft.configuration().members.get(&node) {
+            _ if self.links.link_of(node).is_none() && callback.is_none() => {
+                format!(
+                    "it does not answer; start it, or end the repair with {}",
+                    self.options.advice.removing(node)
+                )
+            }
+            Some(member) if member.disk != seat.lost.disk => match raft.snapshot_percent(node) {
+                Some(percent) => format!("it receives the data ({percent} %)"),
+                None => "it catches up with the log".into(),
+            },
+            _ => "the leader replaces its disk in the membership".into(),
+        };
+        Some(RepairReport { node, stage, age_us: self.now.mono.saturating_sub(since) })
+    }
+}
