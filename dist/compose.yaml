@@ -7,6 +7,7 @@ x-node: &node
   build: {context: .., dockerfile: dist/Dockerfile}
   restart: unless-stopped
   environment:
+    QUORATE_CLUSTER_NAME: compose
     QUORATE_CLUSTER: 1=q1:7201/127.0.0.1:7101,2=q2:7201/127.0.0.1:7102,3=q3:7201/127.0.0.1:7103
     QUORATE_DATA_DIR: /data/node
     QUORATE_LISTEN_CLIENT: 0.0.0.0:7101
@@ -16,7 +17,6 @@ x-node: &node
     # For libraries in cluster mode: cluster.
     QUORATE_REDIS_MODE: standalone
     QUORATE_INSECURE: "yes"
-    QUORATE_SELF_REPAIR: "yes"
     # Virtual machines stand still now and then.
     QUORATE_ELECTION_TIMEOUT_MS: "1000"
   healthcheck:

@@ -1,6 +1,7 @@
 {{- $domain := include "quorate.domain" . }}
 {{- /* An image of these releases refuses the flags that came later. */}}
 {{- $isOld := regexMatch "^v?0\\.1\\.[0-6]$" (.Values.image.tag | default "") }}
+{{- $knowsNoNames := regexMatch "^v?0\\.1\\.[0-8]$" (.Values.image.tag | default "") }}
 {{- $drainSeconds := div (int64 (get .Values.settings "drain-ms")) 1000 }}
 {{- /*
 Clients reach the leader by its name, and DNS may give the old address of a restarted pod for dnsCacheSeconds. A node
@@ -11,6 +12,9 @@ with a higher priority takes over 20 election timeouts after its start, so it wa
 {{- range $position := until (int .Values.groups) }}
 {{- $set := include "quorate.set" (list $ $position) }}
 {{- $labels := printf "{%s, quorate/group: %q}" (include "quorate.nodes" $) $set }}
+{{- /* A new pod with a name cannot join pods without one, so a group that grows gets its name at the next upgrade. */}}
+{{- $deployed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $set }}
+{{- $growsUnnamed := and $deployed (lt (int (dig "spec" "replicas" 0 $deployed)) (int $.Values.nodes)) (not (contains "--cluster-name" (toJson $deployed))) }}
 {{- $members := list }}
 {{- $hosts := list }}
 {{- range until (int $.Values.nodes) }}
@@ -96,6 +100,9 @@ spec:
             - --id=hostname+1
             - --data-dir=/data/node
             - --cluster={{ join "," $members }}
+            {{- if not (or $knowsNoNames $growsUnnamed (hasKey $.Values.settings "cluster-name")) }}
+            - --cluster-name={{ $.Release.Namespace }}/{{ $set }}
+            {{- end }}
             # All IPv4 and IPv6 addresses of the pod.
             - --listen-client=[::]:7101
             - --listen-peer=[::]:7201

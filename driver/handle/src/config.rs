@@ -7,15 +7,17 @@ use quorate_core::node::{self, embedded};
 use quorate_core::raft::NodeId;
 use quorate_files::clock::micros;
 
+use crate::StartError;
 use crate::random::random;
 
-/// The settings of one node.
+/// The settings of one node. Begin with [`cluster`](Self::cluster).
 ///
 /// ```
 /// # use quorate_handle::Config;
-/// let mut config = Config::new(1, [(1, "a:7200"), (2, "b:7200"), (3, "c:7200")]);
+/// # use std::time::Duration;
+/// let peers = [(1, "a:7200"), (2, "b:7200"), (3, "c:7200")];
 /// // The machines are far apart.
-/// config.node.raft.election_timeout = 1_000_000;
+/// let config = Config::cluster("shop", 1, peers).election_timeout(Duration::from_secs(1));
 /// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -23,16 +25,17 @@ pub struct Config {
     /// The settings of the underlying node: timeouts, limits and snapshots. Each start overwrites
     /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
-    /// Whether a founder with an empty directory founds a cluster. The default is `true`. Turn this off for every start
-    /// but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
+    /// Whether a founder with an empty directory founds a cluster. The default is `true`. Without a
+    /// [name](Self::cluster), turn this off for every start but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
     /// See [`Node::never_found`](node::Node::never_found).
     pub may_found: bool,
-    /// Whether this node, while it leads, adds and promotes the nodes that [ask to join](Self::joining). The default is
-    /// `false`. Give all members the same value. Whoever reaches their ports can then join, so use TLS or a closed network.
+    /// Whether this node, while it leads, adds and promotes the nodes that ask to join. The default is `true` with a
+    /// [name](Self::cluster), and otherwise `false`. Give all members the same value. Whoever reaches their ports can then join, so use TLS or a closed network.
     pub admits_joiners: bool,
     /// Whether a member whose directory is lost or damaged gets its data and its vote back from the others, instead of
-    /// halting. The default is `false`. The node must keep its address, and the others must form a majority without it.
-    /// A new founder first listens for an older cluster for 2.5 s. A database that is lost or too old is repaired
+    /// halting. The default is `true` with a [name](Self::cluster), and otherwise `false`. The others must form a
+    /// majority without the node, and without a name it must keep its address. A new founder first listens for an older
+    /// cluster for 2.5 s. A database that is lost or too old is repaired
     /// too, by an import that overwrites it. The database of another node or cluster halts the node.
     pub self_repair: bool,
     /// The bytes of commands and replies that are kept for [watchers](crate::Handle::watch) that lag. The default is 64
@@ -51,10 +54,53 @@ pub struct Config {
     pub wall_clock: fn() -> SystemTime,
     /// The own address and the seeds of a node that joins.
     joining: Option<(String, Vec<String>)>,
+    name: Option<String>,
+    is_learner: bool,
+    /// A lasting warning for the node's health.
+    pub(crate) flaw: Option<String>,
 }
 
 impl Config {
-    /// Returns the default settings for the node `id`. Node ids start at 1.
+    /// Returns the settings for the node `id` of the cluster `name`. They serve for the node's whole life.
+    ///
+    /// `peers` are the nodes of the cluster, including this one, each with the address at which the others reach it. Ids
+    /// start at 1. The name has 1 to 255 bytes, and no other cluster that these nodes can reach may have it.
+    ///
+    /// | to | start |
+    /// | --- | --- |
+    /// | found the cluster | all peers, with the same list |
+    /// | add a node | that node, with a list that also has some members |
+    /// | move a node | that node, with its new address in its list |
+    /// | repair a lost or damaged directory | that node, as usual |
+    ///
+    /// A shorter list removes nobody: see [`Handle::leave`](crate::Handle::leave). The name prevents mistakes, and is no
+    /// secret. Use TLS or a closed network to keep strangers out.
+    pub fn cluster<I: Into<NodeId>, A: ToString>(
+        name: impl Into<String>,
+        id: I,
+        peers: impl IntoIterator<Item = (I, A)>,
+    ) -> Self {
+        Self { name: Some(name.into()), admits_joiners: true, self_repair: true, ..Self::new(id, peers) }
+    }
+
+    /// Makes this node a permanent learner. It keeps a copy of the state and takes calls, but has no vote and never leads.
+    /// This needs a [name](Self::cluster) or [seeds](Self::joining). A voter that starts with this setting is demoted.
+    #[must_use]
+    pub fn learner(self) -> Self {
+        Self { is_learner: true, ..self }
+    }
+
+    /// Sets the time without a leader after which this node campaigns, and the interval of heartbeats to a sixth of that.
+    /// The default is 300 ms. Give all nodes the same value, at least ten times the round trip between them.
+    #[must_use]
+    pub fn election_timeout(mut self, timeout: Duration) -> Self {
+        self.node.raft.election_timeout = micros(timeout);
+        self.node.raft.heartbeat_interval = micros(timeout) / 6;
+        self
+    }
+
+    /// Returns the default settings for the node `id` of a cluster without a name. Prefer [`cluster`](Self::cluster), which
+    /// also tells two clusters apart when an address changes hands. Node ids start at 1.
     ///
     /// `founders` are the cluster's initial members, each with the address at which the other nodes
     /// reach it. All founders need the same list, and the cluster forms once
@@ -71,6 +117,9 @@ impl Config {
             self_repair: false,
             watch_bytes: 64 << 20,
             joining: None,
+            name: None,
+            is_learner: false,
+            flaw: None,
             call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             seed: None,
@@ -99,9 +148,28 @@ impl Config {
         Self { joining, may_found: false, ..Self::new::<_, &str>(id, []) }
     }
 
+    /// Lets the transport `check` the node's own address. A named node does not start with a flaw. Any other node only
+    /// warns, because the address in its settings need not be the one that the members dial.
+    #[doc(hidden)]
+    pub fn check_address(self, check: impl FnOnce(&str) -> io::Result<()>) -> Result<Self, StartError> {
+        let as_founder = self.node.founders.get(&self.node.raft.id).map(|it| &it.peer);
+        let address = self.joining.as_ref().map(|it| &it.0).or(as_founder);
+        let Some(flaw) = address.and_then(|it| check(it).err()) else { return Ok(self) };
+        if self.name.is_some() {
+            return Err(StartError::Config(flaw.to_string()));
+        }
+        let flaw = format!("node {} cannot be dialled at its own address: {flaw}", self.node.raft.id);
+        tracing::warn!("{flaw}");
+        Ok(Self { flaw: Some(flaw), ..self })
+    }
+
     /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.
     pub(crate) fn for_one_start(self) -> io::Result<embedded::Config> {
         let mut config = embedded::Config::of_node(self.node, random()?);
+        if let Some(name) = self.name {
+            config = config.named(name);
+        }
+        config.is_learner = self.is_learner;
         config.node.raft.seed = self.seed.unwrap_or(config.node.raft.seed);
         config.options = config
             .options

@@ -1,5 +1,6 @@
 //! The certificates of a node, and the thread that loads them again when their files are renewed.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf, absolute};
 use std::sync::{Arc, Mutex, Weak};
@@ -32,6 +33,9 @@ pub struct Tls(Arc<Mutex<Current>>);
 
 struct Current {
     loaded: ForPeers,
+    pems: Pems,
+    /// The hosts of the nodes that use these certificates. A renewed certificate must be valid for them too.
+    hosts: BTreeSet<String>,
     /// Whether the files cannot be loaded at present.
     is_failing: bool,
 }
@@ -65,10 +69,8 @@ impl Tls {
         // The program may change its working directory later.
         let paths = [authority.as_ref(), certificate.as_ref(), key.as_ref()]
             .map(|path| absolute(path).unwrap_or_else(|_| path.into()));
-        let loaded = Pems::read(&paths).map_err(invalid)?;
-        let tls = Self::new(&loaded)?;
-        let (renewal, current) =
-            (Renewal { paths, loaded, failure: None, next_warning: 0 }, Arc::downgrade(&tls.0));
+        let tls = Self::new(Pems::read(&paths).map_err(invalid)?)?;
+        let (renewal, current) = (Renewal { paths, failure: None, next_warning: 0 }, Arc::downgrade(&tls.0));
         thread::Builder::new().name("quorate-tls".into()).spawn(move || renewal.run(&current))?;
         Ok(tls)
     }
@@ -85,7 +87,7 @@ impl Tls {
         certificate: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
     ) -> io::Result<Self> {
-        Self::new(&Pems {
+        Self::new(Pems {
             authority: File::new(AUTHORITY, authority.as_ref()),
             own: (File::new(CERTIFICATE, certificate.as_ref()), File::new(KEY, key.as_ref())),
         })
@@ -102,8 +104,18 @@ impl Tls {
         page.text
     }
 
-    fn new(pems: &Pems) -> io::Result<Self> {
-        Ok(Self(Arc::new(Mutex::new(Current { loaded: pems.check().map_err(invalid)?, is_failing: false }))))
+    fn new(pems: Pems) -> io::Result<Self> {
+        let loaded = pems.check(None).map_err(invalid)?;
+        Ok(Self(Arc::new(Mutex::new(Current { loaded, pems, hosts: BTreeSet::new(), is_failing: false }))))
+    }
+
+    /// Fails unless the nodes that dial `address` would accept the certificate.
+    #[doc(hidden)]
+    pub fn check_address(&self, address: &str) -> io::Result<()> {
+        let mut current = lock(&self.0);
+        current.pems.check(Some(host(address))).map_err(invalid)?;
+        current.hosts.insert(host(address).into());
+        Ok(())
     }
 
     /// Returns a connection whose handshake is still to be done.
@@ -137,8 +149,8 @@ impl Pems {
         })
     }
 
-    fn check(&self) -> Result<ForPeers, Unusable> {
-        let tls = credentials::for_peers(&self.own, &self.authority, None, Vec::new(), Vec::new())
+    fn check(&self, host: Option<&str>) -> Result<ForPeers, Unusable> {
+        let tls = credentials::for_peers(&self.own, &self.authority, host, Vec::new(), Vec::new())
             .map_err(|Unusable(why)| Unusable(format!("{why} (the order is authority, certificate, key)")))?;
         match tls.certificate.flaw {
             Some(flaw) => Err(Unusable(flaw)),
@@ -150,7 +162,6 @@ impl Pems {
 /// The state of the thread that watches the files.
 struct Renewal {
     paths: [PathBuf; 3],
-    loaded: Pems,
     /// The error of the latest check, and the number of consecutive checks that have had it.
     failure: Option<(Unusable, u32)>,
     /// The Unix time in milliseconds before which the expiry is not logged again.
@@ -172,28 +183,34 @@ impl Renewal {
                 self.failure = Some((error, count));
             }
             lock(&current).is_failing = self.failure.is_some();
-            let not_after = lock(&current).loaded.certificate.not_after;
-            self.warn_of_expiry(not_after.unwrap_or(u64::MAX));
+            self.warn_of_expiry(&lock(&current));
         }
     }
 
-    fn reload(&mut self, current: &Mutex<Current>) -> Result<(), Unusable> {
+    fn reload(&self, current: &Mutex<Current>) -> Result<(), Unusable> {
         let found = Pems::read(&self.paths)?;
-        if found != self.loaded {
-            lock(current).loaded = found.check()?;
-            self.loaded = found;
+        if found != lock(current).pems {
+            let hosts = lock(current).hosts.clone();
+            for host in &hosts {
+                found.check(Some(host))?;
+            }
+            let loaded = found.check(None)?;
+            let mut current = lock(current);
+            current.loaded = loaded;
+            current.pems = found;
             tracing::info!("reloaded the TLS certificates");
         }
         Ok(())
     }
 
-    fn warn_of_expiry(&mut self, not_after: u64) {
+    fn warn_of_expiry(&mut self, current: &Current) {
+        let not_after = current.loaded.certificate.not_after.unwrap_or(u64::MAX);
         let now = micros(UNIX_EPOCH.elapsed().unwrap_or_default()) / 1000;
         let left = not_after.saturating_sub(now);
         if left < NOTICE_MS && now >= self.next_warning {
             self.next_warning = now + DAY_MS;
             let hours = left / 3_600_000;
-            tracing::warn!("{}", self.loaded.own.0.error(format_args!("has {hours} h left; renew it")).0);
+            tracing::warn!("{}", current.pems.own.0.error(format_args!("has {hours} h left; renew it")).0);
         }
     }
 }

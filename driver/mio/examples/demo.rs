@@ -50,16 +50,16 @@ const APPENDS: usize = CLIENTS * APPENDS_PER_CLIENT;
 
 fn main() -> Result<()> {
     let data = tempfile::Builder::new().prefix("quorate-demo-").tempdir()?;
-    let mut founders = BTreeMap::new();
+    let mut peers = BTreeMap::new();
     let mut ports = Vec::new();
     for id in 1..=3 {
         let tcp = Tcp::bind("127.0.0.1:0")?;
-        founders.insert(id, tcp.local_addr()?);
+        peers.insert(id, tcp.local_addr()?);
         ports.push((id, tcp));
     }
     let mut nodes = Vec::new();
     for (id, tcp) in ports {
-        nodes.push(start(Config::new(id, founders.clone()), data.path(), tcp)?);
+        nodes.push(start(Config::cluster("demo", id, peers.clone()), data.path(), tcp)?);
     }
 
     nodes[0].write(Command::Put("greeting".into(), "hello".into()))?;
@@ -71,10 +71,8 @@ fn main() -> Result<()> {
     append_while_stopping(&leader, &nodes)?;
     println!("Node {} leads now, and all appends are acknowledged.\n", nodes[find_leader(&nodes)?].id());
 
-    let mut config = Config::new(leader.id().0, founders.clone());
-    // Only the first start may found a cluster. A node that has lost its files must not found a second one.
-    config.may_found = false;
-    nodes.push(start(config, data.path(), Tcp::bind(founders[&leader.id().0])?)?);
+    let config = Config::cluster("demo", leader.id().0, peers.clone());
+    nodes.push(start(config, data.path(), Tcp::bind(peers[&leader.id().0])?)?);
     for node in &nodes {
         count_appends(node)?;
     }

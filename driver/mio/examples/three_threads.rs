@@ -21,11 +21,12 @@ impl Model for Tickets {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let founders = [(1, "127.0.0.1:7201"), (2, "127.0.0.1:7202"), (3, "127.0.0.1:7203")];
+    let peers = [(1, "127.0.0.1:7201"), (2, "127.0.0.1:7202"), (3, "127.0.0.1:7203")];
     let mut nodes = Vec::new();
-    for (id, address) in founders {
+    for (id, address) in peers {
         let files = Files::open(format!("data/{id}").as_ref())?;
-        nodes.push(spawn::<Typed<Tickets>>(Config::new(id, founders), files, Tcp::bind(address)?)?);
+        let config = Config::cluster("tickets", id, peers);
+        nodes.push(spawn::<Typed<Tickets>>(config, files, Tcp::bind(address)?)?);
     }
     let last = nodes[0].write(10)?;
     nodes[0].shutdown()?;

@@ -180,6 +180,8 @@ impl<S: StateMachine> Handle<S> {
         fn change_members(change: Change) -> Result<(), CallError>;
         /// Makes another voter the leader.
         fn transfer_leadership(to: Option<NodeId>) -> Result<(), CallError>;
+        /// Says where the leader should be.
+        fn set_priority(id: impl Into<NodeId>, priority: u8) -> Result<(), CallError>;
         /// Raises the cluster to the feature level and the formats of this build.
         fn upgrade() -> Result<(), CallError>;
     }

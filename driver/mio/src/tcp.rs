@@ -58,6 +58,16 @@ pub(crate) enum Security {
 }
 
 impl Security {
+    /// Fails unless the nodes that dial `address` would accept this node.
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+    pub(crate) fn check_address(&self, address: &str) -> io::Result<()> {
+        match self {
+            Self::Plain => Ok(()),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => tls.check_address(address),
+        }
+    }
+
     pub(crate) fn open(
         &self,
         socket: mio::net::TcpStream,

@@ -52,7 +52,8 @@ fn transfer(from: &str, to: &str, coins: u32) -> Command {
 fn main() -> Result<(), StateError> {
     let (address, files) = ("127.0.0.1:7231", Files::open("ledger/log".as_ref())?);
     let state = OnDisk::from(Sqlite::<Ledger>::open("ledger/database".as_ref())?);
-    let node = spawn_on_disk(Config::new(1, [(1, address)]), state, files, Tcp::bind(address)?)?;
+    let node =
+        spawn_on_disk(Config::cluster("ledger", 1, [(1, address)]), state, files, Tcp::bind(address)?)?;
     node.write(Command::Migrate(ACCOUNTS))??;
     node.write(transfer("ann", "bob", 1))??;
     println!("Bob has {}", node.read("bob".into())??);

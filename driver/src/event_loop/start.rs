@@ -138,6 +138,9 @@ where
         let is_set =
             settings.is_snapshot_log_bytes_set || log_bytes != crate::Settings::default().snapshot_log_bytes;
         node.set_options(if is_set { options.entry_cost(None) } else { options });
+        if let Some(name) = &settings.cluster_name {
+            node.name_cluster(name, settings.learner).map_err(StartError::Config)?;
+        }
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }

@@ -75,6 +75,11 @@ pub struct Settings {
     /// The time within which the node reads all its files once, and replaces any damaged file from its memory.
     /// `None` turns regular scrubs off.
     pub scrub_interval: Option<Duration>,
+    /// The name of the cluster, of 1 to 255 bytes. With a name, a node joins and moves by itself, and nodes with different
+    /// names stay apart. Also turn on `self_repair`, as the flag does.
+    pub cluster_name: Option<String>,
+    /// Whether this node wants no vote. Needs `cluster_name`.
+    pub learner: bool,
     /// Whether a founder with an empty directory founds a cluster. Turn this off after the first start, so that a
     /// node that has lost its directory waits for its cluster. See [`Node::never_found`](node::Node::never_found).
     pub may_found: bool,
@@ -173,6 +178,8 @@ impl Default for Settings {
             history: None,
             history_bytes: 0,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            cluster_name: None,
+            learner: false,
             may_found: true,
             self_repair: false,
             io_uring: true,
@@ -305,6 +312,9 @@ impl Settings {
             if let Some(shown @ (Shown::Number(_) | Shown::Bytes(_))) = row.show.map(|show| show(self)) {
                 row.set(&mut Chosen::default(), shown.plain().into())?;
             }
+        }
+        if self.learner && self.cluster_name.is_none() {
+            return Err(Usage::flag("learner", "needs --cluster-name"));
         }
         if self.options.is_standalone() && !self.forward {
             return Err(Usage::flag(

@@ -65,6 +65,21 @@ pub(crate) const ROWS: &[SettingSpec] = &[
          another address of its own than last time, the cluster adopts the new one. If all founding nodes have \
          lost their data, they form a new cluster. A node that is started with --join or --may-found no never does",
     ),
+    setting(
+        "cluster-name",
+        "NAME",
+        |to, flag, value| set(&mut to.settings.cluster_name, flags::text(flag, value).map(Some)),
+        |of| Shown::Path(of.cluster_name.as_ref().map(Into::into)),
+        "a name that all nodes of this cluster have, and no other cluster. With it, a node that --cluster lists \
+         joins, moves and repairs itself, and no setting changes after the first start",
+    ),
+    setting(
+        "learner",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.learner, yes_or_no(flag, &value)),
+        |of| switch(of.learner),
+        "yes: with --cluster-name, keep a copy of the data and serve clients, but have no vote",
+    ),
     about(
         "join",
         "LIST",
@@ -321,7 +336,8 @@ set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
         "yes|no",
         |to, flag, value| set(&mut to.settings.self_repair, yes_or_no(flag, &value)),
         |of| switch(of.self_repair),
-        "yes: if the directory is damaged, rolled back or empty, ask the leader to replace this node; no: exit",
+        "yes: if the directory is damaged, rolled back or empty, ask the leader to replace this node; no: exit. \
+         With --cluster-name, the default is yes",
     ),
     setting(
         "timeout",

@@ -44,6 +44,9 @@ impl Sources {
         }
         take(&mut chosen, of_environment(|name| env::var_os(name)))?;
         take(&mut chosen, self.given.clone())?;
+        if chosen.settings.cluster_name.is_some() && !chosen.given.contains_key("self-repair") {
+            chosen.settings.self_repair = true;
+        }
         Ok(chosen)
     }
 }

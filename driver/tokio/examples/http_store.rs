@@ -2,9 +2,10 @@
 //!
 //! ```sh
 //! export TLS=certificates    # optional: a folder with ca.pem, node.pem and node.key
-//! http_store 1 data/1 127.0.0.1:8081 127.0.0.1:7211 found &    # once it has peers, restart it with `join`
-//! http_store 2 data/2 127.0.0.1:8082 127.0.0.1:7212 join 127.0.0.1:7211 &
-//! http_store 3 data/3 127.0.0.1:8083 127.0.0.1:7213 join 127.0.0.1:7211 &    # `leave` takes it out again
+//! peers='1=127.0.0.1:7211 2=127.0.0.1:7212 3=127.0.0.1:7213'
+//! http_store 1 data/1 127.0.0.1:8081 127.0.0.1:7211 cluster shop $peers &
+//! http_store 2 data/2 127.0.0.1:8082 127.0.0.1:7212 cluster shop $peers &
+//! http_store 3 data/3 127.0.0.1:8083 127.0.0.1:7213 cluster shop $peers &
 //!
 //! curl -N localhost:8083/watch &                                  # all keys, and then a line for each change
 //! curl -X PUT -d hello localhost:8081/keys/greeting               # POST appends, and DELETE deletes
@@ -182,11 +183,17 @@ async fn upgrade(node: Node) {
 }
 
 async fn serve() -> Result<(), Box<dyn std::error::Error>> {
-    const USAGE: &str =
-        "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS (found | join SEED… | leave SEED…)";
+    const USAGE: &str = "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS (cluster NAME ID=PEER… | found | join SEED… | leave SEED…)";
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [id, directory, http, own, mode, seeds @ ..] = &arguments[..] else { return Err(USAGE.into()) };
     let mut config = match (id.parse::<u64>(), mode.as_str()) {
+        (Ok(id), "cluster") => {
+            let (name, peers) = seeds.split_first().ok_or(USAGE)?;
+            let peers =
+                peers.iter().map(|it| it.split_once('=').and_then(|(id, at)| Some((id.parse().ok()?, at))));
+            Config::cluster(name, id, peers.collect::<Option<Vec<_>>>().ok_or(USAGE)?)
+        }
+        // These three modes serve a cluster without a name.
         (Ok(id), "found") => Config::new(id, [(id, own)]),
         (Ok(id), "join" | "leave") => Config::joining(id, own, seeds),
         _ => return Err(USAGE.into()),

@@ -22,12 +22,13 @@ impl Model for Counter {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let founders = [(1, "127.0.0.1:7211"), (2, "127.0.0.1:7212"), (3, "127.0.0.1:7213")];
+    let peers = [(1, "127.0.0.1:7211"), (2, "127.0.0.1:7212"), (3, "127.0.0.1:7213")];
     let mut nodes = Vec::new();
-    for (id, address) in founders {
+    for (id, address) in peers {
         let files = Files::open(format!("counter-data/{id}").as_ref())?;
         let transport = Tcp::bind(address).await?;
-        nodes.push(spawn::<Typed<Counter>>(Config::new(id, founders), files, transport)?);
+        let config = Config::cluster("counter", id, peers);
+        nodes.push(spawn::<Typed<Counter>>(config, files, transport)?);
     }
 
     // Any node accepts writes. The count is stored on disk, so it continues from the previous run.

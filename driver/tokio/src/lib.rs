@@ -21,7 +21,7 @@
 //! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
 //! | do something only on the leader | [`Handle::role`] |
 //! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
-//! | add or remove a node | [`Config::joining`], [`Handle::leave`], [`Handle::remove`] |
+//! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
 //! | encrypt and authenticate the connections | `Tcp::with_tls`, with the feature `tls` |

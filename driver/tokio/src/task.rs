@@ -83,6 +83,7 @@ fn start<S: StateMachine>(
     transport: impl Transport,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
+    let config = config.check_address(|address| transport.check_own_address(address))?;
     let (mut clock, waker) = (Clock::start(config.wall_clock), Arc::new(TaskWaker::default()));
     let (role, roles) = watch::channel(RoleChange { role: Role::Follower, term: 0, leader: None });
     let create = |config| create(config, clock.now());

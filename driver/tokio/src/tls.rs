@@ -56,6 +56,10 @@ impl Transport for TlsTcp {
         self.secure(self.tcp.dial(peer, address).await?, Remote::Dialled(address.into())).await
     }
 
+    fn check_own_address(&self, address: &str) -> io::Result<()> {
+        self.tls.check_address(address)
+    }
+
     async fn accept(&self) -> io::Result<TcpStream> {
         self.tcp.accept().await
     }

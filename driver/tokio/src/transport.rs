@@ -40,6 +40,17 @@ pub trait Transport: Send + Sync + 'static {
     /// Performs the handshake of an incoming connection, with a timeout of three seconds. Each handshake runs
     /// in its own task, so a slow peer does not delay the others.
     fn handshake(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// Checks at the start that other nodes can dial this node at `address`, as far as the transport can tell without the
+    /// network. For example, a certificate must be valid for the host.
+    ///
+    /// # Errors
+    ///
+    /// After an error, a node of a [named cluster](crate::Config::cluster) does not start, and any other node warns.
+    fn check_own_address(&self, address: &str) -> io::Result<()> {
+        _ = address;
+        Ok(())
+    }
 }
 
 /// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates, unless you call

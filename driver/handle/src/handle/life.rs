@@ -55,7 +55,9 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// The node has stopped.
     pub async fn health(&self) -> Result<Health, CallError> {
-        self.report(health).await
+        let mut health = self.report(health).await?;
+        health.warnings.extend(self.0.node.flaw.clone());
+        Ok(health)
     }
 
     /// Returns the node's metrics in the text format of Prometheus. They have the server's names, so its alerts apply.
@@ -71,7 +73,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     }
 
     /// Returns the [`warnings`](Health::warnings) of the node's health: a state that cannot be saved, a peer whose state or
-    /// replies differ, and settings that could found a second cluster.
+    /// replies differ, settings that could found a second cluster, and an own address that cannot be dialled.
     ///
     /// # Errors
     ///

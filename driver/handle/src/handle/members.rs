@@ -90,6 +90,20 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.call(Call::Other(Request::Transfer(to))).await.map(drop)
     }
 
+    /// Says where the leader should be. A leader hands over to a voter with a higher `priority`, once that voter has kept
+    /// up for twenty election timeouts. The default is 1. The cluster stores the priority.
+    ///
+    /// # Errors
+    ///
+    /// The node is not a member, or the cluster needs an [`upgrade`](Self::upgrade) from a release before 0.1.5.
+    pub async fn set_priority(&self, id: impl Into<NodeId>, priority: u8) -> Result<(), CallError> {
+        let id = id.into();
+        self.ask(move |machine, caller| machine.set_priority(caller, id, priority))
+            .await?
+            .into_result()
+            .map(drop)
+    }
+
     /// Upgrades the cluster version, which enables the commands of this build's feature level
     /// ([`LEVEL`](quorate_core::Model::LEVEL)) and this library's newest formats. Call this after all members
     /// have been restarted with the new build. Older builds cannot join afterwards.

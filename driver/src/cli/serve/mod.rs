@@ -205,7 +205,8 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     stderr.note(format_args!("quorate {}", super::build()));
     ignored_variables().chain(site.hidden_by_name()).for_each(|text| stderr.warn(text));
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
-    let here = site.members.get(&site.id).filter(|_| founds);
+    // In a named cluster, the leader stores a new address by itself.
+    let here = site.members.get(&site.id).filter(|_| founds && chosen.settings.cluster_name.is_none());
     let moved = here.and_then(|here| AddressChange::find(&site.directory, here));
     let mut server =
         prepared.open::<S>(&chosen.settings, Box::new(Node::new), stop, stderr.clone(), notifier.clone())?;
