@@ -738,7 +738,7 @@ fn row_18_node_with_a_directory_from_another_cluster_is_refused() {
         outlive(sim, node, &mut clients)?;
         let expected = Expectation::Refuses { exit_code: 4, says: ["cluster".into()].into() };
         expected.met_by(sim.fault(node)).unwrap_or_else(|what| panic!("{what}"));
-        nothing_is_lost(sim, &mut clients)
+        nothing_is_lost(sim, &clients)
     });
 }
 
