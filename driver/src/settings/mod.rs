@@ -10,6 +10,7 @@
 mod row;
 mod rows;
 pub(crate) mod sources;
+mod values;
 
 pub(crate) use row::{Changes, SettingSpec};
 pub(crate) use rows::{ROWS, find};
@@ -432,7 +433,7 @@ mod tests {
     #[test]
     fn node_id_is_derived_from_the_number_that_ends_the_host_name() {
         let ids = [("q-0", 1), ("q2-12.q3.svc", 0), ("q-0", 0), ("q-1a", 1)]
-            .map(|(host, more)| rows::id_of_host(host, more).ok());
+            .map(|(host, more)| values::id_of_host(host, more).ok());
         assert_eq!(ids, [Some(1), Some(12), None, None]);
     }
 
