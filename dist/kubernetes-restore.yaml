@@ -2,8 +2,8 @@
 #
 # 1. Run `kubectl -n prod scale statefulset q --replicas 0`, and wait until the pods are gone.
 # 2. Name the backup below, apply this file, and wait until its Job is complete.
-# 3. Run `kubectl -n prod delete job/q-restore pvc/data-q-1 pvc/data-q-2`, and scale to 3.
-# 4. Add and promote nodes 2 and 3, as when you scale up.
+# 3. Run `kubectl -n prod delete job/q-restore pvc/data-q-1 pvc/data-q-2`, and scale to 3. Nodes 2 and 3 join by
+#    themselves.
 apiVersion: batch/v1
 kind: Job
 metadata: {name: q-restore, namespace: prod}

@@ -10,9 +10,8 @@
 # `helm template q dist/chart -n prod --set tls.source=cert-manager -s templates/tls.yaml`. Mount Secrets as
 # directories, because Kubernetes never updates a file that is mounted with subPath.
 #
-# The pod q-0 has the id 1. To scale up, add the pod, and run
-# `quorate member add 4=q-3.q.prod.svc:7201/q-3.q.prod.svc:7101` and `quorate member promote 4`. Leave
-# --cluster as it is. To scale down, run `quorate member remove` first, and delete the volume afterwards. A
+# The pod q-0 has the id 1. To scale up, raise replicas, and add the new pods to --cluster. They join by
+# themselves. To scale down, run `quorate member remove` first, and delete the volume afterwards. A
 # pod that moves or loses its volume needs no command, and neither does a change of users.acl.
 #
 # No pod restarts by itself when you apply a new image or pod template. Run `dist/rollout.sh` for that, with
@@ -96,6 +95,7 @@ spec:
             - --data-dir=/data/node
             - "--cluster=1=q-0.q.prod.svc:7201/q-0.q.prod.svc:7101,2=q-1.q.prod.svc:7201/q-1.q.prod.svc:7101,\
               3=q-2.q.prod.svc:7201/q-2.q.prod.svc:7101"
+            - --cluster-name=prod/q
             - --listen-client=[::]:7101
             - --listen-peer=[::]:7201
             - --listen-http=[::]:7301

@@ -164,9 +164,10 @@ impl<S: StateMachine> Recovery<S> {
     /// or empty. The only member is the node `id`, which the others will reach at `address`. This function blocks, and
     /// needs memory for a second copy of the state, because it reads the result back.
     ///
-    /// Then start that node with itself as the only founder and with [`may_found`](crate::Config::may_found) turned off,
-    /// and add the others with empty directories. **Never start a node in an old directory again.** It cannot join the
-    /// new cluster, but enough old nodes would continue the old cluster beside it.
+    /// Then start that node, and the others with empty directories and with that node among their peers. In a cluster
+    /// without a name, make it the only founder, turn [`may_found`](crate::Config::may_found) off, and add the others.
+    /// **Never start a node in an old directory again.** It cannot join the new cluster, but enough old nodes would
+    /// continue the old cluster beside it.
     ///
     /// # Errors
     ///

@@ -18,9 +18,9 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// is the node `id`, which the others will reach at `address`. This function blocks, and reads `backup` twice from
 /// its start.
 ///
-/// Then start that node with itself as the only founder, with [`Config::may_found`] turned off, and with a new
-/// database if its state is on disk. Add further nodes with [`add_learner`](crate::Handle::add_learner). The new
-/// cluster has a new id, so the old nodes cannot join it.
+/// Then start that node, with a new database if its state is on disk. Start the others with empty directories and with
+/// that node among their peers. In a cluster without a name, make it the only founder, turn [`Config::may_found`] off,
+/// and use [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
 ///
 /// # Errors
 ///

@@ -13,7 +13,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = TcpListener::bind(env::args().nth(id as usize + 1).ok_or("no such node")?)?;
     listener.set_nonblocking(true)?;
     let random = u128::from(getrandom::u64()?) << 64 | u128::from(getrandom::u64()?);
-    let (config, clock) = (Config::new(id, (1..).zip(env::args().skip(2)), random), Clock::start());
+    let config = Config::new(id, (1..).zip(env::args().skip(2)), random).named("tape");
+    let clock = Clock::start();
     let mut node = Embedded::<Tape, String>::new(config, SUPERVISOR, clock.now())?;
     let mut disk = Lanes::start(&Files::open(format!("data/{id}").as_ref())?, Waker::noop())?;
     let (mut sockets, mut events, mut task) = (BTreeMap::new(), Vec::new(), None);

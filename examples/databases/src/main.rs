@@ -1,15 +1,16 @@
 //! One node of a replicated SQLite, with an HTTP interface that has no authentication.
 //!
 //! ```sh
-//! FOUNDERS=1=127.0.0.1:7211,2=127.0.0.1:7212,3=127.0.0.1:7213
-//! for id in 1 2 3; do sqlite-server $id data/$id 127.0.0.1:808$id 127.0.0.1:721$id $FOUNDERS & done
+//! CLUSTER=notes@1=127.0.0.1:7211,2=127.0.0.1:7212,3=127.0.0.1:7213
+//! for id in 1 2 3; do sqlite-server $id data/$id 127.0.0.1:808$id 127.0.0.1:721$id $CLUSTER & done
 //!
 //! curl localhost:8081/execute --json '{"sql": "CREATE TABLE notes (id INTEGER PRIMARY KEY, text)"}'
 //! curl localhost:8082/execute --json '{"sql": "INSERT INTO notes (text) VALUES (?)", "params": ["hello"]}'
 //! curl localhost:8083/query   --json '{"sql": "SELECT * FROM notes"}'    # [[1,"hello"]]
 //! ```
 //!
-//! Add `--never-found` at every later start, so that a node that has lost its directory founds no second cluster.
+//! With the name before the `@`, nodes join, move and repair themselves. A cluster without a name needs `--never-found`
+//! at every later start, so that a node that has lost its directory founds no second cluster.
 //!
 //! | route | effect |
 //! | --- | --- |
@@ -42,7 +43,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 const USAGE: &str =
-    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS ID=PEER_ADDRESS,... [LOG_BYTES] [--never-found]
+    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS [NAME@]ID=PEER_ADDRESS,... [LOG_BYTES] [--never-found]
        sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS
        sqlite-server found SQLITE_FILE ID DIRECTORY PEER_ADDRESS
        sqlite-server unpack BACKUP SQLITE_FILE";
@@ -184,11 +185,16 @@ async fn run(arguments: &[&str]) -> Result<(), StateError> {
             );
             Ok(())
         }
-        [id, directory, http, peer, founders, ref rest @ ..] if rest.len() <= 1 => {
-            let founders = founders
+        [id, directory, http, peer, cluster, ref rest @ ..] if rest.len() <= 1 => {
+            let (name, peers) = cluster.rsplit_once('@').map_or((None, cluster), |it| (Some(it.0), it.1));
+            let peers = peers
                 .split(',')
                 .map(|it| it.split_once('=').ok_or(USAGE).and_then(|(id, at)| Ok((number(id)?, at))));
-            let mut config = Config::new(number(id)?, founders.collect::<Result<Vec<_>, _>>()?);
+            let (id, peers) = (number(id)?, peers.collect::<Result<Vec<_>, _>>()?);
+            let mut config = match name {
+                Some(name) => Config::cluster(name, id, peers),
+                None => Config::new(id, peers),
+            };
             config.may_found = may_found;
             serve(config, directory.into(), http, peer, rest).await
         }

@@ -61,12 +61,13 @@ def free_ports(count):
 class Cluster(contextlib.ExitStack):
     """The founders, and room for further nodes up to the id 4."""
 
-    def __init__(self, founders=3, log_bytes=None, memory=None):
+    def __init__(self, founders=3, log_bytes=None, memory=None, name=None):
         super().__init__()
         self.root = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="quorate-sqlite-")))
         ports = list(free_ports(8))
         self.http, self.peer = dict(enumerate(ports[:4], 1)), dict(enumerate(ports[4:], 1))
         self.founders = ",".join(f"{i}=127.0.0.1:{self.peer[i]}" for i in range(1, founders + 1))
+        self.founders = f"{name}@{self.founders}" if name else self.founders
         self.options, self.processes, self.groups = [str(log_bytes)] * bool(log_bytes), {}, {}
         for i in self.http if memory else ():
             self.groups[i] = own_cgroup() / f"quorate-sqlite-{os.getpid()}-{i}"
@@ -206,7 +207,7 @@ def kill_in_installation(cluster, i, writers):
 
 
 def kills():
-    with Cluster(log_bytes=64 << 10) as cluster:
+    with Cluster(log_bytes=64 << 10, name="kills") as cluster:
         found(cluster)
         ballast, witness = Writer(cluster, 4 * MIB), Writer(cluster)
         ballast.write()
