@@ -31,6 +31,8 @@ pub(crate) struct Card {
     /// The node and the address that the sender of a `Hello` has dialled.
     pub(crate) dialled: Option<(NodeId, String)>,
     pub(crate) memory: Memory,
+    /// The address of the member with the receiver's id, or nothing if the sender knows no such member.
+    pub(crate) stored: String,
     /// Whether the sender has a build without cards, so that the receiver has filled this card in.
     #[serde(skip)]
     pub(crate) is_guessed: bool,
@@ -62,6 +64,7 @@ impl Card {
             leader: None,
             dialled: None,
             memory: Memory::Member,
+            stored: String::new(),
             is_guessed: true,
         }
     }

@@ -110,6 +110,8 @@ pub(crate) struct Terms {
     pub(crate) repairs: bool,
     /// Whether the node knows that its disk has been a committed member.
     pub(crate) was_member: bool,
+    /// The time for which the node's process has been applying.
+    pub(crate) waited: Micros,
 }
 
 /// The place in its cluster that a node's settings ask for.

@@ -158,6 +158,24 @@ async fn certificate_for_another_host_is_refused_by_the_dialler() {
 }
 
 #[tokio::test]
+async fn certificate_for_another_host_keeps_a_named_node_from_starting_and_warns_any_other() {
+    let pems = Authority::new().issue(|it| *it = CertificateParams::new(["other.invalid".into()]).unwrap());
+    let (tls, port, flaw) = (load(pems).unwrap(), port(), "127.0.0.1");
+    let address = port.local_addr().unwrap();
+    let (named, disk) = (Config::cluster("shop", 1, [(1, address)]), memory::Disk::default);
+    let on_threads = quorate_mio::Tcp::from(port.try_clone().unwrap()).with_tls(tls.clone());
+    for error in [
+        quorate_mio::spawn::<Typed<Store>>(named.clone(), disk(), on_threads).err(),
+        quorate_tokio::spawn::<Typed<Store>>(named, disk(), tcp(&port).with_tls(tls.clone())).err(),
+    ] {
+        let error = error.expect("the node does not start").to_string();
+        assert!(error.contains("certificate") && error.contains(flaw), "{error}");
+    }
+    let health = on_tokio(config(1, [(1, address)]), &port, Some(tls)).health().await.unwrap();
+    assert!(health.warnings.iter().any(|it| it.contains("certificate") && it.contains(flaw)), "{health}");
+}
+
+#[tokio::test]
 async fn peer_without_a_certificate_is_refused() {
     let (ours, id, port) = (Authority::new(), logged_id(), port());
     let address = port.local_addr().unwrap();

@@ -6,6 +6,7 @@
 //! | is a member at another address | dials the new address, and stores it |
 //! | is a member with the wrong role | promotes it once it has caught up, or demotes it |
 //! | has a member's id, but another disk | dials it, keeps its *seat*, and removes the lost disk |
+//! | has a member's id, and runs beside that member | bars its disk, so that it never replaces the member |
 //! | has a seat, and is no member | adds it; then promotes it if the seat has a vote, and frees the seat |
 //! | wants to leave | *bars* its disk, and then removes it |
 //!
@@ -22,6 +23,11 @@ use crate::codec::letter::{Application, Decision, Terms, Wish};
 use crate::node::options::Advice;
 use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, Version};
 use crate::replica::Refused;
+use crate::time::Micros;
+
+/// The time after which an applicant's connected rival is alive. The link to a process that has died before the
+/// applicant's start is closed by then.
+pub(super) const RIVALRY: Micros = 8_000_000;
 
 /// What a leader knows. Its log must hold no later change to the membership or to the records.
 #[derive(Debug, Clone, Copy)]
@@ -66,11 +72,12 @@ fn wait(text: impl Into<String>) -> Step {
 impl Cluster<'_> {
     /// Returns the next step for an applicant that means this cluster.
     pub(super) fn next_step(&self, applicant: &Applicant<'_>) -> Step {
-        let &Application { node: id, disk, .. } = applicant.application;
+        let &Application { node: id, disk, cluster, is_leaving, .. } = applicant.application;
         let has_left = self.bars.has(id, Some(disk)) && !planted!("node-that-has-left-is-admitted");
         match self.members.members.get(&id) {
             _ if self.members.is_joint() => wait("the leader waits for the end of a joint configuration"),
             Some(member) if member.disk == disk => self.serve_member(applicant, member),
+            Some(member) if has_left && cluster.is_none() && !is_leaving => self.reject_twin(id, member),
             _ if has_left => Step::Answer(Decision::Removed),
             Some(lost) => self.replace(applicant, lost),
             None => self.add(applicant),
@@ -120,27 +127,31 @@ impl Cluster<'_> {
 
     /// Handles an applicant whose id belongs to the member `lost`, which has another disk (rule 7).
     fn replace(&self, applicant: &Applicant<'_>, lost: &Member) -> Step {
-        let (&Application { node: id, is_leaving, has_lost_data, .. }, terms) =
+        let (&Application { node: id, disk, is_leaving, has_lost_data, .. }, terms) =
             (applicant.application, applicant.terms);
         let Some(address) = applicant.place_of(lost) else {
-            return Step::Answer(match is_leaving {
-                true if has_lost_data && self.bars.mention(id) => Decision::Removed,
+            return match is_leaving {
+                true if has_lost_data && self.bars.mention(id) => Step::Answer(Decision::Removed),
                 // The id stays a member, so the caller must not believe that it has left.
-                true => Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id))),
-                false => Decision::Rejected(format!(
-                    "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory \
-                     and an id of its own. If the other node is gone for good, use {} at any member",
-                    lost.peer_address,
-                    self.advice.removing(id)
-                )),
-            });
+                true => Step::Answer(Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id)))),
+                false => self.reject_twin(id, lost),
+            };
         };
+        // An applicant that only waited would replace the member at that member's next restart.
+        let is_twin = applicant.has_rival
+            && address != lost.peer_address
+            && terms.waited >= RIVALRY
+            && !planted!("twin-waits-for-its-chance");
         let is_voter = self.members.is_voter(id);
         let (seat, needs_no_seat) = (self.seats.of(id), planted!("removal-precedes-the-record"));
         if !terms.repairs || terms.was_member {
             wait("the cluster knows this id with another disk, and awaits its self-repair")
         } else if !self.version.has_repair() {
             self.await_upgrade()
+        } else if is_twin && self.version.has_bars() {
+            let note =
+                format!("a second node with the id {id} runs at {address:?}, and will not be admitted");
+            Step::Bars(self.bars.clone().with(id, Some(disk)), note)
         } else if applicant.has_rival {
             wait(format!("another node runs with the id {id}; stop one of the two"))
         } else if is_voter && self.members.voters.len() <= 2 && !needs_no_seat {
@@ -160,6 +171,16 @@ impl Cluster<'_> {
                 Seat { node: id, lost: lost.clone(), has_vote: had_vote && terms.wish != Wish::Learner };
             self.reserve(seat, format!("node {id} has lost the disk {}: repairing it", lost.disk))
         }
+    }
+
+    /// Halts an empty applicant that has the id of `member`, and must not replace it.
+    fn reject_twin(&self, id: NodeId, member: &Member) -> Step {
+        Step::Answer(Decision::Rejected(format!(
+            "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory and an \
+             id of its own. If the other node is gone for good, use {} at any member",
+            member.peer_address,
+            self.advice.removing(id)
+        )))
     }
 
     /// Handles an applicant whose id is no member.
@@ -241,7 +262,7 @@ impl Cluster<'_> {
     }
 
     fn bar(&self, id: NodeId, disk: DiskId) -> Step {
-        Step::Bars(self.bars.clone().with(id, Some(disk)), format!("node {id} asks to leave"))
+        Step::Bars(self.bars.clone().without(id).with(id, Some(disk)), format!("node {id} asks to leave"))
     }
 
     fn reserve(&self, seat: Seat, note: String) -> Step {
@@ -274,21 +295,24 @@ impl Cluster<'_> {
         Step::Seats(self.seats.clone().without(node), format!("the repair of node {node} has ended"))
     }
 
-    /// Returns the record that must bar the nodes which an operator's `change` removes or demotes, unless they are
-    /// barred. Their machines may come back at any time, and must not undo the change.
+    /// Returns the record that must precede an operator's `change`, unless the cluster has it. A removal or a demotion
+    /// bars the id, because its machine may come back at any time and must not undo the change. A promotion lifts that bar.
     pub(super) fn bars_before(&self, change: &Change) -> Option<Step> {
-        let unbarred = change.steps.iter().filter_map(|step| match *step {
-            MemberChange::Remove(id) | MemberChange::Demote(id) => {
-                Some(id).filter(|id| !self.bars.has(*id, None))
+        let (mut bars, mut notes) = (self.bars.clone(), Vec::new());
+        for step in &change.steps {
+            match *step {
+                MemberChange::Remove(id) | MemberChange::Demote(id) if !self.bars.has(id, None) => {
+                    bars = bars.with(id, None);
+                    notes.push(format!("node {id} will not join or get a vote without an operator"));
+                }
+                MemberChange::Promote(id) if self.bars.has(id, None) && !takes_vote(change, id) => {
+                    bars = bars.without(id);
+                    notes.push(format!("node {id} may have a vote again"));
+                }
+                _ => {}
             }
-            MemberChange::AddLearner { .. } | MemberChange::Promote(_) | MemberChange::Readdress { .. } => {
-                None
-            }
-        });
-        let ids = Vec::from_iter(unbarred);
-        let bars = ids.iter().fold(self.bars.clone(), |bars, id| bars.with(*id, None));
-        let note = format!("{ids:?} will not join or get a vote without an operator");
-        (!ids.is_empty()).then_some(Step::Bars(bars, note))
+        }
+        (!notes.is_empty()).then(|| Step::Bars(bars, notes.join("; ")))
     }
 
     /// Returns the record that ends the repair of a node which an operator's `change` concerns. The repair would
@@ -329,6 +353,10 @@ impl Applicant<'_> {
             member: placed(self, member, address),
         })
     }
+}
+
+fn takes_vote(change: &Change, id: NodeId) -> bool {
+    [MemberChange::Remove(id), MemberChange::Demote(id)].iter().any(|it| change.steps.contains(it))
 }
 
 /// Returns `member` at `address`, and with the applicant's address for clients if it has one.

@@ -1,7 +1,8 @@
 //! Brings a node's application to the leader, and repeats it until nothing is left to do.
 //!
-//! A node that has a link to the leader sends a letter. Any other node encloses its application in each handshake, and
-//! dials the leader that a member's card has named. An embedded node also asks its seeds (`embedded/members/`).
+//! A node that has a link to the leader sends a letter. Any other node encloses its application in each handshake, asks
+//! the members to which it is connected, and dials the leader that a member's card has named.
+//! An embedded node also asks its seeds (`embedded/members/`).
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -92,7 +93,11 @@ impl<S: StateMachine> Node<S> {
     /// Returns what this node asks of the leader, if anything.
     pub(in crate::node) fn application(&self) -> Option<Application> {
         self.facts().filter(|_| self.stopping.is_none())?;
-        let application = self.belonging.standing.application(self.log().as_ref())?;
+        let mut application = self.belonging.standing.application(self.log().as_ref())?;
+        if let Some((terms, effort)) = application.terms.as_mut().zip(self.belonging.applying.effort.as_ref())
+        {
+            terms.waited = self.now.mono.saturating_sub(effort.since);
+        }
         Some(Application {
             process: self.name_process(),
             term: self.term,
@@ -130,7 +135,10 @@ impl<S: StateMachine> Node<S> {
                  restart this node"
                     .into()
             }
-            (_, None) => "no leader has answered yet".into(),
+            (Some(_), None) => {
+                "no leader has answered yet; if all listed peers have left or moved, list a present member".into()
+            }
+            (None, None) => "no leader has answered yet".into(),
         }
     }
 
@@ -171,6 +179,11 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(route) = route.filter(|it| it.level >= CARD_LEVEL) {
             self.belonging.applying.refusal = None;
             self.send_letter(route.link, Content::Application(application), out);
+        } else if route.is_none() && self.member.is_some() {
+            // A member that had no leader at the handshake may know one by now, and its answer has that address.
+            for (_, link) in Vec::from_iter(self.links.open_at(CARD_LEVEL)) {
+                self.send_letter(link, Content::Application(application.clone()), out);
+            }
         }
     }
 

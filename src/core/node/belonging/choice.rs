@@ -14,8 +14,9 @@ use crate::raft::NodeId;
 use crate::storage::{ClusterId, is_of_cluster};
 use crate::time::Micros;
 
-/// The time for which a call counts. A cluster calls a missing member every few seconds.
-const CALL_LASTS: Micros = 10_000_000;
+/// The time for which a call counts, and for which an answer outweighs failed dials. A cluster calls a missing member
+/// every few seconds. If lookups are slow, most dials time out although the peer is up.
+pub(super) const EVIDENCE_LASTS: Micros = 10_000_000;
 
 /// What an empty node's files say about its earlier life.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -48,6 +49,7 @@ struct Heard {
     cluster: Option<ClusterId>,
     name: Option<String>,
     has_leader: bool,
+    until: Micros,
 }
 
 /// The result of the evidence so far.
@@ -68,8 +70,8 @@ pub(in crate::node) enum Choice {
 pub(super) struct Evidence {
     /// The result of the last dial to each listed address: `None` if no member of a cluster has answered.
     answers: BTreeMap<String, Option<Heard>>,
-    /// The last call that counts, and the time until which it does.
-    call: Option<(Heard, Micros)>,
+    /// The last call that counts.
+    call: Option<Heard>,
 }
 
 impl Evidence {
@@ -87,6 +89,7 @@ impl Evidence {
             cluster: card.cluster,
             name: if is_akin(settings, card) { &settings.enrolment.name } else { &card.name }.clone(),
             has_leader: card.leader.is_some(),
+            until: now.saturating_add(EVIDENCE_LASTS),
         };
         let is_identified = card.cluster.is_some() && self.identifies(settings, past, card);
         match dialled {
@@ -95,7 +98,7 @@ impl Evidence {
                 self.answers.insert(address.into(), is_member.then_some(heard));
                 return;
             }
-            Some(address) => self.miss(settings, address),
+            Some(address) => self.miss(settings, address, Micros::MAX),
             // This node does not dial a peer that stays connected, so it must not wait for that peer's answer.
             None if is_identified || card.cluster.is_none() => {
                 if let Some(listed) = settings.founders.get(&card.node) {
@@ -104,21 +107,22 @@ impl Evidence {
             }
             None => {}
         }
-        let is_outranked = |(last, _): &(Heard, _)| last.has_leader && !heard.has_leader;
+        let is_outranked = |last: &Heard| last.has_leader && !heard.has_leader;
         if is_identified && !self.call.as_ref().is_some_and(is_outranked) {
-            self.call = Some((heard, now.saturating_add(CALL_LASTS)));
+            self.call = Some(heard);
         }
     }
 
     /// Records that no listed peer has answered at `address`.
-    pub(super) fn miss(&mut self, settings: &Settings, address: &str) {
+    pub(super) fn miss(&mut self, settings: &Settings, address: &str, now: Micros) {
         if settings.listed().any(|it| it.1 == address) {
-            self.answers.insert(address.into(), None);
+            let answer = self.answers.entry(address.into()).or_default();
+            answer.take_if(|it| it.until <= now);
         }
     }
 
     pub(super) fn elapse(&mut self, now: Micros) {
-        self.call.take_if(|it| it.1 <= now);
+        self.call.take_if(|it| it.until <= now);
     }
 
     /// Returns whether the files or the settings of this node identify the cluster of a caller.
@@ -133,12 +137,12 @@ impl Evidence {
         let has_name = |it: &&Heard| has_same_name(settings, it.name.as_deref());
         let answers = self.answers.values().flatten().filter(has_name);
         let has_answer = answers.clone().any(|it| it.cluster.is_some());
-        let call = self.call.iter().map(|it| &it.0).filter(move |it| it.has_leader || !has_answer);
+        let call = self.call.iter().filter(move |it| it.has_leader || !has_answer);
         answers.chain(call.filter(has_name))
     }
 
     pub(super) fn choice(&self, settings: &Settings, past: &Past) -> Choice {
-        let mut all = self.answers.values().flatten().chain(self.call.iter().map(|it| &it.0));
+        let mut all = self.answers.values().flatten().chain(&self.call);
         if let Some(heard) = all.find(|it| past.is_home(it.cluster) && !names_conflict(settings, &it.name)) {
             return Choice::Join(heard.cluster);
         }
@@ -253,4 +257,17 @@ pub(super) fn names_conflict(settings: &Settings, name: &Option<String>) -> bool
 
 pub(super) fn cluster_called(name: Option<&str>) -> String {
     name.map_or("a cluster without a name".into(), |name| format!("the cluster {name:?}"))
+}
+
+#[test]
+fn answer_outlasts_the_dials_that_time_out_in_a_slow_lookup() {
+    let address = |id: u64| crate::node::Addresses { peer: format!("{id}"), client: String::new() };
+    let settings = Settings::new(NodeId(2), [1, 2].map(|id| (NodeId(id), address(id))).into());
+    let (past, mut evidence) = (Past::default(), Evidence::default());
+    let card = Card { cluster: Some(7), ..Card::guessed(NodeId(1), None) };
+    evidence.hear(&settings, &past, &card, Some("1"), 0);
+    evidence.miss(&settings, "1", EVIDENCE_LASTS - 1);
+    assert_eq!(evidence.choice(&settings, &past), Choice::Join(Some(7)));
+    evidence.miss(&settings, "1", EVIDENCE_LASTS);
+    assert!(matches!(evidence.choice(&settings, &past), Choice::Wait(_)));
 }

@@ -22,7 +22,8 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn card(&self, to: NodeId) -> Card {
         let stored = self.roster.configuration.members.get(&to);
         let met = self.links.incarnation(to).filter(|it| stored.is_some_and(|stored| stored.disk == it.disk));
-        let mut card = self.belonging.standing.card(to, stored.is_some(), met.map(|it| it.settings));
+        let address = stored.map(|it| it.peer_address.as_str());
+        let mut card = self.belonging.standing.card(to, address, met.map(|it| it.settings));
         card.leader = self.leader.and_then(|leader| {
             let stored = self.roster.configuration.members.get(&leader).map(|it| it.peer_address.as_str());
             let own = Some(card.address.as_str()).filter(|it| leader == card.node && !it.is_empty());
@@ -42,7 +43,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Learns from the `card` of a member of this node's cluster where that member and the leader are.
-    pub(super) fn take_hints(&mut self, card: &Card, out: &mut Actions<S>) {
+    pub(in crate::node) fn take_hints(&mut self, card: &Card, out: &mut Actions<S>) {
         let (now, standing) = (self.now.mono, &self.belonging.standing);
         if !standing.means(card) || standing.check_card(card, false).is_err() {
             return;
@@ -61,7 +62,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Handles a dial that has ended without an answer from `address`.
     pub(in crate::node) fn miss(&mut self, address: &str, out: &mut Actions<S>) {
-        self.tell_standing(out, |standing| standing.miss(address));
+        let now = self.now.mono;
+        self.tell_standing(out, |standing| standing.miss(address, now));
     }
 
     /// Turns a founder with an empty directory into a node that joins, because a member of a cluster has spoken to it.
@@ -131,6 +133,13 @@ impl<S: StateMachine> Node<S> {
             Consequence::Repair => self.begin_repair_as_empty(out),
             Consequence::Fenced => self.fault = Some(Fault::Fenced(text)),
             Consequence::Removed => self.halt_as_removed(),
+            Consequence::Superseded => {
+                let (id, address) = (self.config.raft.id, &card.stored);
+                self.fault = Some(Fault::Fenced(format!(
+                    "another machine at {address:?} has replaced node {id}, and this directory was not changed; leave this \
+                     node off. To bring node {id} back here, stop the other machine, and start with an empty directory"
+                )));
+            }
             Consequence::Replaced => {
                 if !self.promises.began_alone {
                     self.note_loss(format!("node {} knows this node with a newer disk", card.node));
@@ -230,14 +239,13 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let (id, advice) = (self.config.raft.id, self.options.advice);
-        let setting = match self.belonging.enrolment.name {
-            Some(_) => String::new(),
-            None => format!(" and {}", advice.joining()),
+        let rest = match self.belonging.enrolment.name {
+            Some(_) => ", and add it again unless it has left by itself".into(),
+            None => format!(" and {}, then add it again", advice.joining()),
         };
         self.belonging.is_removed = true;
         self.fault = Some(Fault::Fenced(format!(
-            "node {id} was removed from the cluster; to bring it back, start it with an empty directory{setting}, then \
-             add it again"
+            "node {id} was removed from the cluster; to bring it back, start it with an empty directory{rest}"
         )));
     }
 

@@ -32,7 +32,7 @@
 //! | seeks, or applies | a Raft message from a cluster that it tolerates | becomes a member |
 //! | applies, without self-repair | from most peers that they know it with another disk | halts |
 //! | is a member | that the log has another address or role than its settings | applies |
-//! | is a member | from its cluster that it was removed or replaced | halts, or repairs itself |
+//! | is a member | from its cluster that it was removed or replaced | halts, or repairs itself if the newer disk had its address |
 //! | is a member | from another cluster at most listed addresses, and from nobody else | halts |
 //! | has founded within ten minutes | that an older cluster counts it as a member | halts for good (`guards/verdict.rs`) |
 //!

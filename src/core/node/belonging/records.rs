@@ -1,7 +1,8 @@
 //! The records in the catalog that say which nodes must not join by themselves, and which nodes the cluster expects.
 //!
-//! A node that leaves *bars* only its disk, so that a cluster can shrink and later grow with the same ids. A removal or
-//! a demotion by an operator bars the id. The bar is committed before the change that it protects.
+//! A node that leaves *bars* only its disk, so that a cluster can shrink and later grow with the same ids. So does a node
+//! that runs beside the member with its id. A removal or a demotion by an operator bars the id, until an operator promotes
+//! it. The bar is committed before the change that it protects.
 //!
 //! A *seat* keeps the id, the addresses and the role of a member while its lost disk is replaced.
 //!
@@ -36,11 +37,19 @@ impl Bars {
         self.0.iter().any(|it| it.0 == id)
     }
 
-    /// Adds a bar, in place of any bar on the whole id.
+    /// Adds a bar. If there are too many, an earlier disk of the same id goes first. Otherwise a node that gets a new
+    /// disk at each restart could push all other bars out.
     pub(super) fn with(mut self, id: NodeId, disk: Option<DiskId>) -> Self {
-        self.0.retain(|it| *it != (id, None));
+        if self.0.len() >= MAX_BARS {
+            self.0.remove(self.0.iter().position(|it| it.0 == id && it.1.is_some()).unwrap_or(0));
+        }
         self.0.push((id, disk));
-        self.0.drain(..self.0.len().saturating_sub(MAX_BARS));
+        self
+    }
+
+    /// Lifts the bar on the whole id. Those on its disks stay.
+    pub(super) fn without(mut self, id: NodeId) -> Self {
+        self.0.retain(|it| *it != (id, None));
         self
     }
 
@@ -144,6 +153,7 @@ mod tests {
     fn record_has_a_fixed_form_and_holds_only_in_its_cluster() {
         let bars =
             Bars::default().with(NodeId(4), None).with(NodeId(5), None).with(NodeId(4), Some(DiskId(255)));
+        let bars = bars.without(NodeId(4));
         let text = "00000000000000000000000000000009\n5 *\n4 000000000000000000000000000000ff";
         assert_eq!(bars.encode(9), text);
         assert_eq!([9, 8].map(|it| Bars::decode(text.as_bytes(), it)), [Some(bars), None]);
@@ -167,5 +177,11 @@ mod tests {
     fn oldest_bar_is_forgotten_first() {
         let bars = (0..=MAX_BARS as u64).fold(Bars::default(), |bars, id| bars.with(NodeId(id), None));
         assert_eq!([0, 1].map(|id| bars.mention(NodeId(id))), [false, true]);
+        let bars = (0..9).fold(bars, |bars, disk| bars.with(NodeId(7), Some(DiskId(disk))));
+        assert_eq!(
+            [1, 2].map(|id| bars.mention(NodeId(id))),
+            [false, true],
+            "new disks of one id take one place"
+        );
     }
 }

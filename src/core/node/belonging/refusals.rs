@@ -54,6 +54,8 @@ pub(in crate::node) enum Consequence {
     Removed,
     /// Halt or start over, because a newer disk has this node's id.
     Replaced,
+    /// Halt, because a newer disk has this node's id at another address. Starting over would take the id back.
+    Superseded,
 }
 
 impl Standing {
@@ -123,7 +125,14 @@ impl Standing {
     fn refused_as_member(&mut self, refusal: &Refusal<'_>, log: &Log<'_>, now: Micros) -> Consequence {
         let is_member = self.is_member(log);
         match refusal.severity {
-            Severity::Replaced(index) if is_member && log.commit <= index => Consequence::Replaced,
+            Severity::Replaced(index) if is_member && log.commit <= index => {
+                let is_here = ["", self.settings.announced()].contains(&refusal.card.stored.as_str());
+                if is_here || self.settings.name().is_none() || planted!("replaced-machine-starts-over") {
+                    Consequence::Replaced
+                } else {
+                    Consequence::Superseded
+                }
+            }
             Severity::Retry | Severity::Identity | Severity::Replaced(_) => Consequence::None,
             Severity::Proof => self.proved(refusal),
             Severity::Stranger(index) => {

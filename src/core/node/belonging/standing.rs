@@ -180,9 +180,9 @@ impl Standing {
     }
 
     /// Records that nobody has answered at `address`.
-    pub(in crate::node) fn miss(&mut self, address: &str) {
+    pub(in crate::node) fn miss(&mut self, address: &str, now: Micros) {
         if self.cluster.is_none() {
-            self.evidence.miss(&self.settings, address);
+            self.evidence.miss(&self.settings, address, now);
         }
     }
 
@@ -330,7 +330,7 @@ impl Standing {
     }
 
     /// Returns what this node asks of the leader, if anything. A member that has long had no leader asks too, because
-    /// it may have been removed. The caller fills in the node's process, term and version.
+    /// it may have been removed. The caller fills in the node's process, term, version and time of waiting.
     pub(in crate::node) fn application(&self, log: Option<&Log<'_>>) -> Option<Application> {
         let (settings, repairs) = (&self.settings, self.asks_for_repair(log));
         let wish = self.wish(log);
@@ -346,6 +346,7 @@ impl Standing {
             client_address: own.map(|it| it.client.clone()).unwrap_or_default(),
             repairs,
             was_member: self.was_member,
+            waited: 0,
         };
         Some(Application {
             node: settings.id,
@@ -362,13 +363,13 @@ impl Standing {
         })
     }
 
-    /// Returns this node's card. `is_member` says whether the receiver's id `to` is a member, and `met` is the hash of
+    /// Returns this node's card. `stored` is the address of the receiver's id `to` if that is a member, and `met` is the hash of
     /// the settings with which this process has met that member.
-    pub(in crate::node) fn card(&self, to: NodeId, is_member: bool, met: Option<u128>) -> Card {
+    pub(in crate::node) fn card(&self, to: NodeId, stored: Option<&str>, met: Option<u128>) -> Card {
         let settings = &self.settings;
         let are_founders = [settings.id, to].iter().all(|id| settings.founders.contains_key(id));
         let memory = match met {
-            _ if !is_member => Memory::Stranger,
+            _ if stored.is_none() => Memory::Stranger,
             Some(hash) => Memory::Met(hash),
             None if are_founders => Memory::Founder,
             None => Memory::Member,
@@ -383,6 +384,7 @@ impl Standing {
             leader: None,
             dialled: None,
             memory,
+            stored: stored.unwrap_or_default().into(),
             is_guessed: false,
         }
     }

@@ -3,7 +3,8 @@
 //! No single timeout fits. A name server that is down delays each lookup by 5 s, and only patience helps. A silent
 //! address never answers, and only another attempt helps. So a *dial* of the node counts as failed after a second, and
 //! the node soon dials again, while the *attempt* goes on for 20 s. The first attempt that succeeds serves the current
-//! or the next dial of the same address, and ends the other attempts.
+//! or the next dial of that peer, and ends the other attempts at its address. That dial may be for another of the peer's
+//! addresses, because the node tries them in turn.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -11,6 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Action, Embedded};
+use crate::node::network::links::Links;
 use crate::node::{Event, LinkId};
 use crate::raft::{MAX_MEMBERS, NodeId};
 use crate::replica::StateMachine;
@@ -62,6 +64,16 @@ impl Dials {
 
     fn awaits(&self, attempt: &Attempt) -> bool {
         self.awaited.get(&attempt.peer).is_some_and(|(address, _)| *address == attempt.address)
+    }
+
+    /// Returns whether `attempt` has a connection that can serve the dial of its peer. A dial of another address first
+    /// begins its own attempt. Otherwise the late connections to a wrong address could keep the right one from its turn.
+    fn can_use(&self, attempt: &Attempt, links: &Links) -> bool {
+        let has_begun = self.awaited.get(&attempt.peer).is_some_and(|(_, timeout)| timeout.is_some());
+        let is_alternative = has_begun
+            && links.knows_address(attempt.peer, &attempt.address)
+            && !planted!("late-connection-needs-the-same-address");
+        attempt.is_connected && (self.awaits(attempt) || is_alternative)
     }
 
     pub(super) fn warn<S: StateMachine, T>(
@@ -123,9 +135,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Gives the node each connection for which it waits.
     fn serve_dials(&mut self) {
         while let Some(at) =
-            self.dials.attempts.iter().position(|it| it.is_connected && self.dials.awaits(it))
+            self.dials.attempts.iter().position(|it| self.dials.can_use(it, &self.node.links))
         {
             let Attempt { link, peer, address, .. } = self.dials.attempts.remove(at);
+            self.node.links.redirect(peer, &address);
             self.dials.awaited.remove(&peer);
             self.dials.warned.remove(&Some(peer));
             self.events.push(self.links.open(link, Some(peer)));
@@ -149,6 +162,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 Some(_) => self.fail_dial(peer, &format!("no answer from {address:?} within a second")),
             }
         }
+        self.serve_dials();
         out.append(&mut self.early);
     }
 }

@@ -98,7 +98,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
             _ if self.stage != Stage::Serving => "it stops",
             Phase::Stopping | Phase::Halted => "it stops",
             Phase::Recovering => "it reads its directory",
-            Phase::Forming => "it waits until all founders run, and no older cluster calls it",
+            Phase::Forming => {
+                "it waits until all founders run at their listed addresses with the same name, and no older cluster calls it"
+            }
             Phase::Running if node.is_outsider() => "it is not a member, as far as it knows",
             Phase::Running if node.is_stranded() => "only other nodes reach the leader",
             Phase::Running if node.search.is_some() => {

@@ -171,6 +171,17 @@ impl Peer {
             is_lingering: false,
         }
     }
+
+    /// Returns the stored, the `configured` and the announced address, each only once.
+    fn addresses<'a>(&'a self, configured: Option<&'a String>) -> Vec<&'a str> {
+        let mut known = Vec::from([self.address.as_str()]);
+        for address in configured.into_iter().chain(&self.announced) {
+            if !known.contains(&address.as_str()) {
+                known.push(address);
+            }
+        }
+        known
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -253,14 +264,9 @@ impl Links {
         for (id, peer) in &mut self.peers {
             if matches!(peer.dial, Dial::At(at) if at <= now) {
                 peer.dial = Dial::InProgress;
-                let mut known = Vec::from([&peer.address]);
-                for address in self.configured.get(id).into_iter().chain(&peer.announced) {
-                    if !known.contains(&address) {
-                        known.push(address);
-                    }
-                }
-                let in_turn = known[peer.failures % known.len()];
-                peer.last_address = peer.next_address.take().unwrap_or_else(|| in_turn.clone());
+                let known = peer.addresses(self.configured.get(id));
+                let in_turn = known[peer.failures % known.len()].into();
+                peer.last_address = peer.next_address.take().unwrap_or(in_turn);
                 due.push((*id, peer.last_address.clone()));
             }
         }
@@ -361,6 +367,17 @@ impl Links {
             entry.dial = Dial::At(now);
         }
         entry.next_address = Some(address.into());
+    }
+
+    pub(in crate::node) fn knows_address(&self, peer: NodeId, address: &str) -> bool {
+        self.peers.get(&peer).is_some_and(|it| it.addresses(self.configured.get(&peer)).contains(&address))
+    }
+
+    /// Records that the dial in progress reaches `peer` at `address`, which may not be the address that was asked for.
+    pub(in crate::node) fn redirect(&mut self, peer: NodeId, address: &str) {
+        if let Some(entry) = self.peers.get_mut(&peer) {
+            entry.last_address = address.into();
+        }
     }
 
     /// Returns whether a dial to `peer` or its handshake is in progress.

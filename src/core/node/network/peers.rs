@@ -138,6 +138,7 @@ impl<S: StateMachine> Node<S> {
                 self.send_letter(link, answer, out);
             }
             Content::Decision { decision, card: Some(card), .. } => {
+                self.take_hints(&card, out);
                 if self.belonging.standing.means(&card) {
                     self.follow_decision(decision, &format!("node {peer}"));
                 }

@@ -14,7 +14,7 @@ use quorate_core::replica::Request;
 use crate::cases::check;
 use crate::program::Build;
 use crate::random::seeds;
-use crate::world::{Ask, Settings, World};
+use crate::world::{Ask, Host, Settings, World};
 use crate::{MS, SECOND, faults};
 
 /// The hosts of each cluster. The first three found it.
@@ -187,9 +187,33 @@ impl Run {
             let may_halt = matches!(fault, Fault::Fenced(_)) && self.fates[host] != Fate::Stays;
             assert!(may_halt, "host {host} has halted: {fault}");
             self.met.insert("a stale node halts");
+            // `Handle::leave` succeeds at a node that has halted for its removal.
+            if fault.to_string().contains("was removed") && matches!(self.fates[host], Fate::Leaves(_)) {
+                self.fates[host] = Fate::IsGone;
+            }
         }
         if self.patients[host / SIZE].take_if(|it| *it == host && self.world.is_ready(host)).is_some() {
             self.met.insert("a repair");
+        }
+    }
+
+    /// Restarts each new node whose listed peers have all moved or gone since its start. Such a node cannot find its
+    /// cluster, which does not know of it either. The operator acts only if the node asks for it.
+    fn renew_dead_lists(&mut self) {
+        for host in (0..2 * SIZE).filter(|host| self.fates[*host] == Fate::Stays).collect::<Vec<_>>() {
+            let (world, members) = (&self.world, self.world.committed(host / SIZE).1);
+            let is_there = |at: &usize| {
+                let Host { settings, address, .. } = &world.hosts[*at];
+                members.is_voter(NodeId(settings.id))
+                    && world.hosts[host].settings.founders.contains(&(settings.id, address.clone()))
+            };
+            let is_running = world.hosts[host].process.is_some();
+            if is_running && !self.hosts_of(host / SIZE, |it| it == Fate::Stays).iter().any(is_there) {
+                let health = world.node(host).health().to_string();
+                if health.contains("list a present member") || health.contains("at their listed addresses") {
+                    self.world.kill(host);
+                }
+            }
         }
     }
 
@@ -218,6 +242,9 @@ fn run(seed: u64) -> BTreeSet<&'static str> {
         assert!(world.now < calm_at + 90 * SECOND, "liveness: {fates:?}{}", world.report());
         run.supervise();
         run.run_for(2 * SECOND);
+        if run.world.now > calm_at + 30 * SECOND {
+            run.renew_dead_lists();
+        }
     }
     let (staying, others): (Vec<_>, Vec<_>) = (0..2 * SIZE).partition(|it| run.fates[*it] == Fate::Stays);
     others.into_iter().for_each(|host| run.world.crash(host));
@@ -397,5 +424,92 @@ fn stale_node_does_not_halt_a_new_cluster() {
         world.start(stale);
         world.run_for(10 * SECOND);
         assert!(world.serves_with(&hosts) && world.hosts[stale].fault.is_some());
+    });
+}
+
+/// Adds a host that has the id and the peers of `original`, at an address of its own, and starts it.
+fn start_twin(world: &mut World, original: usize) -> usize {
+    let twin = world.add_host(world.hosts[original].settings.clone());
+    world.start_among(twin, &[0, 1, twin]);
+    twin
+}
+
+/// Restarts the `intruder` while `member` is down, and checks that the member keeps its place.
+fn assert_stays_out(world: &mut World, intruder: usize, member: usize, reason: &str) {
+    world.hosts[intruder].may_halt = true;
+    world.kill(member);
+    world.kill(intruder);
+    world.start(intruder);
+    world.run_for(10 * SECOND);
+    let fault = world.hosts[intruder].fault.as_ref().expect("the intruder has halted").to_string();
+    assert!(fault.contains(reason), "{fault}");
+    world.start(member);
+    world.run_until(|it| it.serves_with(&[0, 1, member]));
+}
+
+#[test]
+fn second_node_with_a_members_id_does_not_replace_it_at_its_next_restart() {
+    check(&["twin-waits-for-its-chance"], || {
+        let (mut world, _) = named(3);
+        let twin = start_twin(&mut world, 2);
+        world.hosts[twin].may_halt = true;
+        world.run_for(12 * SECOND);
+        assert_stays_out(&mut world, twin, 2, "has the id 3, so this node has not joined");
+    });
+}
+
+#[test]
+fn machine_that_was_replaced_does_not_take_its_id_back() {
+    check(&["replaced-machine-starts-over"], || {
+        let (mut world, _) = named(3);
+        world.kill(2);
+        let successor = start_twin(&mut world, 2);
+        world.run_until(|it| it.serves_with(&[0, 1, successor]));
+        assert_stays_out(&mut world, 2, successor, "has replaced node 3");
+    });
+}
+
+#[test]
+fn promotion_by_an_operator_lets_the_settings_decide_the_role_again() {
+    let (mut world, _) = named(4);
+    for step in [MemberChange::Demote(NodeId(4)), MemberChange::Promote(NodeId(4))] {
+        let order = Ask::Call(Call::Other(Request::Reconfigure(Change::one(step))));
+        world.finish_order(0, order).expect("it is changed");
+        world.run_for(2 * SECOND);
+    }
+    for (is_learner, voters) in [(true, &[0, 1, 2][..]), (false, &[0, 1, 2, 3])] {
+        world.kill(3);
+        world.hosts[3].settings.is_learner = is_learner;
+        world.start(3);
+        world.run_until(|it| it.serves_with(voters));
+    }
+}
+
+#[test]
+fn more_applicants_than_the_leader_calls_at_once_all_join() {
+    let (mut world, hosts) = named(3);
+    let learners = Vec::from_iter((4..24).map(|id| world.add_peer(0, id)));
+    for &host in &learners {
+        world.hosts[host].settings.is_learner = true;
+        world.start(host);
+    }
+    world.run_until(|it| learners.iter().all(|host| it.is_ready(*host)) && it.serves_with(&hosts));
+}
+
+#[test]
+fn moved_nodes_find_each_other_although_each_lookup_takes_longer_than_a_dial() {
+    check(&["late-connection-needs-the-same-address"], || {
+        let (mut world, hosts) = named(3);
+        world.network.lookup = 1500 * MS;
+        hosts.iter().for_each(|host| world.kill(*host));
+        // Only node 1 knows all new addresses, and the lowest id dials at the longest intervals.
+        for host in [2, 1] {
+            world.hosts[host].address = format!("new {host}");
+            world.hosts[host].settings.founders[host].1 = format!("new {host}");
+            world.start(host);
+        }
+        world.hosts[0].address = "new 0".into();
+        world.start_among(0, &hosts);
+        world.run_until(|it| it.serves_with(&hosts));
     });
 }

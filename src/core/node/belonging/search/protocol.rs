@@ -1,14 +1,14 @@
 //! The steps that nodes take by themselves, as `handshake.rs` and `leading.rs` take them, and the checks of each step.
 
-use super::super::admission::{Applicant, Cluster, Step};
-use super::super::choice::Choice;
+use super::super::admission::{Applicant, Cluster, RIVALRY, Step};
+use super::super::choice::{Choice, EVIDENCE_LASTS};
 use super::super::greeting::{Known, Rejection};
 use super::super::refusals::{Consequence, Refusal};
 use super::super::standing::LISTENING;
 use super::world::{History, Shared, World};
 use super::{Mistake, Stop};
 use crate::codec::card::{Card, Memory};
-use crate::codec::letter::{Application, Decision};
+use crate::codec::letter::{Application, Decision, Terms};
 use crate::codec::peer::Severity;
 use crate::node::options::Advice;
 use crate::raft::{CLUSTER_VERSION, Change, MemberChange, NodeId, Version, is_majority};
@@ -103,7 +103,7 @@ impl World {
             let process = self.hosts[host].edit().process.as_mut().expect("it runs");
             process.answers.insert(address.into(), meaning);
             if other.is_none() {
-                process.standing.miss(address);
+                process.standing.miss(address, EVIDENCE_LASTS);
             }
         }
         let Some(other) = other else { return Ok(()) };
@@ -185,7 +185,9 @@ impl World {
         *self.hosts[host].edit().standing() = standing;
         match consequence {
             Consequence::None | Consequence::Repair => Ok(()),
-            Consequence::Fenced | Consequence::Removed | Consequence::Replaced => self.halt(host, by),
+            Consequence::Fenced | Consequence::Removed | Consequence::Replaced | Consequence::Superseded => {
+                self.halt(host, by)
+            }
         }
     }
 
@@ -264,7 +266,8 @@ impl World {
     /// Returns the cluster to which `host` applies, and its leader's step after any calls.
     pub(super) fn step_for(&self, host: usize) -> Option<(ClusterId, Step)> {
         let application = &self.application(host)?;
-        let terms = application.terms.as_ref()?;
+        // No link of the search is half open, so each rival is alive.
+        let terms = &Terms { waited: RIVALRY, ..application.terms.clone()? };
         let (cluster, leader) = terms.seeks.and_then(|it| Some((it, self.histories[&it].leader?)))?;
         self.reach(host, &self.hosts[leader].address)?;
         let member = self.member_at(cluster, application.node).filter(|it| self.are_linked(leader, *it));
@@ -300,6 +303,12 @@ impl World {
             }
             step => {
                 let is_leaving = self.application(host).is_some_and(|it| it.is_leaving);
+                let is_move = matches!(step, Step::Change(MemberChange::Readdress { .. }));
+                let leader = self.histories[&cluster].leader.expect("it has answered");
+                // The call with which the leader has checked a member's address stays open as their link.
+                if is_move && leader != host {
+                    self.connect(leader, host)?;
+                }
                 self.commit(cluster, step, is_leaving)?;
             }
         }
@@ -421,6 +430,8 @@ impl World {
             (Some(Choice::Join(Some(chosen))), _) if chosen != cluster => {
                 !is_named || self.histories[&chosen].is_given_up
             }
+            // Without a name, a lost disk is replaced only at its old address, and the node names that address.
+            (_, Some((_, Step::Call(_)))) if !is_named && it.disk.cluster.is_none() => true,
             // The call of `leave` fails with the reason.
             (_, Some((_, Step::Answer(Decision::Refused(_))))) => true,
             _ if self.application(host).is_some_and(|it| it.is_leaving) => {
@@ -435,8 +446,6 @@ impl World {
             ]
             .iter()
             .any(|advice| why.contains(advice)),
-            // Without a name, a lost disk is replaced only at its old address.
-            (_, Some((_, Step::Call(_)))) => !is_named && it.disk.cluster.is_none(),
             _ => false,
         }
     }

@@ -233,7 +233,7 @@ impl World {
         let process = it.process.as_ref().expect("the node runs");
         let card = process.standing.card(
             to,
-            it.disk.members.members.contains_key(&to),
+            it.disk.members.members.get(&to).map(|it| it.peer_address.as_str()),
             process.met.get(&to).copied(),
         );
         let leader = self.leader_of(host).map(|at| (self.hosts[at].id(), self.hosts[at].address.clone()));
