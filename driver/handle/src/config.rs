@@ -86,7 +86,7 @@ impl Config {
     /// Makes this node a permanent learner. It keeps a copy of the state and takes calls, but has no vote and never leads.
     /// This needs a [name](Self::cluster) or [seeds](Self::joining). A voter that starts with this setting is demoted.
     ///
-    /// A leader of release 0.1.8 promotes every node that joins through seeds. The next newer leader demotes this node again.
+    /// A leader of release 0.1.8 may promote a node that joins through seeds. The next newer leader demotes it again.
     #[must_use]
     pub fn learner(self) -> Self {
         Self { is_learner: true, ..self }

@@ -232,6 +232,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("stale-node-halts-a-cluster", Node, "a node without a leader halts the nodes of another cluster", "embedded"),
     bug("address-is-not-announced", Node, "a node that has moved is ready, and the cluster keeps its old address", "embedded"),
     bug("twin-waits-for-its-chance", Node, "a second node with a member's id replaces it at its next restart", "embedded"),
+    bug("twin-of-the-leader-goes-unnoticed", Node, "a second node with the leader's id replaces it at its next restart", "embedded"),
     bug("replaced-machine-starts-over", Node, "a machine that was replaced takes its id back", "embedded"),
     bug("late-connection-needs-the-same-address", Node, "with slow lookups, a peer with two addresses is never reached", "embedded"),
     bug("copy-takes-the-address", Node, "the leader stores the address of a copy of a running member", "embedded"),

@@ -144,6 +144,12 @@ impl Raft {
         peers.into_iter().flat_map(Peers::iter).map(|(id, peer)| (id, peer.matched))
     }
 
+    /// Returns whether the peer `id` has answered a heartbeat of this leader, and was heard within the last `time`.
+    pub(crate) fn has_answered_within(&self, id: NodeId, time: Micros) -> bool {
+        let State::Leader(lead) = &self.state else { return false };
+        lead.peers.get(id).is_some_and(|it| it.round > 0 && self.now.mono.saturating_sub(it.contact) < time)
+    }
+
     /// Returns how many percent of a snapshot the peer `id` has written, if this leader is sending it a snapshot.
     pub(crate) fn snapshot_percent(&self, id: NodeId) -> Option<u64> {
         let State::Leader(lead) = &self.state else { return None };

@@ -25,8 +25,7 @@ use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberCh
 use crate::replica::Refused;
 use crate::time::Micros;
 
-/// The time after which an applicant's connected rival is alive. The link to a process that has died before the
-/// applicant's start is closed by then.
+/// The time for which an applicant must have waited, before an answer of its rival shows that both run.
 pub(super) const RIVALRY: Micros = 8_000_000;
 
 /// What a leader knows. Its log must hold no later change to the membership or to the records.
@@ -49,6 +48,8 @@ pub(super) struct Applicant<'a> {
     pub(super) answered_at: Option<&'a str>,
     /// Whether another process is connected as the member with this id.
     pub(super) has_rival: bool,
+    /// Whether that member has answered within half of [`RIVALRY`]. The link to a process that hangs can stay open.
+    pub(super) rival_answers: bool,
     /// Whether the leader may have been rolled back to a time before this disk was added.
     pub(super) may_be_forgotten: bool,
 }
@@ -77,7 +78,7 @@ impl Cluster<'_> {
         match self.members.members.get(&id) {
             _ if self.members.is_joint() => wait("the leader waits for the end of a joint configuration"),
             Some(member) if member.disk == disk => self.serve_member(applicant, member),
-            Some(member) if has_left && cluster.is_none() && !is_leaving => self.reject_twin(id, member),
+            Some(_) if has_left && cluster.is_none() && !is_leaving => Step::Answer(self.reject_twin(id)),
             _ if has_left => Step::Answer(Decision::Removed),
             Some(lost) => self.replace(applicant, lost),
             None => self.add(applicant),
@@ -134,11 +135,12 @@ impl Cluster<'_> {
                 true if has_lost_data && self.bars.mention(id) => Step::Answer(Decision::Removed),
                 // The id stays a member, so the caller must not believe that it has left.
                 true => Step::Answer(Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id)))),
-                false => self.reject_twin(id, lost),
+                false => Step::Answer(self.reject_twin(id)),
             };
         };
         // An applicant that only waited would replace the member at that member's next restart.
         let is_twin = applicant.has_rival
+            && applicant.rival_answers
             && address != lost.peer_address
             && terms.waited >= RIVALRY
             && !planted!("twin-waits-for-its-chance");
@@ -173,14 +175,14 @@ impl Cluster<'_> {
         }
     }
 
-    /// Halts an empty applicant that has the id of `member`, and must not replace it.
-    fn reject_twin(&self, id: NodeId, member: &Member) -> Step {
-        Step::Answer(Decision::Rejected(format!(
+    /// Halts an empty applicant that has the id of a member, and must not replace it.
+    pub(super) fn reject_twin(&self, id: NodeId) -> Decision {
+        Decision::Rejected(format!(
             "another node at {:?} has the id {id}, so this node has not joined; start it with an empty directory and an \
              id of its own. If the other node is gone for good, use {} at any member",
-            member.peer_address,
+            self.members.members.get(&id).map_or("", |it| &it.peer_address),
             self.advice.removing(id)
-        )))
+        ))
     }
 
     /// Handles an applicant whose id is no member.

@@ -196,7 +196,8 @@ impl<S: StateMachine> Node<S> {
             }
             return Intake::Held;
         }
-        let decision = leads.then(|| self.consider(application, out));
+        let decision =
+            if leads { Some(self.consider(application, out)) } else { self.report_twin(application, out) };
         // A member that is connected has not lost its disk, so its rival gets the usual refusal.
         let has_rival = self.links.link_of(id).is_some() && self.is_known_member(id);
         let text = match verdict {

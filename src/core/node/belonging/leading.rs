@@ -6,10 +6,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::PAUSE;
-use super::admission::{Applicant, Cluster, Step};
+use super::admission::{Applicant, Cluster, RIVALRY, Step};
 use super::callbacks::Callback;
 use super::choice::names_conflict;
 use super::records::{BARS, Bars, SEATS, Seats};
+use crate::codec::card::CARD_LEVEL;
 use crate::codec::letter::{Application, Content, Decision, Terms, Wish};
 use crate::codec::vitals::RepairReport;
 use crate::node::{Action, Actions, Node, Note};
@@ -129,6 +130,8 @@ impl<S: StateMachine> Node<S> {
             terms: &terms,
             answered_at: self.answered_at(application, terms.wish),
             has_rival: running.is_some_and(|it| it != application.process),
+            rival_answers: id == self.config.raft.id
+                || self.replica().is_some_and(|it| it.raft().has_answered_within(id, RIVALRY / 2)),
             may_be_forgotten: self.promises.may_have_forgotten(application.disk),
         };
         match self.decide(|cluster| cluster.next_step(&applicant)) {
@@ -143,6 +146,33 @@ impl<S: StateMachine> Node<S> {
                 checked.and_then(|()| self.take_step(step)).unwrap_or_else(Decision::Refused)
             }
             None => Decision::Refused(Refused::NoLeader),
+        }
+    }
+
+    /// Passes the `application` of a second node with the leader's id on to the leader, which takes no connection from
+    /// its own id. Returns this follower's answer if the applicant is such a node.
+    pub(super) fn report_twin(
+        &mut self,
+        application: &Application,
+        out: &mut Actions<S>,
+    ) -> Option<Decision> {
+        let (id, terms) = (application.node, application.terms.as_ref()?);
+        let route = self.links.route_to(id).filter(|it| self.leader == Some(id) && it.level >= CARD_LEVEL)?;
+        let is_elsewhere = self.links.address_of(id) != Some(&application.address);
+        if terms.name.is_none() || !is_elsewhere || planted!("twin-of-the-leader-goes-unnoticed") {
+            return None;
+        }
+        self.send_letter(route.link, Content::Application(application.clone()), out);
+        match self.decide(|it| it.bars.has(id, Some(application.disk)).then(|| it.reject_twin(id)))? {
+            Some(rejection) if application.cluster.is_none() => Some(rejection),
+            _ => Some(wait(format!("another node runs with the id {id}; stop one of the two"))),
+        }
+    }
+
+    /// Handles such an application at the leader. Nobody awaits its answer.
+    pub(in crate::node) fn take_twin(&mut self, application: &Application, out: &mut Actions<S>) {
+        if self.identity.is_some_and(|it| it.node == application.node && it.disk != application.disk) {
+            self.consider(application, out);
         }
     }
 

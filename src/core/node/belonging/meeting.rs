@@ -136,7 +136,7 @@ impl<S: StateMachine> Node<S> {
             Consequence::Superseded => {
                 let (id, address) = (self.config.raft.id, &card.stored);
                 self.fault = Some(Fault::Fenced(format!(
-                    "another machine at {address:?} has replaced node {id}, and this directory was not changed; leave this \
+                    "another machine at {address:?} has replaced node {id}, whose old data stays in this directory; leave this \
                      node off. To bring node {id} back here, stop the other machine, and start with an empty directory"
                 )));
             }
@@ -174,6 +174,8 @@ impl<S: StateMachine> Node<S> {
             Severity::Stranger(_) if is_empty && self.founding().is_joining() => {
                 format!("this node is not a member yet; to add it: {}", advice.adding(id))
             }
+            // Such a node repairs itself, or halts with advice of its own.
+            Severity::Replaced(_) if !is_empty && self.belonging.enrolment.name.is_some() => return text,
             // The peer's text advises a restore or a replacement by hand, which would only disturb the repair.
             Severity::Replaced(_) if is_empty && self.options.repairs_itself => {
                 format!(

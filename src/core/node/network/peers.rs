@@ -137,6 +137,7 @@ impl<S: StateMachine> Node<S> {
                 let answer = self.answer_application(&application, out);
                 self.send_letter(link, answer, out);
             }
+            Content::Application(application) => self.take_twin(&application, out),
             Content::Decision { decision, card: Some(card), .. } => {
                 self.take_hints(&card, out);
                 if self.belonging.standing.means(&card) {

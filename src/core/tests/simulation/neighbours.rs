@@ -513,3 +513,17 @@ fn moved_nodes_find_each_other_although_each_lookup_takes_longer_than_a_dial() {
         world.run_until(|it| it.serves_with(&hosts));
     });
 }
+
+#[test]
+fn second_node_with_the_leaders_id_halts_too() {
+    check(&["twin-of-the-leader-goes-unnoticed"], || {
+        let (mut world, _) = named(3);
+        world.finish_order(0, Ask::SetPriority(NodeId(3), 9)).expect("it is set");
+        world.run_until(|it| it.leads(2));
+        let twin = start_twin(&mut world, 2);
+        world.hosts[twin].may_halt = true;
+        world.run_for(15 * SECOND);
+        assert!(world.hosts[twin].fault.is_some(), "it still runs");
+        assert_stays_out(&mut world, twin, 2, "has the id 3, so this node has not joined");
+    });
+}

@@ -22,9 +22,9 @@ impl Leader {
         function(Cluster { members, bars, seats, version: *version, admits: false, advice })
     }
 
-    /// Returns the step for an empty node `id` that has answered at its stored address.
-    fn step_for(&self, id: u64) -> Step {
-        let application = &Application {
+    /// Returns the application of an empty node `id`.
+    fn application(&self, id: u64) -> Application {
+        Application {
             node: NodeId(id),
             disk: DiskId(NEW.0 + u128::from(id)),
             cluster: None,
@@ -35,11 +35,22 @@ impl Leader {
             is_leaving: false,
             has_lost_data: false,
             terms: None,
-        };
+        }
+    }
+
+    /// Returns the step for an empty node `id` that has answered at its stored address.
+    fn step_for(&self, id: u64) -> Step {
+        let application = &self.application(id);
         let (terms, stored) = (&Terms { repairs: true, ..Terms::default() }, configuration(&[id], &[]));
         let answered_at = Some(stored.members[&NodeId(id)].peer_address.as_str());
-        let applicant =
-            Applicant { application, terms, answered_at, has_rival: false, may_be_forgotten: false };
+        let applicant = Applicant {
+            application,
+            terms,
+            answered_at,
+            has_rival: false,
+            rival_answers: false,
+            may_be_forgotten: false,
+        };
         self.decide(|it| it.next_step(&applicant))
     }
 
@@ -111,4 +122,24 @@ fn no_repair_leaves_one_voter_even_if_its_seat_was_committed_among_three() {
     assert_eq!(leader.repair(2, 9), [""; 0]);
     assert_eq!(leader.repair(3, 9), ["add", "promote", "free"]);
     assert_eq!(leader.repair(2, 9), ["remove", "add", "promote", "free"]);
+}
+
+#[test]
+fn applicant_is_barred_only_beside_a_member_that_still_answers_after_the_wait() {
+    let leader = Leader::new(configuration(&[1, 2, 3], &[]));
+    let is_barred = |(waited, rival_answers)| {
+        let application = &Application { address: "elsewhere".into(), ..leader.application(3) };
+        let name = Some("shop".into());
+        let terms = &Terms { name, wish: Wish::Voter, repairs: true, waited, ..Terms::default() };
+        let applicant = Applicant {
+            application,
+            terms,
+            answered_at: None,
+            has_rival: true,
+            rival_answers,
+            may_be_forgotten: false,
+        };
+        matches!(leader.decide(|it| it.next_step(&applicant)), Step::Bars(..))
+    };
+    assert_eq!([(RIVALRY, true), (RIVALRY, false), (RIVALRY - 1, true)].map(is_barred), [true, false, false]);
 }

@@ -273,7 +273,14 @@ impl World {
         let member = self.member_at(cluster, application.node).filter(|it| self.are_linked(leader, *it));
         let has_rival = member.is_some_and(|it| it != host);
         let step = |answered_at| {
-            let applicant = Applicant { application, terms, answered_at, has_rival, may_be_forgotten: false };
+            let applicant = Applicant {
+                application,
+                terms,
+                answered_at,
+                has_rival,
+                rival_answers: true,
+                may_be_forgotten: false,
+            };
             self.decide(cluster, |it| it.next_step(&applicant))
         };
         let Step::Call(addresses) = step(None) else { return Some((cluster, step(None))) };
