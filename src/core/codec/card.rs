@@ -30,6 +30,8 @@ pub(crate) struct Card {
     pub(crate) leader: Option<(NodeId, String)>,
     /// The node and the address that the sender of a `Hello` has dialled.
     pub(crate) dialled: Option<(NodeId, String)>,
+    /// Whether the sender's settings make it a permanent learner.
+    pub(crate) is_learner: bool,
     pub(crate) memory: Memory,
     /// The address of the member with the receiver's id, or nothing if the sender knows no such member.
     pub(crate) stored: String,
@@ -63,6 +65,7 @@ impl Card {
             seeks: None,
             leader: None,
             dialled: None,
+            is_learner: false,
             memory: Memory::Member,
             stored: String::new(),
             is_guessed: true,

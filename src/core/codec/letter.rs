@@ -112,6 +112,8 @@ pub(crate) struct Terms {
     pub(crate) was_member: bool,
     /// The time for which the node's process has been applying.
     pub(crate) waited: Micros,
+    /// The lower half of the id of each earlier disk whose files the node has. Files that were rolled back give another number.
+    pub(crate) old_disks: Vec<u64>,
 }
 
 /// The place in its cluster that a node's settings ask for.
@@ -120,7 +122,7 @@ pub(crate) enum Wish {
     /// An operator adds and moves this node.
     #[default]
     Nothing,
-    /// The node joins as a voter if it is new, and moves if its stored address fails. Otherwise an operator's changes
+    /// The node joins as a voter if it is new and the leader lists it, and moves if its stored address fails. Otherwise an operator's changes
     /// stay. This is the wish of an embedded founder without a name.
     Modest,
     /// The node has no vote, and the address in its settings.

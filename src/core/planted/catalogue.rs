@@ -231,6 +231,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("founders-do-not-wait-for-each-other", Node, "wiped nodes found a second cluster without a listed peer", "embedded"),
     bug("stale-node-halts-a-cluster", Node, "a node without a leader halts the nodes of another cluster", "embedded"),
     bug("address-is-not-announced", Node, "a node that has moved is ready, and the cluster keeps its old address", "embedded"),
+    bug("stale-machine-repairs-itself", Node, "an old machine with damaged or outdated files replaces a member that is down", "embedded"),
     bug("twin-waits-for-its-chance", Node, "a second node with a member's id replaces it at its next restart", "embedded"),
     bug("twin-of-the-leader-goes-unnoticed", Node, "a second node with the leader's id replaces it at its next restart", "embedded"),
     bug("replaced-machine-starts-over", Node, "a machine that was replaced takes its id back", "embedded"),

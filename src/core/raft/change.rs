@@ -237,6 +237,8 @@ pub enum ChangeRefused {
         /// The number of voters needed for a majority.
         needed: usize,
     },
+    /// The node's own settings make it a permanent learner, so it cannot be promoted.
+    PermanentLearner(NodeId),
 }
 
 impl ChangeRefused {
@@ -253,7 +255,7 @@ impl ChangeRefused {
     /// passes such a refusal on only after a majority has confirmed its leadership.
     pub(crate) fn rests_on_the_membership(self) -> bool {
         planted!("deposed-leader-judges-the-membership" => return false);
-        !self.is_temporary() && !matches!(self, Self::CouldNotCommit { .. })
+        !self.is_temporary() && !matches!(self, Self::CouldNotCommit { .. } | Self::PermanentLearner(_))
     }
 }
 
@@ -270,6 +272,10 @@ impl fmt::Display for ChangeRefused {
                 write!(f, "node {id} is a member; remove it first, then add it with a separate change")
             }
             Self::AlreadyVoter(id) => write!(f, "node {id} has a vote already"),
+            Self::PermanentLearner(id) => write!(
+                f,
+                "the settings of node {id} make it a learner; to give it a vote, restart it without that setting"
+            ),
             Self::NotVoter(id) => write!(f, "node {id} has no vote"),
             Self::Invalid(error) => write!(f, "the new configuration would be invalid: {error}"),
             Self::NotCaughtUp { node, matched, last, bytes } => write!(

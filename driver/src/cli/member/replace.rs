@@ -156,7 +156,13 @@ fn replace(
         let step = next_step(&sight, changes.has_added, began.elapsed() >= RECONNECT);
         let is_new = last.replace(step) != Some(step);
         match step {
-            Step::Promote => return change(options, "promote", &[]),
+            Step::Promote => match change(options, "promote", &[]) {
+                // A node that repairs itself gets its vote without this command.
+                Err(Failure::Failed { text, .. }) if text.contains("has a vote already") => {
+                    return Ok(Value::Bulk(format!("node {id} has its vote").into()));
+                }
+                result => return result,
+            },
             _ if Instant::now() > end => return Err(Failure::not_done(why_stuck(id, &sight))),
             Step::Remove => {
                 change(options, "remove", &[])?;

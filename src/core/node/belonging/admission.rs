@@ -7,6 +7,7 @@
 //! | is a member with the wrong role | promotes it once it has caught up, or demotes it |
 //! | has a member's id, but another disk | dials it, keeps its *seat*, and removes the lost disk |
 //! | has a member's id, and runs beside that member | bars its disk, so that it never replaces the member |
+//! | has a member's id at another address, and files that are not that member's | halts it |
 //! | has a seat, and is no member | adds it; then promotes it if the seat has a vote, and frees the seat |
 //! | wants to leave | *bars* its disk, and then removes it |
 //!
@@ -52,6 +53,8 @@ pub(super) struct Applicant<'a> {
     pub(super) rival_answers: bool,
     /// Whether the leader may have been rolled back to a time before this disk was added.
     pub(super) may_be_forgotten: bool,
+    /// Whether the leader's own settings list this id.
+    pub(super) is_listed: bool,
 }
 
 /// What the leader does next.
@@ -146,10 +149,20 @@ impl Cluster<'_> {
             && !planted!("twin-waits-for-its-chance");
         let is_voter = self.members.is_voter(id);
         let (seat, needs_no_seat) = (self.seats.of(id), planted!("removal-precedes-the-record"));
+        // A machine that was replaced, or whose directory was copied to a new machine, has files of its own. A member that
+        // has moved with a damaged directory has the files of the lost disk. During a repair, that disk changes.
+        let has_other_files = !terms.old_disks.is_empty() && !terms.old_disks.contains(&(lost.disk.0 as u64));
+        let is_stale = has_other_files && address != lost.peer_address && seat.is_none();
         if !terms.repairs || terms.was_member {
             wait("the cluster knows this id with another disk, and awaits its self-repair")
         } else if !self.version.has_repair() {
             self.await_upgrade()
+        } else if is_stale && !planted!("stale-machine-repairs-itself") {
+            Step::Answer(Decision::Rejected(format!(
+                "node {id} belongs at {:?}, and this machine has only outdated files of it; leave this node off. To bring \
+                 node {id} here, stop the other machine, move this node's data away, and start with an empty directory",
+                lost.peer_address
+            )))
         } else if is_twin && self.version.has_bars() {
             let note =
                 format!("a second node with the id {id} runs at {address:?}, and will not be admitted");
@@ -210,6 +223,9 @@ impl Cluster<'_> {
         let is_removed = self.is_barred(id);
         let occupant = self.members.members.iter().find(|it| it.1.peer_address == *address);
         let blank = Member { disk, peer_address: String::new(), client_address: String::new() };
+        // Programs for release 0.1.8 add a founder without a name by hand, perhaps without a vote. It joins by itself only
+        // if the leader lists it too, and it has never been a member.
+        let is_expected = applicant.is_listed && application.cluster.is_none() && !self.bars.mention(id);
         if is_removed && application.cluster.is_some() {
             Step::Answer(Decision::Removed)
         } else if is_leaving && self.admits && !is_removed && !self.bars.has(id, Some(disk)) {
@@ -222,7 +238,7 @@ impl Cluster<'_> {
                 "node {id} was removed from the cluster; to bring it back, {}, or give it a new id and an empty directory",
                 self.advice.admitting(id, address)
             ))
-        } else if address.is_empty() || (!terms.wish.is_firm() && application.cluster.is_some()) {
+        } else if address.is_empty() || !(terms.wish.is_firm() || is_expected) {
             wait(format!("node {id} is not a member; to add it: {}", self.advice.adding(id)))
         } else if let Some((&other, _)) = occupant.filter(|_| terms.name.is_none()) {
             let removing = self.advice.removing(other);

@@ -131,12 +131,16 @@ impl<S: StateMachine> Node<S> {
             (_, Some(last)) => last,
             (Some(Choice::Ask), None) => "not all listed peers have answered yet".into(),
             (Some(Choice::Join(_)), None) if self.belonging.applying.leader.is_none() => {
-                "its peers have no leader; if one of them is left over from an earlier cluster, stop that one, and then \
-                 restart this node"
-                    .into()
+                format!(
+                    "its peers have data, but no leader; start each member that is down. If most members have lost their \
+                     data, stop all nodes, delete nothing, and {}. Only if you have given that data up, stop those peers \
+                     for good, and restart this node",
+                    self.options.advice.recover("run 'quorate recover'")
+                )
             }
             (Some(_), None) => {
-                "no leader has answered yet; if all listed peers have left or moved, list a present member".into()
+                "no leader has answered yet; if all listed peers have left or moved, list a present member; if the \
+                 leader runs release 0.1.8 or older, upgrade it".into()
             }
             (None, None) => "no leader has answered yet".into(),
         }

@@ -25,6 +25,8 @@ pub(in crate::node) struct Past {
     pub(in crate::node) has_old_files: bool,
     /// The numbers by which those files name their clusters.
     pub(in crate::node) homes: Vec<u64>,
+    /// The disks from which those files come, as in `Terms::old_disks`.
+    pub(in crate::node) disks: Vec<u64>,
     /// Whether a database holds that data. A join would overwrite it, so not even an operator may add the node to
     /// another cluster.
     pub(in crate::node) is_in_database: bool,

@@ -1,6 +1,6 @@
 //! Passes applications to the leader's side, and takes its steps.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::codec::card::CARD_LEVEL;
 use crate::codec::letter::{Application, Content, Decision, Terms, Wish};
 use crate::codec::vitals::RepairReport;
 use crate::node::{Action, Actions, Node, Note};
-use crate::raft::{Change, ChangeRefused, DiskId, LogIndex, MemberChange, NodeId};
+use crate::raft::{Change, ChangeRefused, DiskId, LogIndex, MAX_MEMBERS, MemberChange, NodeId};
 use crate::replica::{self, Amendment, Outcome, Refused, Request, StateMachine, Tag, last_amendment};
 use crate::time::Micros;
 
@@ -31,6 +31,8 @@ pub(in crate::node) struct Leading {
     is_operator_waiting: bool,
     /// The earliest time at which to try again to change a record for an operator.
     amends_at: Micros,
+    /// The nodes whose last handshake has said that they are permanent learners.
+    learners: BTreeSet<NodeId>,
 }
 
 pub(super) fn wait(text: impl Into<String>) -> Decision {
@@ -133,6 +135,7 @@ impl<S: StateMachine> Node<S> {
             rival_answers: id == self.config.raft.id
                 || self.replica().is_some_and(|it| it.raft().has_answered_within(id, RIVALRY / 2)),
             may_be_forgotten: self.promises.may_have_forgotten(application.disk),
+            is_listed: self.config.founders.contains_key(&id),
         };
         match self.decide(|cluster| cluster.next_step(&applicant)) {
             Some(Step::Call(addresses)) => self.call_back(application, &addresses, out),
@@ -300,14 +303,27 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Records whether the settings of `peer` make it a permanent learner.
+    pub(in crate::node) fn note_learner(&mut self, peer: NodeId, is_learner: bool) {
+        let learners = &mut self.belonging.leading.learners;
+        let has_room = learners.len() < 2 * MAX_MEMBERS;
+        learners.retain(|it| *it != peer && (has_room || self.roster.configuration.members.contains_key(it)));
+        learners.extend(is_learner.then_some(peer));
+    }
+
     /// Returns whether an operator's `change` must wait at this leader, and changes the records that it concerns.
     ///
     /// # Errors
     ///
-    /// The change needs a bar, but cannot be made.
+    /// The change needs a bar, but cannot be made, or it promotes a node that would at once give its vote back.
     #[cold]
     pub(in crate::node) fn holds_back(&mut self, change: &Change) -> Result<bool, Refused> {
         planted!("repair-outlives-a-removal" => return Ok(false));
+        // An older member that has passed the change on could not read this refusal.
+        let mut learners = self.belonging.leading.learners.iter().filter(|_| self.version().has_seats());
+        if let Some(&id) = learners.find(|id| change.steps.contains(&MemberChange::Promote(**id))) {
+            return Err(Refused::Change(ChangeRefused::PermanentLearner(id)));
+        }
         let (bars, seats) =
             self.decide(|it| (it.bars_before(change), it.seats_before(change))).ok_or(Refused::NoLeader)?;
         let is_settled = self.is_settled_leader();

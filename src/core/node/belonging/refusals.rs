@@ -9,6 +9,7 @@ use alloc::collections::BTreeSet;
 use super::choice::has_same_name;
 use super::standing::{LISTENING, Log, Standing};
 use crate::codec::card::{Card, Memory};
+use crate::codec::letter::Wish;
 use crate::codec::peer::Severity;
 use crate::raft::NodeId;
 use crate::time::Micros;
@@ -181,7 +182,9 @@ impl Standing {
     }
 
     /// Records that a leader is in contact with this node, which contradicts the peers that refuse it.
-    pub(in crate::node) const fn leader_found(&mut self) {
+    pub(in crate::node) fn leader_found(&mut self) {
+        // A leader of release 0.1.8 leaves a learner its vote, so the next leader is asked again.
+        self.is_settled &= !matches!(self.settings.enrolment.wish, Wish::Learner);
         self.refusals.doomed_since = None;
     }
 }

@@ -79,7 +79,7 @@ pub(in crate::node) struct Standing {
     probation: Option<Probation>,
     was_member: bool,
     /// Whether the node has all that it will get, so that it asks for no other address or role.
-    is_settled: bool,
+    pub(super) is_settled: bool,
     is_leaving: bool,
 }
 
@@ -117,6 +117,11 @@ impl Standing {
         if !planted!("damaged-node-founds-a-cluster") {
             self.founding.wait_to_be_added();
         }
+    }
+
+    /// Records the `disk` from which such files come.
+    pub(in crate::node) fn remember_disk(&mut self, disk: u64) {
+        self.past.disks.push(disk);
     }
 
     /// Starts with an empty `disk`.
@@ -347,6 +352,7 @@ impl Standing {
             repairs,
             was_member: self.was_member,
             waited: 0,
+            old_disks: self.past.disks.clone(),
         };
         Some(Application {
             node: settings.id,
@@ -383,6 +389,7 @@ impl Standing {
             seeks: self.meant_cluster().filter(|_| self.cluster.is_none()),
             leader: None,
             dialled: None,
+            is_learner: settings.enrolment.wish == Wish::Learner,
             memory,
             stored: stored.unwrap_or_default().into(),
             is_guessed: false,

@@ -128,6 +128,7 @@ impl<S: StateMachine> Node<S> {
             return self.reject(link, peer, rejection, out);
         }
         self.note_applicant(facts);
+        self.note_learner(peer, card.is_learner);
         if let Some(text) = self.is_too_old(facts, &announcement) {
             return self.reject(link, peer, Rejection { text, severity: Severity::Proof }, out);
         }

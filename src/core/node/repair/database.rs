@@ -83,6 +83,10 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn apply_on_trial(&mut self, finding: String, out: &mut Actions<S>) {
         planted!("directory-moves-without-a-majority" => return self.lose_disk(finding.clone(), Fault::Directory(finding)));
         self.await_own_cluster(&finding, out);
+        let of_database = self.startup.database.as_ref().and_then(|it| it.disk());
+        if let Some(disk) = self.identity.map(|it| it.disk).or(of_database) {
+            self.belonging.standing.remember_disk(disk.0 as u64);
+        }
         self.startup.database_repair.trial = Some(finding);
         let disk = DiskId(xxh3_128(&self.config.fresh_disk.0.to_le_bytes()));
         self.begin_forming(Identity { node: self.config.raft.id, disk, cluster: None, boots: 1 }, out);

@@ -75,6 +75,9 @@ impl<S: StateMachine> Node<S> {
         self.rejoining.folders = folders.into();
         for folder in folders {
             self.belonging.standing.remember(home_of(*folder), false);
+            if let FileName::Damaged { disk, .. } = *folder {
+                self.belonging.standing.remember_disk(disk);
+            }
         }
     }
 

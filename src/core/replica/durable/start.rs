@@ -84,6 +84,11 @@ impl<S: StateMachine> Handed<S> {
         matches!(self.content, Content::New)
     }
 
+    /// Returns the disk beside which the database was last used.
+    pub(crate) fn disk(&self) -> Option<crate::raft::DiskId> {
+        if let Content::Used(home, _) = &self.content { Some(home.disk) } else { None }
+    }
+
     /// Returns the cluster of the database, if its records say that it belongs to `node`.
     pub(crate) fn cluster_of(&self, node: NodeId) -> Option<u128> {
         let Content::Used(home, _) = &self.content else { return None };

@@ -323,6 +323,9 @@ fn learner_stays_without_a_vote_through_its_repair_and_leadership_follows_priori
         world.start(learner);
         world.run_until(|it| it.is_ready(learner) && it.serves_with(&hosts));
     }
+    let promotion = Request::Reconfigure(Change::one(MemberChange::Promote(NodeId(4))));
+    let refusal = world.finish_order(0, Ask::Call(Call::Other(promotion))).expect_err("it would not last");
+    assert!(refusal.to_string().contains("restart it without that setting"), "{refusal}");
     let follower = (0..3).find(|it| !world.leads(*it)).expect("two hosts follow");
     world.finish_order(learner, Ask::SetPriority(NodeId(follower as u64 + 1), 9)).expect("it is set");
     world.run_until(|it| it.leads(follower));
@@ -353,11 +356,23 @@ fn founders_without_a_name_store_their_new_addresses_but_keep_an_operators() {
 }
 
 #[test]
-fn founder_with_a_longer_list_joins_if_the_leader_admits_it() {
+fn founder_with_a_longer_list_joins_once_the_leader_lists_it_too() {
     let mut world = World::new(1, |it| it.hosts.iter_mut().for_each(|it| it.settings.admits_joiners = true));
     let host = world.add_peer(0, 4);
     world.start(host);
+    world.run_for(5 * SECOND);
+    assert_eq!(world.committed(0).1.members.len(), 3, "a released program adds this node by hand");
+    for member in 0..3 {
+        world.kill(member);
+        world.start_among(member, &[0, 1, 2, 3]);
+    }
     world.run_until(|it| it.serves_with(&[0, 1, 2, 3]));
+
+    world.finish_order(host, Ask::Leave).expect("it leaves");
+    world.wipe(host);
+    world.start(host);
+    world.run_for(5 * SECOND);
+    assert_eq!(world.committed(0).1.members.len(), 3);
 }
 
 #[test]
@@ -467,6 +482,47 @@ fn machine_that_was_replaced_does_not_take_its_id_back() {
         world.run_until(|it| it.serves_with(&[0, 1, successor]));
         assert_stays_out(&mut world, 2, successor, "has replaced node 3");
     });
+}
+
+#[test]
+fn damaged_machine_that_was_replaced_does_not_take_its_id_back() {
+    check(&["stale-machine-repairs-itself"], || {
+        for build in [Build::Model, Build::Database] {
+            let mut world = World::empty(1);
+            world.add_named("shop", 3, build);
+            world.form();
+            world.finish_order(2, Ask::Snapshot).expect("it is saved");
+            world.damage(2);
+            let successor = start_twin(&mut world, 2);
+            world.run_until(|it| it.serves_with(&[0, 1, successor]));
+            assert_stays_out(&mut world, 2, successor, "only outdated files");
+        }
+    });
+}
+
+#[test]
+fn machine_whose_directory_was_copied_to_another_does_not_take_its_id_back() {
+    check(&["stale-machine-repairs-itself"], || {
+        let (mut world, _) = named(3);
+        world.kill(2);
+        let successor = world.add_host(world.hosts[2].settings.clone());
+        let copy = world.hosts[2].drive.disk.clone();
+        world.restore(successor, 2, copy.clone());
+        world.start_among(successor, &[0, 1, successor]);
+        world.run_until(|it| it.serves_with(&[0, 1, successor]));
+        world.run_for(3 * SECOND);
+        world.restore(2, successor, copy);
+        assert_stays_out(&mut world, 2, successor, "only outdated files");
+    });
+}
+
+#[test]
+fn node_that_moves_with_a_damaged_directory_is_repaired() {
+    let (mut world, hosts) = named(3);
+    world.damage(2);
+    world.hosts[2].address = "new".into();
+    world.start_among(2, &hosts);
+    world.run_until(|it| it.serves_with(&hosts));
 }
 
 #[test]

@@ -50,6 +50,7 @@ impl Leader {
             has_rival: false,
             rival_answers: false,
             may_be_forgotten: false,
+            is_listed: false,
         };
         self.decide(|it| it.next_step(&applicant))
     }
@@ -138,6 +139,7 @@ fn applicant_is_barred_only_beside_a_member_that_still_answers_after_the_wait() 
             has_rival: true,
             rival_answers,
             may_be_forgotten: false,
+            is_listed: false,
         };
         matches!(leader.decide(|it| it.next_step(&applicant)), Step::Bars(..))
     };

@@ -3,10 +3,12 @@
 use alloc::collections::BTreeMap;
 
 use super::super::settings::Settings;
+use super::super::standing::{Lack, Log};
 use super::{Card, DiskId, Facts, LogIndex, Rejection, Severity, Standing};
 use crate::node::Addresses;
 use crate::node::options::Advice;
 use crate::raft::NodeId;
+use crate::raft::testing::configuration;
 
 /// All that the node knows.
 struct Known {
@@ -154,4 +156,24 @@ fn handshake_accepts_an_unknown_peer_whose_log_may_be_newer() {
     // A peer whose log ends before our commit index cannot know a newer configuration, so it is rejected.
     assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }, false).is_err());
     assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }, false).is_err());
+}
+
+#[test]
+fn learner_with_a_vote_asks_each_new_leader_again() {
+    let mut settings = Settings::new(NodeId(3), BTreeMap::new());
+    settings.enrolment.wish = crate::codec::letter::Wish::Learner;
+    let (mut standing, committed) = (Standing::new(settings), &configuration(&[1, 2, 3], &[]));
+    standing.begin_formed(committed.members[&NodeId(3)].disk, 7);
+    let log = Log {
+        committed,
+        commit: 9,
+        has_leader: true,
+        is_cut_off: false,
+        was_removed: false,
+        stores_addresses: true,
+    };
+    standing.settle();
+    assert_eq!(standing.lack(Some(&log)), None);
+    standing.leader_found();
+    assert_eq!(standing.lack(Some(&log)), Some(Lack::Role));
 }

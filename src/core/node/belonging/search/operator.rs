@@ -141,10 +141,11 @@ impl World {
             Move::Crash(host) => self.end(host),
             Move::Start(host) => self.restart(host),
             Move::Wipe(host) | Move::Damage(host) => {
-                let Disk { cluster, home, .. } = self.hosts[host].disk;
+                let Disk { id, cluster, home, earlier, .. } = self.hosts[host].disk;
                 self.wipe(host);
                 if chosen == Move::Damage(host) {
                     self.hosts[host].edit().disk.home = cluster.map(|it| it as u64).or(home);
+                    self.hosts[host].edit().disk.earlier = cluster.map_or(earlier, |_| id.0 as u64);
                 }
                 self.restart(host);
             }
@@ -243,5 +244,5 @@ impl World {
 }
 
 fn empty(id: DiskId) -> Disk {
-    Disk { id, cluster: None, members: Configuration::default(), commit: 0, home: None }
+    Disk { id, cluster: None, members: Configuration::default(), commit: 0, home: None, earlier: 0 }
 }

@@ -280,6 +280,8 @@ impl World {
                 has_rival,
                 rival_answers: true,
                 may_be_forgotten: false,
+                // The operator has given the leader the longer list too.
+                is_listed: true,
             };
             self.decide(cluster, |it| it.next_step(&applicant))
         };
@@ -450,6 +452,7 @@ impl World {
                 "stop one of the two",
                 "if this node replaces it",
                 "start it there",
+                "to add it",
             ]
             .iter()
             .any(|advice| why.contains(advice)),

@@ -72,6 +72,8 @@ pub(super) struct Disk {
     pub(super) commit: u64,
     /// The cluster that damaged files name.
     pub(super) home: Option<u64>,
+    /// The id of the disk from which those files come.
+    pub(super) earlier: u64,
 }
 
 #[derive(Clone, Hash)]
@@ -154,6 +156,7 @@ impl Host {
         let mut standing = Standing::new(Settings::clone(&self.settings));
         if self.disk.home.is_some() {
             standing.remember(self.disk.home, false);
+            standing.remember_disk(self.disk.earlier);
         }
         match self.disk.cluster {
             Some(cluster) => standing.begin_formed(self.disk.id, cluster),
