@@ -95,6 +95,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     const LEVEL: u64 = S::LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
     const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
+    const PROGRAM: Option<quorate::replica::Program> = S::PROGRAM;
 
     fn raised(&mut self, level: u64) {
         self.state.raised(level);
@@ -117,8 +118,8 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.try_apply(context, command, out).then(|| self.note(command, start)).is_some()
     }
 
-    fn tolerates(&self, command: &[u8]) -> bool {
-        self.state.tolerates(command)
+    fn tolerates(&self, command: &[u8], version: quorate::raft::Version) -> bool {
+        self.state.tolerates(command, version)
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {

@@ -1,5 +1,5 @@
 //! Retains the log segments and snapshots that a node has finished with, for point-in-time recovery with
-//! `recover --until`.
+//! `recover --until` or a `History`.
 //!
 //! Just before the node gives up such a file, the file is hard-linked into the `history` folder, so nothing is
 //! copied. A retained file is only needed to recover to a time before it was given up. Nodes never read the
@@ -7,7 +7,7 @@
 
 use std::fs::{self, File, Metadata};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use std::{io, thread};
@@ -54,6 +54,7 @@ pub struct History {
     /// The reason why a file could not be added to the history, kept until the pruning thread reports it.
     trouble: Mutex<Option<String>>,
     free_bytes: AtomicU64,
+    has_thread: AtomicBool,
 }
 
 fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -71,7 +72,13 @@ pub fn files(folder: &Path) -> impl Iterator<Item = (FileName, PathBuf, Metadata
 
 impl History {
     pub(super) fn new(directory: PathBuf) -> Self {
-        Self { directory, retention: Mutex::default(), trouble: Mutex::default(), free_bytes: 0.into() }
+        Self {
+            directory,
+            retention: Mutex::default(),
+            trouble: Mutex::default(),
+            free_bytes: 0.into(),
+            has_thread: false.into(),
+        }
     }
 
     pub fn set(&self, retention: Retention) {
@@ -85,20 +92,30 @@ impl History {
     }
 
     /// Starts the thread that periodically removes history files that exceed the age or size limit. The thread
-    /// exits when this `History` is dropped.
-    pub fn start(self: &Arc<Self>, warn: impl Fn(String) + Send + 'static) -> io::Result<()> {
+    /// exits when this `History` is dropped. `settings` are the caller's names for the two limits.
+    pub fn start(
+        self: &Arc<Self>,
+        settings: [&'static str; 2],
+        warn: impl Fn(String) + Send + 'static,
+    ) -> io::Result<()> {
+        if self.has_thread.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let [time, bytes] = settings;
         let (weak, mut warned) = (Arc::downgrade(self), None::<Instant>);
         let run = move || {
-            while let Some(trouble) = weak.upgrade().map(|it| it.prune(SystemTime::now())) {
+            while let Some(trouble) = weak.upgrade().map(|it| it.prune(SystemTime::now(), bytes)) {
                 if let Some(why) = trouble.filter(|_| warned.is_none_or(|at| at.elapsed() > BETWEEN_WARNINGS))
                 {
                     warned = Some(Instant::now());
-                    warn(format!("the history is shorter than history-seconds: {why}"));
+                    warn(format!("the history is shorter than {time}: {why}"));
                 }
                 thread::sleep(PERIOD);
             }
         };
-        thread::Builder::new().name("history".into()).spawn(run).map(drop)
+        thread::Builder::new().name("history".into()).spawn(run)?;
+        self.has_thread.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Hard-links a segment or snapshot into the `history` folder, if history is enabled. Called just before
@@ -125,7 +142,7 @@ impl History {
 
     /// Removes the oldest history files until the rest are within the age and size limits. Returns an
     /// explanation if the history covers less time than configured.
-    fn prune(&self, now: SystemTime) -> Option<String> {
+    fn prune(&self, now: SystemTime, setting: &str) -> Option<String> {
         let free = Directory::open(&self.directory).ok()?.free_bytes()?;
         self.free_bytes.store(free, Ordering::Relaxed);
         let (retention, mut trouble) = (*locked(&self.retention), locked(&self.trouble).take());
@@ -142,7 +159,7 @@ impl History {
                 if bytes <= budget {
                     break;
                 }
-                let (seconds, cure) = (age.as_secs(), "raise history-bytes, or free some space");
+                let (seconds, cure) = (age.as_secs(), format!("raise {setting}, or free some space"));
                 trouble = Some(format!("{} MiB hold only {seconds} s; {cure}", budget >> 20));
             }
             if let (Ok(file), Ok(())) = (File::options().write(true).open(&path), fs::remove_file(&path)) {

@@ -72,6 +72,7 @@ mod errors;
 mod lanes;
 mod log_disk;
 mod page_cache;
+mod panics;
 mod space;
 mod supervisor;
 mod sys;
@@ -101,12 +102,6 @@ pub use directory::{Files, SEGMENT_BYTES};
 #[doc(inline)]
 pub use directory_lock::LockError;
 pub use lanes::Lanes;
-pub use supervisor::SUPERVISOR;
-
-/// Extracts the message from the payload of a caught panic, such as a panic that [`Lanes::collect`] has
-/// resumed.
 #[doc(hidden)]
-pub fn panic_message(cause: &(dyn std::any::Any + Send)) -> String {
-    let formatted = || cause.downcast_ref::<String>().map(String::as_str);
-    cause.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("the panic has no message").into()
-}
+pub use panics::{naming_entry, panic_message, run_task, without_entry};
+pub use supervisor::SUPERVISOR;

@@ -7,8 +7,8 @@ use quorate_core::node::{self, embedded};
 use quorate_core::raft::NodeId;
 use quorate_files::clock::micros;
 
-use crate::StartError;
 use crate::random::random;
+use crate::{Retention, StartError};
 
 /// The settings of one node. Begin with [`cluster`](Self::cluster).
 ///
@@ -46,6 +46,9 @@ pub struct Config {
     /// The time within which the node reads all its files once, and [replaces](node::Node::scrub_every) any
     /// damaged file from its memory. The default is a day, and `None` means never.
     pub scrub_interval: Option<Duration>,
+    /// How much of its old log and its old snapshots the node keeps in the folder `history`, for a
+    /// [`History`](crate::History). One node of a cluster is enough. The default is `None`. If you turn this off, delete that folder.
+    pub history: Option<Retention>,
     /// The seed for the randomized election timeouts. Set it to make a test reproducible. With `None`, a random
     /// seed is used.
     pub seed: Option<u64>,
@@ -124,6 +127,7 @@ impl Config {
             flaw: None,
             call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            history: None,
             seed: None,
             wall_clock: SystemTime::now,
         }
@@ -177,6 +181,7 @@ impl Config {
             .options
             .may_found(self.may_found)
             .self_repair(self.self_repair)
+            .keep_segments(self.history.is_some())
             .scrub_interval(self.scrub_interval.map(micros));
         config.call_timeout = micros(self.call_timeout);
         config.admits_joiners = self.admits_joiners;

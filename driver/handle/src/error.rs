@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use quorate_core::node::Fault;
+use quorate_files::without_entry;
 
 /// The reason why a node could not be started. Nothing has been written to its storage.
 #[derive(Debug)]
@@ -31,16 +32,30 @@ impl fmt::Display for StartError {
 impl std::error::Error for StartError {}
 
 /// The reason why a node stopped without a shutdown request. No acknowledged write is lost.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Eq)]
 #[non_exhaustive]
 pub enum Failure {
     /// The node has halted, for example because its disk failed or it was removed from the cluster. The fault's
     /// message tells the operator what to do.
     Halted(Fault),
-    /// The state machine or the node has panicked. Contains the panic message.
+    /// The state machine or the node has panicked. Contains the panic message, followed by the index of the log entry
+    /// if `apply` or `expire` has panicked.
     Panicked(String),
     /// The tokio runtime was shut down while the node was running.
     Cancelled,
+}
+
+/// Two panics are equal if their own messages are, whichever entries they name. So a test can expect
+/// `Failure::Panicked("my message".into())` without knowing the index.
+impl PartialEq for Failure {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Halted(one), Self::Halted(other)) => one == other,
+            (Self::Panicked(one), Self::Panicked(other)) => without_entry(one) == without_entry(other),
+            (Self::Cancelled, Self::Cancelled) => true,
+            (Self::Halted(_) | Self::Panicked(_) | Self::Cancelled, _) => false,
+        }
+    }
 }
 
 impl fmt::Display for Failure {

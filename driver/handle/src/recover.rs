@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::node::Addresses;
 use quorate_core::raft::{LogIndex, NodeId};
-use quorate_core::replica::{NoRestorer, StateMachine};
+use quorate_core::replica::{NoRestorer, Replay, StateMachine};
 use quorate_files::recovery::{
     Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, other_folders, refuse_diverged,
     refuse_repeated, report,
@@ -26,10 +26,6 @@ use crate::random::random;
 ///
 /// As for those two functions. It also writes nothing and fails with `InvalidData` if the loss is
 /// [`Known`](Loss::Known), so that a program cannot accept such a loss unseen.
-///
-/// # Panics
-///
-/// As for [`Recovery::read`].
 pub fn recover<S: StateMachine>(
     directories: impl IntoIterator<Item = impl AsRef<Path>>,
     into: impl AsRef<Path>,
@@ -59,7 +55,7 @@ pub enum Loss {
     Unlikely,
     /// The state has all that the directories show, but other nodes may have acknowledged later writes.
     Possible,
-    /// A part of the log is in none of the directories. The state ends before that part.
+    /// A part of the log is in none of the directories, or a [`History`](crate::History) has left it out. The state ends before that part.
     Known,
 }
 
@@ -80,9 +76,12 @@ impl fmt::Display for RecoveryReport {
 }
 
 impl RecoveryReport {
-    fn new(salvage: &Salvage, left_out: &[Input]) -> Self {
-        let (plan, last_index) = (&salvage.plan, salvage.plan.reach());
+    fn new(salvage: &Salvage, left_out: &[Input], last_index: LogIndex) -> Self {
+        let plan = &salvage.plan;
         let (loss, verdict) = match report::loss(plan) {
+            _ if last_index < plan.reach() => {
+                (Loss::Known, format!("\nThe later entries, up to index {}, are left out.", plan.reach()))
+            }
             Some(missing) => (Loss::Known, format!("\nAll later writes are lost: {missing}.")),
             None if plan.is_confirmed() => (Loss::None, report::verdict(plan).into()),
             None if plan.is_proven => (Loss::Unlikely, report::verdict(plan).into()),
@@ -91,6 +90,10 @@ impl RecoveryReport {
         let mut text = report::directories(salvage);
         text.extend(left_out.iter().flat_map(|it| &it.notes).map(|why| format!("left out: {why}\n\n")));
         text += &format!("The result ends with index {last_index}.\n{verdict}");
+        if loss == Loss::Known {
+            text += "\nThe new cluster uses their indexes again. So fencing tokens go back, and callers of write_once need \
+                     new sessions.";
+        }
         Self { last_index, loss, text }
     }
 }
@@ -133,26 +136,19 @@ impl<S: StateMachine> Recovery<S> {
     ///
     /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
     /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
-    /// * `S` cannot load the snapshot or does not know a command.
+    /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
+    ///   such a command.
     /// * `S` is a state on disk, whose data is not in these directories. The kind of this error is `Unsupported`.
-    ///
-    /// # Panics
-    ///
-    /// Your commands run on the calling thread, so a command that panics does so here too.
     pub fn read(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> io::Result<Self> {
-        if TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>() {
-            let text = "a state on disk cannot be recovered from data directories, and nothing was done; keep all \
-                        databases and directories; call backup_local at a node that still starts, or take your \
-                        newest backup, and pass that to restore";
-            return Err(io::Error::new(ErrorKind::Unsupported, text));
-        }
-        let paths: Vec<_> = directories.into_iter().map(|it| it.as_ref().to_owned()).collect();
-        let (salvage, left_out) = scan(&paths)?;
-        let report = RecoveryReport::new(&salvage, &left_out);
-        let replay = salvage
-            .at(Until::Index(report.last_index))?
-            .ok_or_else(|| no_state(&report::directories(&salvage)))?;
-        Ok(Self { source: salvage.into_source(replay), report, paths, _left_out: left_out })
+        let directories = Directories::open::<S>(directories)?;
+        let last = Until::Index(directories.salvage.plan.reach());
+        let replay = directories.salvage.at(last)?.ok_or_else(|| directories.no_state())?;
+        Ok(Self::of(directories, replay))
+    }
+
+    pub(crate) fn of(Directories { paths, salvage, left_out }: Directories, replay: Replay<S>) -> Self {
+        let report = RecoveryReport::new(&salvage, &left_out, replay.applied().index);
+        Self { source: salvage.into_source(replay), report, paths, _left_out: left_out }
     }
 
     /// Returns what is damaged, and what a new cluster would lack.
@@ -183,11 +179,44 @@ impl<S: StateMachine> Recovery<S> {
         if node.0 == 0 {
             return Err(io::Error::new(ErrorKind::InvalidInput, "the ids of nodes count from 1"));
         }
+        if self.report.last_index == 0 {
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "the history is at index 0, which has no state; seek first",
+            ));
+        }
         let choose = |old: &PathBuf| Destination::choose(into.as_ref(), old);
         self.paths[1..].iter().try_for_each(|old| choose(old).map(drop))?;
         let addresses = Addresses { peer: address.to_string(), client: String::new() };
         Founder { node, ..Founder::of(&self.source, random) }.found(&choose(&self.paths[0])?, &addresses)?;
         Ok(self.report)
+    }
+}
+
+/// The locked directories of stopped nodes, and the history that they hold together.
+pub(crate) struct Directories {
+    paths: Vec<PathBuf>,
+    pub(crate) salvage: Salvage,
+    left_out: Vec<Input>,
+}
+
+impl Directories {
+    pub(crate) fn open<S: StateMachine>(
+        paths: impl IntoIterator<Item = impl AsRef<Path>>,
+    ) -> io::Result<Self> {
+        if TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>() {
+            let text = "a state on disk cannot be recovered from data directories, and nothing was done; keep all \
+                        databases and directories; call backup_local at a node that still starts, or take your \
+                        newest backup, and pass that to restore";
+            return Err(io::Error::new(ErrorKind::Unsupported, text));
+        }
+        let paths: Vec<_> = paths.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        let (salvage, left_out) = scan(&paths)?;
+        Ok(Self { paths, salvage, left_out })
+    }
+
+    pub(crate) fn no_state(&self) -> RecoveryError {
+        no_state(&report::directories(&self.salvage))
     }
 }
 

@@ -22,6 +22,9 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// that node among their peers. In a cluster without a name, make it the only founder, turn [`Config::may_found`] off,
 /// and use [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
 ///
+/// The new cluster uses the indexes after the backup again. So fencing tokens go back, and callers of `write_once` need new
+/// sessions.
+///
 /// # Errors
 ///
 /// If the backup is damaged or incomplete, or the directory is not empty, nothing is written. After an error of the

@@ -1,15 +1,15 @@
 //! The storage of a node's log and snapshots: a data directory that background threads write, or a disk in memory.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
 use quorate_core::node::{Action, Event, Node};
 use quorate_core::replica::StateMachine;
 use quorate_core::storage::testing;
-use quorate_files::{Files, Lanes};
+use quorate_files::{Files, Lanes, history};
 
-use crate::{StartError, lock};
+use crate::{Retention, StartError, lock};
 
 /// The storage of a node. Functions that take `impl Into<Storage>` accept the value of either variant directly.
 #[derive(Debug)]
@@ -54,11 +54,18 @@ pub(crate) enum Disk<S: StateMachine> {
 }
 
 impl<S: StateMachine> Disk<S> {
-    pub(crate) fn start(storage: Storage, waker: &Waker) -> Result<Self, StartError> {
+    pub(crate) fn start(
+        storage: Storage,
+        history: Option<Retention>,
+        waker: &Waker,
+    ) -> Result<Self, StartError> {
         match storage {
             Storage::Memory(disk) => Ok(Self::Memory(disk)),
             Storage::Files(files) => match Lanes::start(&files, waker) {
-                Ok(lanes) => Ok(Self::Threads(Box::new(lanes))),
+                Ok(lanes) => {
+                    retain(&files, history).map_err(StartError::System)?;
+                    Ok(Self::Threads(Box::new(lanes)))
+                }
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => Err(StartError::InUse(error)),
                 Err(error) => Err(StartError::System(error)),
             },
@@ -93,4 +100,16 @@ impl<S: StateMachine> Disk<S> {
             lanes.join();
         }
     }
+}
+
+/// Makes the directory keep its old files for a `History`, or stop doing so.
+fn retain(files: &Files, retention: Option<Retention>) -> io::Result<()> {
+    let history = files.history();
+    let Some(Retention { time, bytes }) = retention else {
+        history.set(history::Retention::default());
+        return Ok(());
+    };
+    // For the server, 0 bytes mean no limit.
+    history.set(history::Retention { time: Some(time), bytes: bytes.max(1), maxmemory: 0 });
+    history.start(["Config::history", "its bytes"], |text| tracing::warn!("{text}"))
 }

@@ -167,7 +167,7 @@ impl<S: TypedMachine> Watch<S> {
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn decode<S: TypedMachine>(change: &Journaled) -> Next<S> {
+pub(crate) fn decode<S: TypedMachine>(change: &Journaled) -> Next<S> {
     match *change {
         Journaled::Command(context, ref command, ref reply) => Ok(Applied::Command {
             context,

@@ -150,6 +150,8 @@ impl<S: StateMachine> Handle<S> {
         fn backup_local[W: Write + Send + 'static](out: W) -> io::Result<W>;
         /// Saves a snapshot of this node's state.
         fn snapshot() -> Result<(), CallError>;
+        /// Replaces the state of every other member by that of this node, which must lead.
+        fn align_states() -> Result<(), CallError>;
         /// Opens a session for `write_once`.
         fn open_session() -> Result<SessionId, CallError>;
         /// Closes a session.

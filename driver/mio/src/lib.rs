@@ -62,7 +62,7 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Config, Failure, Loss, MemoryDisk, Recovery, RecoveryReport, StartError, Storage,
-    Watch as AsyncWatch, WatchError, found_from, recover, restore,
+    Applied, Config, Failure, History, HistoryError, Loss, MemoryDisk, Recovery, RecoveryReport, Retention,
+    StartError, Storage, Until, Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };
 pub use tcp::Tcp;

@@ -43,7 +43,9 @@ where
                     let limits = (self.settings.script_timeout, self.memory.memory_budget.request());
                     self.scripts.start(*script, limits, &self.process, &self.mailbox)
                 }
-                Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),
+                Action::RunTask(task) => {
+                    tasks::start("task", &self.mailbox, || Message::Task(quorate_files::run_task(*task)))
+                }
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
                 Action::Send { link, frame } => self.peers.send(link, frame, events),
                 Action::CloseLink { link } => self.peers.close(now.mono, link, events),

@@ -440,7 +440,11 @@ where
                 // to explain why a client's wait reached the threshold.
                 replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
-            self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
+            quorate_files::naming_entry(
+                &mut self.node,
+                |node| node.step_into(self.now, self.events.drain(..), &mut self.actions),
+                |node| node.replica()?.interrupted_entry(),
+            );
             let (was_cut_off, was_loading) = (self.process.cut_off, self.process.loading);
             self.process.follow(&self.node);
             // Copy the shard table before waking the clients. A command that waited for loading to finish must

@@ -237,7 +237,7 @@ where
         };
         this.retain_history();
         let stderr = this.stderr.clone();
-        this.history.start(move |text| stderr.warn(text))?;
+        this.history.start(["history-seconds", "history-bytes"], move |text| stderr.warn(text))?;
         this.perform();
         Ok(this)
     }

@@ -88,8 +88,8 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Config, Failure, Loss, Recovery, RecoveryReport, StartError, Storage, Watch, WatchError,
-    found_from, recover, restore,
+    Applied, Config, Failure, History, HistoryError, Loss, Recovery, RecoveryReport, Retention, StartError,
+    Storage, Until, Watch, WatchError, found_from, recover, restore,
 };
 pub use runtime::Tokio;
 pub use task::{spawn, spawn_on_disk};

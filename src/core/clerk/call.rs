@@ -117,6 +117,11 @@ pub enum CallError {
     Panicked(String),
     /// The snapshot that was asked for has failed. The node keeps its log, and goes on. Holds the reason.
     NotSaved(String),
+    /// The write did not run: the leader or too many voters run a build that cannot read its command. Holds the nodes, and
+    /// the field or the variant.
+    UnreadableCommand(String),
+    /// Not all nodes have taken the leader's state. The call can be repeated. Holds what was done, and the reason.
+    NotAligned(String),
 }
 
 impl CallError {
@@ -129,6 +134,8 @@ impl CallError {
             | Self::Encoding(_)
             | Self::NotUpgraded { .. }
             | Self::NotSaved(_)
+            | Self::UnreadableCommand(_)
+            | Self::NotAligned(_)
             | Self::Panicked(_) => false,
             Self::Session(SessionError::TooMany | SessionError::BeyondWindow | SessionError::RepliesFull) => {
                 false
@@ -150,6 +157,11 @@ impl fmt::Display for CallError {
             }
             Self::Panicked(message) => write!(f, "not done: the query has panicked: {message}"),
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
+            Self::UnreadableCommand(why) => write!(
+                f,
+                "not done: {why}; call again when all nodes run the same build, or give the command a feature level"
+            ),
+            Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
                 f.write_str("not done: no answer came in time; are more than half of the members up?")

@@ -5,6 +5,7 @@
 //! answer, and such a write keeps its sequence number until the call finishes. A refusal of a later attempt
 //! does not remove the doubt, because the earlier attempt may still be on its way to the log.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
@@ -51,6 +52,10 @@ impl<T> Clerk<T> {
                 pending.error = CallError::Refused(why);
                 let insists = pending.is_in_doubt && matches!(pending.call, Call::WriteUntilKnown(_));
                 self.follow_refusal(pending.node, why) || insists
+            }
+            Some(Outcome::Unreadable(why)) => {
+                pending.error = CallError::UnreadableCommand(String::from_utf8_lossy(&why).into_owned());
+                pending.is_in_doubt && matches!(pending.call, Call::WriteUntilKnown(_))
             }
             Some(Outcome::Session(SessionError::ReplyDropped)) => {
                 return self.finish(pending, Err(CallError::Session(SessionError::ReplyDropped)), out);

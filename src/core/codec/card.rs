@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::letter::{Application, Decision};
 use super::peer::Facts;
 use crate::raft::NodeId;
+use crate::replica::Outline;
 
 /// The lowest link level of a build that encloses cards, and takes applications on an open link.
 pub(crate) const CARD_LEVEL: u16 = 6;
@@ -35,6 +36,8 @@ pub(crate) struct Card {
     pub(crate) memory: Memory,
     /// The address of the member with the receiver's id, or nothing if the sender knows no such member.
     pub(crate) stored: String,
+    #[serde(default, skip_serializing_if = "Outline::is_unknown")]
+    pub(crate) program: Outline,
     /// Whether the sender has a build without cards, so that the receiver has filled this card in.
     #[serde(skip)]
     pub(crate) is_guessed: bool,
@@ -68,6 +71,7 @@ impl Card {
             is_learner: false,
             memory: Memory::Member,
             stored: String::new(),
+            program: Outline::default(),
             is_guessed: true,
         }
     }

@@ -171,6 +171,7 @@ impl Answered {
         let (kind, value) = match &self.outcome {
             Outcome::Reply(_) => (0, 0),
             Outcome::Piece(_) => (8, 0),
+            Outcome::Unreadable(_) => (9, 0),
             Outcome::SessionOpened(session) => (1, *session),
             Outcome::SessionClosed => (2, 0),
             Outcome::Session(error) => (3, session_code(*error)),
@@ -207,7 +208,7 @@ impl Answered {
             }
             let (id, kind, value) = (rest.get_u64_le(), rest.get_u64_le(), rest.get_u64_le());
             let len = rest.get_u32_le() as usize;
-            if rest.len() < len || (!matches!(kind, 0 | 8) && len != 0) {
+            if rest.len() < len || (!matches!(kind, 0 | 8 | 9) && len != 0) {
                 return Err(MALFORMED_REPLY);
             }
             let data = rest.split_to(len);
@@ -220,6 +221,7 @@ impl Answered {
                 5 => Outcome::Refused(Refused::NotLeader(NodeId(value))),
                 6 => Outcome::Undetermined,
                 8 => Outcome::Piece(data),
+                9 => Outcome::Unreadable(data),
                 _ => return Err(MALFORMED_REPLY),
             };
             all.push(Self { id, outcome });
@@ -230,7 +232,7 @@ impl Answered {
 
 fn reply(outcome: &Outcome) -> &[u8] {
     match outcome {
-        Outcome::Reply(data) | Outcome::Piece(data) => data,
+        Outcome::Reply(data) | Outcome::Piece(data) | Outcome::Unreadable(data) => data,
         _ => &[],
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::card::Card;
 use crate::raft::{Change, DiskId, LogIndex, NodeId, Priority, Term, Version};
-use crate::replica::{Outcome, Refused};
+use crate::replica::{Fingerprint, Outcome, Refused};
 use crate::time::Micros;
 
 /// A message about the management of a cluster.
@@ -37,6 +37,20 @@ pub(crate) enum Content {
     WhoIsThere,
     /// A leader asks a follower to dial it at this address, which it cannot check by itself.
     CallMe(String),
+    /// The answer to the question `id` whether the sender can read a command. With a `problem`, it cannot.
+    Readable { id: u64, problem: Option<String> },
+    /// A leader asks for the fingerprint of the state at this index.
+    Compare(LogIndex),
+    /// The fingerprint of the sender's state, and whether its replay has given other results than before.
+    Fingerprint { index: LogIndex, fingerprint: Fingerprint, has_changed: bool },
+    /// All members have taken the leader's state, so the differences up to this index are gone.
+    Aligned(LogIndex),
+}
+
+impl Content {
+    pub(super) const fn concerns_builds(&self) -> bool {
+        matches!(self, Self::Readable { .. } | Self::Compare(_) | Self::Fingerprint { .. } | Self::Aligned(_))
+    }
 }
 
 /// A call that only the leader can carry out.

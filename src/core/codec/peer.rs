@@ -207,10 +207,20 @@ pub enum PeerMessage {
     },
     /// A message about the management of the cluster.
     Letter(alloc::boxed::Box<super::letter::Letter>),
+    /// Asks whether the receiver's build can read a command. A letter answers.
+    CanRead {
+        /// The number that the answer repeats.
+        id: u64,
+        /// The command, which the receiver must not apply.
+        command: Bytes,
+    },
 }
 
 /// The lowest link level of a build that reads letters.
 pub(crate) const LETTER_LEVEL: u16 = 5;
+
+/// The lowest link level of a node that compares builds (`node/guards/builds/`).
+pub(crate) const BUILDS_LEVEL: u16 = 6;
 
 impl PeerMessage {
     /// Returns the lowest [link level](super::announcement::LINK_LEVEL) (peer protocol level) that includes
@@ -230,6 +240,8 @@ impl PeerMessage {
             | Self::Reads(_)
             | Self::Vitals(_) => 4,
             Self::Replies { .. } | Self::Claim { .. } => 5,
+            Self::CanRead { .. } => BUILDS_LEVEL,
+            Self::Letter(letter) if letter.0.concerns_builds() => BUILDS_LEVEL,
             Self::Letter(_) => LETTER_LEVEL,
             Self::Hello(_)
             | Self::Welcome(_)
@@ -283,6 +295,9 @@ impl PeerMessage {
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
             Self::Letter(letter) => header(kind::LETTER, &(letter,)),
+            Self::CanRead { id, command } => {
+                with_packed(kind::CAN_READ, &(id, command.len()), command.clone())
+            }
             Self::Vitals(vitals) => header(kind::VITALS, &(vitals,)),
             Self::Reads(reads) => {
                 let packed: Bytes = reads.iter().flat_map(|hash| hash.to_le_bytes()).collect();

@@ -68,6 +68,7 @@ pub(super) mod kind {
     pub(in crate::codec) const CLAIM: u8 = 42;
     pub(in crate::codec) const LETTER: u8 = 43;
     pub(in crate::codec) const RETIRING: u8 = 44;
+    pub(in crate::codec) const CAN_READ: u8 = 45;
 }
 
 /// A `u128` encoded as its high and low `u64`. This is shorter than a CBOR bignum, and has only one possible
@@ -124,6 +125,7 @@ pub(super) enum Wire {
     Sighting((bool,)),
     Subscribers((u64,)),
     Reads((u64,)),
+    CanRead((u64, u64)),
     Vitals((alloc::boxed::Box<super::vitals::Vitals>,)),
     Digest((u64, Halves)),
     Replies((u64, u64, u64)),
@@ -202,6 +204,7 @@ impl Wire {
             | Self::ForwardReply((len,))
             | Self::Subscribers((len,))
             | Self::Reads((len,))
+            | Self::CanRead((_, len))
             | Self::Append((_, _, _, _, len))
             | Self::SnapshotChunk((_, _, _, len)) => *len,
             _ => 0,
@@ -257,6 +260,7 @@ impl Wire {
                     .then_some(PeerMessage::Vitals(vitals))
                     .ok_or(FrameError::Malformed("the name of a build"));
             }
+            Self::CanRead((id, _)) => return Ok(PeerMessage::CanRead { id, command: packed.clone() }),
             Self::Reads(_) => {
                 let (hashes, []) = packed.as_chunks() else {
                     return Err(FrameError::Malformed("a list of reads"));
@@ -359,6 +363,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::FORWARD => Wire::Forward(next(&mut seq)?),
             kind::FORWARD_REPLY => Wire::ForwardReply(next(&mut seq)?),
             kind::VITALS => Wire::Vitals(next(&mut seq)?),
+            kind::CAN_READ => Wire::CanRead(next(&mut seq)?),
             kind::READS => Wire::Reads(next(&mut seq)?),
             kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
             kind::SUBMIT => Wire::Submit(next(&mut seq)?),

@@ -40,7 +40,7 @@ pub struct Config {
     /// The length of a log segment in bytes.
     pub segment_bytes: u64,
     /// The number of bytes by which the log must grow before the next snapshot is saved. `None` disables
-    /// automatic snapshots. For a state [on disk](super::Node::open), this is the length of log that is kept.
+    /// automatic snapshots, including that at a stop. For a state [on disk](super::Node::open), this is the length of log that is kept.
     pub snapshot_log_bytes: Option<u64>,
     /// The log growth that a snapshot needs in addition to `snapshot_log_bytes`, as a percentage of the last
     /// snapshot's size. With 50, a snapshot of 1 GiB is followed by the next after at least 512 MiB of log.

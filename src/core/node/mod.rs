@@ -225,6 +225,7 @@ pub struct Node<S: StateMachine> {
     duplicates: Duplicates,
     promises: Promises,
     divergence: guards::divergence::Divergence,
+    builds: guards::builds::Builds,
     packing: Packing,
     /// The letters that the embedded node has not read yet.
     letters: Vec<(LinkId, crate::codec::letter::Letter)>,
@@ -321,6 +322,7 @@ impl<S: StateMachine> Node<S> {
             duplicates: Duplicates::default(),
             promises: Promises::default(),
             divergence: Default::default(),
+            builds: Default::default(),
             packing: Packing::default(),
             letters: Vec::new(),
             requests: Requests::default(),

@@ -169,7 +169,8 @@ impl<S: StateMachine> Node<S> {
     pub fn warnings(&self) -> Vec<String> {
         let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.risky_settings());
         let all = all.chain(self.database_stall());
-        all.map(|text| format!("node {} {text}", self.config.raft.id)).collect()
+        let other_program = self.builds.other_program.clone().filter(|_| self.member.is_none());
+        all.map(|text| format!("node {} {text}", self.config.raft.id)).chain(other_program).collect()
     }
 
     /// Returns the members of the current configuration, or the founders if there is no configuration yet.

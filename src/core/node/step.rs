@@ -8,6 +8,7 @@
 //! on an idle node finds the CPU caches cold, and every cache line of code that it touches adds latency.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -15,7 +16,7 @@ use super::files::job::Work;
 use super::{Action, Actions, Event, Fault, Job, Member, Node, Note, Phase, RequestId};
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Message, NodeId, Role, RoleChange, Version};
-use crate::replica::{self, LogSpace, Outcome, Refused, StateMachine};
+use crate::replica::{self, LogSpace, Outcome, Refused, Replica, StateMachine};
 use crate::storage::{RaiseIdentity, SaveSnapshot};
 
 impl<S: StateMachine> Node<S> {
@@ -141,6 +142,8 @@ impl<S: StateMachine> Node<S> {
             self.tend_database(out);
         }
         match &mut self.member {
+            // The log before the last snapshot stays until the next start, so that a new build can be verified against it.
+            Some(member) if S::PROGRAM.is_some() && member.replica.has_begun_last_snapshot() => {}
             Some(member) => self.disk.start_upkeep(member, &self.config, &self.options, out),
             None => self.move_files_when_quiet(out),
         }
@@ -160,6 +163,9 @@ impl<S: StateMachine> Node<S> {
             return false;
         }
         self.check_space(out);
+        if let Some(program) = S::PROGRAM.filter(|_| self.leads()) {
+            self.check_readers(program, out);
+        }
         let mut inbox = mem::take(&mut self.inbox);
         if mem::take(&mut self.space.have_waited) && !planted!("waiting-write-passes-a-refusal") {
             inbox.retain(|event| !self.refuse_after_refusal(event, out));
@@ -215,6 +221,9 @@ impl<S: StateMachine> Node<S> {
             member.replica.keep_invalidated(true);
         }
         member.replica.continue_step(self.now, events, &mut outbox);
+        if let Some(sample) = S::PROGRAM.and_then(|_| member.replica.take_sample()) {
+            out.push(Action::Job(Job::new(Work::Fingerprint(sample))));
+        }
         self.requests.batched = member.replica.open_members();
         let ended = member.replica.ended_members();
         if !ended.is_empty() {
@@ -299,10 +308,16 @@ impl<S: StateMachine> Node<S> {
                 ))));
             }
             replica::Action::RoleChanged(change) => self.role_changed(change, out),
-            replica::Action::ConfigurationChanged => self.configuration_changed(out),
+            replica::Action::ConfigurationChanged => {
+                self.configuration_changed(out);
+                self.builds.readers.forget();
+                self.forget_former_members();
+            }
             replica::Action::Discard(garbage) => out.push(Action::Discard(garbage)),
             replica::Action::WakeAt(at) => self.timers.replica_at = Some(at),
-            replica::Action::Halt(fault) => self.fault = Some(Fault::Raft(fault)),
+            replica::Action::Halt(fault) => {
+                self.halt_at_entry(fault, self.replica().and_then(Replica::refused_entry), out)
+            }
         }
     }
 
@@ -357,6 +372,20 @@ impl<S: StateMachine> Node<S> {
         self.review_belonging();
         self.check_reach();
         self.check_removed();
+    }
+
+    /// Makes the node halt with `fault`, and logs the description of the `entry` that has caused it, if any.
+    #[cold]
+    pub(super) fn halt_at_entry(
+        &mut self,
+        fault: crate::raft::Fault,
+        entry: Option<String>,
+        out: &mut Actions<S>,
+    ) {
+        if let Some(text) = entry {
+            out.warn(text);
+        }
+        self.fault = Some(Fault::Raft(fault));
     }
 
     /// Halts the node: fails all pending requests and emits `Action::Halt`. The node does nothing afterwards.

@@ -118,6 +118,7 @@ impl<S: StateMachine> Node<S> {
         self.housekeep_blocked(out);
         self.housekeep_upload(out);
         self.housekeep_comparisons(out);
+        self.housekeep_builds(out);
     }
 
     /// Emits `Action::WakeAt` for the earliest of all timers, unless the driver already has that time.

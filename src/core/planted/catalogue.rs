@@ -448,4 +448,12 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("sleep-commits-another-log", Raft, "the order to sleep commits entries that the leader does not have", "sleep"),
     bug("woken-leader-misses-its-peers", Raft, "a leader that has just woken refuses a transfer", "sleep"),
     bug("every-campaign-is-forced", Raft, "a request to campaign elects a second leader during a lease", "sleep"),
+    bug("stop-saves-no-snapshot", Replica, "a new build rewrites the past after a clean stop", "embedded"),
+    bug("replay-is-not-checked", Replica, "a new build rewrites the past in silence after a crash", "embedded"),
+    bug("states-are-not-compared", Node, "states differ in silence while their replies agree", "embedded"),
+    bug("order-of-a-set-is-compared", Replica, "a state with a hash set raises an alarm", "embedded"),
+    bug("restart-forgets-a-difference", Node, "a restarted node hides that its state differs", "embedded"),
+    bug("overwritten-follower-gets-entries", Raft, "align_states succeeds, and changes no state", "embedded"),
+    bug("unreadable-command-is-appended", Node, "one node with a new build halts all others", "embedded"),
+    bug("restarted-voter-is-not-asked", Node, "a leader relies on the answer of a build that has been replaced", "embedded"),
 ];

@@ -279,6 +279,7 @@ impl Raft {
             handover: None,
             lease: Lease::default(),
             relief: Relief::default(),
+            overwrite: None,
         }));
         self.leader = Some(me);
         self.resume_time(&votes);

@@ -185,6 +185,8 @@ impl Raft {
                     handover,
                     lease: Lease { departed, granted, until, revoked },
                     relief: Relief { rests_until, asked },
+                    // Only a whole node overwrites a follower.
+                    overwrite: _,
                 } = &**lead;
                 let left = |at: Micros| at.saturating_sub(self.now.mono);
                 (round, left(*beat_at), tell_at.map(left), uncommitted, reads.named(names), first, settled)

@@ -95,6 +95,7 @@
 //! | `snapshot.rs` | log compaction, and sending and receiving snapshots |
 //! | `checkpoint.rs` | log compaction without a snapshot, for a state on disk |
 //! | `stored_log.rs` | sends entries that have left memory, from the leader's disk |
+//! | `overwrite.rs` | makes a follower take the leader's state |
 //! | `first_entry.rs` | lets a leader with a complete log send a snapshot to an empty follower |
 //!
 //! | extensions | contents |
@@ -137,6 +138,7 @@ mod log;
 mod log_time;
 mod membership;
 mod message;
+mod overwrite;
 mod packed;
 mod peers;
 mod persist;

@@ -11,6 +11,7 @@ use alloc::boxed::Box;
 use super::checkpoint::sendable;
 use super::log::Log;
 use super::log_time::ReadTime;
+use super::overwrite::Overwrite;
 use super::progress::{Progress, Sending};
 use super::role::State;
 use super::snapshot::is_followed;
@@ -179,7 +180,9 @@ impl Raft {
         }
         peer.contact = now;
         // Recompute the commit index only if the acknowledgement is new and covers uncommitted entries.
-        if peer.accepted(matched, base, now) && matched > self.commit {
+        if peer.accepted(matched, base.max(Overwrite::floor(lead.overwrite, from)), now)
+            && matched > self.commit
+        {
             self.advance_commit();
         } else if matched == 0 {
             self.on_sign_of_life(from);
@@ -205,6 +208,7 @@ impl Raft {
         if let Some(stored) = self.stored.filter(|_| probed <= base) {
             agreement = peer.step_back(probed, agreement, stored);
         }
+        let base = base.max(Overwrite::floor(lead.overwrite, from));
         match &peer.sending {
             Sending::Probe { .. } | Sending::Replicate(_) => peer.probe(agreement + 1),
             // Abandon the snapshot only if the possible match point is still in the leader's log, so that
@@ -280,6 +284,11 @@ impl Raft {
             if lead.thrift.holds(to, peer) {
                 continue;
             }
+            let floor = Overwrite::floor(lead.overwrite, to);
+            if peer.matched < floor && !planted!("overwritten-follower-gets-entries") {
+                source.feed_only_snapshot(to, peer, floor, out);
+                continue;
+            }
             source.feed(to, peer, out);
             waits |= source.may_tell(peer);
         }
@@ -341,6 +350,19 @@ impl Source<'_> {
         let Some(meta) = newest.filter(|it| is_followed(it, base, *self.stored)) else { return false };
         peer.snapshot(meta.clone(), self.now, self.config);
         true
+    }
+
+    /// Sends `peer` a snapshot that reaches the index `floor`, once there is one.
+    #[cold]
+    fn feed_only_snapshot(&mut self, to: NodeId, peer: &mut Progress, floor: LogIndex, out: &mut Actions) {
+        if !matches!(peer.sending, Sending::Snapshot(_))
+            && let Some(meta) = sendable(self.offered.as_deref(), self.snapshot)
+            && meta.id.last.index >= floor
+            && is_followed(meta, self.log.base().index, *self.stored)
+        {
+            peer.snapshot(meta.clone(), self.now, self.config);
+        }
+        self.feed_snapshot(to, peer, out);
     }
 
     fn feed_probe(&mut self, to: NodeId, peer: &mut Progress, out: &mut Actions) {

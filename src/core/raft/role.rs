@@ -128,6 +128,8 @@ pub(super) struct Leading {
     pub(super) lease: Lease,
     /// The retry state for transferring leadership because the leader's own disk is failing.
     pub(super) relief: Relief,
+    /// The follower that gets a snapshot in place of further entries.
+    pub(super) overwrite: Option<super::overwrite::Overwrite>,
 }
 
 /// The tick interval, in microseconds, of a leader without peers. Such a leader sends no heartbeats, and wakes

@@ -215,7 +215,8 @@ impl Raft {
     #[inline]
     pub fn is_snapshot_awaited(&self) -> bool {
         let (base, saved) = (self.log.base().index, sendable(None, self.snapshot.as_ref()));
-        base > saved.map_or(0, |it| it.id.last.index) && self.has_follower_before(base)
+        (base > saved.map_or(0, |it| it.id.last.index) && self.has_follower_before(base))
+            || self.overwrite_awaits_snapshot()
     }
 
     #[inline(never)]

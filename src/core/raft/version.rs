@@ -157,6 +157,11 @@ impl Version {
         self.cluster >= 10
     }
 
+    /// Returns whether a typed command is refused for an unknown variant despite `#[serde(other)]` (from version 10).
+    pub(crate) const fn has_exact_variants(self) -> bool {
+        self.cluster >= 10
+    }
+
     /// Returns whether typed commands and snapshots are refused for any unknown field, even within `flatten`, `tag`
     /// or `untagged` (from version 9). Earlier builds skipped such fields, so what they have stored may have some.
     pub(crate) const fn has_exact_types(self) -> bool {

@@ -351,6 +351,7 @@ impl<S: StateMachine> Replica<S> {
             Input::View(view) => {
                 view.and_then(|it| it.downcast().ok()).into_iter().for_each(|it| self.save_snapshot(it, out));
             }
+            Input::Sample(view) => self.samples.keep(self.machine.applied.index, view, nanos),
             Input::Query { .. } | Input::Visit(_) => {}
         }
         self.repeat_settings(&stand_in);

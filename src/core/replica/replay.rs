@@ -1,12 +1,19 @@
 //! Applies a log to a state machine without a Raft core. This serves tools that read the data of a stopped
 //! node, and a node that replays its log during startup.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::StateMachine;
-use super::apply::Machine;
+use bytes::Bytes;
+
+use super::apply::{Effect, Machine};
+use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
-use crate::raft::{ConfigError, Configuration, Entries, Fault, LogId, SnapshotMeta, Stamp, Version};
+use super::{Journaled, Recheck, StateMachine, View};
+use crate::raft::{
+    ConfigError, Configuration, Entries, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta, Stamp,
+    Version,
+};
 
 /// A state machine, with its sessions and clocks, to which log entries are applied without running Raft.
 ///
@@ -26,6 +33,23 @@ pub(crate) struct Replayed<S: StateMachine> {
     pub(crate) configuration: Configuration,
     /// The total encoded length of the replayed entries, in bytes.
     pub(crate) bytes: u64,
+    pub(crate) recheck: Recheck,
+}
+
+impl<S: StateMachine> Replayed<S> {
+    /// Like [`Replay::apply`], but compares the results with those from before the restart.
+    pub(crate) fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
+        for entry in entries.iter() {
+            let (effect, index) = (self.replay.apply_one(entry)?, entry.id.index);
+            if S::WRITES_EVERY_REPLY {
+                self.recheck.add_reply(index, hash_of::<S>(entry, &effect, &self.replay.replies));
+            }
+            if self.recheck.awaited_state() == Some(index) {
+                self.recheck.add_state(index, self.replay.state().view().fingerprint().unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<S: StateMachine> Replay<S> {
@@ -46,20 +70,45 @@ impl<S: StateMachine> Replay<S> {
     /// Fails if there is a gap before an entry, if the cluster's first entry is invalid, or if an entry
     /// requires a newer build.
     pub fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
-        for entry in entries.iter() {
-            self.machine.apply(entry, &mut self.replies)?;
-            self.replies.clear();
-            // No client is waiting during a replay, so garbage can be freed right here instead of in the
-            // background.
-            drop(self.machine.state.take_garbage());
-        }
-        Ok(())
+        entries.iter().try_for_each(|entry| self.apply_one(entry).map(drop))
+    }
+
+    fn apply_one(&mut self, entry: &Entry) -> Result<Effect, Fault> {
+        self.replies.clear();
+        let effect = self.machine.apply(entry, &mut self.replies)?;
+        // No client is waiting during a replay, so garbage can be freed right here instead of in the background.
+        drop(self.machine.state.take_garbage());
+        Ok(effect)
+    }
+
+    /// Applies the next entry. If it `is_watched`, returns the changes that a watcher would get.
+    #[doc(hidden)]
+    pub fn apply_entry(&mut self, entry: &Entry, is_watched: bool) -> Result<Vec<Journaled>, Fault> {
+        self.machine.journal = is_watched.then(Vec::new);
+        self.apply_one(entry)?;
+        Ok(self.machine.journal.take().unwrap_or_default())
+    }
+
+    /// Returns the command in the next `entry`, if it has one.
+    #[doc(hidden)]
+    pub fn command_of(&self, entry: &Entry) -> Option<Bytes> {
+        (entry.kind == EntryKind::Command).then(|| self.machine.command_of(entry)).filter(|it| !it.is_empty())
+    }
+
+    /// Describes the entry that this build has refused.
+    #[doc(hidden)]
+    pub fn refused_entry(&self) -> Option<String> {
+        self.machine.refused_entry()
+    }
+
+    pub(crate) fn interrupted_entry(&self) -> Option<LogIndex> {
+        self.machine.interrupted_entry()
     }
 
     /// Applies the next entry, and returns its effect and reply as text. The golden-file tests hash this text.
     #[cfg(feature = "sim")]
     #[doc(hidden)]
-    pub fn apply_and_describe(&mut self, entry: &crate::raft::Entry) -> Result<alloc::string::String, Fault> {
+    pub fn apply_and_describe(&mut self, entry: &Entry) -> Result<String, Fault> {
         let mut reply = Vec::new();
         let effect = self.machine.apply(entry, &mut reply)?;
         Ok(alloc::format!("{effect:?} {reply:?}"))

@@ -168,6 +168,17 @@ impl Request {
         if let Self::Write(command) | Self::Once { command, .. } = self.bare() { Some(command) } else { None }
     }
 
+    /// Like [`command`](Self::command), but also looks into a request that is already encoded as an entry.
+    #[inline]
+    pub(crate) fn command_within(&self) -> Option<&[u8]> {
+        use super::envelope::Envelope;
+        let Self::Wrapped(Wrapped(data)) = self.bare() else { return self.command().map(|it| &it[..]) };
+        match Envelope::decode(data)? {
+            Envelope::Write(command) | Envelope::Once { command, .. } => Some(command),
+            _ => None,
+        }
+    }
+
     /// Returns a mutable reference to the command of a `Write` or `Once` request, or to the query of a `Read`
     /// or `ReadLocal` request.
     #[doc(hidden)]
@@ -289,6 +300,9 @@ pub enum Outcome {
     /// node stopped while it was in progress. Before cluster version 6, a forwarded write also ends this way
     /// when its leader is lost.
     Undetermined,
+    /// The write had no effect, because the build of the leader or of too many voters cannot read its command. The bytes
+    /// are a text that names the nodes and the reason.
+    Unreadable(Bytes),
 }
 
 /// The reason why a session command was refused, or why a session could not be opened.

@@ -32,6 +32,12 @@ pub trait View: Send + 'static {
     fn take_error(&mut self) -> Option<StateError> {
         None
     }
+
+    /// Hashes the state, in place of any [`read`](Self::read).
+    #[doc(hidden)]
+    fn fingerprint(&self) -> Option<super::Fingerprint> {
+        None
+    }
 }
 
 impl fmt::Debug for dyn View {

@@ -12,6 +12,7 @@
 //! | `identity` | node id, disk id, cluster id and boot counter: two copies, written and synced one after the other |
 //! | `vote` | term and vote: two copies of each version, in slots that are used in rotation |
 //! | `promises` | the term, vote and committed index that each member's disk is known to have acknowledged |
+//! | `results` | hashes of what a user's program has computed, and the peers that differ |
 //! | `segment-…` | the log: a header, then records |
 //! | `spare-…` | a preallocated file that will become a segment |
 //! | `snapshot-…` | a state with its log position, timestamps and configuration |
@@ -157,7 +158,7 @@
 //! | --- | --- |
 //! | disk operations, jobs and errors | `op.rs`, `steps.rs`, `error.rs` |
 //! | formats | `block.rs`, `record.rs`, `snapshot_format.rs` |
-//! | the small files | `identity.rs`, `vote.rs`, `promises.rs`, `verdict.rs` |
+//! | the small files | `identity.rs`, `vote.rs`, `promises.rs`, `results.rs`, `verdict.rs` |
 //! | locking out older builds after an upgrade | `raise.rs` |
 //! | writing the log | `writer.rs`, `writer/`, `segments.rs`, `upkeep.rs` |
 //! | reading old entries for a follower | `spans.rs` |
@@ -196,6 +197,7 @@ mod recovery;
 mod refounding;
 mod repair;
 mod replay;
+mod results;
 #[doc(hidden)]
 pub mod salvage;
 mod scrub;
@@ -239,6 +241,7 @@ pub(crate) use reapply::{Reapply, ReapplyError};
 #[doc(hidden)]
 pub use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains};
+pub(crate) use results::{ReadResults, WriteResults};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
 pub(crate) use set_aside::{SetAside, home_of, is_of_cluster};
 #[doc(hidden)]

@@ -75,6 +75,8 @@ pub enum FileName {
         /// The id of the node of the older cluster that has called.
         by: u64,
     },
+    /// The file `results`, which has hashes of the state and the replies, so that a replay can be checked.
+    Results,
 }
 
 impl fmt::Display for FileName {
@@ -83,6 +85,7 @@ impl fmt::Display for FileName {
             Self::Identity => f.write_str("identity"),
             Self::Vote => f.write_str("vote"),
             Self::Promises => f.write_str("promises"),
+            Self::Results => f.write_str("results"),
             Self::Segment(n) => write!(f, "segment-{n:016x}"),
             Self::Spare(n) => write!(f, "spare-{n:016x}"),
             Self::Snapshot { index, term } => write!(f, "snapshot-{index:016x}-{term:016x}"),
@@ -115,6 +118,7 @@ impl FileName {
             None if name == "identity" => Self::Identity,
             None if name == "vote" => Self::Vote,
             None if name == "promises" => Self::Promises,
+            None if name == "results" => Self::Results,
             None => return None,
             Some(_) if name == SPARE_SNAPSHOT => Self::SpareSnapshot,
             Some(("segment", n)) => Self::Segment(hex(n)?),

@@ -14,7 +14,7 @@ use super::log_reader::LogReader;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
 use crate::defrag::Defragmenter;
 use crate::raft::{Configuration, EntryKind, Fault, LogIndex};
-use crate::replica::{Replay, Replayed, StateMachine};
+use crate::replica::{Recheck, Replay, Replayed, StateMachine};
 
 /// The committed entries after the snapshot that recovery has verified but not kept in memory. `last` is the
 /// index of the last such entry.
@@ -22,7 +22,7 @@ use crate::replica::{Replay, Replayed, StateMachine};
 pub(crate) struct Skipped {
     /// A fresh reader that is positioned at the start of the log.
     pub(super) reader: Box<LogReader>,
-    pub(super) last: LogIndex,
+    pub(crate) last: LogIndex,
 }
 
 /// The reason why the skipped entries could not be applied: the log is unreadable, or an entry caused a fault.
@@ -50,11 +50,18 @@ impl<S: StateMachine> Reapply<S> {
         skipped: Skipped,
         replay: Replay<S>,
         configuration: Configuration,
+        recheck: Recheck,
         memory_limit: Option<u64>,
     ) -> Self {
-        let (replayed, interval) =
-            (Replayed { replay, configuration, bytes: 0 }, memory_limit.map_or(u64::MAX, |it| 1 + it / 64));
+        let (replayed, interval) = (
+            Replayed { replay, configuration, bytes: 0, recheck },
+            memory_limit.map_or(u64::MAX, |it| 1 + it / 64),
+        );
         Self { skipped, replayed, error: None, interval, defragmenter: Defragmenter::default() }
+    }
+
+    pub(crate) const fn replay(&self) -> &Replay<S> {
+        &self.replayed.replay
     }
 
     pub(crate) fn take(self) -> Result<Replayed<S>, ReapplyError> {
@@ -80,7 +87,7 @@ impl<S: StateMachine> Reapply<S> {
         let next = reader.next(read).map_err(ReapplyError::Log)?;
         let wanted = to.replay.applied().index + 1..=*last;
         let entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
-        to.replay.apply(&entries).map_err(ReapplyError::Entry)?;
+        to.apply(&entries).map_err(ReapplyError::Entry)?;
         let intervals = to.bytes / self.interval;
         to.bytes += entries.packed_len() as u64;
         if to.bytes / self.interval > intervals {

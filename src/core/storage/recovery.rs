@@ -154,8 +154,8 @@ impl Recovery {
             return Ok((Phase::Identity, Some(DiskOp::ReadAt { file, offset: 0, len })));
         }
         // There is no identity file. A crash while it was first created leaves only a temporary file, so any
-        // other file means that the identity was lost.
-        if self.files.iter().any(|f| !matches!(f.0, FileName::Temporary(_))) {
+        // other file means that the identity was lost. But release 0.1.8 leaves `results` when it sets a disk aside.
+        if self.files.iter().any(|f| !matches!(f.0, FileName::Temporary(_) | FileName::Results)) {
             return Err(OpenError::IdentityLost);
         }
         if self.inspects {
@@ -207,6 +207,7 @@ impl Recovery {
             | FileName::Cut { .. } => true,
             FileName::Identity
             | FileName::Vote
+            | FileName::Results
             | FileName::Spare(_)
             | FileName::Temporary(_)
             | FileName::Damaged { .. } => false,

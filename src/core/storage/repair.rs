@@ -166,6 +166,7 @@ impl Repair {
                 FileName::Identity
                 | FileName::Vote
                 | FileName::Promises
+                | FileName::Results
                 | FileName::Segment(_)
                 | FileName::SpareSnapshot
                 | FileName::Diverged { .. }

@@ -40,6 +40,7 @@ pub(super) const fn is_snapshot(file: FileName) -> bool {
         FileName::Identity
         | FileName::Vote
         | FileName::Promises
+        | FileName::Results
         | FileName::Segment(_)
         | FileName::Spare(_)
         | FileName::Cut { .. }

@@ -9,8 +9,11 @@ use core::ops::Deref;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Decoded, TypedMachine, decode, read_query, write_reply};
-use crate::replica::{Context, Durable, Export, Import, NoRestorer, RawReader, StateError, StateMachine};
+use super::{Decoded, TypedMachine, builds, cbor, read_query, write_reply};
+use crate::raft::Version;
+use crate::replica::{
+    Context, Durable, Export, Import, NoRestorer, Program, RawReader, StateError, StateMachine,
+};
 use crate::time::Millis;
 
 /// Answers queries of the type `Q` beside the commands. See [`Database::reader`].
@@ -184,6 +187,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
 
     const LEVEL: u64 = D::LEVEL;
     const WRITES_EVERY_REPLY: bool = true;
+    const PROGRAM: Option<Program> = Some(builds::program::<D::Command, ()>());
 
     fn empty(_seed: u128) -> Self {
         Self::new(None)
@@ -200,8 +204,8 @@ impl<D: Database> StateMachine for OnDisk<D> {
         self.decoded.keep(command)
     }
 
-    fn tolerates(&self, command: &[u8]) -> bool {
-        decode::<D::Command>(command).is_ok()
+    fn tolerates(&self, command: &[u8], version: Version) -> bool {
+        cbor::was_readable::<D::Command>(command, version)
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {

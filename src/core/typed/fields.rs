@@ -1,7 +1,7 @@
 //! Finds fields in encoded CBOR without knowing its type: the path to an offset, and the fields that one encoding
 //! has and another lacks.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,13 +12,13 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::problem::Problem;
 
 // The major types of CBOR (RFC 8949, section 3.1).
-const UNSIGNED: u8 = 0;
-const NEGATIVE: u8 = 1;
-const BYTES: u8 = 2;
-const TEXT: u8 = 3;
-const LIST: u8 = 4;
-const MAP: u8 = 5;
-const TAG: u8 = 6;
+pub(super) const UNSIGNED: u8 = 0;
+pub(super) const NEGATIVE: u8 = 1;
+pub(super) const BYTES: u8 = 2;
+pub(super) const TEXT: u8 = 3;
+pub(super) const LIST: u8 = 4;
+pub(super) const MAP: u8 = 5;
+pub(super) const TAG: u8 = 6;
 
 /// The byte that ends an item of indefinite length.
 const BREAK: u8 = 0xff;
@@ -30,13 +30,14 @@ const MAX_DEPTH: usize = 600;
 pub(super) const MARKER: &[u8] = b"\x50\xffquorate\xfe\x00probe\xfd";
 
 /// The head of an item: its major type, its length or value unless that is indefinite, and the offset after it.
-struct Head {
-    major: u8,
-    argument: Option<u64>,
-    end: usize,
+pub(super) struct Head {
+    pub(super) major: u8,
+    pub(super) argument: Option<u64>,
+    pub(super) end: usize,
 }
 
-fn head(bytes: &[u8], at: usize) -> Option<Head> {
+#[inline]
+pub(super) fn head(bytes: &[u8], at: usize) -> Option<Head> {
     let (first, rest) = bytes.get(at..)?.split_first()?;
     let (argument, width) = match first & 31 {
         small @ ..24 => (Some(small.into()), 0),
@@ -215,7 +216,41 @@ pub(super) fn vanished(input: &[u8], output: &[u8]) -> [Vec<Member>; 3] {
     lists
 }
 
+/// Returns a hash of the encoded value that ignores the order within its maps and lists.
+pub(super) fn content_hash(bytes: &[u8]) -> u64 {
+    each_field(bytes, 0..bytes.len(), (0, 0), &mut |_| {})
+}
+
+/// Returns the values that are texts, and that `input` has more often than `output`.
+pub(super) fn vanished_texts(input: &[u8], output: &[u8]) -> Vec<Member> {
+    let (mut found, mut surplus) = (texts(input), BTreeMap::<&[u8], isize>::new());
+    for (bytes, texts, sign) in [(input, &found, 1), (output, &texts(output), -1)] {
+        texts.iter().for_each(|it| *surplus.entry(&bytes[it.key.end..it.end]).or_default() += sign);
+    }
+    found.retain(|it| surplus[&input[it.key.end..it.end]] > 0);
+    found
+}
+
+fn texts(bytes: &[u8]) -> Vec<Member> {
+    let mut open = Vec::from([Member { container: 0, key: 0..0, end: bytes.len(), depth: 0 }]);
+    let mut found = Vec::new();
+    while let Some(member) = open.pop() {
+        match head(bytes, member.key.end) {
+            Some(Head { major: TEXT, .. }) => found.push(member),
+            _ => open.extend(members(bytes, member.key.end, member.depth)),
+        }
+    }
+    found
+}
+
 impl Member {
+    /// Returns the problem that this text in `bytes` is no known variant.
+    pub(super) fn as_unknown_variant(&self, bytes: &[u8]) -> Problem {
+        let name = head(bytes, self.key.end).and_then(|it| bytes.get(it.end..self.end)).unwrap_or_default();
+        let problem = Problem::new(format!("unknown variant `{}`", String::from_utf8_lossy(name)));
+        locate(problem, bytes, self.end, self.depth)
+    }
+
     /// Returns whether the value is one byte long, as null, false, 0 and empty strings, lists and maps are.
     pub(super) fn is_tiny(&self) -> bool {
         self.end - self.key.end == 1

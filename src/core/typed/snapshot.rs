@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::problem::Problem;
-use super::{cbor, shape};
-use crate::replica::{RestoreError, StateError, View};
+use super::{builds, cbor, shape};
+use crate::replica::{Fingerprint, RestoreError, StateError, View};
 
 /// Selects whether saving and restoring a state may silently lose information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +97,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> View for Writer<T> {
 
     fn take_error(&mut self) -> Option<StateError> {
         self.error.take().map(Into::into)
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        self.value.as_ref().map(builds::fingerprint)
     }
 }
 

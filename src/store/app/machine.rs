@@ -1,17 +1,21 @@
 //! Implements `StateMachine` for any `App`. Commands are dispatched to the app's handlers by name, and a
 //! snapshot is a serialized clone of the app.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
 use quorate_core::typed::snapshot::{self, Rules};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
 use crate::codec::resp::write;
-use crate::replica::{Context, RestoreError, Restorer, StateError, StateMachine, View};
+use crate::replica::{
+    Context, Demands, Fingerprint, Outline, Program, RestoreError, Restorer, StateError, StateMachine, View,
+};
 use crate::time::Millis;
 
 /// The version number of the snapshot format.
@@ -52,6 +56,23 @@ fn find<A: App>(argv: &Words<'_>) -> Option<&'static Command<A>> {
     A::COMMANDS.iter().find(|command| command.info.name.as_bytes().eq_ignore_ascii_case(name))
 }
 
+fn outline<A: App>() -> Outline {
+    let names = Vec::from_iter(A::COMMANDS.iter().map(|it| it.info.name.to_ascii_uppercase()));
+    Outline::new(&Vec::from_iter(names.iter().map(String::as_str)), &[])
+}
+
+/// A build can read a command if it knows the name. Malformed bytes get the same error from every build.
+fn demands<A: App>(command: &[u8]) -> Result<Demands, String> {
+    let Some((name, sample_len)) = Words::first(command) else { return Ok(Demands::default()) };
+    match Words::unpack(&command[..sample_len]).as_ref().and_then(find::<A>) {
+        Some(known) => {
+            let all = [xxh3_64(known.info.name.as_bytes())].into();
+            Ok(Demands { all, follow_from_skeleton: true, sample_len })
+        }
+        None => Err(format!("unknown command '{}'", name[..name.len().min(64)].escape_ascii())),
+    }
+}
+
 fn reply(answer: Answer, out: &mut Vec<u8>) {
     match answer {
         Ok(value) => write::value(out, &value),
@@ -70,6 +91,12 @@ impl<A: App> StateMachine for AppState<A> {
     type Restorer = AppRestorer<A>;
 
     const LEVEL: u64 = Table::<A>::LEVEL;
+    const PROGRAM: Option<Program> = Some(Program {
+        outline: outline::<A>,
+        check: |command| demands::<A>(command).map(drop),
+        demands: demands::<A>,
+        skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
+    });
 
     fn empty(seed: u128) -> Self {
         Self { app: A::default(), digest: seed }
@@ -169,6 +196,10 @@ impl<A: App> View for AppView<A> {
 
     fn take_error(&mut self) -> Option<StateError> {
         self.0.take_error()
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        self.0.fingerprint()
     }
 }
 

@@ -47,6 +47,13 @@ impl<'a> Words<'a> {
         self.0.len()
     }
 
+    /// Returns the first word of an encoded command, and the length of its encoding.
+    pub(super) fn first(packed: &[u8]) -> Option<(&[u8], usize)> {
+        let mut rest = packed;
+        let len = usize::try_from(take_varint(&mut rest)?).ok()?;
+        Some((rest.get(..len)?, packed.len() - rest.len() + len))
+    }
+
     /// Returns whether the argument list is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -176,6 +176,7 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
         Outcome::Refused(Refused::Change(reason)) => refused_because(change_code(&reason), &reason),
         Outcome::Refused(Refused::Transfer(reason)) => refused_because("ERR", &reason),
         Outcome::Refused(Refused::Raise(reason)) => refused_because("ERR", &reason),
+        Outcome::Unreadable(why) => refused_because("ERR", &alloc::string::String::from_utf8_lossy(&why)),
         Outcome::Refused(refused) => Reply::error(refusal(refused)),
         Outcome::Undetermined if planted!("undetermined-is-try-again") => {
             Reply::error(refusal(Refused::Busy))

@@ -288,7 +288,11 @@ impl<S: StateMachine> Lane<S> {
                                 &self.waker,
                             );
                         }
-                        _ => run_job(&self.disk, &mut *job),
+                        _ => crate::naming_entry(
+                            &mut *job,
+                            |job| run_job(&self.disk, job),
+                            Job::interrupted_entry,
+                        ),
                     }
                     // A state on disk has a job for every batch of writes, and few of them should wait for this query.
                     let is_due = job.pace() != Pace::State || measured_at.elapsed() >= MEASURE_INTERVAL;

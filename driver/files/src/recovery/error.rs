@@ -22,6 +22,8 @@ pub enum RecoveryError {
     Empty(String),
     /// A disk operation has failed.
     Disk(String),
+    /// This build cannot apply an entry.
+    Entry(super::BadEntry),
 }
 
 impl fmt::Display for RecoveryError {
@@ -30,6 +32,11 @@ impl fmt::Display for RecoveryError {
             Self::Directory(text) | Self::Damaged(text) | Self::Empty(text) | Self::Disk(text) => {
                 f.write_str(text)
             }
+            Self::Entry(entry) => write!(
+                f,
+                "{entry}; nothing was written; use a build that can apply it, or recover only up to index {}",
+                entry.context.index - 1
+            ),
         }
     }
 }
@@ -85,6 +92,9 @@ impl From<RecoveryError> for io::Error {
                 Self::new(io::ErrorKind::InvalidData, text)
             }
             RecoveryError::Disk(text) => Self::other(text),
+            RecoveryError::Entry(_) => {
+                Self::new(io::ErrorKind::InvalidInput, format!("{error}, with History::seek"))
+            }
         }
     }
 }

@@ -9,12 +9,14 @@
 //! | `source` | reads one intact directory, as its node would |
 //! | `input` | scans one directory that may be damaged |
 //! | `salvage` | rebuilds one state from several scans |
+//! | `cursor` | applies the entries of that history one by one |
 //! | `report` | says what is damaged, and what may be lost |
 //! | `founding` | writes the directory of the new cluster |
 //! | `backup_file` | verifies and loads a backup or snapshot file |
 //! | `error` | the errors of all these steps |
 
 pub mod backup_file;
+mod cursor;
 mod error;
 mod founding;
 mod input;
@@ -24,6 +26,7 @@ mod source;
 #[cfg(all(test, unix))]
 mod tests;
 
+pub use cursor::{BadEntry, Cursor};
 pub use error::RecoveryError;
 pub use founding::{Destination, Founder};
 pub use input::{Input, other_folders, refuse_diverged, refuse_repeated};

@@ -1,21 +1,18 @@
 //! Joins the scans of several data directories by [salvage](quorate_core::storage::salvage), and rebuilds the state
 //! that the resulting plan describes.
 
-use std::fs::File;
-use std::path::Path;
-
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
-use quorate_core::storage::FileName;
-use quorate_core::storage::salvage::{Base, Directory, Mismatch, Plan};
+use quorate_core::storage::salvage::{Directory, Mismatch, Plan};
 use quorate_core::time::Millis;
 
-use super::input::{Input, failed};
-use super::{RecoveryError, SourceDisk, backup_file};
+use super::input::Input;
+use super::{Cursor, RecoveryError, SourceDisk};
 
 /// The target of a point-in-time recovery, which identifies the last log entry to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
+    /// Stop at the entry with this index.
     Index(LogIndex),
     /// Stop at the last entry whose timestamp is not later than this Unix time in milliseconds.
     Time(Millis),
@@ -23,6 +20,7 @@ pub enum Until {
 
 impl Until {
     /// Returns whether the entry at `index`, which has the Unix time `time`, belongs to the recovered state.
+    #[doc(hidden)]
     pub fn admits(self, index: LogIndex, time: Millis) -> bool {
         match self {
             Self::Index(last) => index <= last,
@@ -74,58 +72,31 @@ impl Salvage {
     /// Rebuilds the state at `until`. Returns `None` if the intact snapshots and entries do not reach that
     /// point.
     pub fn at<S: StateMachine>(&self, until: Until) -> Result<Option<Replay<S>>, RecoveryError> {
+        Ok(self.cursor_at(until)?.map(|it| it.replay))
+    }
+
+    /// Like [`at`](Self::at), but the result can go on through the later entries.
+    pub fn cursor_at<S: StateMachine>(&self, until: Until) -> Result<Option<Cursor<S>>, RecoveryError> {
         for base in self.plan.bases.iter().rev().filter(|base| until.admits(base.last.index, 0)) {
             if matches!(until, Until::Index(index) if index > base.reach) {
                 break;
             }
-            let mut replay = self.load::<S>(base)?;
-            if !until.admits(base.last.index, replay.unix_ms(replay.stamp())) {
+            let mut cursor = Cursor::<S>::open(self, base)?;
+            if !until.admits(base.last.index, cursor.replay.unix_ms(cursor.replay.stamp())) {
                 continue;
             }
-            let has_next = self.apply(base, until, &mut replay)?;
-            let last = replay.applied().index;
+            let has_next = cursor.run(self, until)?;
+            let last = cursor.replay.applied().index;
             let is_reached = match until {
                 Until::Index(index) => last == index,
                 // The cluster's first entry has no timestamp, so a state with only that entry matches no time.
-                Until::Time(_) if replay.stamp().unix_ms == 0 => false,
+                Until::Time(_) if cursor.replay.stamp().unix_ms == 0 => false,
                 // Without a later entry, a missing entry may still be from before the requested time.
                 Until::Time(_) => has_next || (self.plan.is_complete() && last == self.plan.last.index),
             };
-            return Ok((is_reached && last > 0).then_some(replay));
+            return Ok((is_reached && last > 0).then_some(cursor));
         }
         Ok(None)
-    }
-
-    fn load<S: StateMachine>(&self, base: &Base) -> Result<Replay<S>, RecoveryError> {
-        let Some((directory, name)) = base.snapshot else {
-            return Replay::new(None, None).map_err(|error| RecoveryError::Directory(error.to_string()));
-        };
-        let path = self.inputs[directory].place(name);
-        let mut file = File::open(&path).map_err(|error| failed(&path, error))?;
-        match backup_file::restore::<S>(&mut file) {
-            Ok((meta, restored)) if meta.point.last == base.last => Ok(restored.into()),
-            Ok(_) => Err(changed(&path)),
-            Err(error) => Err(RecoveryError::Directory(format!("{} {error}", path.display()))),
-        }
-    }
-
-    /// Applies the entries after `base` that `until` admits. Returns whether a later entry follows them.
-    fn apply<S: StateMachine>(
-        &self,
-        base: &Base,
-        until: Until,
-        replay: &mut Replay<S>,
-    ) -> Result<bool, RecoveryError> {
-        for run in self.plan.runs(base) {
-            let (input, name) = (&self.inputs[run.directory], FileName::Segment(run.segment));
-            for entry in run.entries(&input.read(name)?.0).ok_or_else(|| changed(&input.place(name)))? {
-                if !until.admits(entry.id.index, replay.unix_ms(entry.stamp)) {
-                    return Ok(true);
-                }
-                replay.apply(&entry.into()).map_err(|fault| RecoveryError::directory(&input.path, fault))?;
-            }
-        }
-        Ok(false)
     }
 
     /// Returns `replay` as the state of the first directory's node. All directories stay locked.
@@ -143,10 +114,4 @@ impl Salvage {
             _locks: self.inputs.into_iter().map(|input| input.disk).collect(),
         }
     }
-}
-
-fn changed(path: &Path) -> RecoveryError {
-    let what =
-        "gave other bytes when it was read again; nothing was written; copy the directory to a sound disk";
-    RecoveryError::Disk(format!("{} {what}", path.display()))
 }

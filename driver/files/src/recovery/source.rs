@@ -80,7 +80,9 @@ impl<S: StateMachine> SourceDisk<S> {
         });
         let mut replay = Replay::new(recovered.snapshot.as_ref(), restored.transpose()?)
             .map_err(|error| refused(&error))?;
-        replay.apply(&recovered.entries).map_err(|fault| refused(&fault))?;
+        for entry in recovered.entries.iter() {
+            super::cursor::apply(&mut replay, entry, false)?;
+        }
         let (term, commit) = (status.term, status.commit);
         let (snapshot, _locks) = (status.snapshot.map(|id| id.last), vec![disk.clone()]);
         Ok(Self {

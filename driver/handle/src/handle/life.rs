@@ -105,8 +105,9 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// Stops the node, and waits until its port and its data directory are released.
     ///
     /// New calls are rejected, and calls in progress get two election timeouts to finish. A leader then transfers its
-    /// leadership, so the cluster does not have to wait for an election. A snapshot that is being written is completed,
-    /// and a state on disk is synced and dropped. This method also waits for a hung disk, and for a command,
+    /// leadership, so the cluster does not have to wait for an election. A `Model` is saved as a snapshot, so that the next
+    /// build replays nothing. A state on disk is synced and dropped. Killing the process meanwhile loses no write.
+    /// This method also waits for a hung disk, and for a command,
     /// a query or an inspection that is running.
     ///
     /// # Errors

@@ -143,9 +143,13 @@ fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), F
         [old] => match SourceDisk::<S>::read(old) {
             Ok(source) => read_intact(source, old, until)?,
             Err(RecoveryError::Damaged(_)) => salvage::read(paths, until)?,
-            // A bad sector is damage too, and `--until` asks for what precedes it.
-            Err(RecoveryError::Disk(_)) if until.is_some() => salvage::read(paths, until)?,
-            Err(error @ RecoveryError::Disk(_)) => return Err(failure("data-dir", error)),
+            // A bad sector or a command that panics is damage too, and `--until` asks for what precedes it.
+            Err(RecoveryError::Disk(_) | RecoveryError::Entry(_)) if until.is_some() => {
+                salvage::read(paths, until)?
+            }
+            Err(error @ (RecoveryError::Disk(_) | RecoveryError::Entry(_))) => {
+                return Err(failure("data-dir", error));
+            }
             Err(RecoveryError::Directory(text) | RecoveryError::Empty(text)) => {
                 let advice = moved_files(old, &[]).map(|it| format!("; {it}")).unwrap_or_default();
                 return Err(Usage::flag("data-dir", text + &advice).into());
@@ -265,6 +269,7 @@ pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
             Usage::flag(flag, text).into()
         }
         RecoveryError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
+        RecoveryError::Entry(_) => Usage::flag(flag, format!("{error}, with --until")).into(),
     }
 }
 

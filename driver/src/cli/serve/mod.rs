@@ -8,7 +8,9 @@ mod address_change;
 mod reload;
 
 use std::ffi::OsString;
+use std::io::Write as _;
 use std::io::{self, Write};
+use std::panic::{self, AssertUnwindSafe};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
@@ -234,7 +236,12 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
         announce(site);
         notifier.send("READY=1");
     };
-    match server.run(ready).map_err(ServerError::from)? {
+    // The panic hook has run before the index of the entry was added to the message.
+    let end = panic::catch_unwind(AssertUnwindSafe(|| server.run(ready))).unwrap_or_else(|cause| {
+        _ = writeln!(std::io::stderr(), "the node has panicked: {}", quorate_files::panic_message(&*cause));
+        panic::resume_unwind(cause)
+    });
+    match end.map_err(ServerError::from)? {
         End::Stopped => {
             stderr.note("stopped");
             Ok(())

@@ -30,6 +30,13 @@ impl Site {
         self.spawn(config(id, (1..=founders).map(|id| (id, id))))
     }
 
+    /// Starts one of three nodes without snapshots, so that each start replays the log, as after a crash.
+    fn start_replaying<S: StateMachine>(&self, id: u64) -> Handle<S> {
+        let mut config = config(id, (1..=3).map(|id| (id, id)));
+        config.node.snapshot_log_bytes = None;
+        self.spawn(config)
+    }
+
     /// Grows a cluster from node 1 to three nodes, and wipes node 1. Returns the other two nodes.
     async fn grown_and_wiped(&mut self) -> [Node; 2] {
         let (first, others): (Node, _) = (self.start(1, 1), [2, 3].map(|id| self.start(id, 1)));
@@ -160,7 +167,7 @@ async fn build_that_cannot_load_a_snapshot_names_the_field_and_changes_nothing()
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_that_differ_warn_at_every_node_until_the_odd_node_restarts() {
+async fn replies_that_differ_warn_at_every_node_until_the_states_are_aligned() {
     let site = Site::default();
     let (nodes, odd): ([Of<PLAIN>; 2], Of<ODD>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
@@ -168,17 +175,23 @@ async fn replies_that_differ_warn_at_every_node_until_the_odd_node_restarts() {
     for node in &nodes {
         let warnings = node.warnings().await.unwrap();
         assert!(
-            matches!(&warnings[..], [it] if it.contains("differs from node 3 in its replies")),
+            matches!(&warnings[..], [replies, state] if replies.contains("differs from node 3 in its replies")
+                && state.contains("differs from node 3 in its state")),
             "{warnings:?}"
         );
     }
-    assert_eq!(
-        (odd.warnings().await.unwrap().len(), odd.status().await.unwrap().counters.disagreements),
-        (2, 2)
-    );
+    assert_eq!(odd.warnings().await.unwrap().len(), 4);
+    assert!(odd.status().await.unwrap().counters.disagreements >= 4);
 
     odd.shutdown().await.unwrap();
     let fixed: Of<PLAIN> = site.start(3, 3);
+    fill(&fixed).await;
+    let warnings = fixed.warnings().await.unwrap();
+    assert!(warnings.concat().contains("align_states"), "the stop has saved the odd state: {warnings:?}");
+    if nodes[0].role().borrow().leader != Some(nodes[0].id()) {
+        nodes[0].transfer_leadership(Some(nodes[0].id())).await.unwrap();
+    }
+    nodes[0].align_states().await.unwrap();
     fill(&fixed).await;
     for node in nodes.iter().chain([&fixed]) {
         assert_eq!(node.warnings().await.unwrap(), [""; 0]);
@@ -188,15 +201,16 @@ async fn replies_that_differ_warn_at_every_node_until_the_odd_node_restarts() {
 #[tokio::test(start_paused = true)]
 async fn replies_that_a_restarted_node_replays_are_compared() {
     let site = Site::default();
-    let nodes: [Of<PLAIN>; 3] = [1, 2, 3].map(|id| site.start(id, 3));
+    let nodes: [Of<PLAIN>; 3] = [1, 2, 3].map(|id| site.start_replaying(id));
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
     sleep(A_WHILE).await;
     nodes[2].shutdown().await.unwrap();
     // The second restart must not end the warning.
     for _ in 0..2 {
-        let odd: Of<ODD> = site.start(3, 3);
+        let odd: Of<ODD> = site.start_replaying(3);
         sleep(A_WHILE).await;
-        assert_eq!(odd.warnings().await.unwrap().len(), 2);
+        let warnings = odd.warnings().await.unwrap().concat();
+        assert_eq!(["other results", "in its replies"].map(|it| warnings.matches(it).count()), [1, 2]);
         for node in &nodes[..2] {
             assert!(node.warnings().await.unwrap().concat().contains("differs from node 3"));
         }
@@ -207,13 +221,13 @@ async fn replies_that_a_restarted_node_replays_are_compared() {
 #[tokio::test(start_paused = true)]
 async fn node_that_has_halted_does_not_help_to_halt_another() {
     let site = Site::default();
-    let nodes: [Of<WITH_DIGEST>; 3] = [1, 2, 3].map(|id| site.start(id, 3));
+    let nodes: [Of<WITH_DIGEST>; 3] = [1, 2, 3].map(|id| site.start_replaying(id));
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
     sleep(A_WHILE).await;
     nodes[2].shutdown().await.unwrap();
-    halted::<Typed<Profiles<ODD_WITH_DIGEST>>>(&site.start(3, 3)).await;
+    halted::<Typed<Profiles<ODD_WITH_DIGEST>>>(&site.start_replaying(3)).await;
     nodes[1].shutdown().await.unwrap();
-    let _odd: Of<ODD_WITH_DIGEST> = site.start(2, 3);
+    let _odd: Of<ODD_WITH_DIGEST> = site.start_replaying(2);
     sleep(A_WHILE).await;
     let warnings = nodes[0].warnings().await.expect("node 1 has halted");
     assert!(warnings.concat().contains("differs from node 2"), "{warnings:?}");

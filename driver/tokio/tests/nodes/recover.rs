@@ -21,8 +21,10 @@ async fn stopped<const N: usize>() -> (TempDir, [PathBuf; N]) {
     let (root, network) = (tempdir().unwrap(), memory::Network::default());
     let paths = std::array::from_fn(|n| root.path().join(n.to_string()));
     let start = |(id, path): (u64, &PathBuf)| {
-        spawn(config(id, (1..=N as u64).map(|it| (it, it))), Files::open(path).unwrap(), network.bind(id))
-            .unwrap()
+        let mut config = config(id, (1..=N as u64).map(|it| (it, it)));
+        // A snapshot at the stop would make up for any damage to the log.
+        config.node.snapshot_log_bytes = None;
+        spawn(config, Files::open(path).unwrap(), network.bind(id)).unwrap()
     };
     let nodes: Vec<Node> = (1..).zip(&paths).map(start).collect();
     for text in WRITES {

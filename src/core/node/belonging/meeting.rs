@@ -24,6 +24,7 @@ impl<S: StateMachine> Node<S> {
         let met = self.links.incarnation(to).filter(|it| stored.is_some_and(|stored| stored.disk == it.disk));
         let address = stored.map(|it| it.peer_address.as_str());
         let mut card = self.belonging.standing.card(to, address, met.map(|it| it.settings));
+        card.program = Self::outline();
         card.leader = self.leader.and_then(|leader| {
             let stored = self.roster.configuration.members.get(&leader).map(|it| it.peer_address.as_str());
             let own = Some(card.address.as_str()).filter(|it| leader == card.node && !it.is_empty());
@@ -34,6 +35,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Handles the `card` of a node that has called, or has answered at the address `dialled`.
     pub(in crate::node) fn meet(&mut self, card: &Card, dialled: Option<&str>, out: &mut Actions<S>) {
+        // Another program says as little about this node's cluster as a closed port does.
+        if let Some(text) = self.other_program(card) {
+            if let Some(address) = dialled {
+                self.builds.other_program = Some(text);
+                self.miss(address, out);
+            }
+            return;
+        }
         let now = self.now.mono;
         self.tell_standing(out, |standing| standing.hear(card, dialled, now));
         if self.belonging.standing.is_claimed(card, &self.roster.configuration) {

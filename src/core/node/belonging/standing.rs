@@ -392,6 +392,7 @@ impl Standing {
             is_learner: settings.enrolment.wish == Wish::Learner,
             memory,
             stored: stored.unwrap_or_default().into(),
+            program: Default::default(),
             is_guessed: false,
         }
     }

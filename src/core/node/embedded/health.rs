@@ -29,7 +29,7 @@ pub struct Health {
     pub last_contact: Option<Duration>,
     /// The number of snapshots that could not be saved or installed since the start.
     pub failed_snapshots: u64,
-    /// Whether a peer's state or replies differ from this node's.
+    /// Whether a peer's state or replies differ from this node's, or its replay has given other results than before.
     pub has_diverged: bool,
     /// A sentence for each lasting problem that needs an operator. Warnings do not make a node unready.
     pub warnings: Vec<String>,
@@ -110,6 +110,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Phase::Running if node.database_stall().is_some() => "its database has stalled",
             Phase::Running if self.local.confirmed_at.is_none_or(is_stale) => {
                 "it has not caught up with the leader"
+            }
+            Phase::Running if node.replica().is_some_and(|it| it.recheck.awaited_state().is_some()) => {
+                "it compares its state with that from before its restart"
             }
             Phase::Running if node.has_seat(id) => "it waits for its vote",
             Phase::Running => return None,

@@ -185,8 +185,13 @@ impl<S: StateMachine> Node<S> {
                 return member.replica.batch_done(batch);
             }
             (None, None) => {}
-            (Some(Failure::State(error)), _) => self.fault = Some(Fault::State(error.to_string())),
-            (Some(Failure::Entry(fault)), _) => self.fault = Some(Fault::Raft(fault)),
+            (Some(Failure::State(error)), _) => {
+                if let Some(index) = batch.interrupted_entry() {
+                    out.warn(format!("the database has failed in the log entry at index {index}"));
+                }
+                self.fault = Some(Fault::State(error.to_string()));
+            }
+            (Some(Failure::Entry(fault)), _) => self.halt_at_entry(fault, batch.refused_entry(), out),
         }
         out.push(Action::Discard(Garbage::Leftovers(batch)));
     }

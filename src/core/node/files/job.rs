@@ -7,13 +7,14 @@ use core::fmt;
 use super::reserve::SaveCopy;
 use crate::raft::{LogIndex, NodeId, SnapshotId, SnapshotMeta, Term, Version};
 use crate::replica::{
-    Batch, Garbage, Handed, Importer, QUERY_LANES, Queries, ReplicaRestorer, ReplicaView, StateError,
+    Batch, Garbage, Handed, Importer, QUERY_LANES, Queries, ReplicaRestorer, ReplicaView, Sample, StateError,
     StateMachine,
 };
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
-    RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, Reapply, Recovery, RemoveFile, RewriteIdentity,
-    SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk, WritePromises,
+    RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, ReadResults, Reapply, Recovery, RemoveFile,
+    RewriteIdentity, SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk, WritePromises,
+    WriteResults,
 };
 
 /// A sequence of disk operations that the driver runs on a disk thread.
@@ -97,6 +98,12 @@ pub(in crate::node) enum Work<S: StateMachine> {
     Queries(Queries),
     /// Does nothing. The driver reports the free space after it, as after any job.
     Measure,
+    /// Reads the hashes of the program's results at startup.
+    ReadResults(ReadResults),
+    /// Writes those hashes.
+    WriteResults(WriteResults),
+    /// Hashes a view of the state.
+    Fingerprint(Sample),
 }
 
 impl<S: StateMachine> Job<S> {
@@ -107,6 +114,16 @@ impl<S: StateMachine> Job<S> {
     /// Returns whether the driver has run the job to its end.
     pub(crate) const fn has_ended(&self) -> bool {
         self.has_ended
+    }
+
+    /// Returns the index of the entry that was being applied when this job panicked.
+    #[doc(hidden)]
+    pub fn interrupted_entry(&self) -> Option<LogIndex> {
+        match &*self.work {
+            Work::Reapply(job) => job.replay().interrupted_entry(),
+            Work::Batch(batch) => batch.interrupted_entry(),
+            _ => None,
+        }
     }
 
     /// Returns a short name for the kind of job, for logs and tests.
@@ -141,6 +158,9 @@ impl<S: StateMachine> Job<S> {
             Work::SaveCopy(_) => "copy database",
             Work::Queries(_) => "queries",
             Work::Measure => "measure space",
+            Work::ReadResults(_) => "read results",
+            Work::WriteResults(_) => "write results",
+            Work::Fingerprint(_) => "fingerprint",
         }
     }
 
@@ -177,7 +197,10 @@ impl<S: StateMachine> Job<S> {
             }
             Work::ReadRecords(..) | Work::Batch(_) | Work::Import(..) => Pace::State,
             Work::Queries(_) => Pace::State,
-            Work::Measure => Pace::Short,
+            Work::Measure | Work::WriteResults(_) => Pace::Short,
+            // In the class of the recovery, this job ends before any entry is applied.
+            Work::ReadResults(_) => Pace::Long,
+            Work::Fingerprint(_) => Pace::Leisure,
             Work::Marker(pace) => *pace,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup. The replay follows on the same thread, because
@@ -307,6 +330,12 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
             Self::StoreVerdict(job) => job.next(last),
+            Self::ReadResults(job) => job.next(last),
+            Self::WriteResults(job) => job.next(last),
+            Self::Fingerprint(sample) => {
+                sample.run();
+                None
+            }
             Self::Marker(_) | Self::Measure => None,
             Self::Queries(queries) => {
                 queries.run();

@@ -25,8 +25,8 @@ pub(in crate::node) struct Space<S: StateMachine> {
     /// up, oldest first.
     pub(in crate::node) waiting: Vec<replica::Event<S>>,
     /// Whether writes are held back because this node is behind with a snapshot or with delivering pub/sub
-    /// messages.
-    is_held: bool,
+    /// messages, or because the voters are asked about a command (`guards/builds/readers.rs`).
+    pub(in crate::node) is_held: bool,
     /// Whether the replica's inbox contains writes that were held back. An earlier write of their pipeline may
     /// have been refused meanwhile, so they must be checked again.
     pub(in crate::node) have_waited: bool,
@@ -93,7 +93,7 @@ impl<S: StateMachine> Node<S> {
     /// Releases the writes that were held back while this node was behind, once it has caught up.
     #[inline]
     pub(in crate::node) fn release_writes(&mut self) {
-        if self.space.is_held && !self.is_behind() {
+        if self.space.is_held && !self.is_behind() && !self.builds.readers.is_holding {
             self.space.is_held = false;
             self.retry_waiting_writes();
         }

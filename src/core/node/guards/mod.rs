@@ -5,9 +5,11 @@
 //! | `duplicates.rs` | detects two processes that run on copies of one directory |
 //! | `promises.rs` | detects a directory that was rolled back |
 //! | `divergence/` | detects nodes whose states differ |
+//! | `builds/` | guards a user's program against its other builds |
 //! | `verdict.rs` | halts a node so that a restart does not undo it |
 //! | `catalog.rs` | refuses requests while the list of users may be outdated |
 
+pub(super) mod builds;
 pub(super) mod catalog;
 pub(super) mod divergence;
 pub(super) mod duplicates;

@@ -28,8 +28,8 @@ use crate::node::repair::{DatabaseRepair, is_only_voter};
 use crate::node::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::raft::{Configuration, EntryKind, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
-    Exported, Handed, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start,
-    StateMachine,
+    Exported, Handed, Range, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner,
+    Start, StateMachine,
 };
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
@@ -114,6 +114,9 @@ impl<S: StateMachine> Node<S> {
         // Checkpoints are frequent, so the log after the last checkpoint fits into memory.
         let kept = if self.has_database() { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
         let recovery = Recovery::new(config.storage()).keeping(kept);
+        if S::PROGRAM.is_some() {
+            out.push(Action::Job(Job::new(Work::ReadResults(Default::default()))));
+        }
         out.push(Action::Job(Job::new(Work::Recover(recovery))));
         out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
         if !self.has_database() {
@@ -303,7 +306,9 @@ impl<S: StateMachine> Node<S> {
         let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
         match Replay::new(snapshot, restored) {
             Ok(replay) => {
-                let job = Reapply::new(skipped, replay, configuration, self.memory_budget.limit);
+                let last = recovered.entries.last_id().map_or(skipped.last, |it| it.index);
+                let recheck = self.begin_recheck(Range { after: replay.applied().index, last });
+                let job = Reapply::new(skipped, replay, configuration, recheck, self.memory_budget.limit);
                 out.push(Action::Job(Job::new(Work::Reapply(job))))
             }
             Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
@@ -312,16 +317,13 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles the result of applying the beginning of a long log, and starts the repair job.
-    pub(in crate::node) fn reapplied(
-        &mut self,
-        replayed: Result<Replayed<S>, ReapplyError>,
-        out: &mut Actions<S>,
-    ) {
+    pub(in crate::node) fn reapplied(&mut self, job: Reapply<S>, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.startup.loading.take() else { return };
-        match replayed {
+        let entry = job.replay().refused_entry();
+        match job.take() {
             Ok(replayed) => self.startup.repair(recovered, State::Replayed(replayed), mend, out),
             Err(ReapplyError::Log(error)) => self.recovered(Err(error), out),
-            Err(ReapplyError::Entry(fault)) => self.fault = Some(Fault::Raft(fault)),
+            Err(ReapplyError::Entry(fault)) => self.halt_at_entry(fault, entry, out),
         }
     }
 
@@ -439,6 +441,7 @@ impl<S: StateMachine> Node<S> {
         let (config, now) = (self.config.replica(), self.now);
         let database =
             self.startup.database.take().zip(self.identity).map(|(it, identity)| (*it, home(&identity)));
+        let has_replayed = matches!(state, State::Replayed(_));
         let replica = match (state, database) {
             (State::Snapshot(restored), None) => Replica::new(config, recovered, restored, now),
             (State::Snapshot(restored), Some(database)) => {
@@ -462,6 +465,9 @@ impl<S: StateMachine> Node<S> {
         if self.has_database() {
             self.startup.applied_at_start = replica.applied().index;
             self.remove_spare_snapshot(out);
+        }
+        if !has_replayed {
+            replica.set_recheck(self.begin_recheck(Range { after: replica.applied().index, last }));
         }
         self.options.configure(&mut replica);
         self.embedding.iter().for_each(|it| it.configure(&mut replica));

@@ -119,6 +119,7 @@ impl<S: StateMachine> Node<S> {
         self.dispatch(out);
         self.withdraw(.., out);
         self.phase = Phase::Stopping;
+        self.builds.readers.is_holding = false;
         self.refuse_queued(Refused::Stopping, out);
         self.stopping = Some(Stopping {
             until: self.stop_deadline(),
@@ -213,20 +214,28 @@ impl<S: StateMachine> Node<S> {
         // Send and store the latest acknowledged state, so that a later rollback is detected. The directory of
         // a stopped node is often copied or restored next.
         self.publish_promises(out);
-        if self.member.is_some() {
+        self.store_results(out);
+        if let Some(member) = &mut self.member {
+            if S::PROGRAM.is_some() {
+                member.replica.save_at_stop();
+            }
             self.inbox.push(replica::Event::Stop);
         }
     }
 
     /// Emits `Action::Stopped` once all requests are answered, all log writes have completed, the
-    /// acknowledged state of the disks is stored, and a state on disk has synced. Other disk jobs are crash-safe,
+    /// acknowledged state of the disks is stored, and a user's state is saved or synced. Other disk jobs are crash-safe,
     /// so the node does not wait for them.
     pub(in crate::node) fn finish_stop(&mut self, out: &mut Actions<S>) {
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.stage == Stage::Flushing)
         else {
             return;
         };
-        let is_busy = self.member.as_ref().is_some_and(|it| it.replica.is_database_busy());
+        let is_busy = self.builds.stored.is_writing
+            || self
+                .member
+                .as_ref()
+                .is_some_and(|it| it.replica.is_database_busy() || it.replica.is_saving_for_stop());
         if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() && !is_busy {
             stopping.stage = Stage::Stopped;
             out.push(Action::Stopped);

@@ -124,6 +124,9 @@ impl<S: StateMachine> Node<S> {
             let text = format!("the address of node {wanted} belongs to node {peer}");
             return self.reject(link, peer, Rejection { text, severity: Severity::Retry }, out);
         }
+        if let Some(text) = self.other_program(&card) {
+            return self.reject(link, peer, Rejection { text, severity: Severity::Retry }, out);
+        }
         if let Err(rejection) = self.belonging.standing.check_card(&card, self.leader.is_some()) {
             return self.reject(link, peer, rejection, out);
         }
@@ -230,6 +233,10 @@ impl<S: StateMachine> Node<S> {
             self.inbox.push(replica::Event::Restarted { peer });
         }
         self.divergence.peer_connected(peer, is_unknown || has_restarted);
+        if (is_unknown || has_restarted) && !planted!("restarted-voter-is-not-asked") {
+            self.builds.readers.forget();
+        }
+        self.builds.readers.ask_again();
         self.belonging.standing.forget_refusals(|it| it == peer);
         self.check_reach();
         // A node that waits for its repair is accepted and rejected in turns, and would repeat each warning.

@@ -69,6 +69,7 @@ impl<S: StateMachine> Node<S> {
         self.record_match(peer);
         self.forwards_lost(link, out);
         self.divergence.peer_lost(peer);
+        self.builds.readers.ask_again();
         self.check_reach();
         if self.member.is_some() {
             self.inbox.push(replica::Event::Unreachable { peer });
@@ -148,6 +149,12 @@ impl<S: StateMachine> Node<S> {
                 self.links.dial_at(peer, &address, self.now.mono)
             }
             Content::CallMe(_) => {}
+            Content::Readable { id, problem } => self.builds.readers.take_answer(peer, id, problem),
+            Content::Compare(index) => self.fingerprint_at(index, out),
+            Content::Fingerprint { index, fingerprint, has_changed } => {
+                self.fingerprint_claimed(peer, index, (fingerprint, has_changed), out);
+            }
+            Content::Aligned(index) => self.forget_differences(index, out),
             Content::Order { .. } | Content::Receipt { .. } if self.embedding.is_some() => {
                 self.letters.push((link, Letter(content)));
             }
@@ -207,6 +214,7 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
             PeerMessage::Paused(time) => self.leader_paused(peer, time),
             PeerMessage::Letter(letter) => self.take_letter(link, *letter, out),
+            PeerMessage::CanRead { id, command } => self.answer_question(link, id, &command, out),
             PeerMessage::Seeking => self.answer_seeker(link, out),
             PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),

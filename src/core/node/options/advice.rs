@@ -51,6 +51,22 @@ impl Advice {
         )
     }
 
+    /// Says how to make states equal that differ.
+    pub(in crate::node) fn aligning(self) -> &'static str {
+        self.choose(
+            "replace the nodes whose data is wrong",
+            "make a node with the right state the leader, and call Handle::align_states there",
+        )
+    }
+
+    /// Says how to end the warning of a replay that has given other results.
+    pub(in crate::node) fn accepting_results(self) -> &'static str {
+        self.choose(
+            "replace the nodes whose data is wrong, and start the others without their file 'results'",
+            self.aligning(),
+        )
+    }
+
     /// Names the setting with which a leader admits nodes.
     pub(in crate::node) fn admission(self) -> &'static str {
         self.choose("--cluster-name", "Config::admits_joiners")

@@ -14,6 +14,7 @@ use super::receipts::{Fallback, LONG};
 use super::refusals::Refusals;
 use super::write_len;
 use crate::codec::forward::{Answered, Forwarded};
+use crate::codec::peer::BUILDS_LEVEL;
 use crate::node::{Actions, LinkId, Node, Phase};
 use crate::raft::{NodeId, Role, Term};
 use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
@@ -93,6 +94,13 @@ impl Senders {
         if let Some(sender) = self.0.iter_mut().find(|sender| sender.serial == write.sender) {
             sender.refusals.note(write.connection, write.epoch, write.id);
         }
+    }
+}
+
+impl super::Requests {
+    #[inline]
+    pub(in crate::node) fn is_delegated(&self, tag: Tag) -> bool {
+        self.delegated.get(tag).is_some()
     }
 }
 
@@ -212,6 +220,11 @@ impl<S: StateMachine> Node<S> {
         self.requests.delegated_bytes -= delegated.bytes;
         if delegated.bytes == 0 && delegated.is_write() {
             self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
+        }
+        if matches!(outcome, Outcome::Unreadable(_))
+            && !self.links.open_at(BUILDS_LEVEL).any(|it| it.1 == delegated.link)
+        {
+            outcome = Outcome::Refused(Refused::NotRaised);
         }
         if matches!(outcome, Outcome::Refused(_)) {
             self.requests.senders.note_refusal(&delegated);

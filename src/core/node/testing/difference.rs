@@ -25,11 +25,17 @@ pub(super) struct Comparer {
     round_trip: fn(Value) -> Option<Value>,
     /// Whether the array at a path is a set, for the paths that have been tried.
     sets: RefCell<BTreeMap<String, bool>>,
+    ignores_order: bool,
 }
 
 impl Comparer {
     pub(super) const fn new(round_trip: fn(Value) -> Option<Value>) -> Self {
-        Self { round_trip, sets: RefCell::new(BTreeMap::new()) }
+        Self { round_trip, sets: RefCell::new(BTreeMap::new()), ignores_order: false }
+    }
+
+    /// Returns a comparer that ignores the order of lists too. It asks no type, and so is quick for a large value.
+    pub(super) fn of_contents() -> Self {
+        Self { ignores_order: true, ..Self::new(|_| None) }
     }
 
     /// Returns the first difference, such as "`state.total` is 3 and 4" if `root` is "state".
@@ -63,6 +69,7 @@ impl<'a> Walk<'a> {
     fn compare(&mut self, one: &'a Value, other: &Value) -> Option<String> {
         match (one, other) {
             _ if one == other => None,
+            _ if self.comparer.ignores_order && fingerprint(one) == fingerprint(other) => None,
             (Value::Map(ones), Value::Map(others)) => self.compare_maps(ones, others),
             (Value::Array(ones), Value::Array(others)) if ones.len() == others.len() => {
                 let mut pairs = ones.iter().zip(others).enumerate();

@@ -92,6 +92,10 @@ pub use conformance::{check_database, check_durable};
 pub use effect::{Effect, Message};
 pub use history::{Applied, Called, History};
 pub use network::{Flight, Party};
+#[doc(hidden)]
+pub use notation::show as show_value;
+#[doc(hidden)]
+pub use observation::difference_of_states;
 pub use recorded::{Recorded, RecordedRestorer};
 #[cfg(feature = "testing")]
 pub use scenario::{Failure, Scenario};

@@ -28,7 +28,7 @@ pub(super) fn encode(value: &Value) -> Vec<u8> {
 }
 
 /// Returns the text of a typed command, query or reply, for a message.
-pub(super) fn show(bytes: &[u8]) -> String {
+pub fn show(bytes: &[u8]) -> String {
     decode(bytes).map_or_else(|| show_raw(bytes), |it| brief(Text(&it)))
 }
 

@@ -54,6 +54,29 @@ fn reply_round_trip<S: TypedMachine>(reply: Value) -> Option<Value> {
     decode(&typed::encode_checked(&typed::decode::<S::Reply>(&encode(&reply)).ok()?).ok()?)
 }
 
+/// The length of a snapshot, in bytes, up to which a list with another order is searched. Each set costs a round trip.
+const SEARCHED_BYTES: usize = 256 << 10;
+
+/// Describes the first difference between two states of any size, if they have one. The outer `None` means that they cannot
+/// be compared, because they have neither a fingerprint nor a digest.
+pub fn difference_of_states<S: StateMachine>(one: &S, other: &S) -> Option<Option<String>> {
+    let Some((ours, theirs)) = one.view().fingerprint().zip(other.view().fingerprint()) else {
+        let (ours, theirs) = (one.digest(), other.digest());
+        return (ours != 0 || theirs != 0)
+            .then(|| (ours != theirs).then(|| format!("digest() is {ours:x} and {theirs:x}")));
+    };
+    let locate = || {
+        let snapshot = save(one).ok()?;
+        let (one, other) = (model_in(&snapshot)?, model_in(&save(other).ok()?)?);
+        let exact = (snapshot.len() <= SEARCHED_BYTES).then(|| Comparer::new(model_round_trip::<S>));
+        let mut comparers = [Comparer::of_contents()].into_iter().chain(exact);
+        comparers.find_map(|it| it.difference("state", &one, &other))
+    };
+    let otherwise =
+        if ours.content == theirs.content { "a list has another order" } else { "a value differs" };
+    Some((!ours.agrees_with(&theirs)).then(|| locate().unwrap_or_else(|| otherwise.into())))
+}
+
 /// What a state shows at one position of the log.
 #[derive(Clone)]
 pub(super) struct Observation {

@@ -86,7 +86,7 @@ macro_rules! forward {
 }
 
 // `query_in_pieces` keeps its default implementation, because the nodes of a test cluster never stream replies
-// in chunks.
+// in chunks. `PROGRAM` keeps its default too: all nodes run one build, and the checker compares their states.
 impl<S: StateMachine> StateMachine for Recorded<S> {
     type View = S::View;
     type Restorer = RecordedRestorer<S::Restorer>;
@@ -148,7 +148,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
 
     forward! { &
         understands(command: &[u8]) -> bool;
-        tolerates(command: &[u8]) -> bool;
+        tolerates(command: &[u8], version: crate::raft::Version) -> bool;
         next_deadline() -> Option<Millis>;
         work(command: &[u8]) -> u64;
         view() -> S::View;

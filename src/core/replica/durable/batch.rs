@@ -1,5 +1,6 @@
 //! The job that does a database's daily work: runs queries, applies entries in one transaction, and syncs.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -7,8 +8,9 @@ use bytes::Bytes;
 use super::export::Exported;
 use super::records::{self, Home};
 use super::{Casts, Durable, QUERY_LANES, RawReader, StateError};
-use crate::raft::{Entry, Fault};
+use crate::raft::{Entry, Fault, LogIndex};
 use crate::replica::apply::{Effect, Machine};
+use crate::replica::failed_entry::Progress;
 use crate::replica::supervised::{Kind, PreparedVisit};
 use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
@@ -92,6 +94,14 @@ impl<S: StateMachine> Batch<S> {
         self.results.failure.take()
     }
 
+    pub(crate) fn interrupted_entry(&self) -> Option<LogIndex> {
+        self.machine.interrupted_entry()
+    }
+
+    pub(crate) fn refused_entry(&self) -> Option<String> {
+        self.machine.refused_entry()
+    }
+
     /// Drops the results, and returns the database unless it has failed.
     pub(crate) fn into_database(self) -> Option<S> {
         self.results.failure.is_none().then_some(self.machine.state)
@@ -139,6 +149,7 @@ impl<S: StateMachine> Batch<S> {
             if let Some(error) =
                 self.database().take_error().filter(|_| !planted!("failed-command-is-skipped"))
             {
+                self.machine.progress = Progress::Begun;
                 return Err(error.into());
             } else if self.database().is_batch_full() {
                 break;

@@ -1,5 +1,7 @@
 //! Mistakes in the next version of a counter.
 
+use std::marker::PhantomData;
+
 use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
@@ -125,4 +127,79 @@ fn lease_that_gets_longer() {
         "upgrade",
         "next_deadline()",
     );
+}
+
+/// A ledger whose builds differ in their commands `C`, and in what a payment does: build 1 keeps the cents, build 2 ignores
+/// large payments, and build 3 keeps the cents by the manual's recipe.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Ledger<C, const BUILD: u8> {
+    cents: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rules: Option<u64>,
+    #[serde(skip)]
+    commands: PhantomData<C>,
+}
+
+impl<C, const BUILD: u8> Default for Ledger<C, BUILD> {
+    fn default() -> Self {
+        Self { cents: 0, rules: None, commands: PhantomData }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum Entry {
+    Pay { cents: u64 },
+    UseRules(u64),
+}
+
+model! { [const BUILD: u8] Ledger<Entry, BUILD>, Entry => (),
+    const LEVEL: u64 = (BUILD == 3) as u64;
+    fn level(entry: &Entry) -> u64 {
+        if let Entry::UseRules(rules) = entry { *rules } else { 0 }
+    }
+    fn apply(&mut self, _: Context, entry: Entry) {
+        match entry {
+            Entry::Pay { cents } if BUILD == 1 || self.rules >= Some(1) => self.cents += cents,
+            Entry::Pay { cents: 1000.. } if BUILD == 2 => {}
+            Entry::Pay { cents } => self.cents += cents / 100 * 100,
+            Entry::UseRules(rules) => self.rules = self.rules.max(Some(rules)),
+        }
+    }
+}
+
+fn ledger<const BUILD: u8>() -> Scenario<Typed<Ledger<Entry, BUILD>>> {
+    Scenario::new().commands([150, 2000].map(|cents| Entry::Pay { cents }))
+}
+
+#[test]
+fn fixed_rounding_and_new_validation_that_no_reply_shows() {
+    finds(ledger::<1>().upgrading_from(ledger::<0>()), "upgrade", "state.cents");
+    finds(ledger::<2>().upgrading_from(ledger::<0>()), "upgrade", "state.cents");
+}
+
+#[test]
+fn fixed_rounding_by_the_recipe_passes_and_takes_effect() {
+    let scenario = || ledger::<3>().commands([Entry::UseRules(1)]).upgrading_from(ledger::<0>());
+    finds(scenario().invariant(|it, _| assert_eq!(it.cents % 100, 0)), "invariant", "UseRules");
+    passes(scenario());
+}
+
+#[test]
+fn new_field_of_a_command_that_is_always_written() {
+    #[derive(Debug, Clone, Serialize, Deserialize)]
+    enum Referenced {
+        Pay {
+            cents: u64,
+            #[serde(default)]
+            reference: Option<String>,
+        },
+    }
+    model! { [] Ledger<Referenced, 0>, Referenced => (),
+        fn apply(&mut self, _: Context, Referenced::Pay { cents, .. }: Referenced) {
+            self.cents += cents / 100 * 100;
+        }
+    }
+    let new = Scenario::<Typed<Ledger<Referenced, 0>>>::new()
+        .commands([Referenced::Pay { cents: 100, reference: None }]);
+    finds(new.upgrading_from(ledger::<0>()), "upgrade", "Pay.reference");
 }

@@ -175,12 +175,7 @@ impl World {
     /// Lets all faults end, and checks all results against the final state. Returns how many undetermined writes a read
     /// has shown as not done and as done.
     pub fn judge(&mut self) -> [usize; 2] {
-        let end = self.end_faults();
-        self.run_for(end - self.now);
-        for _ in 0..2 {
-            self.run_for(2 * SECOND);
-            self.start_all();
-        }
+        self.heal();
         self.judge_members(&Vec::from_iter(0..self.hosts.len()))
     }
 

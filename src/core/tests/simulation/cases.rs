@@ -132,6 +132,10 @@ fn burst_that_outlasts_the_timeout_leaves_no_write_undetermined() {
 fn window_grows_to_fit_a_long_round_trip() {
     check(&["clerk-window-is-constant"], || {
         let (mut world, [_, follower, _]) = ready(50 * MS);
+        // The first id of two bytes costs a question to the voters, which is not the subject here.
+        (0..256).for_each(|_| _ = world.call(follower, Op::Read(0)));
+        world.call(follower, Op::Write(0));
+        world.finish_calls();
         offer(&mut world, &[follower], Op::Write(0), 100, 3);
         world.finish_calls();
         assert!(world.calls.all.iter().all(is_done));
@@ -235,8 +239,9 @@ fn stand_in_for_a_lent_state_makes_no_default_model() {
     let mut world = World::new(1, |_| {});
     CLONE_COST.set(SECOND);
     world.call(0, Op::Write(0));
+    // The next comparison of the states, which clones them, comes later.
     assert_eq!(
-        crate::program::timed(|| world.run_for(SECOND)).1,
+        crate::program::timed(|| world.run_for(100 * MS)).1,
         3,
         "a microsecond for the command at each node"
     );

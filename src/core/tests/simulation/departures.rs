@@ -67,7 +67,8 @@ fn remove_leader(world: &mut World) -> usize {
 fn remove_leader_ahead_of_its_voters(world: &mut World) -> usize {
     let order = world.order(0, Ask::Leave);
     world.run_at_most(SECOND, |it| it.node(0).status().roster.configuration.members.len() == 4);
-    world.call(4, Op::Write(0));
+    // A command would wait for a question to the new voters, but the opening of a session does not.
+    world.call(3, Op::Write(0));
     world.run_for(2 * MS);
     for host in 1..5 {
         world.hosts[host].drive.hangs_until = world.now + 60 * MS;

@@ -19,6 +19,8 @@ fn neighbours(swaps: bool) {
     let shop = world.add_cluster(3, Build::Model);
     let test = world.add_cluster(3, Build::Model);
     world.form();
+    // One log is far ahead of the other, so that each side could take the other for outdated.
+    (0..500).for_each(|_| _ = world.call(shop[0], Op::Write(0)));
     for (absent, neighbour) in [(shop[2], test[2]), (test[2], shop[2])] {
         world.run_at_random(2, &[]);
         world.kill(absent);
@@ -42,7 +44,7 @@ fn passes_with(bug: &str, test: fn()) {
     quorate_core::planted::with(quorate_core::planted::find(bug).expect("the bug is in the catalogue"), test);
 }
 
-fn deploy(world: &mut World, host: usize, build: Build) {
+pub fn deploy(world: &mut World, host: usize, build: Build) {
     world.hosts[host].tell(Input::Stop);
     world.run_until(|it| it.hosts[host].process.is_none());
     world.hosts[host].settings.build = build;

@@ -119,6 +119,16 @@ impl World {
         operations.any(|op| matches!(op, DiskOp::WriteAt { .. }))
     }
 
+    /// Lets all faults end, and starts all nodes.
+    pub fn heal(&mut self) {
+        let end = self.end_faults();
+        self.run_for(end - self.now);
+        for _ in 0..2 {
+            self.run_for(2 * SECOND);
+            self.start_all();
+        }
+    }
+
     /// Repairs all disks and databases, and returns when the other faults end. Clocks stay wrong.
     pub fn end_faults(&mut self) -> u64 {
         let mut end = self.now;

@@ -28,8 +28,10 @@
 //! | `members/` | clusters that grow, shrink and repair themselves |
 //! | `neighbours.rs` | named clusters that move, grow and lose disks on shared addresses |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
+//! | `builds.rs` | second builds that change a command, or add one without a feature level |
 
 mod batches;
+mod builds;
 mod calls;
 mod cases;
 mod departures;

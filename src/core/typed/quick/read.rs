@@ -113,6 +113,12 @@ impl<'a> Quick<'a> {
         self.names.iter().take(8).copied().find(is_same).or_else(|| str::from_utf8(name).ok())
     }
 
+    /// Returns whether the next item is one of the texts `names`. `#[serde(other)]` would accept any other text unseen.
+    #[inline]
+    fn is_at_one_of(&self, names: &[Name]) -> bool {
+        Self { ..*self }.string(TEXT).is_some_and(|text| names.iter().any(|it| it.as_bytes() == text))
+    }
+
     /// Lets ciborium read one number or character.
     fn rare<T: DeserializeOwned>(&mut self) -> Option<T> {
         ciborium::de::from_reader_with_buffer(&mut self.rest, &mut []).ok()
@@ -241,7 +247,7 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
     ) -> Result<V::Value, Error> {
         self.names = variants;
         let open = |it: &mut Quick<'_>| {
-            (name != TAG && (it.skip(MAP << 5 | 1) || it.major() == Some(TEXT))).then_some(0)
+            (name != TAG && (it.skip(MAP << 5 | 1) || it.is_at_one_of(variants))).then_some(0)
         };
         self.within(open, |items| visitor.visit_enum(items))
     }

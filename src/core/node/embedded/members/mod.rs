@@ -82,7 +82,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 Content::Application(_)
                 | Content::Decision { .. }
                 | Content::WhoIsThere
-                | Content::CallMe(_) => {}
+                | Content::CallMe(_)
+                | Content::Readable { .. }
+                | Content::Compare(_)
+                | Content::Fingerprint { .. }
+                | Content::Aligned(_) => {}
             }
         }
         for (purpose, address, answer) in self.ended_probes() {

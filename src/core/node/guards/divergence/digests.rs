@@ -169,12 +169,7 @@ impl<S: StateMachine> Node<S> {
     fn compare_digests(&mut self, sample: Sample, out: &mut Actions<S>) {
         let Sample { index, digest, blank } = sample;
         for (peer, agrees) in self.divergence.digests.claims.compare(index, self.config.raft.id) {
-            let differences = &mut self.divergence.differences;
-            if !agrees {
-                self.note_difference(Kind::Digest, peer, index, out);
-            } else if differences.get(&(Kind::Digest, peer)).is_some_and(|seen| *seen <= index) {
-                differences.remove(&(Kind::Digest, peer));
-            }
+            self.note_comparison(Kind::Digest, peer, index, agrees, out);
         }
         let Some(theirs) = self.divergence.digests.of_majority(index, &self.roster.configuration.voters)
         else {

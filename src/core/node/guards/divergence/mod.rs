@@ -1,24 +1,28 @@
 //! Notices nodes whose states differ (disk fault test `storage_rows` 21). Nodes that have applied the same entries
 //! must have the same state, but a state machine that is not deterministic breaks that rule.
 //!
-//! Nodes compare two kinds of hashes. The leader announces a hash from time to time, and each node that can
+//! Nodes compare three kinds of hashes. The leader announces a hash from time to time, and each node that can
 //! compute the same hash answers with its own, to all its peers. An announced hash is called a *claim*.
 //!
 //! | hash | if it differs from a peer's | if it differs from that of a majority |
 //! | --- | --- | --- |
 //! | the digest of the whole state (`digests.rs`) | a warning | the node halts for good (`verdict.rs`) |
 //! | the replies to a range of entries (`replies.rs`) | a warning | a warning, because a new build may reword a reply |
+//! | the fingerprint of a user's state in memory (`states.rs`) | a warning, which is stored | the same |
 
 mod digests;
 mod replies;
+mod states;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::codec::letter::Content;
+use crate::node::options::Advice;
 use crate::node::{Actions, Node};
-use crate::raft::{LogIndex, NodeId, Role};
+use crate::raft::{LogIndex, MAX_MEMBERS, NodeId, Role};
 use crate::replica::StateMachine;
 
 /// The number of positions in the log for which claims are kept.
@@ -62,6 +66,7 @@ impl<P: Ord + Copy> Claims<P> {
 enum Kind {
     Digest,
     Replies,
+    State,
 }
 
 /// What a node knows of its own hashes and those of its peers.
@@ -69,6 +74,9 @@ enum Kind {
 pub(in crate::node) struct Divergence {
     digests: digests::Digests,
     replies: replies::Ranges,
+    states: states::States,
+    /// The index at which all members had last taken the leader's state.
+    aligned: LogIndex,
     /// The peers from which this node differs, each with the newest index at which that was seen.
     differences: BTreeMap<(Kind, NodeId), LogIndex>,
 }
@@ -77,30 +85,49 @@ impl Divergence {
     /// Starts to compare all recent replies again, because `peer` has connected and may have replayed its log.
     ///
     /// If the peer `is_new_process`, it may run another build, so an earlier difference in its replies is forgotten
-    /// until it shows again. Replies that agree later prove nothing, so no other event ends that warning.
+    /// until it shows again. Replies that agree later prove nothing, so only an alignment ends that warning too.
     pub(in crate::node) fn peer_connected(&mut self, peer: NodeId, is_new_process: bool) {
         self.replies = replies::Ranges::default();
         if is_new_process {
             self.differences.remove(&(Kind::Replies, peer));
+            self.states.is_urgent = true;
         }
     }
 
     /// Forgets the digests of `peer`, which has disconnected. A node that has halted must not help to halt another.
     pub(in crate::node) fn peer_lost(&mut self, peer: NodeId) {
         self.digests.forget(peer);
+        self.states.forget(peer);
+    }
+
+    /// Returns the differences that a restart must not forget.
+    pub(in crate::node) fn lasting(&self) -> Vec<(NodeId, LogIndex)> {
+        let states = self.differences.iter().filter(|((kind, _), _)| *kind == Kind::State);
+        states.map(|(&(_, peer), &index)| (peer, index)).take(MAX_MEMBERS).collect()
+    }
+
+    /// Takes over the [lasting](Self::lasting) differences of an earlier process.
+    pub(in crate::node) fn recall(&mut self, lasting: &[(NodeId, LogIndex)]) {
+        planted!("restart-forgets-a-difference" => return);
+        self.differences.extend(lasting.iter().map(|&(peer, index)| ((Kind::State, peer), index)));
     }
 }
 
 /// Describes a difference from `peer`, as the rest of a sentence that begins with a node.
-fn describe(kind: Kind, peer: NodeId, index: LogIndex) -> String {
+fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String {
+    let aligning = advice.aligning();
     match kind {
+        Kind::State => format!(
+            "differs from node {peer} in its state at index {index}: a new build has changed a command, or the program \
+             is not deterministic; run one correct build on all nodes, then {aligning}"
+        ),
         Kind::Digest => format!(
             "differs from node {peer} in the digest of its state at index {index}: unless an upgrade is adding the \
              digest, the state machine is not deterministic; fix it, and replace the nodes whose data is wrong"
         ),
         Kind::Replies => format!(
             "differs from node {peer} in its replies up to index {index}: unless a new build has reworded a reply, \
-             the state machine is not deterministic; fix it, and replace the nodes whose data is wrong"
+             it has changed a command, or the state machine is not deterministic; fix that, then {aligning}"
         ),
     }
 }
@@ -125,11 +152,49 @@ impl<S: StateMachine> Node<S> {
 
     /// Runs once a second, so that states are also compared in a cluster with few writes.
     pub(in crate::node) fn housekeep_comparisons(&mut self, out: &mut Actions<S>) {
-        let members = &self.roster.configuration.members;
-        self.divergence.differences.retain(|(_, peer), _| members.contains_key(peer));
+        self.forget_former_members();
         self.housekeep_replies(out);
         if self.role == Role::Leader {
             self.announce_newest_digest(out);
+        }
+    }
+
+    pub(in crate::node) fn forget_former_members(&mut self) {
+        let members = &self.roster.configuration.members;
+        self.divergence.differences.retain(|(_, peer), _| members.contains_key(peer));
+    }
+
+    /// Ends the warnings of all members, because each has taken the state of this leader.
+    pub(in crate::node) fn announce_alignment(&mut self, out: &mut Actions<S>) {
+        let Some(member) = &mut self.member else { return };
+        member.replica.accept_state();
+        let index = member.replica.applied().index;
+        self.tell_all(Content::Aligned(index), out);
+        self.forget_differences(index, out);
+    }
+
+    /// Forgets what has differed before an alignment at `index`. The states are then compared again.
+    pub(in crate::node) fn forget_differences(&mut self, index: LogIndex, out: &mut Actions<S>) {
+        self.divergence.aligned = index;
+        self.divergence.differences.retain(|_, seen| *seen > index);
+        self.divergence.states.is_urgent = true;
+        self.store_results(out);
+    }
+
+    /// Begins or ends the warning that the state of `peer` differs.
+    fn note_comparison(
+        &mut self,
+        kind: Kind,
+        peer: NodeId,
+        index: LogIndex,
+        agrees: bool,
+        out: &mut Actions<S>,
+    ) {
+        let differences = &mut self.divergence.differences;
+        if agrees && differences.get(&(kind, peer)).is_some_and(|seen| *seen <= index) {
+            differences.remove(&(kind, peer));
+        } else if !agrees && index >= self.divergence.aligned {
+            self.note_difference(kind, peer, index, out);
         }
     }
 
@@ -143,13 +208,18 @@ impl<S: StateMachine> Node<S> {
         self.divergence.differences.insert((kind, peer), index);
         self.counters.disagreements += 1;
         if known.is_none() {
-            out.warn(format!("this node {}", describe(kind, peer, index)));
+            out.warn(format!("this node {}", describe(kind, peer, index, self.options.advice)));
         }
     }
 
-    /// Describes each difference from a peer, as the rest of a sentence that begins with this node.
+    /// Describes each difference from a peer or from this node's own past, as the rest of a sentence that begins with this node.
     pub(in crate::node) fn differences(&self) -> impl Iterator<Item = String> + '_ {
-        self.divergence.differences.iter().map(|(&(kind, peer), &index)| describe(kind, peer, index))
+        let peers = self
+            .divergence
+            .differences
+            .iter()
+            .map(|(&(kind, peer), &index)| describe(kind, peer, index, self.options.advice));
+        self.changed_replay().into_iter().chain(peers)
     }
 }
 

@@ -45,7 +45,8 @@ impl<S: StateMachine> Node<S> {
             return;
         };
         let last = replica.context().index;
-        let oldest = hashes.first().max(last.saturating_sub(LOOK_BACK));
+        let oldest =
+            hashes.first().max(last.saturating_sub(LOOK_BACK)).max(self.divergence.aligned.min(last));
         let after = oldest.max(*announced);
         let is_next_due =
             Some(after) < due || (self.role == Role::Leader && last.saturating_sub(after) >= RANGE_LEN);
@@ -77,9 +78,14 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn compare_replies(&mut self, range: Range, out: &mut Actions<S>) {
+        // A database without a digest shows its state only in its replies, and keeps that state through a restart.
+        let is_lasting = S::PROGRAM.is_some()
+            && self.has_database()
+            && self.replica().is_some_and(|it| it.digest() == it.blank_digest());
+        let (kind, (last, after)) = (if is_lasting { Kind::State } else { Kind::Replies }, range);
         for (peer, agrees) in self.divergence.replies.claims.compare(range, self.config.raft.id) {
-            if !agrees {
-                self.note_difference(Kind::Replies, peer, range.0, out);
+            if !agrees && after >= self.divergence.aligned {
+                self.note_difference(kind, peer, last, out);
             }
         }
     }

@@ -15,12 +15,14 @@ use serde::{Deserialize, Serialize};
 pub use self::database::Table;
 pub use self::model::Ledger;
 
-/// The program that a host starts. Each build has its own types, as it would in its own executable.
+/// The program that a host starts. A build with other commands has its own types, as it would in its own executable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
     Model,
     /// The model with one more command, at feature level 1.
     NextModel,
+    /// The first model, but each write also charges a fee, which no reply shows.
+    WrongModel,
     Database,
 }
 
@@ -30,6 +32,10 @@ pub type Writes = BTreeMap<usize, usize>;
 /// The state of any build.
 pub trait State: StateMachine {
     fn writes(&self) -> Writes;
+
+    fn fees(&self) -> u64 {
+        0
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,6 +108,10 @@ std::thread_local! {
     /// The time that the user's code has taken at all nodes together.
     static SPENT: Cell<Micros> = const { Cell::new(0) };
     pub static CLONE_COST: Cell<Micros> = const { Cell::new(0) };
+    /// The build whose code runs. A type for each build would compile the whole node again.
+    pub static RUNNING: Cell<Build> = const { Cell::new(Build::Model) };
+    /// The number of hash sets so far.
+    static SETS: Cell<u64> = const { Cell::new(0) };
 }
 
 pub const SUPERVISOR: Supervisor =
@@ -113,6 +123,7 @@ pub const SUPERVISOR: Supervisor =
 pub fn reset() {
     SPENT.set(0);
     CLONE_COST.set(0);
+    SETS.set(0);
 }
 
 pub fn spend(time: Micros) {

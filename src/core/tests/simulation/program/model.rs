@@ -1,18 +1,42 @@
 //! The program as a `Model`. Like most models, it has no digest.
 
+use std::collections::HashSet;
+use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use std::marker::PhantomData;
 
 use quorate_core::{Context, Model, Typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{CLONE_COST, Command, Progress, Query, Reply, State, Writes, spend};
+use super::{Build, CLONE_COST, Command, Progress, Query, RUNNING, Reply, SETS, State, Writes, spend};
+
+/// Gives each hash set its own order, which is the same in each run of a seed.
+#[derive(Clone)]
+struct Salt(u64);
+
+impl Default for Salt {
+    fn default() -> Self {
+        Self(SETS.replace(SETS.get() + 1))
+    }
+}
+
+impl BuildHasher for Salt {
+    type Hasher = DefaultHasher;
+
+    fn build_hasher(&self) -> DefaultHasher {
+        let mut hasher = DefaultHasher::new();
+        hasher.write_u64(self.0);
+        hasher
+    }
+}
 
 /// The model of a build that knows the commands `C`, up to the feature level `LEVEL`.
 #[derive(Serialize, Deserialize)]
 pub struct Ledger<C, const LEVEL: u64> {
     writes: Writes,
     progress: Progress,
+    fees: u64,
+    last_digits: HashSet<usize, Salt>,
     #[serde(skip)]
     commands: PhantomData<fn(C)>,
 }
@@ -21,14 +45,20 @@ pub struct Ledger<C, const LEVEL: u64> {
 impl<C, const LEVEL: u64> Default for Ledger<C, LEVEL> {
     fn default() -> Self {
         spend(CLONE_COST.get());
-        Self { writes: Writes::new(), progress: Progress::default(), commands: PhantomData }
+        Self {
+            writes: Writes::new(),
+            progress: Progress::default(),
+            fees: 0,
+            last_digits: HashSet::default(),
+            commands: PhantomData,
+        }
     }
 }
 
 impl<C, const LEVEL: u64> Clone for Ledger<C, LEVEL> {
     fn clone(&self) -> Self {
         spend(CLONE_COST.get());
-        Self { writes: self.writes.clone(), ..*self }
+        Self { writes: self.writes.clone(), last_digits: self.last_digits.clone(), ..*self }
     }
 }
 
@@ -44,6 +74,8 @@ where
 
     fn apply(&mut self, context: Context, command: C) -> Reply {
         let id = self.progress.run(context, command.into());
+        self.fees += u64::from(RUNNING.get() == Build::WrongModel);
+        self.last_digits.insert(id % 10);
         assert_eq!(
             self.writes.insert(id, self.writes.len() + 1),
             None,
@@ -63,5 +95,9 @@ where
 {
     fn writes(&self) -> Writes {
         self.writes.clone()
+    }
+
+    fn fees(&self) -> u64 {
+        self.fees
     }
 }

@@ -42,6 +42,8 @@ pub struct World {
     pub calls: Calls,
     /// Whether snapshots come after 4 KiB of log, so that a short run installs some, and needs new segments.
     pub has_small_files: bool,
+    /// Whether nodes may warn that their states differ. Otherwise that fails the test.
+    pub may_differ: bool,
     /// The history of each cluster.
     clusters: Vec<Safety>,
 }
@@ -57,6 +59,7 @@ impl World {
             network: Network::new(),
             calls: Calls::default(),
             has_small_files: false,
+            may_differ: false,
             clusters: Vec::new(),
         }
     }
@@ -247,6 +250,7 @@ impl World {
                     times[host] = self.hosts[host].next_times();
                 }
             } else if let Some(host) = times.iter().position(|it| it[0].min(it[1]) <= self.now) {
+                program::RUNNING.set(self.hosts[host].settings.build);
                 if times[host][0] <= self.now {
                     let Host { process, drive, .. } = &mut self.hosts[host];
                     process.as_mut().expect("the node runs").work(self.now, drive, &mut self.rng);
@@ -294,7 +298,11 @@ impl World {
             Output::Connect(link, address) => self.dial(host, link, &address),
             Output::Bytes(link, bytes) => self.send(host, link, bytes),
             Output::Changed(changes) => self.hosts[host].publish(changes),
-            Output::Log(text) => self.log(host, text),
+            Output::Log(text) => {
+                self.log(host, &text);
+                let is_alarm = text.contains("differs from node") || text.contains("other results");
+                assert!(self.may_differ || !is_alarm, "false alarm: {text}");
+            }
             Output::Ended(Ok(())) => self.kill(host),
             Output::Ended(Err(fault)) => self.halt(host, fault),
         }

@@ -28,6 +28,7 @@ pub enum Ask {
     Leave,
     SetPriority(NodeId, u8),
     Snapshot,
+    AlignStates,
 }
 
 /// The input that gets no `Output::Done`.
@@ -84,11 +85,14 @@ pub trait Process {
     fn consensus(&self) -> Option<(&Raft, raft::Status, u128)>;
     /// Returns the state, unless there is none or another thread has it.
     fn writes(&self) -> Option<Writes>;
+    fn fees(&self) -> Option<u64>;
 }
 
 pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dyn Process> {
     match build {
-        Build::Model => running::<Typed<Ledger<Command, 0>>>(Embedded::new(config, SUPERVISOR, now)),
+        Build::Model | Build::WrongModel => {
+            running::<Typed<Ledger<Command, 0>>>(Embedded::new(config, SUPERVISOR, now))
+        }
         Build::NextModel => running::<Typed<Ledger<NextCommand, 1>>>(Embedded::new(config, SUPERVISOR, now)),
         Build::Database => {
             running(Embedded::open(config, OnDisk::from(Table::open(database)), SUPERVISOR, now))
@@ -160,6 +164,7 @@ impl<S: State> Process for Running<S> {
             Ask::SetPriority(id, priority) => self.machine.set_priority(tag, id, priority),
             Ask::Leave => self.machine.leave(tag),
             Ask::Snapshot => self.machine.snapshot(tag),
+            Ask::AlignStates => self.machine.align_states(tag),
         }
     }
 
@@ -239,5 +244,9 @@ impl<S: State> Process for Running<S> {
 
     fn writes(&self) -> Option<Writes> {
         self.machine.node().replica().filter(|it| !it.is_state_lent()).map(|it| it.state().writes())
+    }
+
+    fn fees(&self) -> Option<u64> {
+        self.machine.node().replica().filter(|it| !it.is_state_lent()).map(|it| it.state().fees())
     }
 }

@@ -1,0 +1,261 @@
+//! Keeps a command out of the log unless the leader and a majority of the voters can read it.
+//!
+//! A node halts before a committed command that it cannot read. One node with a new field in its build could so halt all
+//! others. The leader therefore lists the [demands](crate::replica::Demands) of each command. If one of them is new, it
+//! sends the command to the voters as a *question*, and holds all later writes until they have answered. That costs a
+//! round trip for each new variant or field, and again after a peer has restarted.
+//!
+//! A minority has no veto, because one node with a wrong build would then stop all writes. A node of release 0.1.8
+//! cannot be asked, and counts as a reader.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::codec::letter::Content;
+use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
+use crate::node::{Actions, LinkId, Node};
+use crate::raft::{NodeId, is_majority};
+use crate::replica::{self, Demands, Outcome, Program, Refused, Request, StateMachine};
+
+/// The size of the table of skeletons. A skeleton that another has displaced costs one decoding.
+const SKELETONS: usize = 4096;
+
+/// The number of approved demands from which all are forgotten.
+const MAX_DEMANDS: usize = 1 << 16;
+
+/// The limits on the questions about writes that wait behind another: their number, and the bytes of each.
+const EARLY_QUESTIONS: usize = 256;
+const EARLY_BYTES: usize = 4096;
+
+/// The seconds after which a question is forgotten although a voter has not answered it.
+const QUESTION_SECONDS: u8 = 10;
+
+#[derive(Debug)]
+struct Question {
+    /// The voters that have been asked, and are still silent.
+    awaited: Vec<NodeId>,
+    readers: Vec<NodeId>,
+    /// The voters that cannot read the command, each with its reason.
+    others: BTreeMap<NodeId, String>,
+    /// The number of housekeepings since the question was sent.
+    seconds: u8,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::node) struct Readers {
+    /// The skeletons of approved commands, each at the position that its value gives.
+    skeletons: Vec<Option<u64>>,
+    /// The demands that a majority meets.
+    approved: BTreeSet<u64>,
+    /// The questions, by a hash of their command's demands.
+    questions: BTreeMap<u64, Question>,
+    /// Whether writes wait for an answer. Clearing this lets them be judged again.
+    pub(in crate::node) is_holding: bool,
+}
+
+enum Verdict {
+    Readable,
+    Undecided,
+    Unreadable(String),
+}
+
+impl Readers {
+    /// Forgets all answers, because the voters or their builds may have changed.
+    pub(in crate::node) fn forget(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Drops the open questions, because a link has come or gone. The waiting writes ask again.
+    pub(in crate::node) fn ask_again(&mut self) {
+        self.questions.clear();
+        self.is_holding = false;
+    }
+
+    pub(super) fn housekeep(&mut self) {
+        self.questions.retain(|_, it| {
+            it.seconds += 1;
+            it.seconds < if it.awaited.is_empty() { 2 } else { QUESTION_SECONDS }
+        });
+        self.is_holding = false;
+    }
+
+    /// Takes the answer of `peer` to the question `id`, which has a `problem` if that peer cannot read the command.
+    pub(in crate::node) fn take_answer(&mut self, peer: NodeId, id: u64, problem: Option<String>) {
+        let Some(question) = self.questions.get_mut(&id).filter(|it| it.awaited.contains(&peer)) else {
+            return;
+        };
+        question.awaited.retain(|it| *it != peer);
+        match problem {
+            None => question.readers.push(peer),
+            Some(text) => _ = question.others.insert(peer, text.replace(char::is_control, "?")),
+        }
+        self.is_holding = false;
+    }
+}
+
+fn unreadable(nodes: impl Iterator<Item = NodeId>, why: &str) -> Verdict {
+    let nodes = Vec::from_iter(nodes.map(|id| format!("node {id}"))).join(" and ");
+    Verdict::Unreadable(format!("{nodes} cannot read the command: {why}"))
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Refuses the unreadable writes in the replica's inbox. Holds back the first undecided write and all after it.
+    pub(in crate::node) fn check_readers(&mut self, program: Program, out: &mut Actions<S>) {
+        planted!("unreadable-command-is-appended" => return);
+        let (mut inbox, mut endings, mut holds) = (mem::take(&mut self.inbox), Vec::new(), false);
+        let taken = Vec::from_iter(inbox.extract_if(.., |event| {
+            let replica::Event::Request { tag, request, .. } = event else { return false };
+            if !request.is_write() {
+                return false;
+            }
+            let outcome = match self.judge_write(program, *tag, request, holds, out) {
+                Verdict::Readable if !holds => return false,
+                Verdict::Unreadable(text) => Some(Outcome::Unreadable(text.into())),
+                Verdict::Undecided if !self.is_running() => Some(Outcome::Refused(Refused::Stopping)),
+                Verdict::Readable | Verdict::Undecided => None,
+            };
+            holds |= outcome.is_none();
+            endings.push(outcome.map(|it| (*tag, it)));
+            true
+        }));
+        self.inbox = inbox;
+        self.space.have_waited |= !taken.is_empty();
+        for (event, ending) in taken.into_iter().zip(endings) {
+            match ending {
+                Some((tag, outcome)) => self.finish(tag, outcome, out),
+                None => self.space.waiting.push(event),
+            }
+        }
+        if holds {
+            self.builds.readers.is_holding = true;
+            self.space.is_held = true;
+            self.bound_waiting_writes(out);
+        }
+    }
+
+    /// Judges a write, which `is_early` if it waits behind another anyway.
+    fn judge_write(
+        &mut self,
+        program: Program,
+        tag: replica::Tag,
+        request: &Request,
+        is_early: bool,
+        out: &mut Actions<S>,
+    ) -> Verdict {
+        if let Request::Batch(batch) = request {
+            let mut verdict = Verdict::Readable;
+            for member in &batch.members {
+                let is_early = is_early || matches!(verdict, Verdict::Undecided);
+                match self.judge_command(program, &member.payload, is_early, out) {
+                    Verdict::Readable => {}
+                    Verdict::Undecided => verdict = Verdict::Undecided,
+                    refusal @ Verdict::Unreadable(_) => return refusal,
+                }
+            }
+            return verdict;
+        }
+        let Some(command) = request.command_within() else { return Verdict::Readable };
+        // Another build has made this command, and may allow values that a skeleton does not show.
+        if self.requests.is_delegated(tag)
+            && let Err(why) = (program.check)(command)
+        {
+            return unreadable([self.config.raft.id].into_iter(), &why);
+        }
+        self.judge_command(program, command, is_early, out)
+    }
+
+    #[inline]
+    fn judge_command(
+        &mut self,
+        program: Program,
+        command: &[u8],
+        is_early: bool,
+        out: &mut Actions<S>,
+    ) -> Verdict {
+        let skeleton = (program.skeleton)(command);
+        let position = skeleton.unwrap_or(0) as usize % SKELETONS;
+        if skeleton.is_some() && self.builds.readers.skeletons.get(position) == Some(&skeleton) {
+            return Verdict::Readable;
+        }
+        let demands = match (program.demands)(command) {
+            Ok(demands) => demands,
+            Err(why) => return unreadable([self.config.raft.id].into_iter(), &why),
+        };
+        let readers = &mut self.builds.readers;
+        if !demands.all.iter().all(|it| readers.approved.contains(it)) {
+            return self.consult_voters(command, demands, is_early, out);
+        }
+        if demands.follow_from_skeleton {
+            readers.skeletons.resize(SKELETONS, None);
+            readers.skeletons[position] = skeleton;
+        }
+        Verdict::Readable
+    }
+
+    /// Asks the voters about a command with new `demands`, or counts their answers.
+    #[cold]
+    fn consult_voters(
+        &mut self,
+        command: &[u8],
+        demands: Demands,
+        is_early: bool,
+        out: &mut Actions<S>,
+    ) -> Verdict {
+        let id = demands.all.iter().fold(0, |hash, it| xxh3_64_with_seed(&it.to_le_bytes(), hash));
+        let is_crowded = self.builds.readers.questions.len() >= EARLY_QUESTIONS;
+        let question = match self.builds.readers.questions.remove(&id) {
+            Some(question) => question,
+            None if is_early && (is_crowded || demands.sample_len > EARLY_BYTES) => {
+                return Verdict::Undecided;
+            }
+            None => self.ask_voters(id, &command[..demands.sample_len], out),
+        };
+        let readers = &mut self.builds.readers;
+        if is_majority(&self.roster.configuration, |it| question.readers.contains(&it)) {
+            if readers.approved.len() >= MAX_DEMANDS {
+                readers.approved.clear();
+            }
+            readers.approved.extend(demands.all);
+            return Verdict::Readable;
+        }
+        // A voter that hangs must not keep the other writes waiting.
+        let is_over = question.awaited.is_empty() || question.seconds > 1;
+        let verdict = match question.others.values().next() {
+            Some(why) if is_over => unreadable(question.others.keys().copied(), why),
+            Some(_) | None => Verdict::Undecided,
+        };
+        readers.questions.insert(id, question);
+        verdict
+    }
+
+    fn ask_voters(&mut self, id: u64, command: &[u8], out: &mut Actions<S>) -> Question {
+        let message = PeerMessage::CanRead { id, command: Bytes::copy_from_slice(command) };
+        let voters = self.links.open().map(|(peer, _)| peer);
+        let (awaited, mut readers): (Vec<_>, Vec<_>) = voters
+            .filter(|peer| self.roster.configuration.is_voter(*peer) && self.is_known_member(*peer))
+            .partition(|peer| self.links.route_to(*peer).is_some_and(|it| it.level >= BUILDS_LEVEL));
+        for peer in &awaited {
+            self.send(*peer, &message, out);
+        }
+        readers.push(self.config.raft.id);
+        Question { awaited, readers, others: BTreeMap::new(), seconds: 0 }
+    }
+
+    /// Answers a leader's question whether this build can read `command`.
+    pub(in crate::node) fn answer_question(
+        &mut self,
+        link: LinkId,
+        id: u64,
+        command: &[u8],
+        out: &mut Actions<S>,
+    ) {
+        let problem = S::PROGRAM.and_then(|it| (it.check)(command).err());
+        self.send_letter(link, Content::Readable { id, problem }, out);
+    }
+}

@@ -1,0 +1,86 @@
+//! What a node needs to know of a user's program, in order to guard it against its own later builds
+//! (`node/guards/builds/`). The Redis store has no such description, because its golden files freeze what it does.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The most names of one type that a handshake carries. A type with more counts as unknown.
+const MAX_NAMES: usize = 128;
+
+/// Functions that examine the commands of one build. None of them needs the state.
+#[derive(Debug, Clone, Copy)]
+pub struct Program {
+    /// Returns the names by which this program is told from another.
+    pub outline: fn() -> Outline,
+    /// Fails with the reason if this build cannot read a command.
+    pub check: fn(&[u8]) -> Result<(), String>,
+    /// Like `check`, but also returns what another build must know to read the command.
+    pub demands: fn(&[u8]) -> Result<Demands, String>,
+    /// Returns a hash of a command without its data, much faster than `demands`.
+    pub skeleton: fn(&[u8]) -> Option<u64>,
+}
+
+/// What a build must know to read one command.
+#[derive(Debug, Default)]
+pub struct Demands {
+    /// A hash for each variant, field and type that the command uses, in ascending order.
+    pub all: Vec<u64>,
+    /// Whether all commands with the same skeleton have these demands.
+    pub follow_from_skeleton: bool,
+    /// The number of bytes at the start of the command that another build needs for its `check`.
+    pub sample_len: usize,
+}
+
+/// Hashes of the names of a program's commands, and of its state's fields. An empty list means that they are unknown.
+///
+/// The name of a Rust type would not do, because a new build may rename its types. Commands and fields are stored by
+/// name, so two builds of one program have some in common.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outline([Vec<u16>; 2]);
+
+impl Outline {
+    /// Returns the outline of a program with these names.
+    pub fn new(commands: &[&str], fields: &[&str]) -> Self {
+        Self([commands, fields].map(|names| {
+            let names = if names.len() <= MAX_NAMES { names } else { &[] };
+            names.iter().map(|name| xxh3_64(name.as_bytes()) as u16).collect()
+        }))
+    }
+
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.0.iter().all(Vec::is_empty)
+    }
+
+    /// Returns what the two programs have none of in common, or `None` if they may be builds of one program.
+    pub(crate) fn conflict(&self, other: &Self) -> Option<&'static str> {
+        let is_apart = |at: &usize| {
+            let (ours, theirs) = (&self.0[*at], &other.0[*at]);
+            !ours.is_empty() && !theirs.is_empty() && !ours.iter().any(|name| theirs.contains(name))
+        };
+        (0..2).find(is_apart).map(|at| ["command", "field of the state"][at])
+    }
+}
+
+/// A hash of a whole state, on which all processes and builds agree (`typed/builds/fingerprint.rs`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    /// Ignores the order within all collections.
+    pub(crate) content: u64,
+    /// Also covers the order within the collections that are known to be lists.
+    pub(crate) order: u64,
+    /// The number of those lists.
+    pub(crate) lists: u64,
+    /// An estimate of the nanoseconds that the hashing takes.
+    pub(crate) work: u64,
+}
+
+impl Fingerprint {
+    /// Returns whether the two states are equal. A build that has replaced a `Vec` by a `SmallVec` knows fewer lists, and
+    /// is then compared by content alone.
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        self.content == other.content && (self.order == other.order || self.lists != other.lists)
+    }
+}

@@ -1,0 +1,110 @@
+//! Takes a view of the state at an exact index, from which a job computes a fingerprint.
+//!
+//! The replica applies nothing beyond that index until it has the view. Like the view for a snapshot, it is taken on
+//! another thread if the driver supervises the state.
+
+use alloc::boxed::Box;
+
+use super::heavy::Input;
+use super::{Actions, Fingerprint, Kind, Phase, Recheck, Replica, StateMachine, View};
+use crate::raft::LogIndex;
+
+/// A view on its way to a fingerprint.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) index: LogIndex,
+    /// The nanoseconds for which the view has kept calls waiting, if they were measured.
+    pub(crate) pause: u64,
+    view: Option<Box<dyn View>>,
+    pub(crate) fingerprint: Option<Fingerprint>,
+}
+
+impl Sample {
+    /// Computes the fingerprint, and frees the view. This takes long for a large state.
+    pub(crate) fn run(&mut self) {
+        if let Some(view) = self.view.take() {
+            self.fingerprint = view.fingerprint();
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    /// The index at which the next view is due.
+    pub(super) due_at: Option<LogIndex>,
+    /// Whether a view exists. No other is taken meanwhile, which bounds the memory.
+    is_busy: bool,
+    /// Whether a task is taking that view.
+    is_being_taken: bool,
+    taken: Option<Sample>,
+}
+
+impl Samples {
+    /// Forgets the view that a task is taking, because the task's result will be discarded.
+    pub(super) fn write_off(&mut self) {
+        self.is_busy &= !core::mem::take(&mut self.is_being_taken);
+    }
+
+    pub(super) fn keep(&mut self, index: LogIndex, view: Option<Box<dyn View>>, pause: u64) {
+        self.is_being_taken = false;
+        self.taken = Some(Sample { index, pause, view, fingerprint: None });
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Goes on with the check of a replay. Call this before the first step.
+    pub(crate) fn set_recheck(&mut self, recheck: Recheck) {
+        self.samples.due_at = recheck.awaited_state();
+        self.recheck = recheck;
+    }
+
+    /// Takes the current state as right, whatever its replay has changed.
+    pub(crate) fn accept_state(&mut self) {
+        self.recheck.start_at(self.machine.applied.index);
+    }
+
+    /// Asks for a sample at `index`. The request is dropped if that index has passed, or if an earlier request is open.
+    pub(crate) fn ask_for_sample(&mut self, index: LogIndex) {
+        if index >= self.machine.applied.index
+            && self.recheck.awaited_state().is_none()
+            && self.on_disk.is_none()
+        {
+            self.samples.due_at = Some(self.samples.due_at.map_or(index, |it| it.min(index)));
+        }
+    }
+
+    /// Returns whether a sample or a snapshot holds a copy of the state, or may be taking one.
+    pub(crate) fn has_copy(&self) -> bool {
+        self.samples.is_busy || !self.policy.is_free()
+    }
+
+    /// Takes the view if it is due. Called at the end of a step.
+    pub(super) fn tend_samples(&mut self, out: &mut Actions<S>) {
+        let applied = self.machine.applied.index;
+        if self.is_state_lent()
+            || self.samples.due_at.take_if(|at| *at <= applied) != Some(applied)
+            || self.samples.is_busy
+            || self.phase != Phase::Running
+        {
+            return;
+        }
+        self.samples.is_busy = true;
+        if self.is_paced() {
+            self.samples.is_being_taken = true;
+            self.start_measured(Kind::VIEW, Input::Sample(None), out);
+        } else {
+            self.samples.keep(applied, Some(Box::new(self.machine.state.view())), 0);
+        }
+    }
+
+    /// Returns a new sample, which the caller runs and passes to [`sample_done`](Self::sample_done).
+    #[inline]
+    pub(crate) fn take_sample(&mut self) -> Option<Sample> {
+        self.samples.taken.take()
+    }
+
+    pub(crate) fn sample_done(&mut self, sample: &Sample) {
+        self.samples.is_busy = false;
+        self.recheck.add_state(sample.index, sample.fingerprint.unwrap_or_default());
+    }
+}

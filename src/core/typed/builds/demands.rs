@@ -1,0 +1,132 @@
+//! Lists what a build must know to read a command: each variant, each field, and the kind of value in each place.
+//!
+//! For example, `Pay { cents: 70_000, memo: None }` demands the variant `Pay`, a number of 17 to 31 bits in its field
+//! `cents`, and a null in its field `memo`. A place is named by the nearest struct or variant. So a program has about as
+//! many demands as its types have fields, however its commands combine and nest them.
+
+use alloc::collections::BTreeSet;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use serde::Serialize;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::walk::{Container, Leaf, RustType, Sink, walk};
+use super::{mix, width};
+use crate::replica::Demands;
+
+/// The number of nested collections that have places of their own. A `serde_json::Value` would have ever more.
+const NESTING: u8 = 4;
+
+/// Returns the demands of `command`, whose encoding has `len` bytes.
+pub(super) fn of<C: Serialize>(command: &C, len: usize) -> Result<Demands, String> {
+    let mut list = List::default();
+    walk(command, &mut list).map_err(|problem| problem.to_string())?;
+    Ok(Demands {
+        all: list.all.into_iter().collect(),
+        follow_from_skeleton: !list.has_names_as_values,
+        sample_len: len,
+    })
+}
+
+/// A container whose end has not come yet.
+struct Open {
+    container: Container,
+    place: u64,
+    nesting: u8,
+    count: u64,
+    /// A hash of the name of the next value.
+    field: Option<u64>,
+}
+
+#[derive(Default)]
+struct List {
+    open: Vec<Open>,
+    all: BTreeSet<u64>,
+    has_names_as_values: bool,
+}
+
+impl List {
+    /// Adds the demand for a value of this `kind` in the next place, and returns that demand.
+    fn add(&mut self, kind: u64) -> u64 {
+        let place = self.open.last_mut().map_or(0, |open| {
+            open.count += 1;
+            let position = match open.container {
+                Container::Sequence => 0,
+                Container::Map => open.count % 2,
+                Container::Some | Container::Variant(..) | Container::Struct(_) | Container::Tuple => {
+                    open.count
+                }
+            };
+            mix(open.place, open.field.take().unwrap_or(position))
+        });
+        let demand = mix(place, kind);
+        self.all.insert(demand);
+        demand
+    }
+}
+
+impl Sink for List {
+    fn leaf(&mut self, leaf: Leaf<'_>, of: RustType) {
+        // Serde passes a tag and the name of a flattened field as a `str`. A user's type of one byte is an enum that
+        // writes itself as a text or a number.
+        let is_name = of.name == "str" || (of.size == 1 && !matches!(of.name, "u8" | "i8"));
+        let (kind, name) = match leaf {
+            Leaf::Null => (1, None),
+            Leaf::Bool(_) => (2, None),
+            Leaf::Float(_) => (3, None),
+            Leaf::Bytes(_) => (4, None),
+            Leaf::Text(text) => (5, is_name.then(|| xxh3_64(text.as_bytes()))),
+            Leaf::Integer(is_negative, magnitude) => {
+                let width = u64::try_from(magnitude).map_or(8, width);
+                (mix(is_negative.into(), width), is_name.then_some(magnitude as u64))
+            }
+        };
+        self.add(name.map_or(kind, |name| mix(kind, name)));
+        self.has_names_as_values |= name.is_some();
+        match (name, self.open.last_mut()) {
+            (Some(_), Some(open)) if open.container == Container::Map && open.count % 2 == 1 => {
+                open.field = name
+            }
+            // The fields after a tag belong to its variant.
+            (Some(tag), Some(open)) if of.name == "str" => open.place = mix(open.place, tag),
+            _ => {}
+        }
+    }
+
+    fn open(&mut self, container: Container, of: RustType) {
+        let named = |name: &str| xxh3_64_with_seed(name.as_bytes(), xxh3_64(of.name.as_bytes()));
+        let kind = match container {
+            Container::Some => 6,
+            Container::Tuple => 7,
+            Container::Sequence => 8,
+            Container::Map => 9,
+            Container::Variant(_, name) | Container::Struct(name) => named(name),
+        };
+        let demand = self.add(kind);
+        let (place, nesting) = match (container, self.open.last()) {
+            (Container::Variant(..) | Container::Struct(_), _) | (_, None) => (kind, 0),
+            (_, Some(outer)) if outer.nesting < NESTING => (demand, outer.nesting + 1),
+            (_, Some(outer)) => (outer.place, NESTING),
+        };
+        self.open.push(Open { container, place, nesting, count: 0, field: None });
+    }
+
+    fn field(&mut self, name: &'static str) {
+        if let Some(open) = self.open.last_mut() {
+            open.field = Some(xxh3_64(name.as_bytes()));
+        }
+    }
+
+    /// Another build may require the field.
+    fn skipped_field(&mut self, name: &'static str) {
+        self.field(name);
+        self.add(0);
+    }
+
+    fn close(&mut self) {
+        // CBOR writes a variant without content as a text.
+        self.has_names_as_values |=
+            matches!(self.open.pop(), Some(Open { container: Container::Variant(..), count: 0, .. }));
+    }
+}

@@ -1,0 +1,59 @@
+//! Describes a user's types, so that nodes can compare builds without any code from the user.
+//!
+//! | file | answers |
+//! | --- | --- |
+//! | `fingerprint.rs` | Are two states equal? |
+//! | `demands.rs` | What must a build know to read this command? |
+//! | `skeleton.rs` | Does this command look like an earlier one? |
+//! | `names.rs` | Which variants or fields does a type have? |
+//!
+//! The first two get their input from `walk.rs`.
+
+mod demands;
+mod fingerprint;
+mod names;
+mod skeleton;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(super) use self::fingerprint::fingerprint;
+use super::decode_checked;
+use crate::replica::{Outline, Program};
+
+/// Describes a program with the commands `C` and the state `M`.
+pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
+    Program {
+        outline: || Outline::new(names::of::<C>(), names::of::<M>()),
+        check: |command| decode_checked::<C>(command).map(drop),
+        demands: |command| demands::of(&decode_checked::<C>(command)?, command.len()),
+        skeleton: skeleton::of,
+    }
+}
+
+/// Combines two hashes, in an order that matters.
+#[inline]
+fn mix(first: u64, second: u64) -> u64 {
+    let mut hash = (first.rotate_left(23) ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    hash = (hash ^ hash >> 32).wrapping_add(second).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 29
+}
+
+/// Returns the position of the first of `i8`, `u8`, `i16`, … `u64` that holds `magnitude`. An older build may have a
+/// narrower type, and then reads only the smaller numbers.
+#[inline]
+fn width(magnitude: u64) -> u64 {
+    match u64::BITS - magnitude.leading_zeros() {
+        ..8 => 0,
+        8 => 1,
+        9..16 => 2,
+        16 => 3,
+        17..32 => 4,
+        32 => 5,
+        33..64 => 6,
+        _ => 7,
+    }
+}

@@ -1,0 +1,52 @@
+//! Hashes the structure of encoded CBOR: its maps with their keys, its lists, and the kind of each other value.
+//!
+//! A leader does this for every command, and decodes only those whose skeleton it has not seen.
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{mix, width};
+use crate::typed::fields::{BYTES, Head, LIST, MAP, NEGATIVE, TAG, TEXT, UNSIGNED, head};
+
+const MAX_DEPTH: u8 = 16;
+
+/// The longest list that is taken for a tuple. In a longer list, it does not count where each kind of value stands.
+const LONGEST_TUPLE: u64 = 8;
+
+/// Returns the skeleton of `bytes`, or `None` if they are malformed, deeply nested or of indefinite length.
+pub(super) fn of(mut bytes: &[u8]) -> Option<u64> {
+    item(&mut bytes, false, 0).filter(|_| bytes.is_empty())
+}
+
+/// Passes over one item. Returns a number below 64 for a value without names, and otherwise a hash.
+#[inline(always)]
+fn item(rest: &mut &[u8], is_key: bool, depth: u8) -> Option<u64> {
+    let Head { major, argument, end } = head(rest, 0)?;
+    let (first, argument) = (rest.split_off(..end)?[0], argument?);
+    match major {
+        UNSIGNED | NEGATIVE => Some(8 * u64::from(major) + width(argument)),
+        BYTES | TEXT => {
+            let content = rest.split_off(..usize::try_from(argument).ok()?)?;
+            Some(if is_key { xxh3_64(content) } else { 16 + u64::from(major) })
+        }
+        LIST | MAP if depth < MAX_DEPTH => container(rest, major, argument, depth + 1),
+        LIST | MAP | TAG => None,
+        _ => Some(32 + u64::from(first & 31)),
+    }
+}
+
+fn container(rest: &mut &[u8], major: u8, len: u64, depth: u8) -> Option<u64> {
+    let (mut hash, mut kinds, mut previous) = (u64::from(major), 0, 0);
+    for _ in 0..len {
+        let key = if major == MAP { item(rest, true, depth)? } else { 0 };
+        let value = item(rest, false, depth)?;
+        if major == MAP || len <= LONGEST_TUPLE {
+            hash = mix(hash ^ key, value);
+        } else if value < 64 {
+            kinds |= 1 << value;
+        } else if value != previous {
+            hash = mix(hash, value);
+            previous = value;
+        }
+    }
+    Some(mix(hash, kinds))
+}

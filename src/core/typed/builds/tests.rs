@@ -1,0 +1,198 @@
+//! Tests of what counts as the same state, the same demands and the same program.
+
+use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet, LinkedList, VecDeque};
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::*;
+use crate::raft::Version;
+use crate::rng::Rng;
+use crate::typed::cbor::was_readable;
+use crate::typed::encode_checked;
+
+fn agree(one: impl Serialize, other: impl Serialize) -> bool {
+    fingerprint(&one).agrees_with(&fingerprint(&other))
+}
+
+#[test]
+fn order_of_a_hash_map_does_not_count_even_if_it_is_written_as_a_list() {
+    #[derive(Clone, Serialize)]
+    #[serde(into = "Pairs")]
+    struct Converted(HashMap<u8, u8>);
+    #[derive(Serialize)]
+    struct Pairs {
+        all: Vec<(u8, u8)>,
+    }
+    impl From<Converted> for Pairs {
+        fn from(Converted(map): Converted) -> Self {
+            Self { all: map.into_iter().collect() }
+        }
+    }
+    fn as_list<S: Serializer>(map: &HashMap<u8, u8>, serializer: S) -> Result<S::Ok, S::Error> {
+        Vec::from_iter(map.clone()).serialize(serializer)
+    }
+    #[derive(Serialize)]
+    struct State {
+        map: HashMap<u8, HashSet<u8>>,
+        heap: BinaryHeap<u8>,
+        converted: Converted,
+        #[serde(serialize_with = "as_list")]
+        listed: HashMap<u8, u8>,
+    }
+    let state = |keys: Vec<u8>| State {
+        map: keys.iter().map(|it| (*it, keys.iter().copied().collect())).collect(),
+        converted: Converted(keys.iter().map(|it| (*it, 1)).collect()),
+        listed: keys.iter().map(|it| (*it, 1)).collect(),
+        heap: keys.into(),
+    };
+    assert!(agree(state((0..50).collect()), state((0..50).rev().collect())));
+    assert!(!agree(state((0..50).collect()), state((1..51).collect())));
+}
+
+#[test]
+fn values_and_the_order_of_lists_count() {
+    #[derive(Serialize)]
+    struct Queues<T> {
+        by_name: BTreeMap<u8, T>,
+    }
+    fn differ<T: Serialize>(one: T, other: T) -> bool {
+        !agree(Queues { by_name: [(0, one)].into() }, Queues { by_name: [(0, other)].into() })
+    }
+    assert!(differ(vec![1, 2], vec![2, 1]) && differ(VecDeque::from([1, 2]), [2, 1].into()));
+    assert!(differ(Some(Box::new(vec![1, 2])), Some(Box::new(vec![2, 1]))));
+    assert!(differ((1, 2), (2, 1)) && differ(Some(0), None) && differ(Ok(1), Err(1)) && differ(0, -1));
+    assert!(differ(vec![0], vec![0, 0]) && differ(vec![vec![1], vec![]], vec![vec![], vec![1]]));
+    assert!(differ(BTreeMap::from([(1, 0)]), [].into()) && differ(1u128 << 64, 0));
+    assert!(differ(BTreeMap::from([(1, 2), (3, 4)]), [(1, 4), (3, 2)].into()));
+    assert!(!differ(f64::NAN, -f64::NAN));
+}
+
+#[test]
+fn build_may_add_empty_fields_and_change_its_rust_types() {
+    #[derive(Serialize)]
+    struct Old {
+        total: u32,
+        jobs: Vec<u8>,
+    }
+    #[derive(Serialize)]
+    struct Cents(u64);
+    #[derive(Serialize)]
+    struct New {
+        jobs: LinkedList<u8>,
+        total: Cents,
+        added: (Option<u8>, String, Vec<u8>),
+    }
+    let old = Old { total: 7, jobs: vec![1, 2] };
+    let new = |added| New { jobs: [1, 2].into(), total: Cents(7), added: (added, String::new(), Vec::new()) };
+    assert!(agree(&old, new(None)) && !agree(&old, new(Some(0))));
+}
+
+#[derive(Serialize, Deserialize)]
+enum Currency {
+    Euro,
+    Yen,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged {
+    Open,
+    Shut,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Pay {
+        cents: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        memo: Option<String>,
+    },
+    Convert(Currency),
+    Door(Tagged),
+    Label(BTreeMap<String, String>),
+    Batch(Vec<Command>),
+}
+
+fn pay(cents: u64, memo: Option<&str>) -> Command {
+    Command::Pay { cents, memo: memo.map(String::from) }
+}
+
+#[test]
+fn new_names_and_wider_numbers_are_new_demands_but_data_is_not() {
+    use Command::{Batch, Convert, Door, Label};
+    let label = |key: &str| Label([(key.into(), key.into())].into());
+    let program = program::<Command, ()>();
+    let cases = [
+        (pay(1, Some("a")), pay(99, Some("bc")), false),
+        (label("a"), label("b"), false),
+        (Batch(vec![pay(1, None), label("a")]), Batch(vec![label("b"), label("c"), pay(2, None)]), false),
+        (pay(1, None), pay(1, Some("a")), true),
+        (pay(1, Some("a")), pay(1, None), true),
+        (pay(u32::MAX.into(), None), pay(1 << 32, None), true),
+        (Convert(Currency::Euro), Convert(Currency::Yen), true),
+        (Door(Tagged::Open), Door(Tagged::Shut), true),
+        (Batch(vec![]), Batch(vec![label("a")]), true),
+    ];
+    for (case, (first, second, is_new)) in cases.into_iter().enumerate() {
+        let bytes = [first, second].map(|it| encode_checked(&it).unwrap());
+        let [known, next] = bytes.each_ref().map(|it| (program.demands)(it).unwrap());
+        assert_eq!(next.all.iter().any(|it| !known.all.contains(it)), is_new, "case {case}");
+        let is_skipped = known.follow_from_skeleton && skeleton::of(&bytes[0]) == skeleton::of(&bytes[1]);
+        assert_eq!(is_skipped, case == 0, "case {case}");
+    }
+}
+
+#[test]
+fn only_one_whole_value_has_a_skeleton() {
+    let mut rng = Rng::new(1);
+    for len in (1..12).cycle().take(20_000) {
+        let bytes = Vec::from_iter((0..len).map(|_| rng.below(256) as u8));
+        assert!(skeleton::of(&bytes).is_none() || skeleton::of(&bytes[..len - 1]).is_none());
+    }
+    assert_eq!(skeleton::of(&[0x81; 100_000]), None);
+}
+
+#[test]
+fn programs_conflict_only_without_any_common_name() {
+    #[derive(Serialize, Deserialize)]
+    enum Renamed {
+        #[serde(alias = "Pay")]
+        Charge,
+    }
+    let conflict = |other: Program| (program::<Command, Currency>().outline)().conflict(&(other.outline)());
+    assert_eq!([program::<Renamed, ()>(), program::<Tagged, Currency>()].map(conflict), [None; 2]);
+    assert_eq!([program::<bool, ()>(), program::<Currency, ()>()].map(conflict), [Some("command"); 2]);
+    assert_eq!(conflict(program::<Command, u8>()), Some("field of the state"));
+}
+
+#[test]
+fn catch_all_variant_hides_a_new_variant_only_in_older_logs() {
+    #[derive(Debug, Serialize, Deserialize)]
+    enum OldCurrency {
+        #[serde(alias = "Euro")]
+        Eur,
+        #[serde(other)]
+        Unknown,
+    }
+    #[derive(Debug, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum OldTagged {
+        #[serde(alias = "Open")]
+        Opened,
+        #[serde(other)]
+        Unknown,
+    }
+    type Old = (String, OldCurrency, OldTagged);
+    let bytes = |currency, door| encode_checked(&(String::from("Yen"), currency, door)).unwrap();
+    decode_checked::<Old>(&bytes(Currency::Euro, Tagged::Open)).unwrap();
+    for (bytes, expected) in [
+        (bytes(Currency::Yen, Tagged::Open), "unknown variant `Yen`, at `[1]`"),
+        (bytes(Currency::Euro, Tagged::Shut), "unknown variant `Shut`, at `[2].type`"),
+    ] {
+        assert_eq!(decode_checked::<Old>(&bytes).unwrap_err(), expected);
+        assert_eq!(
+            [8, 9, 10].map(|it| was_readable::<Old>(&bytes, Version::new(it, 0))),
+            [true, true, false]
+        );
+    }
+}
