@@ -40,8 +40,7 @@ pub fn run_task<S: StateMachine>(task: Task<S>) -> Box<TaskDone<S>> {
 fn resume(cause: Box<dyn Any + Send>, entry: Option<LogIndex>) -> ! {
     let Some(index) = entry else { panic::resume_unwind(cause) };
     panic::resume_unwind(Box::new(format!(
-        "{}{IN_ENTRY}{index}; a restart applies that entry again, so start a build that can apply it, \
-         or found a new cluster from the state before it",
+        "{}{IN_ENTRY}{index}; a restart applies that entry again, so start a build that can apply it",
         panic_message(&*cause)
     )))
 }

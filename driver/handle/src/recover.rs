@@ -79,9 +79,14 @@ impl RecoveryReport {
     fn new(salvage: &Salvage, left_out: &[Input], last_index: LogIndex) -> Self {
         let plan = &salvage.plan;
         let (loss, verdict) = match report::loss(plan) {
-            _ if last_index < plan.reach() => {
-                (Loss::Known, format!("\nThe later entries, up to index {}, are left out.", plan.reach()))
-            }
+            _ if last_index < plan.reach() => (
+                Loss::Known,
+                format!(
+                    "\nThe later entries, up to index {}, are left out. If any node has applied them, acknowledged \
+                     writes are lost.",
+                    plan.reach()
+                ),
+            ),
             Some(missing) => (Loss::Known, format!("\nAll later writes are lost: {missing}.")),
             None if plan.is_confirmed() => (Loss::None, report::verdict(plan).into()),
             None if plan.is_proven => (Loss::Unlikely, report::verdict(plan).into()),
@@ -135,7 +140,8 @@ impl<S: StateMachine> Recovery<S> {
     /// # Errors
     ///
     /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
-    /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
+    /// * The directories are not different disks of one cluster, their nodes have warned that their states differ, or
+    ///   no state can be rebuilt from them.
     /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
     ///   such a command.
     /// * `S` is a state on disk, whose data is not in these directories. The kind of this error is `Unsupported`.

@@ -211,6 +211,8 @@ pub enum PeerMessage {
     CanRead {
         /// The number that the answer repeats.
         id: u64,
+        /// The version by whose rules the command would be applied.
+        cluster_version: u16,
         /// The command, which the receiver must not apply.
         command: Bytes,
     },
@@ -295,8 +297,8 @@ impl PeerMessage {
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
             Self::Letter(letter) => header(kind::LETTER, &(letter,)),
-            Self::CanRead { id, command } => {
-                with_packed(kind::CAN_READ, &(id, command.len()), command.clone())
+            Self::CanRead { id, cluster_version, command } => {
+                with_packed(kind::CAN_READ, &(id, cluster_version, command.len()), command.clone())
             }
             Self::Vitals(vitals) => header(kind::VITALS, &(vitals,)),
             Self::Reads(reads) => {

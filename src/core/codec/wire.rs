@@ -125,7 +125,7 @@ pub(super) enum Wire {
     Sighting((bool,)),
     Subscribers((u64,)),
     Reads((u64,)),
-    CanRead((u64, u64)),
+    CanRead((u64, u16, u64)),
     Vitals((alloc::boxed::Box<super::vitals::Vitals>,)),
     Digest((u64, Halves)),
     Replies((u64, u64, u64)),
@@ -204,7 +204,7 @@ impl Wire {
             | Self::ForwardReply((len,))
             | Self::Subscribers((len,))
             | Self::Reads((len,))
-            | Self::CanRead((_, len))
+            | Self::CanRead((_, _, len))
             | Self::Append((_, _, _, _, len))
             | Self::SnapshotChunk((_, _, _, len)) => *len,
             _ => 0,
@@ -260,7 +260,9 @@ impl Wire {
                     .then_some(PeerMessage::Vitals(vitals))
                     .ok_or(FrameError::Malformed("the name of a build"));
             }
-            Self::CanRead((id, _)) => return Ok(PeerMessage::CanRead { id, command: packed.clone() }),
+            Self::CanRead((id, cluster_version, _)) => {
+                return Ok(PeerMessage::CanRead { id, cluster_version, command: packed.clone() });
+            }
             Self::Reads(_) => {
                 let (hashes, []) = packed.as_chunks() else {
                     return Err(FrameError::Malformed("a list of reads"));

@@ -8,7 +8,7 @@ use alloc::string::String;
 use super::apply::Machine;
 use super::envelope::Envelope;
 use super::{Replica, StateMachine};
-use crate::raft::LogIndex;
+use crate::raft::{LogIndex, Version};
 
 /// How far a machine has come with the entry at its position.
 #[derive(Debug)]
@@ -21,10 +21,10 @@ pub(super) enum Progress {
 
 impl Progress {
     #[cold]
-    pub(super) fn refused<S: StateMachine>(envelope: Option<Envelope<'_>>) -> Self {
+    pub(super) fn refused<S: StateMachine>(envelope: Option<Envelope<'_>>, version: Version) -> Self {
         let why = match (envelope, S::PROGRAM) {
             (Some(Envelope::Write(command) | Envelope::Once { command, .. }), Some(it)) => {
-                (it.check)(command).err()
+                (it.check)(command, version).err()
             }
             _ => None,
         };

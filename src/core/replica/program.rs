@@ -7,6 +7,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::raft::Version;
+
 /// The most names of one type that a handshake carries. A type with more counts as unknown.
 const MAX_NAMES: usize = 128;
 
@@ -15,10 +17,10 @@ const MAX_NAMES: usize = 128;
 pub struct Program {
     /// Returns the names by which this program is told from another.
     pub outline: fn() -> Outline,
-    /// Fails with the reason if this build cannot read a command.
-    pub check: fn(&[u8]) -> Result<(), String>,
+    /// Fails with the reason if this build cannot read a command in a cluster of the given version.
+    pub check: fn(&[u8], Version) -> Result<(), String>,
     /// Like `check`, but also returns what another build must know to read the command.
-    pub demands: fn(&[u8]) -> Result<Demands, String>,
+    pub demands: fn(&[u8], Version) -> Result<Demands, String>,
     /// Returns a hash of a command without its data, much faster than `demands`.
     pub skeleton: fn(&[u8]) -> Option<u64>,
 }
@@ -26,7 +28,7 @@ pub struct Program {
 /// What a build must know to read one command.
 #[derive(Debug, Default)]
 pub struct Demands {
-    /// A hash for each variant, field and type that the command uses, in ascending order.
+    /// A hash for each variant, field and type that the command uses. Equal sets have the same order.
     pub all: Vec<u64>,
     /// Whether all commands with the same skeleton have these demands.
     pub follow_from_skeleton: bool,
@@ -78,7 +80,7 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
-    /// Returns whether the two states are equal. A build that has replaced a `Vec` by a `SmallVec` knows fewer lists, and
+    /// Returns whether the two states are equal. A build that has replaced a `Vec` by a `LinkedList` knows fewer lists, and
     /// is then compared by content alone.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         self.content == other.content && (self.order == other.order || self.lists != other.lists)

@@ -205,7 +205,7 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn tolerates(&self, command: &[u8], version: Version) -> bool {
-        cbor::was_readable::<D::Command>(command, version)
+        cbor::decode_at::<D::Command>(command, version).is_ok()
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {

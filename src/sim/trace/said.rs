@@ -113,6 +113,7 @@ impl Said {
             }
             PeerMessage::Replies { .. }
             | PeerMessage::Claim { .. }
+            | PeerMessage::CanRead { .. }
             | PeerMessage::Letter(_)
             | PeerMessage::Subscribers(_)
             | PeerMessage::Reads(_)

@@ -93,8 +93,8 @@ impl<A: App> StateMachine for AppState<A> {
     const LEVEL: u64 = Table::<A>::LEVEL;
     const PROGRAM: Option<Program> = Some(Program {
         outline: outline::<A>,
-        check: |command| demands::<A>(command).map(drop),
-        demands: demands::<A>,
+        check: |command, _| demands::<A>(command).map(drop),
+        demands: |command, _| demands::<A>(command),
         skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
     });
 

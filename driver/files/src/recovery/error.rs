@@ -34,7 +34,8 @@ impl fmt::Display for RecoveryError {
             }
             Self::Entry(entry) => write!(
                 f,
-                "{entry}; nothing was written; use a build that can apply it, or recover only up to index {}",
+                "{entry}; nothing was written; use a build that can apply it. Only if its command has ended all nodes, \
+                 recover up to index {} instead",
                 entry.context.index - 1
             ),
         }

@@ -40,6 +40,11 @@ impl Input {
         Ok(Self { path: path.to_owned(), notes: unlocked_note(&disk).into_iter().collect(), files, disk })
     }
 
+    /// Returns whether these are files that a node has given up.
+    pub(super) fn is_set_aside(&self) -> bool {
+        self.path.parent().is_some_and(|it| it.ends_with(DAMAGED))
+    }
+
     /// Returns the path of the file `name`, which may be in the history folder.
     pub fn place(&self, name: FileName) -> PathBuf {
         self.files.get(&name).cloned().unwrap_or_else(|| self.path.join(name.to_string()))

@@ -1,8 +1,10 @@
 //! Joins the scans of several data directories by [salvage](quorate_core::storage::salvage), and rebuilds the state
 //! that the resulting plan describes.
 
+use quorate_core::node::differing_peers;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
+use quorate_core::storage::FileName;
 use quorate_core::storage::salvage::{Directory, Mismatch, Plan};
 use quorate_core::time::Millis;
 
@@ -66,6 +68,19 @@ impl Salvage {
                 ),
             })
         })?;
+        // The newest snapshot would decide between the states, and it may be that of the wrong node.
+        let current = || (0..inputs.len()).filter(|at| !inputs[*at].is_set_aside());
+        for one in current() {
+            let peers =
+                differing_peers(inputs[one].read(FileName::Results)?.0, &plan.directories[one].identity);
+            if let Some(other) = current().find(|at| peers.contains(&plan.directories[*at].identity.node)) {
+                return Err(RecoveryError::Directory(format!(
+                    "the states in {} have differed, and nothing was written; look at each alone, and name only the \
+                     directories whose state is right",
+                    both(one, other)
+                )));
+            }
+        }
         Ok(Self { inputs, plan })
     }
 

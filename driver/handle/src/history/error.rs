@@ -75,14 +75,15 @@ impl From<RecoveryError> for HistoryError {
 
 impl fmt::Display for HistoryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let describe = |context: &Context, command: &Option<String>| {
-            let command = command.as_ref().map_or("no command".into(), |it| format!("the command {it}"));
-            format!(
-                "it has {command}, and the Unix time {} ms; use a build that can apply it, or found a new cluster from \
-                 the state at index {}",
-                context.unix_ms,
-                context.index - 1
-            )
+        let describe = |&Context { index, unix_ms, .. }: &Context, command: &Option<String>| match command {
+            None => {
+                format!("it has the Unix time {unix_ms} ms, and no command; use a build that can apply it")
+            }
+            Some(command) => format!(
+                "it has the Unix time {unix_ms} ms, and the command {command}; use a build that can apply it. Only if this \
+                 command has ended all nodes, a new cluster from the state at index {} loses no write",
+                index - 1
+            ),
         };
         match self {
             Self::Files(error) => error.fmt(f),

@@ -1,4 +1,5 @@
 //! Tests `History` on the real directories of stopped nodes.
+#![allow(clippy::disallowed_types, reason = "users keep hash tables in their states")]
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};

@@ -41,6 +41,7 @@ const KEPT_LOG: u64 = 4 << 20;
 
 /// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
 /// replaying the beginning of a long log on top of it.
+#[allow(clippy::large_enum_variant, reason = "a node has one such value, during its start")]
 enum State<S: StateMachine> {
     Snapshot(Option<Restored<S>>),
     Replayed(Replayed<S>),
@@ -273,7 +274,8 @@ impl<S: StateMachine> Node<S> {
                 self.fault = Some(Fault::Directory(format!(
                     "the snapshot file is intact, but this build cannot load it: {error}; nothing was changed; start \
                      the build that wrote it, or correct this build: a new field needs #[serde(default)], and an old \
-                     field must stay"
+                     field must stay. To go back to an older build, first start and stop the newer one with skip_serializing_if \
+                     on its new field"
                 )));
             }
             Err(error @ LoadError::InDatabase) => self.fault = Some(Fault::Directory(error.to_string())),

@@ -263,6 +263,7 @@ impl<S: StateMachine> Node<S> {
         self.belonging.applying.due_at = Some(0);
         self.exchange_promises(peer, (incarnation.disk, link), out);
         self.repeat_digest(peer, out);
+        self.repeat_fingerprint(out);
         self.subscriptions.introduce_to(peer);
     }
 

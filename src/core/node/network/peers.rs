@@ -214,7 +214,9 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
             PeerMessage::Paused(time) => self.leader_paused(peer, time),
             PeerMessage::Letter(letter) => self.take_letter(link, *letter, out),
-            PeerMessage::CanRead { id, command } => self.answer_question(link, id, &command, out),
+            PeerMessage::CanRead { id, cluster_version, command } => {
+                self.answer_question(link, id, cluster_version, &command, out)
+            }
             PeerMessage::Seeking => self.answer_seeker(link, out),
             PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),

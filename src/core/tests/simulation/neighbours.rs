@@ -210,7 +210,9 @@ impl Run {
             let is_running = world.hosts[host].process.is_some();
             if is_running && !self.hosts_of(host / SIZE, |it| it == Fate::Stays).iter().any(is_there) {
                 let health = world.node(host).health().to_string();
-                if health.contains("list a present member") || health.contains("at their listed addresses") {
+                let requests =
+                    ["list a present member", "at their listed addresses", "check the list of peers"];
+                if requests.iter().any(|it| health.contains(it)) {
                     self.world.kill(host);
                 }
             }

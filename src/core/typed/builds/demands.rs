@@ -4,7 +4,7 @@
 //! `cents`, and a null in its field `memo`. A place is named by the nearest struct or variant. So a program has about as
 //! many demands as its types have fields, however its commands combine and nest them.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -14,18 +14,41 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::walk::{Container, Leaf, RustType, Sink, walk};
 use super::{mix, width};
 use crate::replica::Demands;
+use crate::typed::cbor;
+use crate::typed::fields::{BYTES, Head, TEXT, head};
 
 /// The number of nested collections that have places of their own. A `serde_json::Value` would have ever more.
 const NESTING: u8 = 4;
 
-/// Returns the demands of `command`, whose encoding has `len` bytes.
-pub(super) fn of<C: Serialize>(command: &C, len: usize) -> Result<Demands, String> {
-    let mut list = List::default();
-    walk(command, &mut list).map_err(|problem| problem.to_string())?;
-    Ok(Demands {
-        all: list.all.into_iter().collect(),
-        follow_from_skeleton: !list.has_names_as_values,
-        sample_len: len,
+/// Returns the demands of `command`, which was decoded from `bytes`.
+pub(super) fn of<C: Serialize>(command: &C, bytes: &[u8]) -> Result<Demands, String> {
+    let (mut list, mut again) = (List::default(), Vec::with_capacity(bytes.len()));
+    walk(command, &mut list)
+        .and_then(|()| cbor::write(command, &mut again))
+        .map_err(|problem| problem.to_string())?;
+    let dialect = if again == bytes { 0 } else { dialect(bytes, &again) };
+    let all = list.all.into_iter().map(|it| it ^ dialect).collect();
+    Ok(Demands { all, follow_from_skeleton: !list.has_names_as_values, sample_len: bytes.len() })
+}
+
+/// Hashes how another build's encoding of a command differs from this build's, apart from its order.
+///
+/// The voters answer for the bytes that they get. If an old build has left out a new field, or has used an `alias`, their
+/// answer must not count for this build's encoding of the same value.
+fn dialect(theirs: &[u8], ours: &[u8]) -> u64 {
+    let mut surplus = BTreeMap::<(u8, &[u8]), i64>::new();
+    for (bytes, sign) in [(theirs, 1), (ours, -1)] {
+        let mut at = 0;
+        while let Some(Head { major, argument, end }) = head(bytes, at) {
+            let len = argument.filter(|_| matches!(major, BYTES | TEXT)).unwrap_or(0);
+            at = end.saturating_add(usize::try_from(len).unwrap_or(usize::MAX));
+            let text = bytes.get(end..at).filter(|_| major == TEXT).unwrap_or_default();
+            *surplus.entry((major, text)).or_default() += sign;
+        }
+    }
+    surplus.retain(|_, count| *count != 0);
+    surplus.into_iter().fold(0, |hash, ((major, text), count)| {
+        mix(hash, xxh3_64_with_seed(text, 2 * u64::from(major) + u64::from(count > 0)))
     })
 }
 
@@ -104,6 +127,12 @@ impl Sink for List {
             Container::Variant(_, name) | Container::Struct(name) => named(name),
         };
         let demand = self.add(kind);
+        // With `tag` and `content`, an enum is a struct of its own name, whose first field is the variant.
+        if let (Container::Variant(name, _), Some(outer)) = (container, self.open.last_mut())
+            && outer.container == Container::Struct(name)
+        {
+            outer.place = demand;
+        }
         let (place, nesting) = match (container, self.open.last()) {
             (Container::Variant(..) | Container::Struct(_), _) | (_, None) => (kind, 0),
             (_, Some(outer)) if outer.nesting < NESTING => (demand, outer.nesting + 1),

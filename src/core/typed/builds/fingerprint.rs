@@ -2,8 +2,8 @@
 //!
 //! The bytes of a snapshot would not do. These differences do not count:
 //!
-//! * The order within a map or a set. Order counts only in a `Vec`, a `VecDeque` or a slice that the state itself holds.
-//!   A list that `serialize_with` or `into` makes may have the order of a `HashMap`.
+//! * The order within a map or a set. Order counts only in a `Vec`, a `VecDeque`, a slice, or a type of `smallvec` or
+//!   `indexmap` that the state itself holds. A list that `serialize_with` or `into` makes may have the order of a `HashMap`.
 //! * A field that is 0, `false`, `None` or empty, so that a new build can add one.
 //! * The order of fields, the width of numbers, the names of types, and newtypes.
 //!
@@ -79,7 +79,10 @@ impl Hasher {
         open.count += 1;
         match (open.container, open.key.take()) {
             (Container::Map, None) => open.key = Some(value),
-            (Container::Map, Some(key)) => open.sum.add(key, value),
+            (Container::Map, Some(key)) => {
+                let position = if open.is_list { open.count - 2 } else { 0 };
+                open.sum.add(Hashes { order: key.order ^ position, ..key }, value);
+            }
             (_, Some(name)) if value.is_filled => open.sum.add(name, value),
             (_, Some(_)) => {}
             (Container::Some | Container::Struct(_), None) => open.sum = value,
@@ -128,9 +131,13 @@ impl Sink for Hasher {
             }
             Container::Some => is_converted |= !own.starts_with("core::option::"),
             Container::Tuple => is_converted |= !own.starts_with(['(', '[']),
-            Container::Map => is_converted |= own.contains("__SerializeWith"),
+            Container::Map => {
+                is_converted |= own.contains("__SerializeWith");
+                is_list = !is_converted && own.starts_with("indexmap::");
+            }
             Container::Sequence => {
-                let lists = ["alloc::vec::", "alloc::collections::vec_deque::", "["];
+                let lists =
+                    ["alloc::vec::", "alloc::collections::vec_deque::", "[", "smallvec::", "indexmap::"];
                 // A state owns its data, so a list of references has been collected from elsewhere.
                 is_converted |= !lists.iter().any(|it| own.starts_with(it)) || own.contains('&');
                 is_list = !is_converted || planted!("order-of-a-set-is-compared");

@@ -21,15 +21,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::fingerprint::fingerprint;
-use super::decode_checked;
+use super::cbor::decode_at;
 use crate::replica::{Outline, Program};
 
 /// Describes a program with the commands `C` and the state `M`.
 pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
     Program {
         outline: || Outline::new(names::of::<C>(), names::of::<M>()),
-        check: |command| decode_checked::<C>(command).map(drop),
-        demands: |command| demands::of(&decode_checked::<C>(command)?, command.len()),
+        check: |command, version| decode_at::<C>(command, version).map(drop),
+        demands: |command, version| demands::of(&decode_at::<C>(command, version)?, command),
         skeleton: skeleton::of,
     }
 }

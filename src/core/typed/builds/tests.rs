@@ -1,4 +1,5 @@
 //! Tests of what counts as the same state, the same demands and the same program.
+#![allow(clippy::disallowed_types, reason = "users keep hash tables in their states")]
 
 use std::collections::{BTreeMap, BinaryHeap, HashMap, HashSet, LinkedList, VecDeque};
 
@@ -7,8 +8,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::*;
 use crate::raft::Version;
 use crate::rng::Rng;
-use crate::typed::cbor::was_readable;
-use crate::typed::encode_checked;
+use crate::typed::{decode_checked, encode_checked};
+
+const NEWEST: Version = Version::new(crate::raft::CLUSTER_VERSION, 0);
 
 fn agree(one: impl Serialize, other: impl Serialize) -> bool {
     fingerprint(&one).agrees_with(&fingerprint(&other))
@@ -135,11 +137,58 @@ fn new_names_and_wider_numbers_are_new_demands_but_data_is_not() {
     ];
     for (case, (first, second, is_new)) in cases.into_iter().enumerate() {
         let bytes = [first, second].map(|it| encode_checked(&it).unwrap());
-        let [known, next] = bytes.each_ref().map(|it| (program.demands)(it).unwrap());
+        let [known, next] = bytes.each_ref().map(|it| (program.demands)(it, NEWEST).unwrap());
         assert_eq!(next.all.iter().any(|it| !known.all.contains(it)), is_new, "case {case}");
         let is_skipped = known.follow_from_skeleton && skeleton::of(&bytes[0]) == skeleton::of(&bytes[1]);
         assert_eq!(is_skipped, case == 0, "case {case}");
     }
+}
+
+/// Returns the demands of `command` at a leader whose build has the commands `C`.
+fn demands_at<C: Serialize + DeserializeOwned>(command: impl Serialize + DeserializeOwned) -> Vec<u64> {
+    (program::<C, ()>().demands)(&encode_checked(&command).unwrap(), NEWEST).unwrap().all
+}
+
+#[test]
+fn answer_about_an_old_builds_encoding_does_not_count_for_the_leaders() {
+    #[derive(Serialize, Deserialize)]
+    enum New {
+        Pay {
+            cents: u64,
+            memo: Option<String>,
+        },
+        #[serde(alias = "Convert")]
+        Change(Currency),
+        Label(HashMap<String, String>),
+    }
+    for (old, new) in [
+        (pay(1, None), New::Pay { cents: 1, memo: None }),
+        (Command::Convert(Currency::Yen), New::Change(Currency::Yen)),
+    ] {
+        let known = demands_at::<New>(old);
+        assert!(demands_at::<New>(new).iter().any(|it| !known.contains(it)));
+    }
+    let labels = |count: u8| New::Label((0..count).map(|it| (it.to_string(), String::new())).collect());
+    assert_eq!(demands_at::<New>(labels(50)), demands_at::<New>(labels(1)));
+}
+
+#[test]
+fn each_variant_has_its_own_places_despite_a_common_field_for_the_content() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Adjacent {
+        Stock(i64),
+        Price(i64),
+    }
+    let known = [Adjacent::Stock(1), Adjacent::Price(-1)].map(demands_at::<Adjacent>).concat();
+    assert!(demands_at::<Adjacent>(Adjacent::Stock(-1)).iter().any(|it| !known.contains(it)));
+}
+
+#[test]
+fn fingerprint_stays_as_nodes_have_stored_it() {
+    let state = (vec![pay(7, Some("a")), Command::Door(Tagged::Open)], BTreeMap::from([(-1, 0.5)]), true);
+    let crate::replica::Fingerprint { content, order, lists, .. } = fingerprint(&state);
+    assert_eq!((content, order, lists), (0, 0, 1));
 }
 
 #[test]
@@ -191,7 +240,7 @@ fn catch_all_variant_hides_a_new_variant_only_in_older_logs() {
     ] {
         assert_eq!(decode_checked::<Old>(&bytes).unwrap_err(), expected);
         assert_eq!(
-            [8, 9, 10].map(|it| was_readable::<Old>(&bytes, Version::new(it, 0))),
+            [8, 9, 10].map(|it| (program::<Old, ()>().check)(&bytes, Version::new(it, 0)).is_ok()),
             [true, true, false]
         );
     }

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::codec::letter::Content;
 use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
 use crate::node::{Actions, LinkId, Node};
-use crate::raft::{NodeId, is_majority};
+use crate::raft::{CLUSTER_VERSION, NodeId, Version, is_majority};
 use crate::replica::{self, Demands, Outcome, Program, Refused, Request, StateMachine};
 
 /// The size of the table of skeletons. A skeleton that another has displaced costs one decoding.
@@ -49,6 +49,8 @@ struct Question {
 
 #[derive(Debug, Default)]
 pub(in crate::node) struct Readers {
+    /// The version by whose rules the voters have answered.
+    cluster_version: u16,
     /// The skeletons of approved commands, each at the position that its value gives.
     skeletons: Vec<Option<u64>>,
     /// The demands that a majority meets.
@@ -66,9 +68,13 @@ enum Verdict {
 }
 
 impl Readers {
+    const fn version(&self) -> Version {
+        Version::new(self.cluster_version, 0)
+    }
+
     /// Forgets all answers, because the voters or their builds may have changed.
     pub(in crate::node) fn forget(&mut self) {
-        *self = Self::default();
+        *self = Self { cluster_version: self.cluster_version, ..Self::default() };
     }
 
     /// Drops the open questions, because a link has come or gone. The waiting writes ask again.
@@ -108,6 +114,12 @@ impl<S: StateMachine> Node<S> {
     /// Refuses the unreadable writes in the replica's inbox. Holds back the first undecided write and all after it.
     pub(in crate::node) fn check_readers(&mut self, program: Program, out: &mut Actions<S>) {
         planted!("unreadable-command-is-appended" => return);
+        // Until a new leader has applied its log, it does not know the version, and goes by the strictest rules.
+        let is_current = self.replica().is_some_and(|it| it.applied().term == self.term);
+        let cluster_version = if is_current { self.version().cluster } else { CLUSTER_VERSION };
+        if self.builds.readers.cluster_version != cluster_version {
+            self.builds.readers = Readers { cluster_version, ..Readers::default() };
+        }
         let (mut inbox, mut endings, mut holds) = (mem::take(&mut self.inbox), Vec::new(), false);
         let taken = Vec::from_iter(inbox.extract_if(.., |event| {
             let replica::Event::Request { tag, request, .. } = event else { return false };
@@ -163,7 +175,7 @@ impl<S: StateMachine> Node<S> {
         let Some(command) = request.command_within() else { return Verdict::Readable };
         // Another build has made this command, and may allow values that a skeleton does not show.
         if self.requests.is_delegated(tag)
-            && let Err(why) = (program.check)(command)
+            && let Err(why) = (program.check)(command, self.builds.readers.version())
         {
             return unreadable([self.config.raft.id].into_iter(), &why);
         }
@@ -183,7 +195,7 @@ impl<S: StateMachine> Node<S> {
         if skeleton.is_some() && self.builds.readers.skeletons.get(position) == Some(&skeleton) {
             return Verdict::Readable;
         }
-        let demands = match (program.demands)(command) {
+        let demands = match (program.demands)(command, self.builds.readers.version()) {
             Ok(demands) => demands,
             Err(why) => return unreadable([self.config.raft.id].into_iter(), &why),
         };
@@ -235,7 +247,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn ask_voters(&mut self, id: u64, command: &[u8], out: &mut Actions<S>) -> Question {
-        let message = PeerMessage::CanRead { id, command: Bytes::copy_from_slice(command) };
+        let message = PeerMessage::CanRead {
+            id,
+            cluster_version: self.builds.readers.cluster_version,
+            command: Bytes::copy_from_slice(command),
+        };
         let voters = self.links.open().map(|(peer, _)| peer);
         let (awaited, mut readers): (Vec<_>, Vec<_>) = voters
             .filter(|peer| self.roster.configuration.is_voter(*peer) && self.is_known_member(*peer))
@@ -252,10 +268,11 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         link: LinkId,
         id: u64,
+        cluster_version: u16,
         command: &[u8],
         out: &mut Actions<S>,
     ) {
-        let problem = S::PROGRAM.and_then(|it| (it.check)(command).err());
+        let problem = S::PROGRAM.and_then(|it| (it.check)(command, Version::new(cluster_version, 0)).err());
         self.send_letter(link, Content::Readable { id, problem }, out);
     }
 }

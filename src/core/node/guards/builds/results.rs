@@ -6,19 +6,27 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Job, Node};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Range, Recheck, Results, StateMachine};
-use crate::storage::{DiskError, ReadResults, WriteResults};
+use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
 
 /// The content of the file `results`, as CBOR.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Content {
     results: Results,
     differences: Vec<(NodeId, LogIndex)>,
+}
+
+/// Returns the peers from which the node with `identity` has differed, according to the bytes of its `file` of results.
+pub fn differing_peers(file: Bytes, identity: &Identity) -> Vec<NodeId> {
+    let content: Option<Content> =
+        ReadResults(file).newest(identity).and_then(|(_, it)| ciborium::from_reader(it).ok());
+    content.unwrap_or_default().differences.into_iter().map(|(peer, _)| peer).collect()
 }
 
 #[derive(Debug, Default)]
@@ -103,7 +111,7 @@ impl<S: StateMachine> Node<S> {
         Some(format!(
             "has got other results from the log entries {} to {last} than before its restart: a new build has changed a \
              command or the initial state, or the program is not deterministic; restart no other node, and start the \
-             earlier build here. If this warning stays, or the new results are right, {}",
+             earlier build here before the next snapshot. If this warning stays, or the new results are right, {}",
             after.saturating_add(1),
             self.options.advice.accepting_results()
         ))

@@ -119,7 +119,8 @@ fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String
     match kind {
         Kind::State => format!(
             "differs from node {peer} in its state at index {index}: a new build has changed a command, or the program \
-             is not deterministic; run one correct build on all nodes, then {aligning}"
+             is not deterministic, if only in the order of a list that it serializes; run one correct build on all nodes, \
+             then {aligning}"
         ),
         Kind::Digest => format!(
             "differs from node {peer} in the digest of its state at index {index}: unless an upgrade is adding the \
@@ -176,7 +177,11 @@ impl<S: StateMachine> Node<S> {
     /// Forgets what has differed before an alignment at `index`. The states are then compared again.
     pub(in crate::node) fn forget_differences(&mut self, index: LogIndex, out: &mut Actions<S>) {
         self.divergence.aligned = index;
-        self.divergence.differences.retain(|_, seen| *seen > index);
+        // States at `index` itself are from after the alignment, and an idle cluster would not compare them again.
+        let is_hashed = self.divergence.states.claim(index, self.config.raft.id).is_some();
+        self.divergence
+            .differences
+            .retain(|(kind, _), seen| *seen > index || (*seen == index && *kind == Kind::State && is_hashed));
         self.divergence.states.is_urgent = true;
         self.store_results(out);
     }
@@ -208,8 +213,14 @@ impl<S: StateMachine> Node<S> {
         self.divergence.differences.insert((kind, peer), index);
         self.counters.disagreements += 1;
         if known.is_none() {
-            out.warn(format!("this node {}", describe(kind, peer, index, self.options.advice)));
+            out.warn(format!("this node {}", self.describe_difference(kind, peer, index)));
         }
+    }
+
+    fn describe_difference(&self, kind: Kind, peer: NodeId, index: LogIndex) -> String {
+        // The state of a database is known only by its replies.
+        let kind = if kind == Kind::State && self.has_database() { Kind::Replies } else { kind };
+        describe(kind, peer, index, self.options.advice)
     }
 
     /// Describes each difference from a peer or from this node's own past, as the rest of a sentence that begins with this node.
@@ -218,7 +229,7 @@ impl<S: StateMachine> Node<S> {
             .divergence
             .differences
             .iter()
-            .map(|(&(kind, peer), &index)| describe(kind, peer, index, self.options.advice));
+            .map(|(&(kind, peer), &index)| self.describe_difference(kind, peer, index));
         self.changed_replay().into_iter().chain(peers)
     }
 }

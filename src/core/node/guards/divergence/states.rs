@@ -41,7 +41,7 @@ impl States {
         self.claims.values_mut().for_each(|claims| _ = claims.remove(&peer));
     }
 
-    fn claim(&self, index: LogIndex, node: NodeId) -> Option<Fingerprint> {
+    pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<Fingerprint> {
         Some(self.claims.get(&index)?.get(&node)?.0)
     }
 }
@@ -77,6 +77,17 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(member) = self.member.as_mut().filter(|_| S::PROGRAM.is_some()) {
             member.replica.ask_for_sample(index);
             self.timers.is_replica_due = true;
+        }
+    }
+
+    /// Repeats this node's newest fingerprint, because a peer has connected. In an idle cluster, two followers would
+    /// otherwise keep an old warning about each other.
+    pub(in crate::node) fn repeat_fingerprint(&mut self, out: &mut Actions<S>) {
+        let mut claims = self.divergence.states.claims.iter().rev();
+        if let Some((index, (fingerprint, _))) =
+            claims.find_map(|(at, all)| Some((*at, *all.get(&self.config.raft.id)?)))
+        {
+            self.announce_fingerprint(index, fingerprint, out);
         }
     }
 

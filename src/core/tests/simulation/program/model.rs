@@ -1,4 +1,5 @@
 //! The program as a `Model`. Like most models, it has no digest.
+#![allow(clippy::disallowed_types, reason = "users keep hash tables in their states")]
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
