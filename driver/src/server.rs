@@ -208,8 +208,11 @@ impl<S: Service> Server<S> {
                     Ok(server.run(|| drop(sender.send(Ok(handles))))?)
                 }));
                 disk.wait_until_unshared();
-                let end =
-                    end.map_err(|cause| ServerError::Panicked(quorate_files::panic_message(&*cause)))?;
+                let end = end.map_err(|cause| {
+                    let message = quorate_files::panic_message(&*cause);
+                    stderr.warn(format!("the node has panicked: {message}"));
+                    ServerError::Panicked(quorate_files::without_entry(&message).into())
+                })?;
                 match end? {
                     End::Stopped => Ok(()),
                     End::Halted(fault) => Err(ServerError::Halted(fault)),

@@ -108,3 +108,12 @@ fn corrupt_or_truncated_app_snapshot_is_rejected() {
         assert!(restored(&damaged).is_err() && restored(&snapshot[..at]).is_err(), "byte {at}");
     }
 }
+
+#[test]
+fn leader_asks_the_voters_only_about_the_name_of_an_apps_command() {
+    let program = <quorate::app::AppState<Notes> as quorate::replica::StateMachine>::PROGRAM.unwrap();
+    let (version, name) = (quorate::raft::Version::FIRST, b"\x04note");
+    let demands = (program.demands)(&[name, &b"\x01a\x01b"[..]].concat(), version).unwrap();
+    assert_eq!((demands.sample_len, (program.check)(name, version)), (name.len(), Ok(())));
+    assert_eq!((program.check)(b"\x03NO\n", version), Err("unknown command 'NO\\n'".into()));
+}

@@ -53,7 +53,8 @@ pub enum Loss {
     /// A bare majority of the voters' logs show that no write is lost. But a disk that has zeroed the end of its log
     /// leaves no trace.
     Unlikely,
-    /// The state has all that the directories show, but other nodes may have acknowledged later writes.
+    /// The state has all that the directories show, but other nodes may have acknowledged later writes. Or the
+    /// directories hold different states, of which the result can be only one.
     Possible,
     /// A part of the log is in none of the directories, or a [`History`](crate::History) has left it out. The state ends before that part.
     Known,
@@ -76,8 +77,9 @@ impl fmt::Display for RecoveryReport {
 }
 
 impl RecoveryReport {
-    fn new(salvage: &Salvage, left_out: &[Input], last_index: LogIndex) -> Self {
-        let plan = &salvage.plan;
+    fn new<S: StateMachine>(salvage: &Salvage, left_out: &[Input], result: &Replay<S>) -> Self {
+        let (plan, last_index) = (&salvage.plan, result.applied().index);
+        let dissent = report::dissent(salvage, result);
         let (loss, verdict) = match report::loss(plan) {
             _ if last_index < plan.reach() => (
                 Loss::Known,
@@ -88,6 +90,7 @@ impl RecoveryReport {
                 ),
             ),
             Some(missing) => (Loss::Known, format!("\nAll later writes are lost: {missing}.")),
+            None if dissent.is_some() && plan.is_proven => (Loss::Possible, String::new()),
             None if plan.is_confirmed() => (Loss::None, report::verdict(plan).into()),
             None if plan.is_proven => (Loss::Unlikely, report::verdict(plan).into()),
             None => (Loss::Possible, report::verdict(plan).into()),
@@ -99,6 +102,7 @@ impl RecoveryReport {
             text += "\nThe new cluster uses their indexes again. So fencing tokens go back, and callers of write_once need \
                      new sessions.";
         }
+        text.extend(dissent);
         Self { last_index, loss, text }
     }
 }
@@ -140,8 +144,7 @@ impl<S: StateMachine> Recovery<S> {
     /// # Errors
     ///
     /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
-    /// * The directories are not different disks of one cluster, their nodes have warned that their states differ, or
-    ///   no state can be rebuilt from them.
+    /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
     /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
     ///   such a command.
     /// * `S` is a state on disk, whose data is not in these directories. The kind of this error is `Unsupported`.
@@ -153,7 +156,7 @@ impl<S: StateMachine> Recovery<S> {
     }
 
     pub(crate) fn of(Directories { paths, salvage, left_out }: Directories, replay: Replay<S>) -> Self {
-        let report = RecoveryReport::new(&salvage, &left_out, replay.applied().index);
+        let report = RecoveryReport::new(&salvage, &left_out, &replay);
         Self { source: salvage.into_source(replay), report, paths, _left_out: left_out }
     }
 

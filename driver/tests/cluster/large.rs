@@ -98,14 +98,20 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
     GATE.1.notify_all();
     reports.into_iter().chain([rebuild]).for_each(|call| assert_eq!(call.wait(), Ok(Value::Integer(1))));
     nodes.into_iter().for_each(|node| node.stop(PATIENCE).unwrap());
+    // The next build of the app will not run the command again.
+    let mut files = std::fs::read_dir(&places[0].directory).unwrap();
+    assert!(files.any(|it| it.unwrap().file_name().to_string_lossy().starts_with("snapshot-")));
 }
 
 #[test]
 fn a_panic_of_the_state_machine_is_reported_with_its_message() {
     let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
-    let server = Server::<Slow>::new(1, &places[0].directory, &members(&places)).log(|_| ());
+    let (sender, lines) = std::sync::mpsc::channel();
+    let server = Server::<Slow>::new(1, &places[0].directory, &members(&places))
+        .log(move |line| drop(sender.send(line.0.clone())));
     let node = server.set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE)).start().unwrap();
     assert_eq!(node.handle().call(&["CRASH"]).wait(), Err(quorate_driver::CallError::NotKnown));
     assert_eq!(node.wait().unwrap_err().to_string(), "the node has panicked: the app has a bug");
+    assert!(lines.try_iter().any(|it| it.contains("the app has a bug, in the log entry at index")));
 }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use quorate_core::raft::LogIndex;
+use quorate_core::replica::{Replay, StateMachine};
 use quorate_core::storage::Identity;
 use quorate_core::storage::salvage::{LogEnd, Plan};
 
@@ -39,6 +40,18 @@ pub fn verdict(plan: &Plan) -> &'static str {
         (false, true) => PROVEN,
         (false, false) => NOT_PROVEN,
     }
+}
+
+/// Names the directories that hold another state than `result`, if there are any. This replaces the [`verdict`].
+pub fn dissent<S: StateMachine>(salvage: &Salvage, result: &Replay<S>) -> Option<String> {
+    let paths: Vec<_> = salvage.dissenters(result).iter().map(|it| it.display().to_string()).collect();
+    (!paths.is_empty()).then(|| {
+        format!(
+            "\nAcknowledged writes may be lost: the result differs from the state that this build rebuilds for {}. \
+             Keep all directories, and check the result. History::trust chooses whose state counts, and still uses all logs.\n",
+            paths.join(" and ")
+        )
+    })
 }
 
 /// Describes each directory, with its damaged places.

@@ -1,11 +1,12 @@
 //! Joins the scans of several data directories by [salvage](quorate_core::storage::salvage), and rebuilds the state
 //! that the resulting plan describes.
 
-use quorate_core::node::differing_peers;
+use std::path::Path;
+
+use quorate_core::node::testing::difference_of_states;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
-use quorate_core::storage::FileName;
-use quorate_core::storage::salvage::{Directory, Mismatch, Plan};
+use quorate_core::storage::salvage::{Base, Directory, Mismatch, Plan};
 use quorate_core::time::Millis;
 
 use super::input::Input;
@@ -68,31 +69,22 @@ impl Salvage {
                 ),
             })
         })?;
-        // The newest snapshot would decide between the states, and it may be that of the wrong node.
-        let current = || (0..inputs.len()).filter(|at| !inputs[*at].is_set_aside());
-        for one in current() {
-            let peers =
-                differing_peers(inputs[one].read(FileName::Results)?.0, &plan.directories[one].identity);
-            if let Some(other) = current().find(|at| peers.contains(&plan.directories[*at].identity.node)) {
-                return Err(RecoveryError::Directory(format!(
-                    "the states in {} have differed, and nothing was written; look at each alone, and name only the \
-                     directories whose state is right",
-                    both(one, other)
-                )));
-            }
-        }
         Ok(Self { inputs, plan })
     }
 
     /// Rebuilds the state at `until`. Returns `None` if the intact snapshots and entries do not reach that
     /// point.
     pub fn at<S: StateMachine>(&self, until: Until) -> Result<Option<Replay<S>>, RecoveryError> {
-        Ok(self.cursor_at(until)?.map(|it| it.replay))
+        Ok(self.cursor_at(&self.plan.bases, until)?.map(|it| it.replay))
     }
 
-    /// Like [`at`](Self::at), but the result can go on through the later entries.
-    pub fn cursor_at<S: StateMachine>(&self, until: Until) -> Result<Option<Cursor<S>>, RecoveryError> {
-        for base in self.plan.bases.iter().rev().filter(|base| until.admits(base.last.index, 0)) {
+    /// Like [`at`](Self::at), but starts from one of `bases`, and the result can go on through the later entries.
+    pub fn cursor_at<S: StateMachine>(
+        &self,
+        bases: &[Base],
+        until: Until,
+    ) -> Result<Option<Cursor<S>>, RecoveryError> {
+        for base in bases.iter().rev().filter(|base| until.admits(base.last.index, 0)) {
             if matches!(until, Until::Index(index) if index > base.reach) {
                 break;
             }
@@ -112,6 +104,21 @@ impl Salvage {
             return Ok((is_reached && last > 0).then_some(cursor));
         }
         Ok(None)
+    }
+
+    /// Returns the directories whose own snapshots lead to another state than `result`, as after a wrong build of a
+    /// program. The logs cannot show which state is right. A directory is passed over if its state cannot be rebuilt.
+    pub fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {
+        if S::PROGRAM.is_none() || self.inputs.len() == 1 {
+            return Vec::new();
+        }
+        let differs = |position| {
+            let until = Until::Index(result.applied().index);
+            let own = self.cursor_at::<S>(&self.plan.bases_of(position), until).ok()??;
+            difference_of_states(result.state(), own.replay.state())?
+        };
+        let current = self.inputs.iter().enumerate().filter(|(_, input)| !input.is_set_aside());
+        current.filter(|(position, _)| differs(*position).is_some()).map(|(_, input)| &*input.path).collect()
     }
 
     /// Returns `replay` as the state of the first directory's node. All directories stay locked.

@@ -64,6 +64,8 @@ type Change<S> = Applied<<S as TypedMachine>::Command, <S as TypedMachine>::Repl
 /// ```
 pub struct History<S: StateMachine> {
     directories: Directories,
+    /// The states from which a replay may start.
+    bases: Vec<Base>,
     /// The oldest state from which the log has no gap.
     first: Base,
     cursor: Cursor<S>,
@@ -89,11 +91,35 @@ impl<S: StateMachine> History<S> {
     /// As for [`Recovery::read`], which also refuses a state on disk.
     pub fn open(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self, HistoryError> {
         let directories = Directories::open::<S>(directories).map_err(HistoryError::Files)?;
-        let plan = &directories.salvage.plan;
-        let first = plan.bases.iter().find(|it| it.reach == plan.reach() && it.reach > 0);
+        let bases = directories.salvage.plan.bases.clone();
+        Self::starting_from(directories, bases)
+    }
+
+    /// Starts again with only the snapshots in `directory`, and with the logs of all directories. Use this if the nodes'
+    /// states have differed, because the newest snapshot may be that of the wrong node. The range ends earlier if no log
+    /// has the entries after the trusted snapshots.
+    ///
+    /// # Errors
+    ///
+    /// `directory` is not among the paths that `open` has got, or no state can be rebuilt from it.
+    pub fn trust(self, directory: impl AsRef<Path>) -> Result<Self, HistoryError> {
+        let (salvage, path) = (&self.directories.salvage, directory.as_ref());
+        let position = salvage.inputs.iter().position(|it| it.path == path).ok_or_else(|| {
+            RecoveryError::Directory(format!(
+                "{} is not among the opened directories that have data",
+                path.display()
+            ))
+        })?;
+        let bases = salvage.plan.bases_of(position);
+        Self::starting_from(self.directories, bases)
+    }
+
+    fn starting_from(directories: Directories, bases: Vec<Base>) -> Result<Self, HistoryError> {
+        let reach = bases.last().map_or(0, |it| it.reach);
+        let first = bases.iter().find(|it| it.reach == reach && reach > 0);
         let first = *first.ok_or_else(|| directories.no_state())?;
         let cursor = Cursor::open(&directories.salvage, &first)?;
-        Ok(Self { directories, first, cursor, changes: VecDeque::new() })
+        Ok(Self { directories, bases, first, cursor, changes: VecDeque::new() })
     }
 
     /// Returns the state after the entry at [`index`](Self::index).
@@ -128,7 +154,9 @@ impl<S: StateMachine> History<S> {
         let cursor = if until == Until::Index(self.first.last.index) {
             Some(Cursor::open(salvage, &self.first)?)
         } else {
-            salvage.cursor_at(until)?.filter(|it| self.range().contains(&it.replay.applied().index))
+            salvage
+                .cursor_at(&self.bases, until)?
+                .filter(|it| self.range().contains(&it.replay.applied().index))
         };
         self.cursor = cursor.ok_or(HistoryError::OutOfRange(self.range()))?;
         self.changes.clear();
@@ -148,7 +176,7 @@ impl<S: StateMachine> History<S> {
         let (salvage, first) = (&self.directories.salvage, self.first.last.index);
         let mut cursor = Cursor::<S>::open(salvage, &self.first)?;
         let (mut compared, mut has_changes) = (first, false);
-        for base in salvage.plan.bases.iter().filter(|it| it.last.index > first) {
+        for base in self.bases.iter().filter(|it| it.last.index > first) {
             while cursor.replay.applied().index < base.last.index
                 && let Some(changes) = cursor.step(salvage, !has_changes)?
             {
@@ -195,8 +223,7 @@ impl<S: TypedMachine> History<S> {
                 Ok(None) => return Ok(None),
                 Err(error @ RecoveryError::Entry(_)) => {
                     // The half-changed state must go even if the files can no longer be read.
-                    self.cursor =
-                        Cursor::open(&self.directories.salvage, &self.directories.salvage.plan.bases[0])?;
+                    self.cursor = Cursor::open(&self.directories.salvage, &self.bases[0])?;
                     self.seek(Until::Index(before))?;
                     return Err(error.into());
                 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use quorate::raft::LogIndex;
 use quorate::replica::StateMachine;
 use quorate::storage::salvage::Plan;
-use quorate_files::recovery::report::{directories, line, loss, verdict};
+use quorate_files::recovery::report::{directories, dissent, line, loss, verdict};
 use quorate_files::recovery::{SourceDisk, Until};
 
 use super::{Failure, ends_with, failure, state_lines};
@@ -38,9 +38,10 @@ pub(super) fn read<S: StateMachine>(
     line(&mut text, "last entry", format_args!("term {}, index {}", last.term, last.index));
     line(&mut text, "reach", reach(plan));
     loss(plan).into_iter().for_each(|loss| line(&mut text, "missing", loss));
+    let dissent = dissent(&salvage, &replay);
     let verdict = match until {
-        Some(_) => ends_with(&replay),
-        None => verdict(plan).into(),
+        Some(_) => ends_with(&replay) + &dissent.unwrap_or_default(),
+        None => dissent.unwrap_or_else(|| verdict(plan).into()),
     };
     let source = salvage.into_source(replay);
     state_lines(&mut text, &source, "as far as the directories know");

@@ -8,7 +8,6 @@ mod address_change;
 mod reload;
 
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::io::{self, Write};
 use std::panic::{self, AssertUnwindSafe};
 

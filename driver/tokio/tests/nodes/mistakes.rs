@@ -7,7 +7,8 @@ use std::time::Duration;
 use quorate_core::node::Fault;
 use quorate_core::replica::StateMachine;
 use quorate_tokio::{
-    CallError, Config, Context, Failure, Files, Handle, Model, Recovery, Typed, memory, spawn,
+    CallError, Config, Context, Failure, Files, Handle, History, Loss, Model, Recovery, Typed, Until, memory,
+    spawn,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -201,23 +202,26 @@ async fn replies_that_differ_warn_at_every_node_until_the_states_are_aligned() {
 }
 
 #[tokio::test]
-async fn recovery_does_not_choose_between_states_that_differ() {
+async fn recovery_reports_states_that_differ_and_lets_the_user_choose() {
     let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
     let path = |id: u64| root.path().join(id.to_string());
     let (settings, files) = (|id| config(id, [(1, 1), (2, 2)]), |id| Files::open(&path(id)).unwrap());
     let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
     let odd: Of<ODD> = spawn(settings(2), files(2), network.bind(2)).unwrap();
     right.write((0, Some("x".into()))).await.unwrap().unwrap();
-    let warning = async {
-        while !odd.warnings().await.unwrap().concat().contains("in its state") {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(100 * A_WHILE, warning).await.unwrap();
+    odd.write((1, Some("y".into()))).await.unwrap().unwrap();
     assert_eq!((odd.shutdown().await, right.shutdown().await), (Ok(()), Ok(())));
-    let error = Recovery::<Typed<Profiles>>::read([1, 2].map(path)).unwrap_err();
-    assert!(error.to_string().contains("have differed"), "{error}");
-    Recovery::<Typed<Profiles>>::read([path(1)]).unwrap();
+    let report = Recovery::<Typed<Profiles>>::read([1, 2].map(path)).unwrap().report().clone();
+    assert!(report.loss == Loss::Possible && report.to_string().contains("History::trust"), "{report}");
+
+    let open = || History::<Typed<Profiles>>::open([1, 2].map(path)).unwrap();
+    for (trusted, other) in [(1, 2), (2, 1)] {
+        let mut history = open().trust(path(trusted)).unwrap();
+        history.seek(Until::Index(report.last_index)).unwrap();
+        let text = history.into_recovery().report().to_string();
+        assert!(text.contains(&format!("rebuilds for {}. ", path(other).display())), "{text}");
+    }
+    assert!(open().trust(path(3)).is_err());
 }
 
 #[tokio::test(start_paused = true)]

@@ -134,7 +134,7 @@ impl Plan {
     /// fills in the fields `directories` and `commit`.
     fn ending_with(last: LogId, lineage: &Lineage, commit: LogIndex, directories: &[Directory]) -> Self {
         let runs = runs(lineage, directories);
-        let bases = bases(&runs, directories);
+        let bases = bases(&runs, directories.iter().enumerate());
         let (mut missing, mut covered) = (Vec::new(), bases.last().map_or(0, |base| base.last.index));
         for run in &runs {
             if run.span.first.saturating_sub(1) > covered {
@@ -198,6 +198,12 @@ impl Plan {
         self.bases.last().map_or(0, |base| base.reach)
     }
 
+    /// Returns the empty state and the snapshots of the directory at `position`, in ascending order. Each reaches as far
+    /// as the entries of all directories.
+    pub fn bases_of(&self, position: usize) -> Vec<Base> {
+        bases(&self.runs, self.directories.iter().enumerate().filter(|it| it.0 == position))
+    }
+
     /// Returns the runs that hold the entries after `base` up to its reach, in order.
     pub fn runs(&self, base: &Base) -> impl Iterator<Item = Run> {
         let (first, last) = (base.last.index.saturating_add(1), base.reach);
@@ -259,9 +265,9 @@ fn runs(lineage: &Lineage, directories: &[Directory]) -> Vec<Run> {
 
 /// Returns the empty state and the intact snapshots. Snapshots hold only committed entries, so each of them
 /// belongs to the chosen history.
-fn bases(runs: &[Run], directories: &[Directory]) -> Vec<Base> {
+fn bases<'a>(runs: &[Run], directories: impl Iterator<Item = (usize, &'a Directory)>) -> Vec<Base> {
     let mut states = BTreeMap::from([(LogId::ZERO, None)]);
-    for (directory, found) in directories.iter().enumerate() {
+    for (directory, found) in directories {
         for &(file, last) in &found.snapshots {
             states.entry(last).or_insert(Some((directory, file)));
         }

@@ -14,13 +14,11 @@ use crate::world::{Ask, Input, World};
 
 /// Runs two clusters whose nodes have the same ids. While one node is down, a node of the other cluster gets its
 /// address if `swaps`.
-fn neighbours(swaps: bool) {
-    let mut world = World::empty(1);
+fn neighbours(seed: u64, swaps: bool) {
+    let mut world = World::empty(seed);
     let shop = world.add_cluster(3, Build::Model);
     let test = world.add_cluster(3, Build::Model);
     world.form();
-    // One log is far ahead of the other, so that each side could take the other for outdated.
-    (0..500).for_each(|_| _ = world.call(shop[0], Op::Write(0)));
     for (absent, neighbour) in [(shop[2], test[2]), (test[2], shop[2])] {
         world.run_at_random(2, &[]);
         world.kill(absent);
@@ -36,8 +34,9 @@ fn neighbours(swaps: bool) {
 
 #[test]
 fn clusters_stay_apart_when_an_address_changes_hands() {
-    check(&["other-cluster-is-welcome"], || neighbours(true));
-    passes_with("other-cluster-is-welcome", || neighbours(false));
+    // Whether a stranger does harm depends on which nodes lead.
+    check(&["other-cluster-is-welcome"], || (1..=6).for_each(|seed| neighbours(seed, true)));
+    passes_with("other-cluster-is-welcome", || (1..=6).for_each(|seed| neighbours(seed, false)));
 }
 
 fn passes_with(bug: &str, test: fn()) {

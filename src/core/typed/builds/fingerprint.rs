@@ -10,6 +10,7 @@
 //! Nodes store and exchange these hashes, so the method is part of the formats.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use serde::Serialize;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -60,6 +61,8 @@ struct Open {
     is_list: bool,
     /// Whether this container, or one around it, was made only for serialization.
     is_converted: bool,
+    /// The memory of a struct or an enum. A field that lies elsewhere was made only for serialization.
+    memory: Option<Range<usize>>,
 }
 
 #[derive(Default)]
@@ -123,11 +126,14 @@ impl Sink for Hasher {
 
     fn open(&mut self, container: Container, of: RustType) {
         let own = bare(of.name);
-        let mut is_converted = self.open.last().is_some_and(|it| it.is_converted);
-        let (mut sum, mut is_list) = (Hashes::default(), false);
+        let is_outside = |memory: &Range<usize>| !memory.contains(&of.address);
+        let mut is_converted =
+            self.open.last().is_some_and(|it| it.is_converted || it.memory.as_ref().is_some_and(is_outside));
+        let (mut sum, mut is_list, mut memory) = (Hashes::default(), false, None);
         match container {
             Container::Struct(name) | Container::Variant(name, _) => {
                 is_converted |= !own.split('<').next().is_some_and(|path| path.ends_with(name));
+                memory = of.name.starts_with(own).then(|| of.address..of.address + of.size);
             }
             Container::Some => is_converted |= !own.starts_with("core::option::"),
             Container::Tuple => is_converted |= !own.starts_with(['(', '[']),
@@ -146,7 +152,7 @@ impl Sink for Hasher {
         if let Container::Variant(_, variant) = container {
             sum = Hashes::of(xxh3_64(variant.as_bytes()), true);
         }
-        self.open.push(Open { container, sum, count: 0, key: None, is_list, is_converted });
+        self.open.push(Open { container, sum, count: 0, key: None, is_list, is_converted, memory });
     }
 
     fn field(&mut self, name: &'static str) {

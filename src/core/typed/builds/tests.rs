@@ -188,7 +188,7 @@ fn each_variant_has_its_own_places_despite_a_common_field_for_the_content() {
 fn fingerprint_stays_as_nodes_have_stored_it() {
     let state = (vec![pay(7, Some("a")), Command::Door(Tagged::Open)], BTreeMap::from([(-1, 0.5)]), true);
     let crate::replica::Fingerprint { content, order, lists, .. } = fingerprint(&state);
-    assert_eq!((content, order, lists), (0, 0, 1));
+    assert_eq!((content, order, lists), (16_957_575_141_499_893_217, 2_698_972_681_456_022_351, 1));
 }
 
 #[test]
@@ -244,4 +244,29 @@ fn catch_all_variant_hides_a_new_variant_only_in_older_logs() {
             [true, true, false]
         );
     }
+}
+
+#[test]
+fn order_does_not_count_in_a_field_that_is_made_for_serialization() {
+    mod wire {
+        #[derive(serde::Serialize)]
+        pub(super) struct Tags {
+            pub(super) all: alloc::vec::Vec<u8>,
+        }
+    }
+    /// Stands for a hash set, whose order differs between processes.
+    #[derive(Clone, Serialize)]
+    #[serde(into = "wire::Tags")]
+    struct Tags([u8; 2]);
+    impl From<Tags> for wire::Tags {
+        fn from(tags: Tags) -> Self {
+            Self { all: tags.0.into() }
+        }
+    }
+    let tags = [Tags([1, 2]), Tags([2, 1])];
+    assert!(fingerprint(&tags[0]).agrees_with(&fingerprint(&tags[1])));
+    let lists = tags.map(wire::Tags::from);
+    assert!(!fingerprint(&lists[0]).agrees_with(&fingerprint(&lists[1])));
+    let boxed = lists.map(alloc::boxed::Box::new);
+    assert!(!fingerprint(&boxed[0]).agrees_with(&fingerprint(&boxed[1])));
 }

@@ -40,6 +40,8 @@ pub(super) enum Container {
 pub(super) struct RustType {
     pub(super) name: Name,
     pub(super) size: usize,
+    /// Where the value is, which shows whether it is a part of another value.
+    pub(super) address: usize,
 }
 
 pub(super) trait Sink {
@@ -53,7 +55,7 @@ pub(super) trait Sink {
 
 /// Passes the events of `value` to `sink`. Fails if its `Serialize` does, or if it is nested too deeply.
 pub(super) fn walk<T: Serialize>(value: &T, sink: &mut dyn Sink) -> Done {
-    Walk { sink, of: RustType { name: "", size: 0 }, depth: 0 }.child(value)
+    Walk { sink, of: RustType { name: "", size: 0, address: 0 }, depth: 0 }.child(value)
 }
 
 struct Walk<'a> {
@@ -64,7 +66,8 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn child<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        let of = RustType { name: core::any::type_name::<T>(), size: size_of_val(value) };
+        let address = core::ptr::from_ref(value).addr();
+        let of = RustType { name: core::any::type_name::<T>(), size: size_of_val(value), address };
         value.serialize(Walk { sink: self.sink, of, depth: self.depth + 1 })
     }
 
