@@ -117,6 +117,8 @@ pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use files::job::{Job, Pace};
+#[doc(hidden)]
+pub use guards::builds::results::differing_peers;
 pub use options::Options;
 pub use redis::tracking::Tracked;
 pub use status::{Counters, Phase, Roster, Status};

@@ -23,7 +23,7 @@ fn seed(identity: &Identity) -> u64 {
 
 /// A disk job that reads the file.
 #[derive(Debug, Default)]
-pub(crate) struct ReadResults(Bytes);
+pub(crate) struct ReadResults(pub(crate) Bytes);
 
 impl ReadResults {
     /// Returns the newest intact content with its generation.

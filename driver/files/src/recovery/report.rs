@@ -47,7 +47,7 @@ pub fn dissent<S: StateMachine>(salvage: &Salvage, result: &Replay<S>) -> Option
     let paths: Vec<_> = salvage.dissenters(result).iter().map(|it| it.display().to_string()).collect();
     (!paths.is_empty()).then(|| {
         format!(
-            "\nAcknowledged writes may be lost: the result differs from the state that this build rebuilds for {}. \
+            "\nAcknowledged writes may be lost: the nodes' states differ, and the result is not that of {}. \
              Keep all directories, and check the result. History::trust chooses whose state counts, and still uses all logs.\n",
             paths.join(" and ")
         )

@@ -3,9 +3,11 @@
 
 use std::path::Path;
 
+use quorate_core::node::differing_peers;
 use quorate_core::node::testing::difference_of_states;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
+use quorate_core::storage::FileName;
 use quorate_core::storage::salvage::{Base, Directory, Mismatch, Plan};
 use quorate_core::time::Millis;
 
@@ -107,18 +109,25 @@ impl Salvage {
     }
 
     /// Returns the directories whose own snapshots lead to another state than `result`, as after a wrong build of a
-    /// program. The logs cannot show which state is right. A directory is passed over if its state cannot be rebuilt.
+    /// program. The logs cannot show which state is right. A directory that is too far behind is judged by its node's last warning.
     pub fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {
         if S::PROGRAM.is_none() || self.inputs.len() == 1 {
             return Vec::new();
         }
-        let differs = |position| {
-            let until = Until::Index(result.applied().index);
-            let own = self.cursor_at::<S>(&self.plan.bases_of(position), until).ok()??;
-            difference_of_states(result.state(), own.replay.state())?
+        let until = Until::Index(result.applied().index);
+        let differs = |position| match self.cursor_at::<S>(&self.plan.bases_of(position), until) {
+            Ok(Some(own)) => difference_of_states(result.state(), own.replay.state()).flatten().is_some(),
+            Ok(None) | Err(_) => self.has_warned(position),
         };
         let current = self.inputs.iter().enumerate().filter(|(_, input)| !input.is_set_aside());
-        current.filter(|(position, _)| differs(*position).is_some()).map(|(_, input)| &*input.path).collect()
+        current.filter(|(position, _)| differs(*position)).map(|(_, input)| &*input.path).collect()
+    }
+
+    /// Returns whether the node of the directory at `position` has warned that it differs from that of another directory.
+    fn has_warned(&self, position: usize) -> bool {
+        let Ok((file, _)) = self.inputs[position].read(FileName::Results) else { return false };
+        let peers = differing_peers(file, &self.plan.directories[position].identity);
+        self.plan.directories.iter().any(|it| peers.contains(&it.identity.node))
     }
 
     /// Returns `replay` as the state of the first directory's node. All directories stay locked.

@@ -219,9 +219,39 @@ async fn recovery_reports_states_that_differ_and_lets_the_user_choose() {
         let mut history = open().trust(path(trusted)).unwrap();
         history.seek(Until::Index(report.last_index)).unwrap();
         let text = history.into_recovery().report().to_string();
-        assert!(text.contains(&format!("rebuilds for {}. ", path(other).display())), "{text}");
+        assert!(text.contains(&format!("not that of {}. ", path(other).display())), "{text}");
     }
     assert!(open().trust(path(3)).is_err());
+}
+
+#[tokio::test]
+async fn recovery_repeats_the_warning_of_a_node_that_no_log_can_bring_up_to_date() {
+    let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
+    let path = |id: u64| root.path().join(id.to_string());
+    let (settings, files) = (|id| config(id, [(1, 1), (2, 2)]), |id| Files::open(&path(id)).unwrap());
+    let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
+    let odd: Of<ODD> = spawn(settings(2), files(2), network.bind(2)).unwrap();
+    right.write((0, Some("x".into()))).await.unwrap().unwrap();
+    let warning = async {
+        while !right.warnings().await.unwrap().concat().contains("in its state") {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(100 * A_WHILE, warning).await.unwrap();
+    right.shutdown().await.unwrap();
+    let copy = tempfile::tempdir().unwrap();
+    for file in std::fs::read_dir(path(1)).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+    }
+    let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
+    while path(2).join("segment-0000000000000001").exists() {
+        odd.write((0, Some("x".repeat(1000)))).await.unwrap().unwrap();
+    }
+    assert_eq!((odd.shutdown().await, right.shutdown().await), (Ok(()), Ok(())));
+
+    let recovery = Recovery::<Typed<Profiles>>::read([copy.path(), &path(2)]).unwrap();
+    let text = recovery.report().to_string();
+    assert!(text.contains(&format!("not that of {}. ", copy.path().display())), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@
 //! All this applies to a state machine that describes its [`Program`](crate::replica::Program).
 
 mod readers;
-mod results;
+pub(in crate::node) mod results;
 
 use alloc::format;
 use alloc::string::String;

@@ -6,19 +6,27 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Job, Node};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Range, Recheck, Results, StateMachine};
-use crate::storage::{DiskError, ReadResults, WriteResults};
+use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
 
 /// The content of the file `results`, as CBOR.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Content {
     results: Results,
     differences: Vec<(NodeId, LogIndex)>,
+}
+
+/// Returns the peers from which the node with `identity` has differed, according to the bytes of its `file` of results.
+pub fn differing_peers(file: Bytes, identity: &Identity) -> Vec<NodeId> {
+    let content: Option<Content> =
+        ReadResults(file).newest(identity).and_then(|(_, it)| ciborium::from_reader(it).ok());
+    content.unwrap_or_default().differences.into_iter().map(|(peer, _)| peer).collect()
 }
 
 #[derive(Debug, Default)]
