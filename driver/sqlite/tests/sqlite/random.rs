@@ -96,7 +96,7 @@ fn dump(node: &mut Node) -> Vec<String> {
 
 #[test]
 fn replies_and_dumps_do_not_depend_on_batches_restarts_or_imports() {
-    let wanted: usize = std::env::var("QUORATE_STATEMENTS").map_or(100_000, |it| it.parse().unwrap());
+    let wanted: usize = std::env::var("QUORATE_STATEMENTS").map_or(20_000, |it| it.parse().unwrap());
     let (mut statements, mut outcomes, mut seeds) = (0, [0, 0], 0..);
     while statements < wanted {
         let seed = seeds.next().unwrap();

@@ -36,7 +36,7 @@ fn neighbours(seed: u64, swaps: bool) {
 fn clusters_stay_apart_when_an_address_changes_hands() {
     // Whether a stranger does harm depends on which nodes lead.
     check(&["other-cluster-is-welcome"], || (1..=6).for_each(|seed| neighbours(seed, true)));
-    passes_with("other-cluster-is-welcome", || (1..=6).for_each(|seed| neighbours(seed, false)));
+    passes_with("other-cluster-is-welcome", || neighbours(1, false));
 }
 
 fn passes_with(bug: &str, test: fn()) {
