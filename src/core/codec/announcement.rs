@@ -13,7 +13,7 @@
 //! of these optional tags odd. Older builds skip that tag. A handshake without any tags comes from a build that
 //! supports only what release 0.1.0 supports.
 //!
-//! The [enclosure](super::card) stands in front of the first field, where older builds skip tags without counting them.
+//! The enclosure (`card.rs`) stands in front of the first field, where older builds skip tags without counting them.
 //! Each of its tags holds a length from 1 to 7 in its highest byte, followed by that many bytes of CBOR.
 
 use alloc::vec::Vec;
