@@ -147,7 +147,7 @@ impl<S: StateMachine> History<S> {
     ///
     /// # Errors
     ///
-    /// That state is outside the [`range`](Self::range), or an entry on the way cannot be applied. The cursor then stays
+    /// The target is outside the [`range`](Self::range), or an entry on the way cannot be applied. The cursor then stays
     /// where it was.
     pub fn seek(&mut self, until: Until) -> Result<(), HistoryError> {
         let salvage = &self.directories.salvage;
