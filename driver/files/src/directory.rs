@@ -1,11 +1,12 @@
 //! Performs [`DiskOp`]s on the files of one data directory. `directory/damaged.rs` has the folders for
-//! damaged files, and `directory/tests.rs` the tests.
+//! damaged files, `directory/hold.rs` notices a deleted directory, and `directory/tests.rs` the tests.
 //!
 //! The log thread and the job threads share one [`Files`], with a common table of open file handles. When one
 //! thread renames or removes a file, the table is updated for all, so no other thread keeps writing to the old
 //! file.
 
 mod damaged;
+mod hold;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,8 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_core::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 
+use self::hold::Hold;
+use crate::descriptors::Shortage;
 use crate::directory_lock::{DirectoryLock, LockError, UNFINISHED};
 use crate::errors::{Failed, classify, sync};
 use crate::history;
@@ -51,6 +54,8 @@ pub(crate) static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZERO_CHUNK
 pub struct Files {
     shared: Arc<Shared>,
     reclaimer: Option<Reclaimer>,
+    /// Present in the clones of the job threads, which can afford to wait.
+    shortage: Option<Arc<Shortage>>,
     /// Present in the clones that the threads of a `Lanes` hold.
     _claim: Option<Arc<Claim>>,
 }
@@ -69,11 +74,10 @@ impl Drop for Claim {
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
-    directory: Directory,
+    hold: Mutex<Arc<Hold>>,
     open: Mutex<BTreeMap<FileName, Arc<File>>>,
     /// Whether the directory may be modified. If false, only listing and reading are allowed.
     writable: bool,
-    lock: Option<DirectoryLock>,
     history: Arc<history::History>,
     /// The number of folders for damaged files that have been created.
     emptied: AtomicU64,
@@ -126,21 +130,22 @@ impl Files {
     }
 
     fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {
-        let (path, directory) = (path.to_owned(), Directory::open(path)?);
+        // The program may change its working directory later.
+        let (path, directory) = (std::path::absolute(path)?, Directory::open(path)?);
         let open = Mutex::new(BTreeMap::new());
         let history = Arc::new(history::History::new(path.clone()));
         Ok(Self {
             shared: Arc::new(Shared {
                 path,
-                directory,
+                hold: Mutex::new(Arc::new(Hold { directory, lock })),
                 open,
                 writable,
-                lock,
                 history,
                 emptied: AtomicU64::new(0),
                 is_claimed: AtomicBool::new(false),
             }),
             reclaimer: None,
+            shortage: None,
             _claim: None,
         })
     }
@@ -154,6 +159,19 @@ impl Files {
     /// in the background.
     pub(crate) fn reclaimed_by(&self, reclaimer: Reclaimer) -> Self {
         Self { reclaimer: Some(reclaimer), ..self.clone() }
+    }
+
+    /// Returns a handle to the same directory whose operations wait for free descriptors.
+    pub(crate) fn waiting_in(self, shortage: Arc<Shortage>) -> Self {
+        Self { shortage: Some(shortage), ..self }
+    }
+
+    fn patiently<T>(&self, attempt: impl Fn() -> Result<T, DiskError>) -> Result<T, DiskError> {
+        self.shortage.as_ref().map_or_else(&attempt, |it| it.outwait(&attempt))
+    }
+
+    fn opened(&self, name: FileName) -> Result<Arc<File>, DiskError> {
+        self.patiently(|| self.file(name).map_err(|e| classify(Some(name), &e)))
     }
 
     /// Returns a handle to the same directory for the threads of one node. Further calls fail until that handle and
@@ -173,7 +191,7 @@ impl Files {
     /// Returns whether the directory is locked against use by nodes. This is false only if it was opened
     /// read-only and has no lock file.
     pub fn is_locked(&self) -> bool {
-        self.shared.lock.is_some()
+        self.hold().lock.is_some()
     }
 
     /// Blocks until all other clones of this value are dropped. Dropping this last clone then releases the
@@ -217,6 +235,10 @@ impl Files {
     /// Returns the operating system's error. A full disk is reported as [`DiskError::NoSpace`], or as
     /// [`DiskError::NotSynced`] if it was an fsync that failed.
     pub fn perform(&self, op: &DiskOp) -> DiskResult {
+        self.patiently(|| self.attempt(op))
+    }
+
+    fn attempt(&self, op: &DiskOp) -> DiskResult {
         let done = |()| DiskReply::Done;
         if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
             return Err(DiskError::Io(None, sys::READ_ONLY));
@@ -234,7 +256,7 @@ impl Files {
                 in_folder(folder, self.remove_folder(*folder))
             }
             DiskOp::SetAside { file, folder } => in_folder(file, self.set_aside(*file, *folder)),
-            DiskOp::List => self.list().map(DiskReply::Files).map_err(|e| classify(None, &e)),
+            DiskOp::List => self.list().map(DiskReply::Files).map_err(|e| hold::of_listing(&e)),
             DiskOp::ReadAt { file, offset, len } => self
                 .read_at(*file, *offset, *len)
                 .map(DiskReply::Bytes)
@@ -263,7 +285,7 @@ impl Files {
                 self.rename(*from, *to).map(done).map_err(|e| classify(Some(*from), &e))
             }
             DiskOp::Remove { file } => self.remove(*file).map(done).map_err(|e| classify(Some(*file), &e)),
-            DiskOp::SyncDirectory => self.shared.directory.sync().map(done).map_err(|e| classify(None, &e)),
+            DiskOp::SyncDirectory => self.hold().directory.sync().map(done).map_err(|e| classify(None, &e)),
             // A newer `quorate-core` may add operations. Fail them, so that they are never reported as done.
             _ => Err(DiskError::Io(None, sys::UNSUPPORTED)),
         }
@@ -375,18 +397,18 @@ impl Files {
     /// Performs a [`DiskOp::Truncate`] as background work: shrinks the file in small steps, and calls `rest`
     /// between them so that the caller can sleep.
     pub(crate) fn truncate_at_leisure(&self, name: FileName, len: u64, rest: &mut dyn FnMut()) -> DiskResult {
-        let file = self.file(name).map_err(|e| classify(Some(name), &e))?;
+        let file = self.opened(name)?;
         space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
     }
 
     /// Returns the free space of the file system in bytes, or `None` if it cannot be determined.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        self.shared.directory.free_bytes()
+        self.hold().directory.free_bytes()
     }
 
     /// Returns the length of the file `name` in bytes.
     pub(crate) fn length(&self, name: FileName) -> Result<u64, DiskError> {
-        let length = self.file(name).and_then(|file| Ok(file.metadata()?.len()));
+        let length = self.opened(name)?.metadata().map(|it| it.len());
         length.map_err(|e| classify(Some(name), &e))
     }
 
@@ -438,7 +460,7 @@ impl Files {
     /// writing the zeros, but makes the first fsync of each reserved block slower.
     pub(crate) fn reserve(&self, name: FileName, offset: u64, len: u64) -> DiskResult {
         if self.length(name)? <= offset {
-            let open = self.file(name).map_err(|e| classify(Some(name), &e))?;
+            let open = self.opened(name)?;
             if sys::reserve(&open, offset, len).map_err(|e| classify(Some(name), &e))? {
                 return Ok(DiskReply::Done);
             }

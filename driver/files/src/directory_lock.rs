@@ -18,7 +18,17 @@ pub const UNFINISHED: &str = "unfinished-restore";
 /// ends for any reason.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    file: File,
+    /// The process that has taken the lock. A forked child that drops its copy must not release it.
+    holder: u32,
+}
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        if self.holder == std::process::id() {
+            sys::unlock(&self.file);
+        }
+    }
 }
 
 /// The reason why this process cannot use a data directory.
@@ -99,7 +109,13 @@ impl DirectoryLock {
         // a node from starting.
         let _ = file.set_len(0).and_then(|()| file.rewind());
         let _ = writeln!(file, "{}", std::process::id());
-        Ok(Self { _file: file })
+        Ok(Self { file, holder: std::process::id() })
+    }
+
+    /// Returns whether the locked file is still that of `directory`. A deleted lock file keeps no other process out.
+    pub(crate) fn guards(&self, directory: &Path) -> bool {
+        sys::is_same_file(&self.file, &directory.join(NAME))
+            .unwrap_or_else(|it| it.kind() != ErrorKind::NotFound)
     }
 
     /// Takes a shared lock on `directory` without blocking or writing, for commands that only read it. Nodes
@@ -112,7 +128,7 @@ impl DirectoryLock {
             Err(error) => return Err(LockError::Directory { path: directory.to_owned(), error }),
         };
         lock(directory, &mut file, Lock::Shared)?;
-        Ok(Some(Self { _file: file }))
+        Ok(Some(Self { file, holder: std::process::id() }))
     }
 }
 

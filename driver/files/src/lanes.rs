@@ -18,7 +18,7 @@ use crate::log_lane::{LogLane, written_bytes};
 /// finish their queued work and exit. The directory stays locked until then.
 ///
 /// A full disk does not halt the node. The log thread waits for free space, and the node rejects writes
-/// meanwhile.
+/// meanwhile. The threads also wait while the process has no file descriptor left.
 #[derive(Debug)]
 pub struct Lanes<S: StateMachine> {
     log: LogLane,
@@ -26,6 +26,7 @@ pub struct Lanes<S: StateMachine> {
     files: Files,
     /// Whether the last `Event::DiskRoom` told the node that the disk is full.
     is_full: bool,
+    lacks_descriptors: bool,
 }
 
 impl<S: StateMachine> Lanes<S> {
@@ -41,7 +42,13 @@ impl<S: StateMachine> Lanes<S> {
     pub fn start(files: &Files, waker: &Waker) -> io::Result<Self> {
         let files = files.claim()?;
         let log = LogLane::start(files.clone(), waker.clone())?;
-        Ok(Self { log, jobs: JobLanes::start(&files, waker)?, files, is_full: false })
+        Ok(Self {
+            log,
+            jobs: JobLanes::start(&files, waker)?,
+            files,
+            is_full: false,
+            lacks_descriptors: false,
+        })
     }
 
     /// Queues an [`Action::Log`], [`Action::Job`] or [`Action::Discard`] on the appropriate thread. Any other
@@ -81,6 +88,10 @@ impl<S: StateMachine> Lanes<S> {
         while let Some(report) = self.jobs.try_next_report() {
             events.push(Event::JobDone(*report.job));
             events.extend(report.free_bytes.map(Event::DiskFree));
+        }
+        if self.jobs.lack_descriptors(node.is_stopping()) != self.lacks_descriptors {
+            self.lacks_descriptors = !self.lacks_descriptors;
+            events.push(Event::Descriptors(!self.lacks_descriptors));
         }
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
         if is_full != self.is_full {

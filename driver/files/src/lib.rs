@@ -66,6 +66,7 @@
 //! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
 #![forbid(unsafe_code)]
 
+mod descriptors;
 mod direct;
 mod directory;
 mod errors;
@@ -105,3 +106,7 @@ pub use lanes::Lanes;
 #[doc(hidden)]
 pub use panics::{naming_entry, panic_message, run_task, without_entry};
 pub use supervisor::SUPERVISOR;
+
+/// The stack of the threads that run the user's code. A program's main thread usually has as much.
+#[doc(hidden)]
+pub const STACK_BYTES: usize = 8 << 20;

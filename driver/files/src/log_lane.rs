@@ -5,7 +5,7 @@
 //!
 //! A full disk is not treated as a failure. The log overwrites space that it already owns, but on copy-on-write
 //! file systems (btrfs, or XFS after `cp --reflink`) even overwriting needs free space. The thread then retries
-//! the group until there is space, and `is_full` returns true meanwhile.
+//! the group until there is space, and `is_full` returns true meanwhile. So it does without file descriptors.
 //!
 //! On a fast disk, switching to the thread and back takes longer than the fsync itself. A caller that can
 //! afford to block may then perform a group [on its own thread](LogLane::perform_here).
@@ -282,7 +282,8 @@ impl<D: Perform> Writer<D> {
             self.times.begin();
             let result = self.write_and_sync(group, &mut durable);
             self.times.end(self.disk.is_direct());
-            let is_full = result.as_ref().is_err_and(DiskError::is_full);
+            let is_full =
+                result.as_ref().is_err_and(|it| it.is_full() || crate::descriptors::is_shortage(it));
             self.full.store(is_full, Ordering::Relaxed);
             if !is_full {
                 self.failed = result.err();

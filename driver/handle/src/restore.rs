@@ -5,7 +5,9 @@ use std::sync::mpsc::{Receiver, channel};
 
 use quorate_core::raft::{DiskId, NodeId};
 use quorate_core::replica::{Export, RestoreError, StateError, View};
-use quorate_core::storage::{BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, remains_of};
+use quorate_core::storage::{
+    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, remains_of, successor_id,
+};
 use quorate_files::Files;
 
 use crate::Config;
@@ -22,8 +24,9 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// that node among their peers. In a cluster without a name, make it the only founder, turn [`Config::may_found`] off,
 /// and use [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
 ///
-/// The new cluster uses the indexes after the backup again. So fencing tokens go back, and callers of `write_once` need new
-/// sessions.
+/// The new cluster uses the indexes after the backup again. So fencing tokens go back. A session that was opened after
+/// the backup has expired. If the backup has a cluster version below 10, [`upgrade`](crate::Handle::upgrade) the new
+/// cluster before its first write, or it gives out the ids of such sessions again.
 ///
 /// # Errors
 ///
@@ -94,7 +97,7 @@ fn check_target(files: &Files, id: NodeId) -> io::Result<()> {
 fn found(files: &Files, id: NodeId, remains: Remains<impl View>) -> io::Result<()> {
     let mut settings = Config::new(id, [(id, &remains.peer_address)]).node;
     settings.fresh_disk = DiskId(random()?);
-    let mut job = Refounding::new(settings.storage(), random()?, remains);
+    let mut job = Refounding::new(settings.storage(), successor_id(random()?), remains);
     files.run(&mut job);
     job.take().map(drop).map_err(io::Error::other)
 }

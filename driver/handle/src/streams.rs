@@ -7,6 +7,7 @@ use std::sync::Mutex;
 
 use quorate_core::node::LinkId;
 use quorate_core::replica::StateMachine;
+pub use socket2::SockRef;
 
 use crate::driver::Machine;
 use crate::lock;
@@ -52,6 +53,32 @@ pub fn write<S: StateMachine>(
         }
     }
     true
+}
+
+/// Writes to `socket` without raising SIGPIPE, which ends a program that has restored that signal's default action.
+pub fn send(socket: &SockRef<'_>, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    // On Apple's systems, `std` and mio set the option `SO_NOSIGPIPE` instead.
+    #[cfg(all(unix, not(target_vendor = "apple")))]
+    return socket.send_vectored_with_flags(slices, libc::MSG_NOSIGNAL);
+    #[cfg(not(all(unix, not(target_vendor = "apple"))))]
+    socket.send_vectored(slices)
+}
+
+/// Frees the port of a listener when it is dropped. Closing the listener would not, while a child process that has just
+/// been forked shares it.
+#[derive(Debug)]
+pub struct Port(socket2::Socket);
+
+impl Port {
+    pub fn of(listener: &SockRef<'_>) -> io::Result<Self> {
+        listener.try_clone().map(Self)
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(std::net::Shutdown::Read);
+    }
 }
 
 /// Counts the lookups of each name that has several addresses, so that each attempt to connect begins at the next.

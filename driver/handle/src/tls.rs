@@ -1,15 +1,15 @@
 //! The certificates of a node, and the thread that loads them again when their files are renewed.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf, absolute};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
-use std::{fmt, thread};
 
 use quorate_files::clock::micros;
 use quorate_tls::credentials::{self, ForPeers, Identity};
-use quorate_tls::own::{CHECK_INTERVAL, DAY_MS, NOTICE_MS};
+use quorate_tls::own::{self, Renewal};
 use quorate_tls::pem::{File, Unusable};
 use quorate_tls::wire::host;
 
@@ -70,8 +70,8 @@ impl Tls {
         let paths = [authority.as_ref(), certificate.as_ref(), key.as_ref()]
             .map(|path| absolute(path).unwrap_or_else(|_| path.into()));
         let tls = Self::new(Pems::read(&paths).map_err(invalid)?)?;
-        let (renewal, current) = (Renewal { paths, failure: None, next_warning: 0 }, Arc::downgrade(&tls.0));
-        thread::Builder::new().name("quorate-tls".into()).spawn(move || renewal.run(&current))?;
+        let mut renewal = Renewal::default();
+        own::watch(&tls.0, move |current| renew(&paths, current, &mut renewal))?;
         Ok(tls)
     }
 
@@ -159,58 +159,31 @@ impl Pems {
     }
 }
 
-/// The state of the thread that watches the files.
-struct Renewal {
-    paths: [PathBuf; 3],
-    /// The error of the latest check, and the number of consecutive checks that have had it.
-    failure: Option<(Unusable, u32)>,
-    /// The Unix time in milliseconds before which the expiry is not logged again.
-    next_warning: u64,
+/// Reads the files again, and logs what is wrong with them.
+fn renew(paths: &[PathBuf; 3], current: &Mutex<Current>, renewal: &mut Renewal) {
+    if let Some(line) = renewal.checked(reload(paths, current).err().map(|it| it.0)) {
+        tracing::error!("{line}");
+    }
+    let (mut current, now) = (lock(current), micros(UNIX_EPOCH.elapsed().unwrap_or_default()) / 1000);
+    current.is_failing = renewal.is_failing();
+    if let Some(expiry) = current.loaded.certificate.near_expiry(now).filter(|_| renewal.may_warn(now)) {
+        let hours = expiry.saturating_sub(now) / 3_600_000;
+        tracing::warn!("{}", current.pems.own.0.error(format_args!("has {hours} h left; renew it")).0);
+    }
 }
 
-impl Renewal {
-    fn run(mut self, current: &Weak<Mutex<Current>>) {
-        loop {
-            thread::sleep(CHECK_INTERVAL);
-            let Some(current) = current.upgrade() else { return };
-            let before = self.failure.take();
-            if let Err(error) = self.reload(&current) {
-                let count = before.filter(|it| it.0 == error).map_or(1, |it| it.1.saturating_add(1));
-                // A single check may fall between the replacement of a certificate and that of its key.
-                if count == 2 {
-                    tracing::error!("not reloaded, the old certificates stay: {}", error.0);
-                }
-                self.failure = Some((error, count));
-            }
-            lock(&current).is_failing = self.failure.is_some();
-            self.warn_of_expiry(&lock(&current));
+fn reload(paths: &[PathBuf; 3], current: &Mutex<Current>) -> Result<(), Unusable> {
+    let found = Pems::read(paths)?;
+    if found != lock(current).pems {
+        let hosts = lock(current).hosts.clone();
+        for host in &hosts {
+            found.check(Some(host))?;
         }
+        let loaded = found.check(None)?;
+        let mut current = lock(current);
+        current.loaded = loaded;
+        current.pems = found;
+        tracing::info!("reloaded the TLS certificates");
     }
-
-    fn reload(&self, current: &Mutex<Current>) -> Result<(), Unusable> {
-        let found = Pems::read(&self.paths)?;
-        if found != lock(current).pems {
-            let hosts = lock(current).hosts.clone();
-            for host in &hosts {
-                found.check(Some(host))?;
-            }
-            let loaded = found.check(None)?;
-            let mut current = lock(current);
-            current.loaded = loaded;
-            current.pems = found;
-            tracing::info!("reloaded the TLS certificates");
-        }
-        Ok(())
-    }
-
-    fn warn_of_expiry(&mut self, current: &Current) {
-        let not_after = current.loaded.certificate.not_after.unwrap_or(u64::MAX);
-        let now = micros(UNIX_EPOCH.elapsed().unwrap_or_default()) / 1000;
-        let left = not_after.saturating_sub(now);
-        if left < NOTICE_MS && now >= self.next_warning {
-            self.next_warning = now + DAY_MS;
-            let hours = left / 3_600_000;
-            tracing::warn!("{}", current.pems.own.0.error(format_args!("has {hours} h left; renew it")).0);
-        }
-    }
+    Ok(())
 }

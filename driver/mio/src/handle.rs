@@ -1,8 +1,13 @@
 //! The blocking handle. Each of its calls waits for the future of the same name.
 
 use std::cell::Cell;
+use std::fmt;
 use std::io::{self, Write};
-use std::{fmt, thread};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::Status;
@@ -27,10 +32,6 @@ impl Driver for Mio {
         current
     }
 
-    fn spawn_blocking(work: Work) {
-        drop(thread::Builder::new().name("quorate-backup".into()).spawn(work));
-    }
-
     fn offload(work: Work) -> Option<Work> {
         Some(Box::new(|| {
             forbid_blocking_calls();
@@ -48,11 +49,15 @@ pub(crate) fn forbid_blocking_calls() {
 }
 
 fn wait<T>(call: impl Future<Output = T>) -> T {
+    check_thread();
+    pollster::block_on(call)
+}
+
+fn check_thread() {
     assert!(
         !SERVES_A_NODE.get(),
         "a blocking call within `apply`, `query` or `inspect` would wait for itself; make it from another thread"
     );
-    pollster::block_on(call)
 }
 
 /// A handle to a running node, whose calls block their thread. Clones are cheap and refer to the same node. The node
@@ -203,8 +208,50 @@ impl<S: TypedMachine> Watch<S> {
         wait(self.0.recv())
     }
 
+    /// Like [`recv`](Self::recv), but returns `None` if no change comes within `timeout`, which may be zero.
+    ///
+    /// # Errors
+    ///
+    /// As for `recv`.
+    #[allow(clippy::type_complexity, reason = "an alias would hide the result from the reader")]
+    pub fn recv_timeout(
+        &mut self,
+        timeout: Duration,
+    ) -> Result<Option<Applied<S::Command, S::Reply>>, WatchError> {
+        check_thread();
+        let (began, (bell, rung)) = (Instant::now(), channel());
+        let (waker, mut next) = (Waker::from(Arc::new(Bell(bell))), pin!(self.0.recv()));
+        let mut is_late = false;
+        loop {
+            match next.as_mut().poll(&mut Context::from_waker(&waker)) {
+                Poll::Ready(change) => return change.map(Some),
+                Poll::Pending if is_late => return Ok(None),
+                Poll::Pending => {
+                    is_late = rung.recv_timeout(timeout.saturating_sub(began.elapsed())).is_err()
+                }
+            }
+        }
+    }
+
     /// Returns the index of the last change that was received, or else that of the state with which the watch began.
     pub const fn index(&self) -> LogIndex {
         self.0.index()
+    }
+}
+
+/// Waits for each change, and ends after the first error.
+impl<S: TypedMachine> Iterator for Watch<S> {
+    type Item = Result<Applied<S::Command, S::Reply>, WatchError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        wait(std::future::poll_fn(|cx| futures_core::Stream::poll_next(std::pin::Pin::new(&mut self.0), cx)))
+    }
+}
+
+struct Bell(Sender<()>);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        let _ = self.0.send(());
     }
 }

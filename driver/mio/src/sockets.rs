@@ -26,6 +26,7 @@ type Dialled = (LinkId, io::Result<TcpStream>);
 pub(crate) struct Sockets {
     registry: Registry,
     listener: TcpListener,
+    _port: Option<streams::Port>,
     security: Security,
     refusals: Refusals,
     is_listening: bool,
@@ -42,7 +43,7 @@ pub(crate) struct Sockets {
 
 /// The poll reports only changes, so a socket counts as ready until it has said that it would block.
 struct Socket {
-    connection: Connection<TcpStream>,
+    connection: Connection<tcp::Stream>,
     /// Whether the TLS handshake, if any, has ended.
     is_connected: bool,
     first_bytes: FirstBytes,
@@ -78,7 +79,11 @@ impl Socket {
 }
 
 impl Sockets {
-    pub(crate) fn new(Tcp(listener, security): Tcp, registry: Registry, waker: Waker) -> io::Result<Self> {
+    pub(crate) fn new(
+        Tcp(listener, security, port): Tcp,
+        registry: Registry,
+        waker: Waker,
+    ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
         let mut listener = TcpListener::from_std(listener);
         registry.register(&mut listener, LISTENER, Interest::READABLE)?;
@@ -86,6 +91,7 @@ impl Sockets {
         Ok(Self {
             registry,
             listener,
+            _port: port,
             security,
             refusals: Refusals::default(),
             is_listening,
@@ -190,7 +196,7 @@ impl driver::Sockets for Sockets {
     fn close(&mut self, link: LinkId) {
         self.dialling.remove(&link);
         if let Some(socket) = self.open.remove(&link) {
-            let _ = self.registry.deregister(&mut socket.connection.stream.finish());
+            let _ = self.registry.deregister(&mut socket.connection.stream.finish().0);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The port of a node, and the blocking part of connecting to a peer.
 
-use std::io;
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use quorate_handle::connection::{Connection, Remote};
-use quorate_handle::streams::Rotation;
+use quorate_handle::streams::{self, Port, Rotation, SockRef};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -15,7 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
-pub struct Tcp(pub(crate) TcpListener, pub(crate) Security);
+pub struct Tcp(pub(crate) TcpListener, pub(crate) Security, pub(crate) Option<Port>);
 
 impl Tcp {
     /// Binds a listener at `address`.
@@ -24,14 +24,16 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        TcpListener::bind(address).map(Self::from)
+        let listener = TcpListener::bind(address)?;
+        let port = Port::of(&SockRef::from(&listener))?;
+        Ok(Self(listener, Security::Plain, Some(port)))
     }
 
     /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(self, tls: crate::Tls) -> Self {
-        Self(self.0, Security::Tls(tls))
+        Self(self.0, Security::Tls(tls), self.2)
     }
 
     /// Returns the address that the listener is bound to, which tells the port after binding to port 0.
@@ -46,7 +48,7 @@ impl Tcp {
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self(listener, Security::Plain)
+        Self(listener, Security::Plain, None)
     }
 }
 
@@ -68,16 +70,36 @@ impl Security {
         }
     }
 
-    pub(crate) fn open(
-        &self,
-        socket: mio::net::TcpStream,
-        remote: Remote,
-    ) -> io::Result<Connection<mio::net::TcpStream>> {
+    pub(crate) fn open(&self, socket: mio::net::TcpStream, remote: Remote) -> io::Result<Connection<Stream>> {
+        let socket = Stream(socket);
         match self {
             Self::Plain => Ok(Connection::plain(socket, remote)),
             #[cfg(feature = "tls")]
             Self::Tls(tls) => tls.secure(socket, remote),
         }
+    }
+}
+
+/// A connection whose writes raise no signal.
+pub(crate) struct Stream(pub(crate) mio::net::TcpStream);
+
+impl Read for Stream {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        self.0.read(space)
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_io(|| streams::send(&SockRef::from(&self.0), slices))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

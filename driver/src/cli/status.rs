@@ -180,7 +180,7 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     if !waiting.is_empty() {
         return Some(format!(
             "the data of node {} is lost, and only a leader can replace it. A leader needs a majority that \
-             has the data, so start any member that is down. If most members have lost their data, stop \
+             has the data, so start any member that is down. If most voters have lost their data, stop \
              all nodes, delete nothing, and give all their directories to 'quorate recover'",
             ids(&waiting)
         ));
@@ -207,7 +207,7 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
              with the same list and without --may-found no; see their logs"
         ));
     }
-    Some("no node knows a leader: more than half of the members must be running".into())
+    Some("no node knows a leader: more than half of the voters must be running".into())
 }
 
 /// Returns a hint if `quorate upgrade` can enable a newer cluster version, or if a node with an old build

@@ -226,6 +226,7 @@ struct Seen {
     users: u64,
     leader: Option<NodeId>,
     full_log: bool,
+    no_descriptors: bool,
     stalled_log: bool,
     /// Whether users are defined although the `default` user needs no password.
     open_default: bool,
@@ -387,7 +388,13 @@ where
             };
             let mut node = self.node.status();
             node.phase = if self.stop.is_some() { Phase::Stopping } else { node.phase };
-            Facts { node, process: self.process.clone(), gauges }
+            Facts {
+                node,
+                process: self.process.clone(),
+                gauges,
+                lacks_files: self.node.lacks_files(),
+                not_ready: self.node.why_not_ready(),
+            }
         };
         self.calls.take(now.mono, level, self.request_timeout, facts, &mut self.events);
         self.calls.announce(self.node.role());

@@ -26,7 +26,7 @@ fn refused(error: io::Error) -> String {
     format!("ERR the server's system refused a thread or random numbers: {error}")
 }
 
-/// A `SNAPSHOT OPEN` that waits for a database's thread. The client gets an error if the node drops this value.
+/// A `SNAPSHOT OPEN` that waits for the state. The client gets an error if the node drops this value.
 struct AwaitedBackup {
     request: RequestId,
     mailbox: Option<Mailbox>,
@@ -43,7 +43,7 @@ impl AwaitedBackup {
 impl Drop for AwaitedBackup {
     fn drop(&mut self) {
         if let Some(mailbox) = &self.mailbox {
-            let refusal = "TRYAGAIN this node has no data yet, or is opening another backup";
+            let refusal = "TRYAGAIN this node has no data yet";
             mailbox.post(Message::Reply(self.request, Err(refusal.into())));
         }
     }
@@ -96,7 +96,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 OK.into()
             }
             Order::LoadUsers => return self.load_users(request).map(|()| None),
-            Order::OpenBackup => return self.take_backup(request),
+            Order::OpenBackup => return self.take_backup(request).map(|()| None),
             Order::ReadBackup { id, offset, count } => {
                 return self.backups.read(self.now.mono, request, id, offset, count).map(|()| None);
             }
@@ -161,18 +161,16 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         Ok(())
     }
 
-    /// Takes a backup of a state in memory at once. A database is exported on its own thread.
-    fn take_backup(&mut self, request: RequestId) -> Result<Option<Vec<u8>>, String> {
+    fn take_backup(&mut self, request: RequestId) -> Result<(), String> {
         self.check_no_backup(request.connection)?;
-        if self.node.has_database() {
-            let awaited = AwaitedBackup { request, mailbox: Some(self.mailbox.clone()) };
-            self.node.backup_in_job(|backup, last, digest| awaited.post((backup, last, digest)));
-            self.events.push(Event::Wake);
-            return Ok(None);
-        }
-        let (backup, replica) =
-            self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;
-        self.open_backup(request.connection, (backup, replica.applied(), replica.digest())).map(Some)
+        let awaited = AwaitedBackup { request, mailbox: Some(self.mailbox.clone()) };
+        self.node.visit_for_backup(u64::MAX, |taken| {
+            if let Ok(taken) = taken {
+                awaited.post(taken);
+            }
+        });
+        self.events.push(Event::Wake);
+        Ok(())
     }
 
     fn open_backup(&mut self, connection: u64, (backup, last, digest): Taken) -> Answer {

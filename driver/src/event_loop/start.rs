@@ -141,6 +141,16 @@ where
         if let Some(name) = &settings.cluster_name {
             node.name_cluster(name, settings.learner).map_err(StartError::Config)?;
         }
+        // An `App` gives no estimates of its work, unlike the store.
+        if S::PROGRAM.is_some() {
+            node.supervise(quorate_files::SUPERVISOR.reply_to_panic(|message, out| {
+                let text = format!(
+                    "ERR the command has panicked, and has changed nothing: {}",
+                    message.escape_debug()
+                );
+                quorate::codec::resp::write::error(out, &text);
+            }));
+        }
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }

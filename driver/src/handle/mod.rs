@@ -75,6 +75,8 @@ pub struct Facts {
     /// The statistics and state of the process.
     pub process: Process,
     pub(crate) gauges: Gauges,
+    pub(crate) lacks_files: bool,
+    pub(crate) not_ready: Option<String>,
 }
 
 /// Values from the event loop that are needed only for monitoring.

@@ -172,8 +172,9 @@ fn route(path: &str, probe: &Probe) -> (&'static str, String) {
         },
         "/livez" => vec![Probe::liveness(probe.facts().as_ref())],
         "/readyz" => probe.readiness(probe.facts().as_ref()),
+        "/can-stop" => vec![Probe::dispensability(probe.facts().as_ref())],
         "/metrics" => return ("200 OK", metrics::page(probe)),
-        _ => return ("404 Not Found", "there are /, /livez, /readyz and /metrics\n".into()),
+        _ => return ("404 Not Found", "there are /, /livez, /readyz, /can-stop and /metrics\n".into()),
     };
     let status = if checks.iter().all(|check| check.is_ok) { "200 OK" } else { "503 Service Unavailable" };
     (status, checks.iter().map(|check| format!("{check}\n")).collect())

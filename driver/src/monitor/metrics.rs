@@ -75,7 +75,7 @@ pub(super) fn page(probe: &Probe) -> String {
 }
 
 fn server(page: &mut Page, facts: &Facts) {
-    let Facts { node, process, gauges } = facts;
+    let Facts { node, process, gauges, .. } = facts;
     let own = process.reports.vitals.get(&node.id).cloned().unwrap_or_default();
     page.node(node, &own, process.disk_full);
     page.table(SERVER, facts);

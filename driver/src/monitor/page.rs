@@ -12,7 +12,7 @@ fn list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(","))
 }
 
-pub(super) fn json(Facts { node, process, gauges }: &Facts) -> String {
+pub(super) fn json(Facts { node, process, gauges, .. }: &Facts) -> String {
     let (health, reports) = (Health::of(node, process), &process.reports);
     let leader = node.raft.as_ref().and_then(|raft| raft.leader);
     let nodes = node.members.iter().map(|(id, at)| {

@@ -79,13 +79,22 @@ impl Probe {
         check(facts.is_some(), if facts.is_some() { "loop answers" } else { "loop does not answer" })
     }
 
+    /// Checks that the cluster keeps its majority without this node.
+    pub(crate) fn dispensability(facts: Option<&Facts>) -> Check {
+        match facts.map(|it| Health::of(&it.node, &it.process).needed) {
+            None => Self::liveness(None),
+            Some(Some(why)) => check(false, format!("can-stop {why}")),
+            Some(None) => check(true, "can-stop"),
+        }
+    }
+
     pub(crate) fn readiness(&self, facts: Option<&Facts>) -> Vec<Check> {
         let disk = match self.syncs.stalled() {
-            _ if facts.is_some_and(|it| it.process.disk_full) => check(false, "disk full"),
+            _ if facts.is_some_and(|it| it.process.disk_full && !it.lacks_files) => check(false, "disk full"),
             Some(time) => check(false, format!("disk a sync takes {} s", time.as_secs())),
             None => check(true, "disk"),
         };
-        let Some(Facts { node, process, .. }) = facts else {
+        let Some(Facts { node, process, not_ready, .. }) = facts else {
             return vec![check(false, "loop does not answer"), disk];
         };
         let (members, leader) = (&node.roster.configuration, node.raft.as_ref().and_then(|raft| raft.leader));
@@ -101,6 +110,9 @@ impl Probe {
         ];
         if process.shard_table().is_some_and(quorate::shard::Table::has_left) {
             checks.push(check(false, "group has left the sharded cluster"));
+        }
+        if let Some(why) = not_ready.as_ref().filter(|_| checks.iter().all(|check| check.is_ok)) {
+            checks.push(check(false, format!("node {why}")));
         }
         let passes = || {
             matches!(self.handle.request(Request::Barrier).wait_at_most(ANSWER), Some(Outcome::Applied(_)))

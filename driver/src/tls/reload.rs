@@ -3,9 +3,9 @@
 //! itself, but receives each new policy ready to use.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
-use quorate_tls::own::{CHECK_INTERVAL, DAY_MS, NOTICE_MS};
+use quorate_tls::own::{self, Renewal};
 
 use super::{AuthClients, Files, OwnCertificate, Policy, Side, Tls, TlsSettings, credentials};
 use crate::address::{self, Site};
@@ -79,12 +79,8 @@ struct State {
     loaded: Loaded,
     publish: Box<dyn Fn(Policy) + Send>,
     stderr: Stderr,
-    /// The error from the latest check of the files, and the number of consecutive checks that have failed with
-    /// that error.
-    failure: Option<(Usage, u32)>,
+    renewal: Renewal,
     failures: u64,
-    /// The Unix time in milliseconds at which to check the certificates' expiry times again.
-    next_warning: u64,
 }
 
 impl fmt::Debug for TlsReloader {
@@ -105,17 +101,10 @@ impl TlsReloader {
             stderr.note(format_args!("TLS: {}", loaded.summary()));
         }
         let mut state =
-            State { loaded, publish: Box::new(publish), stderr, failure: None, failures: 0, next_warning: 0 };
-        state.warn();
+            State { loaded, publish: Box::new(publish), stderr, renewal: Renewal::default(), failures: 0 };
+        state.warn_daily();
         let tls_reloader = Arc::new(Self(Mutex::new(state)));
-        let weak = Arc::downgrade(&tls_reloader);
-        thread::Builder::new().name("certificates".into()).spawn(move || {
-            loop {
-                thread::sleep(CHECK_INTERVAL);
-                let Some(tls_reloader) = weak.upgrade() else { return };
-                tls_reloader.state().check_files();
-            }
-        })?;
+        own::watch(&tls_reloader, |it| it.state().check_files())?;
         Ok(tls_reloader)
     }
 
@@ -143,7 +132,7 @@ impl TlsReloader {
 
     /// Returns whether the latest check found the certificate files unusable.
     pub(crate) fn is_failing(&self) -> bool {
-        self.state().failure.is_some()
+        self.state().renewal.is_failing()
     }
 
     /// Returns the number of reloads that have failed.
@@ -181,32 +170,25 @@ impl State {
 
     fn check_files(&mut self) {
         let is_same = read(&self.loaded.settings).is_ok_and(|files| files == self.loaded.files);
-        let before = self.failure.take();
-        if !is_same && let Err(error) = self.change(|_| ()) {
-            let count =
-                before.filter(|(old, _)| *old == error).map_or(1, |(_, count)| count.saturating_add(1));
-            // Log only the second identical failure. A certificate and its key are replaced one after the
-            // other, so a single check may see a mismatched pair.
-            if count == 2 {
-                self.failures += 1;
-                self.stderr.error(format_args!("not reloaded, the old certificates stay: {}", error.0));
-            }
-            self.failure = Some((error, count));
+        let error = if is_same { None } else { self.change(|_| ()).err() };
+        if let Some(line) = self.renewal.checked(error.map(|it| it.0)) {
+            self.failures += 1;
+            self.stderr.error(line);
         }
-        if unix_ms() >= self.next_warning {
+        self.warn_daily();
+    }
+
+    fn warn_daily(&mut self) {
+        if self.renewal.may_warn(unix_ms()) {
             self.warn();
         }
     }
 
-    fn warn(&mut self) {
-        let now = unix_ms();
-        self.next_warning = now + DAY_MS;
-        let of_certificate = |own: &OwnCertificate| match (&own.flaw, own.not_after) {
+    fn warn(&self) {
+        let of_certificate = |own: &OwnCertificate| match (&own.flaw, own.near_expiry(unix_ms())) {
             (Some(flaw), _) => Some(format!("{flaw}; others will refuse it")),
-            (None, Some(at)) if at < now + NOTICE_MS => {
-                Some(format!("--{}: expires at {}; replace it", own.flag, timestamp(at)))
-            }
-            (None, _) => None,
+            (None, Some(at)) => Some(format!("--{}: expires at {}; replace it", own.flag, timestamp(at))),
+            (None, None) => None,
         };
         let of_ports = self.loaded.exposure().into_iter().chain(self.loaded.policy.peers.warning.clone());
         for warning in self.loaded.certificates().filter_map(of_certificate).chain(of_ports) {

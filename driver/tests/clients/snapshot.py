@@ -4,15 +4,15 @@ compacted come back with an equal digest, and a node with an empty directory und
 import json, os, shutil, statistics, subprocess, sys, time
 from cluster import ROOT, TARGET, Cluster, command, wait
 
-LOAD = os.path.join(TARGET, "release", "quorate-load")
+LOAD = [os.path.join(TARGET, "release", "quorate"), "bench", "--json", "--reads", "0", "--warm-up", "0"]
 
 
 def load(port, *args):
-    r = subprocess.run([LOAD, "--connect", f"127.0.0.1:{port}", *map(str, args)], capture_output=True, text=True, timeout=600)
+    r = subprocess.run([*LOAD, "--address", f"127.0.0.1:{port}", *map(str, args)], capture_output=True, text=True, timeout=600)
     if r.returncode:
         raise SystemExit(r.stderr)
     figures = json.loads(r.stdout)
-    assert figures["errors"] == 0 and figures["lost"] == 0, figures
+    assert not figures["errors"] and figures["unanswered"] == 0, figures
     return figures
 
 
@@ -34,16 +34,16 @@ def pairs(keys, count):
     with Cluster(3, "--snapshot-log-bytes", "none") as c:
         port = c.client[c.leader()]
         started = time.time()
-        load(port, "--count", keys, "--keys", keys, "--sequential", "--depth", 32)
+        load(port, "--requests", keys, "--keys", keys, "--distribution", "sequential", "--pipeline", 32)
         print(f"{keys:,} keys of 100 bytes written in {time.time() - started:.1f} s; DBSIZE {int(command(port, 'DBSIZE')):,}")
-        maximum = load(port, "--keys", keys, "--seconds", 4)["rate"]
+        maximum = load(port, "--keys", keys, "--seconds", 4)["per_second"]
         rate = int(maximum / 2)
         rows = []
         for pair in range(count):
             row = {}
             for with_snapshot in ((False, True) if pair % 2 == 0 else (True, False)):
                 before = saved(c)
-                worker = subprocess.Popen([LOAD, "--connect", f"127.0.0.1:{port}", "--rate", str(rate), "--seconds", "8", "--keys", str(keys)],
+                worker = subprocess.Popen([*LOAD, "--address", f"127.0.0.1:{port}", "--rate", str(rate), "--seconds", "8", "--keys", str(keys)],
                                           stdout=subprocess.PIPE, text=True)
                 time.sleep(1)
                 took = 0.0
@@ -54,10 +54,11 @@ def pairs(keys, count):
                     wait(60, "snapshots", lambda: all(saved(c)[i] > before[i] for i in c.ids))
                     took = time.time() - asked
                 figures = json.loads(worker.communicate()[0])
-                assert figures["errors"] == 0 and figures["lost"] == 0, figures
+                assert not figures["errors"] and figures["unanswered"] == 0, figures
+                figures = {name + "_ms": us / 1000 for name, us in figures["writes"]["latency_us"].items()}
                 row[with_snapshot] = figures["max_ms"]
                 print(f"  pair {pair + 1} {'with' if with_snapshot else 'without'} snapshot{f' ({took:.1f} s on all nodes)' if took else ''}: "
-                      f"p50 {figures['p50_ms']:.2f} p99 {figures['p99_ms']:.2f} p99.9 {figures['p999_ms']:.2f} max {figures['max_ms']:.2f} ms")
+                      f"p50 {figures['p50_ms']:.2f} p99 {figures['p99_ms']:.2f} p99.9 {figures['p99_9_ms']:.2f} max {figures['max_ms']:.2f} ms")
             rows.append(row[True] - row[False])
         median = statistics.median(rows)
         print(f"maximum {maximum:,.0f}/s, load {rate:,}/s; differences of the maximum latency over {count} pairs, ms: "
@@ -70,11 +71,11 @@ def bounds(keys):
         leader = c.leader()
         away = next(i for i in c.ids if i != leader)
         port = c.client[leader]
-        load(port, "--count", keys, "--keys", keys, "--sequential", "--depth", 32)
+        load(port, "--requests", keys, "--keys", keys, "--distribution", "sequential", "--pipeline", 32)
         c.kill(away)
         largest = 0
         for _ in range(24):
-            load(port, "--count", keys // 3, "--keys", keys, "--depth", 32)
+            load(port, "--requests", keys // 3, "--keys", keys, "--pipeline", 32)
             largest = max(largest, size(c, leader, "segment-") + size(c, leader, "spare-"))
         written = int(c.info(leader)["log_bytes"])
         print(f"log directory: at most {largest / 2**20:.0f} MiB in segments while {written / 2**20:.0f} MiB were written")
@@ -100,7 +101,7 @@ def bounds(keys):
 
 
 if __name__ == "__main__":
-    subprocess.run(["cargo", "build", "--release", "--quiet", "-p", "quorate-load"], cwd=ROOT, check=True)
+    subprocess.run(["cargo", "build", "--release", "--quiet", "-p", "quorate-driver"], cwd=ROOT, check=True)
     keys = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
     pairs(keys, int(sys.argv[2]) if len(sys.argv) > 2 else 5)
     bounds(keys)

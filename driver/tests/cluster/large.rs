@@ -115,3 +115,50 @@ fn a_panic_of_the_state_machine_is_reported_with_its_message() {
     assert_eq!(node.wait().unwrap_err().to_string(), "the node has panicked: the app has a bug");
     assert!(lines.try_iter().any(|it| it.contains("the app has a bug, in the log entry at index")));
 }
+
+/// An app that notes the threads on which it is cloned.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Careless;
+
+static CLONED_ON: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+impl Clone for Careless {
+    fn clone(&self) -> Self {
+        CLONED_ON.lock().unwrap().push(thread_name());
+        Self
+    }
+}
+
+fn thread_name() -> String {
+    std::thread::current().name().unwrap_or_default().into()
+}
+
+impl App for Careless {
+    const COMMANDS: &'static [Command<Self>] = &[
+        Command::write("WHERE", 1, |_, _| Ok(thread_name().into())),
+        Command::read("BOOM", 1, |_, _| panic!("two\r\nlines")),
+    ];
+}
+
+#[test]
+fn app_survives_a_panicking_read_and_is_cloned_on_another_thread() {
+    let Some(directory) = Alone::enter() else { return };
+    let places = places(directory.path(), 1);
+    let server =
+        Server::<Careless>::new(places[0].id, &places[0].directory, &crate::server::members(&places));
+    let node = server.log(|_| ()).set(|it| it.request_timeout = PATIENCE).start().unwrap();
+    // The first read of a kind runs as a task, and later reads in the step.
+    for _ in 0..3 {
+        let error = node.handle().call(&["BOOM"]).wait().unwrap_err().to_string();
+        assert!(error.contains(r"has changed nothing: two\r\nlines"), "{error}");
+    }
+    let of_tasks = node.handle().call(&["WHERE"]).wait().unwrap();
+    poll(|| node.handle().call(&["WHERE"]).wait().ok().filter(|it| *it != of_tasks))
+        .expect("it runs in the step");
+    node.stop(PATIENCE).unwrap();
+    let threads = CLONED_ON.lock().unwrap();
+    assert!(
+        !threads.is_empty() && threads.iter().all(|it| Value::from(it.as_str()) == of_tasks),
+        "{threads:?}"
+    );
+}

@@ -232,8 +232,18 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         served = axum::serve(listener, routes.with_state(node.clone())) => served?,
         ended = node.ended() => ended?,
         signal = tokio::signal::ctrl_c() => signal?,
+        signal = terminated() => signal?,
     }
     Ok(node.shutdown().await?)
+}
+
+/// Waits for SIGTERM, with which systemd and Kubernetes stop a program.
+async fn terminated() -> std::io::Result<()> {
+    #[cfg(unix)]
+    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?.recv().await;
+    #[cfg(not(unix))]
+    std::future::pending::<()>().await;
+    Ok(())
 }
 
 #[tokio::main]

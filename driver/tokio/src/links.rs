@@ -44,9 +44,12 @@ struct Link<T> {
     unflushed: Option<usize>,
 }
 
-impl<T: AsyncWrite + Unpin> Link<T> {
+impl<T: AsyncWrite + Unpin + 'static> Link<T> {
     /// Bytes count as written only when they are flushed, because the node may close the link right afterwards.
     fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        if let Some(tcp) = (&self.stream as &dyn std::any::Any).downcast_ref() {
+            return crate::transport::poll_send(tcp, cx, slices);
+        }
         if self.unflushed.is_none() {
             self.unflushed = Some(ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, slices))?);
         }

@@ -17,8 +17,18 @@ impl Driver for Tokio {
         roles
     }
 
-    fn spawn_blocking(work: Work) {
-        tokio::task::spawn_blocking(work);
+    fn in_context(work: Work) -> Work {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return work };
+        // A paused clock stands still only while the pool has work, so a task there waits for this work's end.
+        let (is_running, end) = std::sync::mpsc::channel::<()>();
+        if crate::clock::is_paused() {
+            runtime.spawn_blocking(move || end.recv());
+        }
+        Box::new(move || {
+            let _entered = runtime.enter();
+            work();
+            drop(is_running);
+        })
     }
 
     /// Under a paused clock, another thread would let the time run away, and make the test unrepeatable. Otherwise the
@@ -28,10 +38,6 @@ impl Driver for Tokio {
             work();
             return None;
         }
-        let runtime = tokio::runtime::Handle::current();
-        Some(Box::new(move || {
-            let _entered = runtime.enter();
-            work();
-        }))
+        Some(Self::in_context(work))
     }
 }

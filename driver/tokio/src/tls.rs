@@ -102,7 +102,7 @@ impl Write for Socket {
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.attempt(|tcp, cx| tcp.poll_write_vectored(cx, slices))
+        self.attempt(|tcp, cx| crate::transport::poll_send(&tcp, cx, slices))
     }
 
     fn flush(&mut self) -> io::Result<()> {

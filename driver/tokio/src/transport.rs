@@ -1,13 +1,15 @@
 //! The `Transport` trait, through which nodes open connections to each other, and its implementation for plain
 //! TCP.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::task::{Context, Poll, ready};
 
 use quorate_core::raft::NodeId;
-use quorate_handle::streams::Rotation;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, ToSocketAddrs, lookup_host};
+use quorate_handle::driver::on_thread;
+use quorate_handle::streams::{self, Port, Rotation, SockRef};
+use tokio::io::{AsyncRead, AsyncWrite, Interest};
+use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 
 /// Opens the byte streams between nodes. Use [`Tcp`], or implement this trait for QUIC or a gRPC stream.
 ///
@@ -58,7 +60,11 @@ pub trait Transport: Send + Sync + 'static {
 ///
 /// Addresses have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
-pub struct Tcp(TcpListener, Rotation);
+pub struct Tcp {
+    listener: TcpListener,
+    rotation: Rotation,
+    _port: Option<Port>,
+}
 
 impl Tcp {
     /// Binds a listener at `address`, to which the other nodes connect.
@@ -67,7 +73,8 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        TcpListener::bind(address).await.map(Self::from)
+        let listener = TcpListener::bind(address).await?;
+        Ok(Self { _port: Some(Port::of(&SockRef::from(&listener))?), ..listener.into() })
     }
 
     /// Returns the address that the listener is bound to. Useful after binding to port 0.
@@ -76,13 +83,13 @@ impl Tcp {
     ///
     /// Returns the operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.listener.local_addr()
     }
 }
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self(listener, Rotation::default())
+        Self { listener, rotation: Rotation::default(), _port: None }
     }
 }
 
@@ -91,12 +98,18 @@ impl Transport for Tcp {
     type Incoming = TcpStream;
 
     async fn dial(&self, _: NodeId, address: &str) -> io::Result<TcpStream> {
-        let addresses = self.1.order(address, lookup_host(address).await?);
+        let addresses = if let Ok(numeric) = address.parse() {
+            vec![numeric]
+        } else {
+            let name = address.to_owned();
+            let resolve = move || std::net::ToSocketAddrs::to_socket_addrs(&name);
+            self.rotation.order(address, on_thread::<crate::Tokio, _>("quorate-dial", resolve).await?)
+        };
         self.handshake(TcpStream::connect(&addresses[..]).await?).await
     }
 
     async fn accept(&self) -> io::Result<TcpStream> {
-        Ok(self.0.accept().await?.0)
+        Ok(self.listener.accept().await?.0)
     }
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TcpStream> {
@@ -104,5 +117,20 @@ impl Transport for Tcp {
         // the commit latency.
         stream.set_nodelay(true)?;
         Ok(stream)
+    }
+}
+
+/// Like `poll_write_vectored`, but raises no SIGPIPE.
+pub(crate) fn poll_send(
+    tcp: &TcpStream,
+    cx: &mut Context<'_>,
+    slices: &[IoSlice<'_>],
+) -> Poll<io::Result<usize>> {
+    loop {
+        ready!(tcp.poll_write_ready(cx))?;
+        match tcp.try_io(Interest::WRITABLE, || streams::send(&SockRef::from(tcp), slices)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            result => return Poll::Ready(result),
+        }
     }
 }

@@ -164,7 +164,7 @@ impl fmt::Display for CallError {
             Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
-                f.write_str("not done: no answer came in time; are more than half of the members up?")
+                f.write_str("not done: no answer came in time; are more than half of the voters up?")
             }
             Self::Encoding(why) => write!(f, "not done: the value does not survive serialization: {why}"),
             Self::NotUpgraded { needed, cluster } => write!(

@@ -7,6 +7,8 @@
 //! * A later write that acknowledges the doubtful sequence number, which the session refuses from then on.
 //! * A *fence*, which closes the session. The clerk sends it only if a read waits and no write is in flight.
 //!
+//! A clerk's doubts end with its process. After a restart, the leader settles them (`node/requests/read_gate.rs`).
+//!
 //! Calls are numbered in the order of their arrival, and a read waits for all writes up to one such *ordinal*.
 
 use alloc::vec::Vec;

@@ -90,6 +90,14 @@ pub struct Vitals {
     /// The repair that this node leads, or that it is waiting for itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair: Option<RepairReport>,
+    /// The fault that keeps the node from working, as the rest of a sentence that begins with the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ailment: Option<String>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_unready: bool,
+    /// The members that are silent or not connected.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unheard: Vec<NodeId>,
 }
 
 /// The progress of replacing a member that has lost its data. See

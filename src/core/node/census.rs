@@ -24,7 +24,7 @@ macro_rules! variants {
 }
 
 variants! { EVENTS, place_of_event, Event:
-    DiskDone DiskRoom DiskFree JobDone ScriptDone TaskDone LinkOpened DialFailed LinkFrame LinkProgress LinkClosed
+    DiskDone DiskRoom Descriptors DiskFree JobDone ScriptDone TaskDone LinkOpened DialFailed LinkFrame LinkProgress LinkClosed
     Request Listen Observe Announce Vitals ConnectionClosed TakeSnapshot Drain Stop Wake
 }
 

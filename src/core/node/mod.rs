@@ -76,7 +76,7 @@
 //! | `requests.rs`, `requests/` | client requests, from their arrival to their reply |
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | [`embedded`] | a node together with its program's calls and its connections, for a thin driver |
-//! | `vitals.rs`, `metrics.rs` | health reports between nodes; the text for Prometheus |
+//! | `health/`, `metrics.rs` | readiness, warnings and the reports between nodes; the text for Prometheus |
 //! | `census.rs` | lists the events, actions and options for the simulator |
 //! | `notices.rs` | throttled log lines |
 //! | [`testing`] | runs a cluster of nodes in memory |
@@ -93,6 +93,7 @@ mod event;
 mod fault;
 mod files;
 mod guards;
+mod health;
 mod lifecycle;
 #[doc(hidden)]
 pub mod metrics;
@@ -108,7 +109,6 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod timers;
-mod vitals;
 
 pub use crate::codec::vitals::{RepairReport, Vitals};
 pub use crate::replica::Garbage;
@@ -119,21 +119,23 @@ pub use fault::Fault;
 pub use files::job::{Job, Pace};
 #[doc(hidden)]
 pub use guards::builds::results::differing_peers;
+pub use health::Reports;
+#[doc(hidden)]
+pub use health::{Diagnosis, Obstacle};
 pub use options::Options;
 pub use redis::tracking::Tracked;
 pub use status::{Counters, Phase, Roster, Status};
-pub use vitals::Reports;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::raft::{NodeId, Role, Term};
-use crate::replica::{self, Replica, StateMachine};
+use crate::raft::{LogId, NodeId, Role, Term};
+use crate::replica::{self, Frozen, Refused, Replica, StateMachine, Supervisor, Visit};
 use crate::rng::Rng;
 use crate::storage::{Backup, FileName, Identity, LogWriter};
-use crate::time::Now;
+use crate::time::{Micros, Now};
 use files::disk::DiskWork;
 use files::reserve::Guarded;
 use files::space::Space;
@@ -189,7 +191,9 @@ use timers::Timers;
 pub struct Node<S: StateMachine> {
     config: Config,
     options: Options,
-    embedding: Option<embedded::Embedding>,
+    /// Whether the node is part of an [`embedded::Embedded`].
+    is_embedded: bool,
+    supervisor: Option<Supervisor>,
     /// The highest feature level that the state machine supports.
     feature_level: u64,
     now: Now,
@@ -238,7 +242,7 @@ pub struct Node<S: StateMachine> {
     /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
     tracking: Option<Box<redis::tracking::Tracking>>,
     memory_budget: crate::budget::MemoryBudget,
-    watch: vitals::Watch,
+    watch: health::Watch,
     /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
     /// from its recovered log or from a peer. The node refuses requests until it has applied that entry.
     awaited_amendment: Option<crate::raft::LogId>,
@@ -300,7 +304,8 @@ impl<S: StateMachine> Node<S> {
         Self {
             config,
             options: Options::default(),
-            embedding: None,
+            is_embedded: false,
+            supervisor: None,
             feature_level: S::feature_level(),
             now,
             phase: Phase::Recovering,
@@ -331,7 +336,7 @@ impl<S: StateMachine> Node<S> {
             subscriptions: Subscriptions::default(),
             tracking: None,
             memory_budget: Default::default(),
-            watch: vitals::Watch::default(),
+            watch: health::Watch::default(),
             awaited_amendment: None,
             disk: DiskWork::default(),
             space: Space::new(),
@@ -361,6 +366,16 @@ impl<S: StateMachine> Node<S> {
     /// Call this before the first step.
     pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
         self.startup.runner = Some(runner);
+    }
+
+    /// Lets `supervisor` measure the state's code, and catch the panics of its queries. The driver must run tasks. The
+    /// node forgets which work was slow.
+    #[doc(hidden)]
+    pub fn supervise(&mut self, supervisor: Supervisor) {
+        self.supervisor = Some(supervisor);
+        if let Some(member) = &mut self.member {
+            member.replica.supervise(supervisor);
+        }
     }
 
     /// Handles a single event and returns the resulting actions. Prefer [`step_into`](Self::step_into) for
@@ -407,6 +422,12 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub const fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
+    }
+
+    /// Returns whether the node is in [`Phase::Stopping`].
+    #[doc(hidden)]
+    pub const fn is_stopping(&self) -> bool {
+        matches!(self.phase, Phase::Stopping)
     }
 
     /// Returns the name, the counter and the per-step budget of each kind of work that a step counts. The
@@ -495,19 +516,42 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Like [`backup`](Self::backup) for a state on disk, whose export may be slow. A job of a later step calls `then` with
-    /// the backup, its last entry and its digest, so step the node.
+    /// Like [`backup`](Self::backup), but waits for the state until `deadline`, and runs a slow clone or export on another
+    /// thread. A later step or its task calls `then` with the backup, its last entry and its digest.
     ///
-    /// `then` is dropped without a call if the node has no such state yet, if another backup waits for its job, or if the
-    /// node stops or repairs itself first.
+    /// `then` is dropped without a call if the node halts or repairs itself first.
     #[doc(hidden)]
-    pub fn backup_in_job(&mut self, then: impl FnOnce(Backup, crate::raft::LogId, u128) + Send + 'static) {
-        let (cluster, guard) = (self.identity.and_then(|it| it.cluster), self.backup_guard());
-        let (Some(member), Some(cluster), None) = (&mut self.member, cluster, &self.verdict) else { return };
+    pub fn visit_for_backup(
+        &mut self,
+        deadline: Micros,
+        then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
+    ) {
+        self.visit(deadline, self.backup_visit(then));
+    }
+
+    fn backup_visit(
+        &self,
+        then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
+    ) -> Visit<S> {
+        let cluster = self.identity.and_then(|it| it.cluster).ok_or(Refused::NoLeader);
+        let guard = self.backup_guard();
+        Visit::Freeze(Box::new(move |frozen| {
+            then(frozen.and_then(|(point, digest, frozen)| {
+                let backup = match frozen {
+                    Frozen::View(view) => Backup::new(cluster?, &point, view),
+                    Frozen::Export(export) => Backup::new(cluster?, &point, Guarded::new(export, guard)),
+                };
+                Ok((backup, point.last, digest))
+            }));
+        }))
+    }
+
+    fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
         self.timers.is_replica_due = true;
-        member.replica.export_in_job(alloc::boxed::Box::new(move |point, export, digest| {
-            then(Backup::new(cluster, &point, Guarded::new(export, guard)), point.last, digest);
-        }));
+        match self.member.as_mut().filter(|_| self.verdict.is_none()) {
+            Some(member) => member.replica.visit(deadline, visit),
+            None => visit.refuse(Refused::NoLeader),
+        }
     }
 
     /// Returns whether any request is still in progress, including blocked requests.

@@ -143,6 +143,7 @@
 //! | `writes.rs`, `writes/` | sends and retries the writes of this node's clients, so that none runs twice |
 //! | `redis/blocked.rs` | blocking commands, which wait at the leader until they are ready or cancelled |
 //! | `reads.rs` | sends reads and admin requests, and retries reads after a failover |
+//! | `read_gate.rs` | holds a leader's reads behind a new cluster's upgrade, and behind a restarted peer's writes |
 //! | `queue.rs` | the queues in which reads and writes wait to be sent |
 //! | `forward.rs` | the frames that carry requests to the leader and replies back |
 //! | `delegated.rs` | the leader's handling of requests that peers have forwarded |
@@ -157,6 +158,7 @@ mod delegated;
 mod forward;
 mod pauses;
 mod queue;
+mod read_gate;
 mod reads;
 mod receipts;
 mod redis;
@@ -200,6 +202,7 @@ pub(super) struct Requests {
     /// The total size in bytes of the writes in `delegated`.
     delegated_bytes: usize,
     senders: Senders,
+    gate: read_gate::ReadGate,
     uploads: uploads::Uploads,
     /// The replies to forwarded requests that have not been sent yet, by link. They are batched into frames at
     /// the end of the step.
@@ -466,6 +469,7 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(delegated) = self.requests.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
         } else if !self.end_stop_transfer(tag)
+            && self.startup.raise.take_if(|it| *it == tag).is_none()
             && !self.end_step(tag, &outcome, out)
             && !self.end_stray(tag, outcome, out)
         {

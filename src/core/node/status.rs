@@ -133,13 +133,16 @@ impl<S: StateMachine> Node<S> {
     /// Returns the status that `INFO`, `CLUSTER` and `quorate status` show. This makes a few small allocations,
     /// so call it once per turn of the event loop and not once per request.
     pub fn status(&self) -> Status {
+        let (digest, size) = self.replica().map(|it| (it.digest(), it.size())).unwrap_or_default();
+        Status { digest, size, ..self.status_without_state() }
+    }
+
+    /// Leaves out the digest and the size, for which a user's code would have to run.
+    pub(super) fn status_without_state(&self) -> Status {
         let raft = self.member.as_ref().map(|member| member.replica.raft());
         let mut counters = self.counters;
-        let (mut digest, mut size, mut load) = (0, StateSize::default(), (0, 0));
-        let mut saves = Saves::default();
+        let (mut load, mut saves) = ((0, 0), Saves::default());
         if let Some(Member { replica, .. }) = &self.member {
-            digest = replica.digest();
-            size = replica.size();
             load = replica.load();
             saves = replica.saves();
             counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
@@ -154,8 +157,8 @@ impl<S: StateMachine> Node<S> {
             members: self.members(),
             roster: self.roster.clone(),
             connected: self.links.open().map(|(peer, _)| peer).chain([own]).collect(),
-            digest,
-            size,
+            digest: 0,
+            size: StateSize::default(),
             sessions: load.0,
             pending: self.requests.in_progress(),
             saves,
@@ -164,11 +167,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or
-    /// loaded, a stalled database, a peer whose state or replies differ, settings that could found a second
+    /// loaded, a stalled state or disk, a peer whose state or replies differ, settings that could found a second
     /// cluster, and an own address that cannot be dialled.
     pub fn warnings(&self) -> Vec<String> {
         let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.risky_settings());
-        let all = all.chain(self.database_stall());
+        let all = all.chain(self.session_shortage()).chain(self.ailment().map(|it| format!("{it}")));
         let other_program = self.builds.other_program.clone().filter(|_| self.member.is_none());
         all.map(|text| format!("node {} {text}", self.config.raft.id)).chain(other_program).collect()
     }

@@ -53,6 +53,11 @@ impl<S: StateMachine> Node<S> {
                 self.client_request(id, epoch, deadline, request, out);
             }
             Event::DiskRoom(has_room) => self.disk_room(has_room),
+            Event::Descriptors(are_left) => {
+                self.space.lacks_descriptors = !are_left;
+                self.refresh_space();
+                self.log_ailment(out);
+            }
             Event::DiskFree(bytes) => self.disk_free(bytes),
             Event::ConnectionClosed { connection } => {
                 self.requests.forget(connection);
@@ -69,8 +74,14 @@ impl<S: StateMachine> Node<S> {
             // Without a replica there is no state to save.
             Event::TakeSnapshot => {}
             Event::Vitals(own) => self.report_vitals(own, out),
-            Event::Drain => _ = self.draining.get_or_insert_default(),
-            Event::Stop => self.stop(out),
+            Event::Drain => {
+                self.report_stop(out);
+                self.draining.get_or_insert_default();
+            }
+            Event::Stop => {
+                self.report_stop(out);
+                self.stop(out);
+            }
             Event::Wake => self.wake(out),
         }
     }
@@ -106,6 +117,7 @@ impl<S: StateMachine> Node<S> {
         self.report_reads(out);
         loop {
             self.raise_new_cluster();
+            self.tend_read_gate();
             self.tend_subscriptions(out);
             self.release_writes();
             self.dispatch(out);
@@ -296,9 +308,10 @@ impl<S: StateMachine> Node<S> {
                 }
             }
             replica::Action::HandingOver { to, trouble } => {
-                // Do not log the attempt if the target's disk is full. Such a node declines the transfer and is
+                // Do not log the attempt if the target is full or busy. Such a node declines the transfer and is
                 // asked again and again, which would flood the log.
-                if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full) {
+                if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full && it.busy_with.is_none())
+                {
                     out.warn(format!("{trouble}: transferring leadership to node {to}"));
                 }
             }

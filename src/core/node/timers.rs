@@ -102,6 +102,7 @@ impl<S: StateMachine> Node<S> {
     fn housekeep(&mut self, out: &mut Actions<S>) {
         self.housekeep_scrubs(out);
         self.housekeep_disk(out);
+        self.log_ailment(out);
         self.housekeep_database(out);
         self.review_belonging();
         self.end_rejoining(out);

@@ -456,4 +456,9 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("overwritten-follower-gets-entries", Raft, "align_states succeeds, and changes no state", "embedded"),
     bug("unreadable-command-is-appended", Node, "one node with a new build halts all others", "embedded"),
     bug("restarted-voter-is-not-asked", Node, "a leader relies on the answer of a build that has been replaced", "embedded"),
+    bug("new-start-adopts-a-session", Replica, "a node that starts with its last random number gets old replies for new writes", "embedded"),
+    bug("read-overtakes-an-orphan", Node, "a restarted node reads its undetermined write as absent, and the write commits afterwards", "embedded"),
+    bug("call-overtakes-the-first-upgrade", Node, "a new cluster answers a call before it has its build's feature level", "embedded"),
+    bug("deleted-files-go-unnoticed", Node, "a node acknowledges writes into deleted files", "embedded"),
+    bug("any-connected-voter-counts", Node, "a rolling restart stops a node while another cannot store entries", "embedded"),
 ];

@@ -127,7 +127,9 @@ impl Config {
             return Err(ConfigError("heartbeat_interval must not be 0"));
         }
         if self.heartbeat_interval >= self.election_timeout / 2 {
-            return Err(ConfigError("heartbeat_interval must be less than half of election_timeout"));
+            return Err(ConfigError(
+                "heartbeat_interval must be less than half of election_timeout; both are in microseconds",
+            ));
         }
         if let Some(lease) = self.lease {
             if lease == 0 || lease >= self.election_timeout {

@@ -1,4 +1,4 @@
-//! Moves leadership away from a node whose disk hangs or is full, or whose database has stalled.
+//! Moves leadership away from a node whose disk hangs or is full, or whose state has stalled.
 //!
 //! A leader whose disk hangs can still commit entries on the disks of its followers, but only until too many
 //! entries are waiting for its own disk. A leader with a full disk accepts no writes. In both cases its
@@ -25,16 +25,20 @@ pub enum DiskTrouble {
     Full,
     /// A batch of the state on disk has been in progress for ten election timeouts, and committed entries wait.
     DatabaseStalls,
+    /// A task has had the state in memory for ten election timeouts, and writes wait.
+    StateStalls,
 }
 
-/// The condition of a state on disk, as `replica/durable/stalls.rs` judges it.
+/// The condition of the state, as `replica/stalls.rs` judges it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StateHealth {
     Fit,
     /// The node declines a leadership transfer.
     Slow,
     /// The node also gives up its own leadership.
-    Stalled,
+    Stalled {
+        is_database: bool,
+    },
 }
 
 impl core::fmt::Display for DiskTrouble {
@@ -43,6 +47,7 @@ impl core::fmt::Display for DiskTrouble {
             Self::Hangs => "the disk of this node hangs",
             Self::Full => "the disk of this node is full",
             Self::DatabaseStalls => "the database of this node has stalled",
+            Self::StateStalls => "the state of this node has stalled",
         })
     }
 }
@@ -68,16 +73,20 @@ impl Raft {
         self.state_health = health;
     }
 
-    /// Returns the problem with this node's disk, if a write has been pending for `PATIENCE` election timeouts
-    /// or the disk is full, or if the database has stalled.
+    /// Returns how long the oldest log write in progress has taken, if the disk counts as hanging.
+    pub(crate) fn disk_stall(&self) -> Option<Micros> {
+        let time = self.now.mono.saturating_sub(self.writes.oldest_since()?);
+        (time >= PATIENCE.saturating_mul(self.config.election_timeout)).then_some(time)
+    }
+
     fn disk_trouble(&self) -> Option<DiskTrouble> {
-        let patience = PATIENCE.saturating_mul(self.config.election_timeout);
-        let is_long = |since: Micros| self.now.mono.saturating_sub(since) >= patience;
-        if self.writes.oldest_since().is_some_and(is_long) {
-            return Some(DiskTrouble::Hangs);
+        match self.state_health {
+            _ if self.disk_stall().is_some() => Some(DiskTrouble::Hangs),
+            _ if self.is_full => Some(DiskTrouble::Full),
+            StateHealth::Stalled { is_database: true } => Some(DiskTrouble::DatabaseStalls),
+            StateHealth::Stalled { is_database: false } => Some(DiskTrouble::StateStalls),
+            StateHealth::Fit | StateHealth::Slow => None,
         }
-        let stall = (self.state_health == StateHealth::Stalled).then_some(DiskTrouble::DatabaseStalls);
-        self.is_full.then_some(DiskTrouble::Full).or(stall)
     }
 
     /// Returns whether this node's disk is healthy enough to accept a leadership transfer.
@@ -91,7 +100,7 @@ impl Raft {
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
         if self.writes.done() < self.writes.issued()
             || self.is_full
-            || self.state_health == StateHealth::Stalled
+            || matches!(self.state_health, StateHealth::Stalled { .. })
         {
             self.transfer_if_disk_fails(out);
         }
@@ -130,8 +139,8 @@ impl Raft {
         let is_better = match trouble {
             DiskTrouble::Hangs => others > self.writes.persisted(),
             DiskTrouble::Full => others == self.log.last().index,
-            // Acknowledgements say nothing about a database, so the successor judges its own.
-            DiskTrouble::DatabaseStalls => true,
+            // Acknowledgements say nothing about a state, so the successor judges its own.
+            DiskTrouble::DatabaseStalls | DiskTrouble::StateStalls => true,
         };
         let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

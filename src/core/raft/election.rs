@@ -62,6 +62,21 @@ impl Raft {
         }
     }
 
+    /// Lets the election timer fire at once if this node is the only voter, and has not voted for another node.
+    ///
+    /// A node that has just started usually waits, because it may have granted a lease. But a leader gives up its
+    /// lease when its own removal is committed.
+    pub(crate) fn campaign_if_alone(&mut self) {
+        let (own, latest) = (self.config.id, self.membership.latest());
+        let is_alone = latest.voters.as_slice() == [own] && !latest.is_joint();
+        if is_alone
+            && self.membership.latest_index() <= self.commit.max(1)
+            && self.hard.vote.is_none_or(|it| it == own)
+        {
+            self.election_at = self.now.mono;
+        }
+    }
+
     /// Handles the embedder's request that this node become the leader.
     #[cold]
     pub(super) fn on_campaign(&mut self, out: &mut Actions) {

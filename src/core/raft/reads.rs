@@ -51,6 +51,8 @@ pub(super) struct PendingReads {
     without_round: usize,
     /// The index that must be committed before a new read gets its read index, or 0.
     pub(super) floor: LogIndex,
+    /// Whether no read gets its read index, however far the log is committed.
+    is_paused: bool,
 }
 
 impl PendingReads {
@@ -68,7 +70,7 @@ impl PendingReads {
     /// Sets `commit` as the read index of the reads that were waiting for the leader's first commit in its
     /// term.
     pub(super) fn open(&mut self, commit: LogIndex) {
-        for pending in self.queue.iter_mut().filter(|p| p.index.is_none()) {
+        for pending in self.queue.iter_mut().filter(|p| p.index.is_none() && !self.is_paused) {
             pending.index = Some(commit);
         }
     }
@@ -159,7 +161,7 @@ impl Raft {
         }
         let (commit, now) = (self.commit, self.now.mono);
         let State::Leader(lead) = &self.state else { return };
-        let mut is_known = commit >= lead.first.max(lead.reads.floor);
+        let mut is_known = commit >= lead.first.max(lead.reads.floor) && !lead.reads.is_paused;
         planted!("read-before-the-no-op" => is_known = true);
         if is_known && lead.lease.holds(now) && self.is_timely() {
             let time = self.offsets.are_kept().then_some(self.read_time.time);
@@ -178,6 +180,17 @@ impl Raft {
         {
             lead.reads.floor = lead.reads.floor.max(index);
         }
+    }
+
+    /// Makes later reads wait, or lets them go on in the next step. Returns whether that has changed anything. A pause
+    /// ends with the leadership.
+    pub(crate) fn pause_reads(&mut self, is_paused: bool) -> bool {
+        let State::Leader(lead) = &mut self.state else { return false };
+        let has_changed = core::mem::replace(&mut lead.reads.is_paused, is_paused) != is_paused;
+        if has_changed && self.commit >= lead.first.max(lead.reads.floor) {
+            lead.reads.open(self.commit);
+        }
+        has_changed
     }
 
     fn is_full_of_reads(&self) -> bool {

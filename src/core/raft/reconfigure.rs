@@ -59,6 +59,11 @@ impl Raft {
         }
     }
 
+    /// Returns whether this node leads, and has committed an entry of its term.
+    pub(crate) fn has_committed_own_entry(&self) -> bool {
+        matches!(&self.state, State::Leader(lead) if self.commit >= lead.first)
+    }
+
     /// Checks that a membership change or version upgrade may start now. The leader must have committed an
     /// entry of its own term, and no other change or upgrade may be in progress. `leaves` marks the change that
     /// exits a joint configuration, which is allowed while that configuration is in effect.

@@ -157,6 +157,12 @@ impl Version {
         self.cluster >= 10
     }
 
+    /// Returns whether a member's new session closes its earlier one, and a restored cluster gives out session ids of its
+    /// own (from version 10).
+    pub(crate) const fn has_unique_sessions(self) -> bool {
+        self.cluster >= 10
+    }
+
     /// Returns whether a typed command is refused for an unknown variant despite `#[serde(other)]` (from version 10).
     pub(crate) const fn has_exact_variants(self) -> bool {
         self.cluster >= 10

@@ -109,6 +109,7 @@ pub(super) use self::task::Input;
 pub use self::task::{Task, TaskDone};
 use super::apply::Machine;
 use super::lag::Lag;
+use super::stalls::Purpose;
 use super::{Action, Actions, Garbage, Kind, Replica, StateMachine, StateSize, Usage};
 use crate::raft::{Entry, EntryKind, Fault};
 use crate::time::Micros;
@@ -221,47 +222,50 @@ impl<S: StateMachine> Replica<S> {
             .map(|loan| (S::words(&loan.command).into_iter().next(), loan.since))
     }
 
-    /// Lends the state to a new background task that applies `entry`, the next entry of the log.
-    #[cold]
-    pub(super) fn start_entry(&mut self, entry: &Entry, is_awaited: bool, work: u64, out: &mut Actions<S>) {
-        let machine = self.lend(self.machine.command_of(entry), work);
-        self.start(machine, Input::Entry { entry: entry.clone(), is_awaited }, out);
-    }
-
     /// Starts a background task for `query`, and returns the task's id. The task gets a fork of the state if
     /// possible, and otherwise borrows the state itself.
     ///
     /// Returns `None` if the state would have to be lent but was only just returned in this step. The caller
     /// tries again in a later step.
     pub(super) fn start_query(&mut self, query: Bytes, out: &mut Actions<S>) -> Option<u64> {
-        let machine = match self.machine.fork() {
-            Some(fork) => fork,
-            None if self.done.has_regained_state => return None,
-            None => self.lend(query.clone(), 0),
-        };
-        Some(self.start(
-            machine,
-            Input::Query { tag: None, query, wall: self.wall, in_chunks: self.replies_in_chunks },
-            out,
-        ))
+        let input = Input::Query { tag: None, query, wall: self.wall, in_chunks: self.replies_in_chunks };
+        match self.machine.fork() {
+            Some(fork) => Some(self.start(fork, input, out)),
+            None if self.done.has_regained_state => None,
+            None => Some(self.start_loan(None, input, 0, out)),
+        }
     }
 
-    /// Lends the state to a new task, whose duration will count for its `kind`.
+    /// Lends the state to a new task, whose estimated cost is `work`, and whose duration will count for its `kind`.
     #[cold]
-    pub(super) fn start_measured(&mut self, kind: Kind, input: Input<S>, out: &mut Actions<S>) {
-        let machine = self.lend(Bytes::new(), 0);
-        self.heavy.loan.iter_mut().for_each(|loan| loan.kind = Some(kind));
-        self.start(machine, input, out);
+    pub(super) fn start_loan(
+        &mut self,
+        kind: Option<Kind>,
+        input: Input<S>,
+        work: u64,
+        out: &mut Actions<S>,
+    ) -> u64 {
+        let (purpose, command) = match &input {
+            Input::Entry { entry, .. } => (Purpose::Entries, self.machine.command_of(entry)),
+            Input::Query { query, .. } => (Purpose::Reading, query.clone()),
+            Input::View(_) if self.raft.is_snapshot_awaited() => (Purpose::Export, Bytes::new()),
+            // All nodes take a sample at the same entry.
+            Input::Sample(_) => (Purpose::Entries, Bytes::new()),
+            Input::View(_) | Input::Visit(_) => (Purpose::Reading, Bytes::new()),
+        };
+        self.stalls.begin(purpose, self.mono);
+        let machine = self.lend(command, work, kind);
+        self.start(machine, input, out)
     }
 
     /// Takes the machine out of the replica for the next task. The placeholder that is left behind has an empty
     /// application state, but the same position, sessions and catalog.
-    fn lend(&mut self, command: Bytes, work: u64) -> Machine<S> {
+    fn lend(&mut self, command: Bytes, work: u64, kind: Option<Kind>) -> Machine<S> {
         self.collect_journal();
         let (digest, size, usage) = (self.digest(), self.size(), self.usage());
         let (task, since) = (self.heavy.last_task + 1, self.mono);
         self.heavy.loan =
-            Some(Box::new(Loan { task, since, command, work, kind: None, digest, size, usage, done: None }));
+            Some(Box::new(Loan { task, since, command, work, kind, digest, size, usage, done: None }));
         let kept = self.supervised.as_mut().and_then(|it| it.stand_in.take());
         let stand_in = self.machine.with_state(kept.unwrap_or_else(|| S::empty(0)));
         mem::replace(&mut self.machine, stand_in)
@@ -276,7 +280,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes the machine out of the replica, for a purpose other than a task.
     pub(super) fn lend_without_task(&mut self) -> Machine<S> {
-        let machine = self.lend(Bytes::new(), 0);
+        let machine = self.lend(Bytes::new(), 0, None);
         self.heavy.loan.iter_mut().for_each(|loan| loan.task = NO_TASK);
         machine
     }
@@ -310,6 +314,9 @@ impl<S: StateMachine> Replica<S> {
     /// garbage.
     #[cold]
     pub(super) fn task_done(&mut self, mut done: Box<TaskDone<S>>, out: &mut Actions<S>) {
+        if done.task.number == self.heavy.last_task {
+            self.stalls.end();
+        }
         if let (Input::Query { .. }, Ok(effect)) = (&done.task.input, &mut done.effect) {
             self.queue.long_reads.take_answer(done.task.number, effect);
         }
@@ -370,11 +377,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns whether requests are stalled by a background task, by a snapshot that lacks memory, or by a long write
-    /// that is still making progress. Such time does not count toward their deadlines. The tasks of a supervised
-    /// state do count, because they may follow each other for ever.
+    /// that is still making progress. Such time does not count toward their deadlines. The tasks of an embedded
+    /// node do count, because they may follow each other for ever.
     #[inline]
     fn is_paused(&self) -> bool {
-        (self.is_state_stalled() && !self.is_paced())
+        (self.is_state_stalled() && (self.heavy.threshold.is_some() || !self.is_paced()))
             || self.policy.lacks_memory()
             || (self.has_long_write() && self.is_long_write_advancing())
     }

@@ -21,6 +21,8 @@ pub struct Program {
     pub check: fn(&[u8], Version) -> Result<(), String>,
     /// Like `check`, but also returns what another build must know to read the command.
     pub demands: fn(&[u8], Version) -> Result<Demands, String>,
+    /// Returns the name of a command or a query, unless it is CBOR.
+    pub name: fn(&[u8]) -> Option<&[u8]>,
     /// Returns a hash of a command without its data, much faster than `demands`.
     pub skeleton: fn(&[u8]) -> Option<u64>,
 }

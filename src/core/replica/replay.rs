@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn replay_deduplicates_session_commands_before_and_after_a_snapshot() {
-        let open = Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce: b"" };
+        let open = Envelope::OpenSession { max_sessions: 9, limits: LIMITS, base: 0, nonce: b"" };
         let once = |seq| Envelope::Once { session: 1, seq, ack: 0, command: b"x" };
         let mut replay = Replay::<Tape>::new(None, None).expect("there is no snapshot");
         replay.apply(&entries(1, &[open, once(1), once(1), Envelope::Write(b"y")])).expect("no gap");

@@ -12,6 +12,9 @@ use crate::raft::{Change, ChangeRefused, LogIndex, NodeId, TransferFailed, Versi
 use crate::time::Micros;
 
 /// The id of a session: the log index of the entry that opened it.
+///
+/// A restored or recovered cluster uses its indexes a second time. From cluster version 10 on, it adds a random number
+/// below 2<sup>47</sup>, so that the ids of the old cluster's clients match no new session.
 pub type SessionId = u64;
 
 /// An operation that a client asks a replica or node to perform.
@@ -367,10 +370,12 @@ impl core::fmt::Display for Refused {
             Self::Change(why) => return why.fmt(f),
             Self::Transfer(why) => return why.fmt(f),
             Self::Raise(why) => return why.fmt(f),
-            Self::NoLeader => "no leader is known; are more than half of the members up?",
+            Self::NoLeader => "no leader is known; are more than half of the voters up?",
             Self::Busy => "too many requests are in progress",
             Self::TooLarge => "the command is longer than a log entry may be",
-            Self::DiskFull => "the disk has no room for the log",
+            Self::DiskFull => {
+                "the disk has no room for the log, or cannot be used; the health of the leader says which"
+            }
             Self::AfterRefusal => "an earlier request of the same pipeline was refused",
             Self::Stopping => "the node is stopping",
             Self::TimedOut => "the read had no answer in time",

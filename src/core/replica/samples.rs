@@ -91,7 +91,7 @@ impl<S: StateMachine> Replica<S> {
         self.samples.is_busy = true;
         if self.is_paced() {
             self.samples.is_being_taken = true;
-            self.start_measured(Kind::VIEW, Input::Sample(None), out);
+            self.start_loan(Some(Kind::VIEW), Input::Sample(None), 0, out);
         } else {
             self.samples.keep(applied, Some(Box::new(self.machine.state.view())), 0);
         }

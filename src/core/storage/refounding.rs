@@ -11,7 +11,26 @@ use super::{
 use crate::raft::{
     Configuration, Entries, HardState, LogId, Member, Recovered, SnapshotMeta, SnapshotPoint, Stamp, Term,
 };
-use crate::replica::View;
+use crate::replica::{SessionId, View};
+
+/// The lowest 32 bits of the id of a cluster that goes on from another cluster's state. Every later member knows the id,
+/// and so knows that history. If another id has these bits by chance, its cluster merely has high session ids.
+const SUCCESSOR: u32 = 0x5ecc_e550;
+
+/// Makes an id for a [`Refounding`] from a `random` number. A cluster with such an id gives out no
+/// [session id](SessionId) that the old cluster's clients may still hold.
+pub const fn successor_id(random: u128) -> ClusterId {
+    (random ^ random >> 96) << 32 | SUCCESSOR as u128
+}
+
+/// Returns the number that `cluster` adds to a log index to make a session id. Ids must stay below 2^48.
+pub(crate) fn session_base(cluster: ClusterId) -> SessionId {
+    if cluster as u32 == SUCCESSOR {
+        1 << 46 | crate::checksum::of(&cluster.to_le_bytes(), 0) >> 18
+    } else {
+        0
+    }
+}
 
 /// The state that was salvaged from the old cluster, and the addresses of the node that starts the new cluster.
 #[derive(Debug)]
@@ -72,7 +91,7 @@ impl<V: View> fmt::Debug for Refounding<V> {
 }
 
 impl<V: View> Refounding<V> {
-    /// Creates a job that founds a cluster with the id `cluster`, which must be unique. `settings` must contain
+    /// Creates a job that founds a cluster with the id `cluster`, which must be unique: see [`successor_id`]. `settings` must contain
     /// a new disk id.
     pub fn new(settings: Settings, cluster: ClusterId, remains: Remains<V>) -> Self {
         Self { settings, cluster, phase: Phase::Identity(Recovery::new(settings), remains) }

@@ -98,6 +98,8 @@ pub(crate) struct Scrub {
     /// The number of bytes that have been requested since the last pause.
     read: u64,
     found: Vec<Damage>,
+    reads_contents: bool,
+    lacks_directory: Option<bool>,
 }
 
 impl Scrub {
@@ -126,7 +128,19 @@ impl Scrub {
             paused_at: None,
             read: 0,
             found: Vec::new(),
+            reads_contents: true,
+            lacks_directory: None,
         }
+    }
+
+    /// Makes the job check only that the files exist.
+    pub(crate) fn of_names(self) -> Self {
+        Self { reads_contents: false, ..self }
+    }
+
+    /// Returns whether the whole directory is missing, or `None` if its listing has failed for another reason.
+    pub(crate) const fn lacks_directory(&self) -> Option<bool> {
+        self.lacks_directory
     }
 
     /// Returns whether all files have been checked.
@@ -181,6 +195,7 @@ impl Scrub {
         let read = |file, offset, len| Ok(Some(DiskOp::ReadAt { file, offset, len }));
         match (self.checks.front_mut(), bytes) {
             (None, _) => Ok(None),
+            _ if !self.reads_contents => Ok(None),
             (Some(Check::Spare(spare)), _) => intact_if(len >= spare.len),
             (Some(Check::Identity), None) => read(FileName::Identity, 0, IDENTITY_LEN),
             (Some(Check::Identity), Some(bytes)) => {
@@ -236,7 +251,13 @@ impl DiskJob for Scrub {
             None => self.paused_at.take()?,
             Some(Ok(DiskReply::Files(files))) => {
                 self.files = Some(files);
+                self.lacks_directory = Some(false);
                 self.advance(None)?
+            }
+            Some(Err(DiskError::NotFound(_))) if self.read == 1 => {
+                self.lacks_directory = Some(true);
+                self.checks.clear();
+                return None;
             }
             // The listing has failed.
             Some(Err(DiskError::Io(None, _))) if self.read == 1 => self.advance(None)?,

@@ -82,9 +82,11 @@ impl<S: StateMachine> Cluster<S> {
         let is_full = self.now < self.log_fills_until && self.rng.chance(1, 2_000);
         if is_full {
             self.tally.add(met::LOG_FULL);
-            self.deliver(node, life, Event::DiskRoom(false));
+            // A shortage of descriptors looks the same to a driver.
+            let report = if self.now.is_multiple_of(2) { Event::DiskRoom } else { Event::Descriptors };
+            self.deliver(node, life, report(false));
             let at = self.now + 1 + self.rng.below(200_000);
-            self.queue.push(at, Happening::Outside { node, life, event: Event::DiskRoom(true) });
+            self.queue.push(at, Happening::Outside { node, life, event: report(true) });
             self.queue.push(at, Happening::LogOp { node, life });
         }
         is_full

@@ -95,6 +95,7 @@ impl<A: App> StateMachine for AppState<A> {
         outline: outline::<A>,
         check: |command, _| demands::<A>(command).map(drop),
         demands: |command, _| demands::<A>(command),
+        name: |command| Words::first(command).map(|(name, _)| name),
         skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
     });
 

@@ -36,9 +36,12 @@
 //! Every node runs the same writes in the same order, and must reach the same state. A handler must therefore
 //! be deterministic: it must not read a clock, generate random numbers, or depend on the iteration order of a
 //! `HashMap`. The time is in [`Call::at`]. The changes of a handler that returns an error are not rolled back,
-//! so validate first and change the state afterwards. Mark a slow handler as [`heavy`](Command::heavy).
+//! so validate first and change the state afterwards. A read that panics fails alone.
 //!
-//! The app is cloned for each snapshot, and the node stalls while it is cloned. For a state with more than
+//! The server measures each handler, and runs the slow ones on another thread. Mark a handler that is only sometimes
+//! slow as [`heavy`](Command::heavy).
+//!
+//! The app is cloned for each snapshot, and commands wait while it is cloned. For a state with more than
 //! about 100,000 entries, implement [`StateMachine`](crate::replica::StateMachine) and [`Service`] instead.
 //!
 //! # New versions

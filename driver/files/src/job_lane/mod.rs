@@ -25,6 +25,7 @@ use quorate_core::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, F
 
 use self::pacer::Pacer;
 use crate::Files;
+use crate::descriptors::{Shortage, Waiting};
 use crate::page_cache::CachedRange;
 
 /// How long the garbage thread frees memory before it sleeps.
@@ -68,6 +69,7 @@ pub struct JobLanes<S: StateMachine> {
     state: Vec<OnceLock<Option<JobLane<S>>>>,
     disk: Files,
     waker: Waker,
+    shortage: Waiting,
 }
 
 impl<S: StateMachine> JobLanes<S> {
@@ -79,11 +81,12 @@ impl<S: StateMachine> JobLanes<S> {
         Garbage<S>: Send,
     {
         let served = Arc::default();
-        let disk = disk.reclaimed_by(reclaim::start(&served)?);
+        let shortage = Waiting(Arc::new(Shortage::new(waker.clone())));
+        let disk = disk.reclaimed_by(reclaim::start(&served)?).waiting_in(Arc::clone(&shortage.0));
         let start = |name| JobLane::start(name, disk.clone(), &served, waker.clone());
         let (short, long, garbage) = (start("jobs")?, start("snapshots")?, start("garbage")?);
         let state = (0..=Job::<S>::QUERY_LANES).map(|_| OnceLock::new()).collect();
-        Ok(Self { short, long, garbage, served, state, disk, waker: waker.clone() })
+        Ok(Self { short, long, garbage, served, state, disk, waker: waker.clone(), shortage })
     }
 
     fn lanes(&self) -> impl Iterator<Item = &JobLane<S>> {
@@ -160,6 +163,14 @@ impl<S: StateMachine> JobLanes<S> {
         self.short.shared.waits_for_room.load(Relaxed) || self.long.shared.waits_for_room.load(Relaxed)
     }
 
+    /// Returns whether a job has long waited for a file descriptor. If the node `is_stopping`, such jobs fail.
+    pub fn lack_descriptors(&self, is_stopping: bool) -> bool {
+        if is_stopping {
+            self.shortage.0.give_up();
+        }
+        self.shortage.0.lasts()
+    }
+
     /// Returns the payload of a panic that has terminated one of the threads, if any. Jobs run the state
     /// machine's own code when they write or read a snapshot, so the caller should propagate the panic with
     /// [`std::panic::resume_unwind`].
@@ -169,6 +180,7 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Blocks until the threads have processed all queued work and exited.
     pub(crate) fn join(self) {
+        drop(self.shortage);
         let state = self.state.into_iter().filter_map(|it| it.into_inner().flatten());
         for JobLane { submit, thread, .. } in state.chain([self.short, self.long, self.garbage]) {
             drop(submit);
@@ -238,7 +250,7 @@ impl<S: StateMachine> JobLane<S> {
                 waker.wake();
             }
         };
-        let thread = thread::Builder::new().name(name.into()).spawn(run)?;
+        let thread = thread::Builder::new().name(name.into()).stack_size(crate::STACK_BYTES).spawn(run)?;
         Ok(Self { submit, shared, finished, panic, thread })
     }
 
@@ -341,6 +353,7 @@ impl<S: StateMachine> Lane<S> {
                 DiskOp::ReadAt { file, offset, len } if job.reads_past_cache() => {
                     self.disk.read_past_cache(file, offset, len)
                 }
+                DiskOp::List if job.reads_past_cache() => self.disk.list_own(),
                 op => perform(&op),
             });
         }

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use quorate_core::node::Addresses;
 use quorate_core::raft::{DiskId, NodeId, Term, Version};
 use quorate_core::replica::{Replay, StateMachine};
-use quorate_core::storage::{ClusterId, DiskOp, FileName, RaiseIdentity, Refounding, Remains, Settings};
+use quorate_core::storage::{
+    ClusterId, DiskOp, FileName, RaiseIdentity, Refounding, Remains, Settings, successor_id,
+};
 
 use super::{RecoveryError, SourceDisk};
 use crate::directory::{Files, SEGMENT_BYTES};
@@ -56,7 +58,7 @@ impl<'a, S: StateMachine> Founder<'a, S> {
     ) -> Result<ClusterId, RecoveryError> {
         let path = &destination.path;
         let random = || (self.random)().map_err(|error| RecoveryError::disk(path, error));
-        let (cluster, fresh_disk) = (random()?, DiskId(random()?));
+        let (cluster, fresh_disk) = (successor_id(random()?), DiskId(random()?));
         let node = self.node;
         // The two sizes do not have to match the node's settings. Only the first record is written to the log,
         // and a node discards a spare segment whose length differs from its own segment size.

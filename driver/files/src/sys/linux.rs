@@ -10,11 +10,11 @@ use rustix::fs::{Advice, FallocateFlags, SeekFrom};
 use rustix::io::Errno;
 
 /// Extends `file` by `len` zero bytes at `offset`, without writing them. Returns false if the file system cannot
-/// do that.
+/// do that, or if a signal has interrupted it.
 pub fn reserve(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), offset, len) {
         Ok(()) => Ok(true),
-        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(false),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => Ok(false),
         Err(error) => Err(error.into()),
     }
 }

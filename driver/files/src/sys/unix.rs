@@ -22,6 +22,8 @@ pub const READ_ONLY: i32 = Errno::ROFS.raw_os_error();
 pub const UNSUPPORTED: i32 = Errno::NOSYS.raw_os_error();
 /// The error code for a failure of the device.
 pub const DEVICE_FAILED: i32 = Errno::IO.raw_os_error();
+/// The error codes for a process and a system without free file descriptors.
+pub const NO_DESCRIPTORS: [i32; 2] = [Errno::MFILE.raw_os_error(), Errno::NFILE.raw_os_error()];
 
 /// The advice for a user whose process may not use its data directory.
 pub const HOW_TO_GET_ACCESS: &str = "give it and its files to this process's user with chown -R";
@@ -36,6 +38,11 @@ pub struct Directory(File);
 impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         File::open(path).map(Self)
+    }
+
+    /// Returns whether `path` still names this directory.
+    pub fn is_at(&self, path: &Path) -> io::Result<bool> {
+        is_same_file(&self.0, path)
     }
 
     /// Makes the directory's entries durable.
@@ -192,4 +199,9 @@ fn read(clock: ClockId) -> Micros {
 pub fn suspended() -> Micros {
     let with_suspensions = elapsed();
     with_suspensions.saturating_sub(read(ClockId::Monotonic))
+}
+
+/// Releases the lock on `file`. Closing it would not, while a child process that has just been forked shares the file.
+pub fn unlock(file: &File) {
+    let _ = rustix::fs::flock(file, FlockOperation::Unlock);
 }

@@ -24,6 +24,8 @@ pub const READ_ONLY: i32 = 19;
 pub const UNSUPPORTED: i32 = 50;
 /// `ERROR_IO_DEVICE`
 pub const DEVICE_FAILED: i32 = 1117;
+/// `ERROR_TOO_MANY_OPEN_FILES` and `ERROR_NO_SYSTEM_RESOURCES`
+pub const NO_DESCRIPTORS: [i32; 2] = [4, 1450];
 const ERROR_INVALID_FUNCTION: i32 = 1;
 const ERROR_ACCESS_DENIED: i32 = 5;
 
@@ -45,6 +47,11 @@ pub struct Directory(PathBuf);
 impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         path::absolute(path).map(Self)
+    }
+
+    /// A directory with open files cannot be moved.
+    pub fn is_at(&self, path: &Path) -> io::Result<bool> {
+        path.metadata().map(|_| self.0 == path)
     }
 
     /// Flushes the directory where that is possible. Not all file systems support it, and it needs write access,
@@ -98,6 +105,10 @@ pub fn try_lock(file: &File, kind: Lock) -> io::Result<bool> {
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
     }
+}
+
+pub fn unlock(file: &File) {
+    let _ = fs4::FileExt::unlock(file);
 }
 
 /// An exclusive lock keeps others from reading the holder's id, so an id that could be read is out of date.

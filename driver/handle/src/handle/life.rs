@@ -48,14 +48,15 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.ask(|machine, sender| drop(sender.send(machine.node().status()))).await
     }
 
-    /// Returns whether this node should get requests and why not, how stale it is, and its lasting problems. This asks no
+    /// Returns whether this node should get requests and why not, whether it [can stop](Health::can_stop), how stale
+    /// it is, and the lasting problems of its cluster. This asks no
     /// other node, so it suits a readiness probe.
     ///
     /// # Errors
     ///
     /// The node has stopped.
     pub async fn health(&self) -> Result<Health, CallError> {
-        let mut health = self.report(health).await?;
+        let mut health = self.report(|machine, _| machine.health()).await?;
         health.warnings.extend(self.0.node.flaw.clone());
         Ok(health)
     }
@@ -67,13 +68,13 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// The node has stopped.
     pub async fn metrics(&self) -> Result<String, CallError> {
         self.report(|machine, lanes| {
-            machine.metrics(&health(machine, lanes)) + &lanes.map(Lanes::metrics).unwrap_or_default()
+            machine.metrics(&machine.health()) + &lanes.map(Lanes::metrics).unwrap_or_default()
         })
         .await
     }
 
-    /// Returns the [`warnings`](Health::warnings) of the node's health: a state that cannot be saved, a peer whose state or
-    /// replies differ, settings that could found a second cluster, and an own address that cannot be dialled.
+    /// Returns the [`warnings`](Health::warnings) of the node's health, such as a member that is down, a state that cannot
+    /// be saved, or a peer whose state or replies differ.
     ///
     /// # Errors
     ///
@@ -117,12 +118,4 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.0.node.mailbox.tell(Machine::stop);
         self.0.node.board.wait_for(|it| it.end.clone().filter(|_| it.is_released)).await
     }
-}
-
-fn health<S: StateMachine>(machine: &Machine<S>, lanes: Option<&Lanes<S>>) -> Health {
-    let (mut health, stall) = (machine.health(), lanes.and_then(Lanes::stall));
-    health.not_ready = stall
-        .map(|it| format!("a write to its disk has taken {} s so far", it.as_secs()))
-        .or(health.not_ready);
-    health
 }

@@ -81,7 +81,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.call(Call::Other(Request::Reconfigure(change))).await.map(drop)
     }
 
-    /// Transfers leadership to the voter `to`, or to the most up-to-date voter if `to` is `None`.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date voter if `to` is `None`. Succeeds at once if `to`
+    /// leads already.
     ///
     /// # Errors
     ///

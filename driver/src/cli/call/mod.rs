@@ -209,7 +209,7 @@ pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags
         ClerkError::TimedOut => Failure::Failed {
             code: NOT_DONE,
             text: format!(
-                "{error} (asked {asked}; is --connect right, and are more than half of the members up?)"
+                "{error} (asked {asked}; is --connect right, and are more than half of the voters up?)"
             ),
         },
         _ => Failure::Failed { code: NOT_DONE, text: error.to_string() },

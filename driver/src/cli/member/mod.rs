@@ -379,7 +379,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                 // unknown.
                 Err(error) => return Err(Failure::Failed { code: NOT_KNOWN, text: lost(&error) }),
             },
-            Found::NoLeader => last = "no leader is known; are more than half of the members up?".into(),
+            Found::NoLeader => last = "no leader is known; are more than half of the voters up?".into(),
             Found::Final(text) => {
                 return Err(Failure::Failed { code: NOT_DONE, text });
             }

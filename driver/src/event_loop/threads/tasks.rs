@@ -11,9 +11,6 @@ use super::mailbox::{Mailbox, Message};
 /// times the work budget of one step.
 pub(in crate::event_loop) const HEAVY_STEPS: u64 = 3;
 
-/// The stack size of a task's thread, which matches the usual stack size of a main thread.
-const STACK_BYTES: usize = 8 << 20;
-
 /// Runs `work` on a new thread called `name`, and posts the result to `mailbox`. If the thread cannot be
 /// spawned, runs `work` on the current thread instead, because the node is waiting for the result.
 #[cold]
@@ -27,7 +24,7 @@ pub(in crate::event_loop) fn start(
         move || mailbox.post(panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(Message::Panic));
     _ = thread::Builder::new()
         .name(name.into())
-        .stack_size(STACK_BYTES)
+        .stack_size(quorate_files::STACK_BYTES)
         .spawn(move || take.recv().map(|run| run()));
     give.send(Box::new(run)).unwrap_or_else(|unsent| unsent.0());
 }

@@ -38,3 +38,18 @@ fn blocking_call_within_an_inspection_panics_instead_of_waiting_for_itself() {
     }
     assert_eq!((node.shutdown(), node.role().role), (Ok(()), Role::Follower));
 }
+
+#[test]
+fn blocking_watch_has_a_timeout_and_is_an_iterator() {
+    let tcp = Tcp::bind("127.0.0.1:0").unwrap();
+    let config = config(1, [(1, tcp.local_addr().unwrap())]);
+    let node = quorate_mio::spawn::<Typed<Store>>(config, MemoryDisk::default(), tcp).unwrap();
+    let ((), mut watch) = node.watch(|_| ()).unwrap();
+    assert!(matches!(watch.recv_timeout(std::time::Duration::ZERO), Ok(None)));
+    for text in ["a", "b"] {
+        node.write(append(text)).unwrap();
+    }
+    assert!(matches!(watch.recv_timeout(std::time::Duration::MAX), Ok(Some(_))));
+    assert_eq!((node.transfer_leadership(Some(node.id())), node.shutdown()), (Ok(()), Ok(())));
+    assert_eq!(Vec::from_iter(watch.map(|it| it.is_ok())), [true, false]);
+}

@@ -132,7 +132,7 @@ impl<S: StateMachine> Node<S> {
             (Some(Choice::Ask), None) => "not all listed peers have answered yet".into(),
             (Some(Choice::Join(_)), None) if self.belonging.applying.leader.is_none() => {
                 format!(
-                    "its peers have data, but no leader; start each member that is down. If most members have lost their \
+                    "its peers have data, but no leader; start each member that is down. If most voters have lost their \
                      data, stop all nodes, delete nothing, and {}. Only if you have given that data up, stop those peers \
                      for good, and restart this node",
                     self.options.advice.recover("run 'quorate recover'")

@@ -327,7 +327,7 @@ impl<S: StateMachine> Node<S> {
         let (bars, seats) =
             self.decide(|it| (it.bars_before(change), it.seats_before(change))).ok_or(Refused::NoLeader)?;
         let is_settled = self.is_settled_leader();
-        let keeps_bars = self.embedding.is_some() || self.belonging.enrolment.admits;
+        let keeps_bars = self.is_embedded || self.belonging.enrolment.admits;
         let mut bars = bars.filter(|_| keeps_bars && (self.version().has_bars() || !is_settled));
         if bars.is_some() {
             match self.check_step(&Change { force: false, ..change.clone() }) {

@@ -264,7 +264,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn risky_settings(&self) -> impl Iterator<Item = String> {
         let standing = &self.belonging.standing;
         let stored = self.roster.configuration.members.get(&self.config.raft.id).map(|it| &it.peer_address);
-        let unreachable = stored.filter(|it| self.embedding.is_some() && !super::can_be_dialled(it)).map(|address| {
+        let unreachable = stored.filter(|it| self.is_embedded && !super::can_be_dialled(it)).map(|address| {
             format!(
                 "has the address {address:?} in the membership, which no other node can dial; restart it with the \
                  address at which the others reach it"

@@ -48,8 +48,8 @@ impl Config {
     /// Returns the default settings for the node `id`. `founders` are the cluster's first members, with the addresses
     /// at which the driver reaches them. Ids count from 1.
     ///
-    /// **Draw `random` from the operating system at each start.** It names an empty disk and the session of the calls.
-    /// With an old number, a wiped node could vote twice in one term, and new writes would get the replies of old ones.
+    /// **Draw `random` from the operating system at each start.** It names an empty disk, so with an old number a wiped
+    /// node could vote twice in one term. A leader of release 0.1.8 would also answer new writes with old replies.
     pub fn new<I: Into<NodeId>, A: ToString>(
         id: I,
         founders: impl IntoIterator<Item = (I, A)>,
@@ -159,6 +159,7 @@ impl Config {
             call_timeout: self.call_timeout,
             attempt_timeout: self.call_timeout,
             max_window: usize::try_from(self.node.session_window).unwrap_or(usize::MAX),
+            member: Some(self.node.raft.id),
             starts_slowly: true,
             // A batch ends below twice this size, so that the node never takes it for a long request.
             batch_bytes: BATCH_BYTES.min(self.node.raft.max_entry_bytes / 4),

@@ -1,4 +1,4 @@
-//! Says whether an embedded node should get requests, and why not.
+//! The health of an embedded node: the decisions of `node/health/`, together with the age of the state.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,10 +8,28 @@ use core::time::Duration;
 
 use super::local::INTERVAL;
 use super::{Embedded, Stage};
-use crate::node::belonging::Lack;
 use crate::node::metrics::{self, Page};
-use crate::node::{Phase, Vitals};
+use crate::node::{Diagnosis, Event, Vitals};
 use crate::replica::StateMachine;
+use crate::time::Micros;
+
+/// The number of reports in a row that must show trouble in the cluster before it counts as lasting.
+const LASTING: u32 = 2;
+
+/// Schedules the node's health reports.
+#[derive(Debug, Default)]
+pub(super) struct Pulse {
+    next_at: Micros,
+    /// The number of reports since the cluster was last without trouble.
+    troubled: u32,
+}
+
+impl Pulse {
+    /// Makes the next step report, because the node's readiness has changed.
+    pub(super) const fn hasten(&mut self) {
+        self.next_at = 0;
+    }
+}
 
 /// The condition of one node. Its `Display` is the text for a readiness probe: `ready` or `not ready: WHY`, and a line
 /// for each warning.
@@ -20,6 +38,8 @@ use crate::replica::StateMachine;
 pub struct Health {
     /// The reason why the node should get no requests, or `None` if it [is ready](Self::is_ready).
     pub not_ready: Option<String>,
+    /// The reason why the node must keep running, or `None` if it [can stop](Self::can_stop).
+    pub needed: Option<String>,
     /// The number of entries that this node knows to be committed, and has not applied.
     pub lag: u64,
     /// An upper bound on how stale the state is. It has every write that was acknowledged this long ago. A healthy node
@@ -31,15 +51,25 @@ pub struct Health {
     pub failed_snapshots: u64,
     /// Whether a peer's state or replies differ from this node's, or its replay has given other results than before.
     pub has_diverged: bool,
-    /// A sentence for each lasting problem that needs an operator. Warnings do not make a node unready.
+    /// A sentence for each lasting problem that needs an operator, such as a member that is down or has a full disk.
+    /// Warnings do not make a node unready.
     pub warnings: Vec<String>,
 }
 
 impl Health {
-    /// Returns whether the node is a member that reaches a leader, has caught up, and has a working disk. A node that
+    /// Returns whether the node is a member that reaches a leader, has caught up, and has a working disk and state. A node that
     /// joins or repairs itself must also have its vote, so a rolling restart may go on to the next node.
     pub const fn is_ready(&self) -> bool {
         self.not_ready.is_none()
+    }
+
+    /// Returns whether the cluster keeps its majority without this node: enough other voters are ready, and reach each
+    /// other. That is never so in a cluster of one or two voters, and always for a learner.
+    ///
+    /// A rolling restart asks this before it stops each node, one node at a time. The answer rests on reports that the
+    /// members send once a second, so a voter that has lost its power may count for another three seconds.
+    pub const fn can_stop(&self) -> bool {
+        self.needed.is_none()
     }
 }
 
@@ -60,67 +90,54 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let moved = node.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
                  Handle::change_members with MemberChange::Readdress"));
         let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
+        let status = node.status_without_state();
+        let diagnosis = Diagnosis::new(&status, node.reports(), node.looks_full());
+        let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
         Health {
             not_ready: self.why_not_ready(),
+            needed: diagnosis.why_needed(),
             lag: node.replica().map_or(0, |it| it.status().commit.saturating_sub(self.applied())),
             age: self.local.confirmed_at.map(since),
             last_contact: self.contact_at.map(since),
             failed_snapshots: node.counters.snapshots_failed,
             has_diverged: node.differences().next().is_some(),
-            warnings: node.warnings().into_iter().chain(moved).chain(repair).collect(),
+            warnings: node.warnings().into_iter().chain(moved).chain(repair).chain(of_cluster).collect(),
         }
     }
 
     fn why_not_ready(&self) -> Option<String> {
-        let (node, id) = (&self.node, self.node.config.raft.id);
-        if self.stage == Stage::Serving && !node.is_recovering() {
-            if let Some(repair) = node.own_repair() {
-                let (stage, obstacle) = (repair.stage, node.obstacle());
-                return Some(format!(
-                    "it has lost its data, and needs a majority without it: {stage}; {obstacle}"
-                ));
-            }
-            let is_firm = node.belonging.enrolment.wish.is_firm();
-            match node.lack() {
-                Some(Lack::Address) => return Some(format!("it has moved: {}", node.obstacle())),
-                Some(Lack::Membership | Lack::Role) if is_firm => {
-                    return Some(format!("it joins its cluster: {}", node.obstacle()));
-                }
-                _ if node.replica().is_none() && node.founding().is_joining() => {
-                    return Some(format!("it waits until a cluster adds it: {}", node.obstacle()));
-                }
-                Some(Lack::Membership | Lack::Role) | None => {}
-            }
-        }
         let is_stale = |at: u64| self.now.mono - at > self.call_timeout.saturating_add(INTERVAL);
-        Some(String::from(match node.phase {
-            _ if self.stage == Stage::Leaving => "it leaves its cluster",
-            _ if self.stage != Stage::Serving => "it stops",
-            Phase::Stopping | Phase::Halted => "it stops",
-            Phase::Recovering => "it reads its directory",
-            Phase::Forming => {
-                "it waits until all founders run at their listed addresses with the same name, and no older cluster calls it"
-            }
-            Phase::Running if node.is_outsider() => "it is not a member, as far as it knows",
-            Phase::Running if node.is_stranded() => "only other nodes reach the leader",
-            Phase::Running if node.search.is_some() => {
-                "it reaches no leader; are more than half of the members up?"
-            }
-            Phase::Running if node.looks_full() => "its disk is full",
-            Phase::Running if node.database_stall().is_some() => "its database has stalled",
-            Phase::Running if self.local.confirmed_at.is_none_or(is_stale) => {
-                "it has not caught up with the leader"
-            }
-            Phase::Running if node.replica().is_some_and(|it| it.recheck.awaited_state().is_some()) => {
-                "it compares its state with that from before its restart"
-            }
-            Phase::Running if node.has_seat(id) => "it waits for its vote",
-            Phase::Running => return None,
-        }))
+        match self.stage {
+            Stage::Serving => self.node.why_not_ready().or_else(|| {
+                self.local
+                    .confirmed_at
+                    .is_none_or(is_stale)
+                    .then(|| "it has not caught up with the leader".into())
+            }),
+            Stage::Leaving => Some("it leaves its cluster".into()),
+            Stage::Finishing(_) | Stage::Stopping | Stage::Ended => Some("it stops".into()),
+        }
+    }
+
+    #[inline]
+    pub(super) fn wake_for_pulse(&self) -> Option<Micros> {
+        (self.node.is_running() && !self.is_lockstep()).then_some(self.pulse.next_at)
+    }
+
+    /// Lets the node send its health report.
+    #[cold]
+    pub(super) fn take_pulse(&mut self) {
+        let (node, status) = (&self.node, self.node.status_without_state());
+        let is_well = Diagnosis::new(&status, node.reports(), node.looks_full()).warnings().is_empty();
+        let is_regular = self.pulse.next_at > 0;
+        self.pulse.troubled = if is_well { 0 } else { self.pulse.troubled.saturating_add(is_regular.into()) };
+        self.pulse.next_at = self.now.mono.saturating_add(INTERVAL);
+        let own = Vitals { is_unready: self.why_not_ready().is_some(), ..Vitals::default() };
+        self.events.push(Event::Vitals(own.into()));
     }
 
     /// Returns the node's metrics in the text format of Prometheus, under the names that the server uses. Pass the
-    /// result of [`health`](Self::health), in which a driver may have noted a stalled disk.
+    /// result of [`health`](Self::health).
     pub fn metrics(&self, health: &Health) -> String {
         let (node, mut page) = (&self.node, Page::default());
         let mut vitals =

@@ -233,6 +233,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let (now, local) = (self.now.mono, &mut self.local);
         if let Some((_, mut began)) = local.barrier.take_if(|it| it.0 == number) {
             planted!("age-counts-from-the-answer" => began = now);
+            if local.confirmed_at.is_none() && matches!(outcome, Outcome::Applied(_)) {
+                self.pulse.hasten();
+            }
             match outcome {
                 Outcome::Applied(_) => (local.confirmed_at, local.pauses_until) = (Some(began), began + 1),
                 _ => (local.barrier_at, local.pauses_until) = (0, now.saturating_add(PAUSE)),

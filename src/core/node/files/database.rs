@@ -6,7 +6,7 @@
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 
 use super::job::Work;
 use super::reserve::{Reserve, SaveCopy};
@@ -34,8 +34,6 @@ pub(in crate::node) struct Copies {
     /// The index from which the log stays on disk although a checkpoint covers it (`stored_log.rs`).
     pub(in crate::node) kept_from: LogIndex,
     pub(super) reserve: Reserve,
-    /// Whether the last log line about the database has said that it stalls.
-    is_stall_logged: bool,
 }
 
 /// Returns the identity of a member's directory in the form that its database stores.
@@ -274,26 +272,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Describes a stall of the database, as the rest of a sentence that begins with this node.
-    pub(in crate::node) fn database_stall(&self) -> Option<String> {
-        let millis = self.replica()?.database_stall()? / 1000;
-        Some(format!(
-            "has waited {millis} ms for its database, which has stalled; look for a slow command, query or disk, \
-             or for another program that holds a lock"
-        ))
-    }
-
-    /// Runs once a second. Logs the beginning and the end of a stall, and looks after the copy.
+    /// Runs once a second, and looks after the free space and the copy.
     pub(in crate::node) fn housekeep_database(&mut self, out: &mut Actions<S>) {
-        let stall = self.database_stall();
-        let Some(copies) = &mut self.disk.copies else { return };
-        match (core::mem::replace(&mut copies.is_stall_logged, stall.is_some()), stall) {
-            (false, Some(text)) => out.warn(format!("this node {text}")),
-            (true, None) => out.push(Action::Note(Note("the database works again".into()))),
-            (false, None) | (true, Some(_)) => {}
+        if self.has_database() {
+            self.measure_space(out);
+            self.housekeep_copy();
         }
-        self.measure_space(out);
-        self.housekeep_copy();
     }
 
     /// Gives up the copy if no follower needs it, or only followers that have long been silent.

@@ -207,6 +207,7 @@ impl<S: StateMachine> Node<S> {
             Work::Verify { snapshot, check } => self.verified(snapshot, check.take(), out),
             Work::ReadEntries { to, from, read } => self.entries_read(to, from, read, out),
             Work::Scrub(scrub) => self.scrubbed(scrub, out),
+            Work::CheckNames(mut check) => self.names_checked(&mut check, out),
             Work::RewriteIdentity(rewrite) => self.identity_rewritten(rewrite.take(), out),
             Work::SetAside(moved) => self.files_moved(moved, out),
             Work::Marker(_) | Work::StoreVerdict(_) => {}

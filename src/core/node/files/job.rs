@@ -78,6 +78,8 @@ pub(in crate::node) enum Work<S: StateMachine> {
     ReadEntries { to: NodeId, from: LogIndex, read: ReadEntries },
     /// Verifies the next slice of the node's files.
     Scrub(Box<Scrub>),
+    /// Lists the directory, to find files that were deleted.
+    CheckNames(Box<Scrub>),
     /// Replaces a damaged identity file.
     RewriteIdentity(RewriteIdentity),
     /// Moves the files of a directory that has lost data into a folder.
@@ -148,6 +150,7 @@ impl<S: StateMachine> Job<S> {
             Work::Verify { .. } => "verify snapshot",
             Work::ReadEntries { .. } => "read entries",
             Work::Scrub(_) => "scrub",
+            Work::CheckNames(_) => "check names",
             Work::RewriteIdentity(_) => "rewrite identity",
             Work::SetAside(_) => "set files aside",
             Work::StoreVerdict(_) => "store verdict",
@@ -175,7 +178,7 @@ impl<S: StateMachine> Job<S> {
     /// Returns whether the job checks what is on the storage medium. The driver should then evict a file from
     /// the page cache before the job reads it, because the cache may hold an intact copy of damaged data.
     pub fn reads_past_cache(&self) -> bool {
-        matches!(*self.work, Work::Scrub(_))
+        matches!(*self.work, Work::Scrub(_) | Work::CheckNames(_))
     }
 
     /// Returns the scheduling class of the job, for a driver that has several disk threads.
@@ -202,6 +205,8 @@ impl<S: StateMachine> Job<S> {
             Work::ReadResults(_) => Pace::Long,
             Work::Fingerprint(_) => Pace::Leisure,
             Work::Marker(pace) => *pace,
+            // As a short job, this would make the driver hurry with each spare segment.
+            Work::CheckNames(_) => Pace::Ahead,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup. The replay follows on the same thread, because
             // allocators reuse a thread's own blocks best.
@@ -326,7 +331,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
             }
             Self::Check { check, .. } | Self::Verify { check, .. } => check.next(last),
             Self::ReadEntries { read, .. } => read.next(last),
-            Self::Scrub(job) => job.next(last),
+            Self::Scrub(job) | Self::CheckNames(job) => job.next(last),
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
             Self::StoreVerdict(job) => job.next(last),

@@ -14,6 +14,9 @@
 //! `storage/scrub.rs` does the reading. This file decides when a scrub is due, how fast it runs, and what follows
 //! from its findings. A read for a follower that fails is such a finding too.
 //!
+//! A deleted file cannot wait for the next scrub, because writes to it go on succeeding. So each health report also checks
+//! the files' names. A missing directory is not created again, because its volume may have been moved or unmounted.
+//!
 //! Neither scrubbing nor self-repair changes Raft. Fetching single entries from peers would be faster, but
 //! would change elections and the log's format, and would not help a node whose volume is lost.
 
@@ -54,6 +57,7 @@ pub(in crate::node) struct Scrubs {
     /// The damaged files that have not been replaced yet.
     damaged: BTreeSet<FileName>,
     is_rewriting_identity: bool,
+    is_checking_names: bool,
 }
 
 #[derive(Default)]
@@ -126,13 +130,37 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::Scrub(scrub))));
     }
 
-    /// Handles the end of a slice: acts on the damage that it has found, and schedules the next slice.
-    pub(in crate::node) fn scrubbed(&mut self, mut scrub: Box<Scrub>, out: &mut Actions<S>) {
+    /// Starts the job that checks whether the files in use still have their names.
+    pub(in crate::node) fn check_file_names(&mut self, out: &mut Actions<S>) {
+        planted!("deleted-files-go-unnoticed" => return);
+        if let (Some(member), Some(identity), true) = (&self.member, self.identity, self.is_running())
+            && !mem::replace(&mut self.scrubs.is_checking_names, true)
+        {
+            out.push(Action::Job(Job::new(Work::CheckNames(Box::new(
+                member.log.scrub(identity).of_names(),
+            )))));
+        }
+    }
+
+    pub(in crate::node) fn names_checked(&mut self, check: &mut Scrub, out: &mut Actions<S>) {
+        if mem::take(&mut self.scrubs.is_checking_names) {
+            self.space.lacks_directory = check.lacks_directory().unwrap_or(self.space.lacks_directory);
+            self.refresh_space();
+            self.take_findings(check, out);
+        }
+    }
+
+    fn take_findings(&mut self, scrub: &mut Scrub, out: &mut Actions<S>) {
         for damage in scrub.take_damage() {
-            if self.member.as_ref().is_some_and(|it| it.log.still_counts(damage.file, &scrub)) {
+            if self.member.as_ref().is_some_and(|it| it.log.still_counts(damage.file, scrub)) {
                 self.damage_found(&damage, out);
             }
         }
+    }
+
+    /// Handles the end of a slice: acts on the damage that it has found, and schedules the next slice.
+    pub(in crate::node) fn scrubbed(&mut self, mut scrub: Box<Scrub>, out: &mut Actions<S>) {
+        self.take_findings(&mut scrub, out);
         let (now, activity) = (self.now.mono, self.counters.log_batches + self.requests.tags_used());
         let is_busy = mem::replace(&mut self.scrubs.activity, activity) != activity;
         let rest = match mem::take(&mut self.scrubs.progress) {
@@ -156,10 +184,11 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn damage_found(&mut self, damage: &Damage, out: &mut Actions<S>) {
         let Damage { file, is_missing, what } = damage;
         let Some(Member { replica, log }) = &mut self.member else { return };
-        if !self.scrubs.damaged.insert(*file) {
+        if self.space.lacks_directory || !self.scrubs.damaged.insert(*file) {
             return;
         }
         self.counters.damaged_files += 1;
+        self.watch.note_damage(self.config.raft.id, file.to_string());
         let mut fix = "a snapshot from memory replaces it";
         match (file, replica.raft().status()) {
             (FileName::Identity, _) => fix = "it is written again",

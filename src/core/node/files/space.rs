@@ -32,6 +32,9 @@ pub(in crate::node) struct Space<S: StateMachine> {
     pub(in crate::node) have_waited: bool,
     /// Whether the driver has reported a full disk and is waiting for free space to finish a log write.
     is_driver_waiting: bool,
+    pub(in crate::node) lacks_descriptors: bool,
+    /// Whether the data directory is gone. Writes to its open files would succeed, and a restart would lose them.
+    pub(in crate::node) lacks_directory: bool,
     /// Whether the replica was last told that the log is full.
     pub(in crate::node) is_full: bool,
 }
@@ -43,8 +46,14 @@ impl<S: StateMachine> Space<S> {
             is_held: false,
             have_waited: false,
             is_driver_waiting: false,
+            lacks_descriptors: false,
+            lacks_directory: false,
             is_full: false,
         }
+    }
+
+    const fn is_blocked(&self) -> bool {
+        self.is_driver_waiting | self.lacks_descriptors | self.lacks_directory
     }
 }
 
@@ -60,10 +69,10 @@ impl<S: StateMachine> Node<S> {
         if bytes == 0 {
             return;
         }
-        let may_wait = !self.space.is_driver_waiting && self.role == Role::Leader;
+        let may_wait = !self.space.is_blocked() && self.role == Role::Leader;
         self.space.is_held |= may_wait && self.is_behind();
         let has_room =
-            self.space.waiting.is_empty() && member.log.has_room(bytes) && !self.space.is_driver_waiting;
+            self.space.waiting.is_empty() && member.log.has_room(bytes) && !self.space.is_blocked();
         if !(may_wait && (self.space.is_held || (!has_room && member.log.makes_room()))) {
             return self.set_log_full(!has_room);
         }
@@ -79,15 +88,15 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns whether this node must stop taking entries until it has caught up: too many pub/sub messages are
-    /// undelivered, the log has grown too much while a snapshot is being saved, or too many entries wait for a
-    /// state on disk.
+    /// undelivered, the log has grown too much while a snapshot is being saved, too many entries wait for the
+    /// state, or a new cluster lacks its first upgrade.
     #[inline]
     fn is_behind(&self) -> bool {
         let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND
-            || self.replica().is_some_and(|it| {
-                it.is_snapshot_behind(self.config.segment_bytes) || it.is_database_behind()
-            });
-        is_behind && !planted!("writers-never-wait")
+            || self
+                .replica()
+                .is_some_and(|it| it.is_snapshot_behind(self.config.segment_bytes) || it.is_state_behind());
+        (is_behind && !planted!("writers-never-wait")) || self.startup.awaits_raise
     }
 
     /// Releases the writes that were held back while this node was behind, once it has caught up.
@@ -147,7 +156,7 @@ impl<S: StateMachine> Node<S> {
     /// again.
     pub(in crate::node) fn refresh_space(&mut self) {
         if self.member.is_some() {
-            self.set_log_full(self.is_starved() || self.space.is_driver_waiting);
+            self.set_log_full(self.is_starved() || self.space.is_blocked());
         }
     }
 
@@ -162,6 +171,12 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn looks_full(&self) -> bool {
         self.space.is_full || self.is_starved()
+    }
+
+    /// Returns whether the disk only [looks full](Self::looks_full), because the node cannot open its files.
+    #[doc(hidden)]
+    pub const fn lacks_files(&self) -> bool {
+        self.space.lacks_descriptors || self.space.lacks_directory
     }
 
     /// Returns whether the last attempt to create a log segment found the disk full. Writes may still fit into
@@ -224,7 +239,7 @@ impl<S: StateMachine> Node<S> {
     /// Dropping the append keeps a full disk from causing a failed log write, which would halt the node (disk
     /// fault test `storage_rows` 7).
     pub(in crate::node) fn lacks_space_for(&self, entries: &Entries) -> bool {
-        if self.is_behind() || self.has_too_much_to_apply() {
+        if self.is_behind() || self.has_too_much_to_apply() || self.space.lacks_directory {
             return !entries.is_empty();
         }
         let log = self.member.as_ref().map(|member| &member.log);

@@ -28,8 +28,8 @@ use crate::node::repair::{DatabaseRepair, is_only_voter};
 use crate::node::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::raft::{Configuration, EntryKind, HardState, LogIndex, NodeId, Recovered, SnapshotMeta, Term};
 use crate::replica::{
-    Exported, Handed, Range, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner,
-    Start, StateMachine,
+    Handed, Range, Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, Start,
+    StateMachine,
 };
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
@@ -74,6 +74,9 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
     /// yet.
     pub(in crate::node) raised_in_term: Option<Term>,
+    /// The tag of that proposal while it is in progress, and whether this leader's requests wait for the upgrade.
+    pub(in crate::node) raise: Option<crate::replica::Tag>,
+    pub(in crate::node) awaits_raise: bool,
     /// Whether this process has founded the cluster.
     pub(in crate::node) has_founded: bool,
 }
@@ -90,6 +93,8 @@ impl<S: StateMachine> Startup<S> {
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
+            raise: None,
+            awaits_raise: false,
             has_founded: false,
         }
     }
@@ -426,14 +431,7 @@ impl<S: StateMachine> Node<S> {
         // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
-        // No leader has reached a log of one entry, so its cluster is new, however often the founders have restarted.
-        // A cluster that was founded from an export is new too.
-        let is_founding = |it: &SnapshotMeta| {
-            self.has_database()
-                && it.id.last == Exported::FOUNDING
-                && !planted!("cluster-from-an-export-is-not-raised")
-        };
-        self.startup.raised_in_term = recovered.snapshot.as_ref().map_or(last == 1, is_founding).then_some(0);
+        self.startup.raised_in_term = self.is_new_cluster(&recovered, last).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_membership(&recovered);
         let vote = recovered.vote;
@@ -472,7 +470,15 @@ impl<S: StateMachine> Node<S> {
             replica.set_recheck(self.begin_recheck(Range { after: replica.applied().index, last }));
         }
         self.options.configure(&mut replica);
-        self.embedding.iter().for_each(|it| it.configure(&mut replica));
+        if self.is_embedded {
+            replica.hold_reads_behind_doubts();
+        }
+        if let Some(supervisor) = self.supervisor {
+            replica.supervise(supervisor);
+        }
+        replica.session_base =
+            self.identity.and_then(|it| it.cluster).map_or(0, crate::storage::session_base);
+        replica.raft_mut().campaign_if_alone();
         if let Some(runner) = self.startup.runner.take() {
             replica.run_scripts(runner);
         }

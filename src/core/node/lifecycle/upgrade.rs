@@ -10,8 +10,8 @@ use alloc::string::String;
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::Facts;
 use crate::node::Node;
-use crate::raft::{CLUSTER_VERSION, NodeId, Version};
-use crate::replica::{self, RaiseRefused, Request, StateMachine};
+use crate::raft::{CLUSTER_VERSION, EntryKind, LogIndex, NodeId, Recovered, Term, Version};
+use crate::replica::{self, Exported, RaiseRefused, Request, StateMachine};
 
 impl<S: StateMachine> Node<S> {
     /// Returns the cluster version according to the entries that this node has applied.
@@ -54,32 +54,61 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Returns whether the `recovered` log, which ends at `last`, is that of a cluster before its first upgrade.
+    ///
+    /// No leader has reached a log of one entry. Empty entries after that may come from an idle server of release 0.1.0,
+    /// but an embedded node has them only if it has stopped just after its first election. A cluster that was founded
+    /// from an export is new too.
+    pub(super) fn is_new_cluster(&self, recovered: &Recovered, last: LogIndex) -> bool {
+        let Some(snapshot) = &recovered.snapshot else {
+            let empty = recovered.entries.iter().filter(|it| self.is_embedded && it.kind == EntryKind::NoOp);
+            return last == 1 + empty.count() as u64;
+        };
+        self.has_database()
+            && snapshot.id.last == Exported::FOUNDING
+            && !planted!("cluster-from-an-export-is-not-raised")
+    }
+
     /// Upgrades a new cluster to the newest version, because it has no older build to downgrade to.
     ///
-    /// The upgrade is proposed right after the leader's first commit, since the first commands often create
-    /// users and set limits, which need a newer version.
+    /// Raft takes the upgrade after the leader's first commit. If the state has a feature level, requests wait until the
+    /// upgrade is applied, since the first commands often migrate a schema. They do not wait for an absent founder.
+    #[inline]
     pub(in crate::node) fn raise_new_cluster(&mut self) {
-        let Some(asked) = self.startup.raised_in_term else { return };
+        if let Some(asked) = self.startup.raised_in_term {
+            self.startup.awaits_raise = self.advance_first_raise(asked)
+                && self.feature_level > 0
+                && !planted!("call-overtakes-the-first-upgrade");
+        }
+    }
+
+    /// Returns whether this node, which has last proposed the upgrade in the term `asked`, is about to complete it.
+    #[cold]
+    fn advance_first_raise(&mut self, asked: Term) -> bool {
         if self.version() != Version::FIRST {
             self.startup.raised_in_term = None;
-            return;
+            return false;
         }
-        // Propose the upgrade once in each term, because the entry from an earlier term may have been
-        // truncated.
-        let raft = self.member.as_ref().map(|member| member.replica.raft());
-        if !self.leads() || asked == self.term || raft.is_none_or(|raft| raft.status().commit <= 1) {
-            return;
+        // Propose the upgrade once in each term, because the entry from an earlier term may have been truncated.
+        if !self.leads() || asked == self.term {
+            return self.leads() && self.startup.raise.is_some();
         }
-        match self.next_version(self.can_do()) {
-            Ok(version) => {
-                self.startup.raised_in_term = Some(self.term);
-                let (tag, request) = (self.requests.tag(), Request::Raise(version));
-                let deadline = self.now.mono.saturating_add(self.config.request_timeout);
-                self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
+        let version = match self.next_version(self.can_do()) {
+            Ok(version) => version,
+            Err(RaiseRefused::Absent(_)) => return false,
+            Err(_) => {
+                self.startup.raised_in_term = None;
+                return false;
             }
-            Err(RaiseRefused::Absent(_)) => {}
-            Err(_) => self.startup.raised_in_term = None,
+        };
+        if self.replica().is_some_and(|it| it.raft().has_committed_own_entry()) {
+            let (tag, request) = (self.requests.tag(), Request::Raise(version));
+            self.startup.raised_in_term = Some(self.term);
+            self.startup.raise = Some(tag);
+            let deadline = self.now.mono.saturating_add(self.config.request_timeout);
+            self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
         }
+        true
     }
 
     /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`

@@ -232,6 +232,10 @@ impl<S: StateMachine> Node<S> {
         if has_restarted && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
+        if (is_unknown || has_restarted) && self.is_embedded {
+            self.await_orphans(peer);
+        }
+        self.watch.forget(peer);
         self.divergence.peer_connected(peer, is_unknown || has_restarted);
         if (is_unknown || has_restarted) && !planted!("restarted-voter-is-not-asked") {
             self.builds.readers.forget();

@@ -119,7 +119,7 @@ impl<S: StateMachine> Node<S> {
     fn take_letter(&mut self, link: LinkId, Letter(content): Letter, out: &mut Actions<S>) {
         let Some(peer) = self.links.peer_of(link) else {
             let answer = match content {
-                _ if self.embedding.is_none() => None,
+                _ if !self.is_embedded => None,
                 Content::Application(application) => Some(self.answer_application(&application, out)),
                 // The question does not say which cluster asks.
                 Content::WhoIsThere => {
@@ -155,7 +155,7 @@ impl<S: StateMachine> Node<S> {
                 self.fingerprint_claimed(peer, index, (fingerprint, has_changed), out);
             }
             Content::Aligned(index) => self.forget_differences(index, out),
-            Content::Order { .. } | Content::Receipt { .. } if self.embedding.is_some() => {
+            Content::Order { .. } | Content::Receipt { .. } if self.is_embedded => {
                 self.letters.push((link, Letter(content)));
             }
             Content::Order { id, .. } => {

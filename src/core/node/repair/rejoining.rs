@@ -99,7 +99,7 @@ impl<S: StateMachine> Node<S> {
     /// A node that knows of no other node has nobody to ask, and must not hide that from its supervisor.
     /// The first node of an embedded cluster never has the others in its settings, and waits for their calls.
     pub(super) fn may_have_peers(&self) -> bool {
-        self.embedding.is_some()
+        self.is_embedded
             || self.member.is_some()
             || self.config.founders.keys().any(|id| *id != self.config.raft.id)
     }
@@ -124,7 +124,8 @@ impl<S: StateMachine> Node<S> {
         (self.disk, self.startup.runner) = (old.disk.remains(), old.startup.runner);
         (self.disk.copies, self.startup.database) =
             (old.disk.copies.map(|_| Box::default()), old.startup.database);
-        (self.options, self.embedding, self.memory_budget) = (old.options, old.embedding, old.memory_budget);
+        (self.options, self.memory_budget) = (old.options, old.memory_budget);
+        (self.is_embedded, self.supervisor) = (old.is_embedded, old.supervisor);
         self.belonging.enrolment = old.belonging.enrolment;
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);

@@ -90,6 +90,11 @@ impl Senders {
             && sender.is_none_or(|it| it.refusals.contain(write.connection, write.epoch, write.id))
     }
 
+    /// Returns whether `request` is a write that may have come from `peer`.
+    pub(super) fn has_sent(&self, peer: NodeId, request: &Delegated) -> bool {
+        request.is_write() && !self.0.iter().any(|it| it.serial == request.sender && it.node != peer)
+    }
+
     fn note_refusal(&mut self, write: &Delegated) {
         if let Some(sender) = self.0.iter_mut().find(|sender| sender.serial == write.sender) {
             sender.refusals.note(write.connection, write.epoch, write.id);

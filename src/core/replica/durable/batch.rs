@@ -9,9 +9,10 @@ use super::export::Exported;
 use super::records::{self, Home};
 use super::{Casts, Durable, QUERY_LANES, RawReader, StateError};
 use crate::raft::{Entry, Fault, LogIndex};
+use crate::replica::Kind;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::failed_entry::Progress;
-use crate::replica::supervised::{Kind, PreparedVisit};
+use crate::replica::visits::PreparedVisit;
 use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
 use crate::time::Millis;
 

@@ -15,10 +15,9 @@ use super::export::Exported;
 use super::import::{Imported, Importer};
 use super::readers::{QUERY_LANES, Readers};
 use super::records::Home;
-use super::stalls::{Purpose, Stalls};
 use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::apply::Machine;
-use crate::replica::supervised::{Kind, PreparedVisit};
+use crate::replica::stalls::Purpose;
 use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
@@ -33,13 +32,6 @@ const BUSY_LEN: usize = 8;
 /// The number of checkpoints within `Config::snapshot_log_bytes` of log. A checkpoint costs only a sync, and
 /// bounds both the log in memory and the entries that a power failure makes the node apply again.
 const CHECKPOINTS: u64 = 8;
-
-/// The size in bytes of the committed entries that may wait for the database, unless `max_uncommitted_bytes` is less.
-/// A follower drops further entries, and gets them again after a timeout. This much keeps its database busy meanwhile.
-const BACKLOG_BYTES: usize = 16 << 20;
-
-/// Receives an export with its position and the replica's digest there.
-type TakeExport = Box<dyn FnOnce(SnapshotPoint, Exported, u128) + Send>;
 
 /// A replica's bookkeeping for a state on disk.
 pub(in crate::replica) struct OnDisk<S> {
@@ -60,10 +52,7 @@ pub(in crate::replica) struct OnDisk<S> {
     /// The start of the running batch, if that has queries.
     queries_since: Option<Micros>,
     export: Exporting,
-    /// The receiver of an export that the next batch makes for a backup.
-    backup: Option<TakeExport>,
     pub(super) readers: Readers,
-    pub(super) stalls: Stalls,
 }
 
 /// The place at which the database is.
@@ -102,9 +91,7 @@ impl<S> OnDisk<S> {
             query_limit: 1,
             queries_since: None,
             export,
-            backup: None,
             readers: Readers::default(),
-            stalls: Stalls::default(),
         }
     }
 }
@@ -139,8 +126,7 @@ impl<S: StateMachine> Replica<S> {
         let queries: Vec<_> = self.waiting_queries(applied).take(query_limit).collect();
         let readers = self.waiting_queries(applied + entries.len() as u64).take(lanes).count();
         let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
-        let mut visits = self.take_visits();
-        visits.extend(self.take_backup().map(|run| (Kind::VIEW, run)));
+        let visits = self.take_visits();
         if entries.is_empty()
             && queries.is_empty()
             && readers == 0
@@ -153,12 +139,13 @@ impl<S: StateMachine> Replica<S> {
         self.see_time();
         let on_disk = self.on_disk.as_mut()?;
         on_disk.place = Place::InBatch;
-        let purpose = match () {
-            () if ending == Ending::Export => Purpose::Export,
-            () if visits.is_empty() => Purpose::Requests,
-            () => Purpose::Visit,
+        let purpose = match (ending, visits.len(), entries.len()) {
+            (Ending::Export, ..) => Purpose::Export,
+            (_, 1.., _) => Purpose::Visit,
+            (_, 0, 1..) => Purpose::Entries,
+            (_, 0, 0) => Purpose::Reading,
         };
-        on_disk.stalls.job = Some((purpose, self.mono));
+        self.stalls.begin(purpose, self.mono);
         on_disk.queries_since = (!queries.is_empty()).then_some(self.mono);
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
@@ -186,7 +173,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn batch_done(&mut self, batch: Box<Batch<S>>) {
         if let Some(on_disk) = &mut self.on_disk {
             on_disk.place = Place::AfterBatch(batch);
-            on_disk.stalls.job = None;
+            self.stalls.end();
         }
     }
 
@@ -212,7 +199,7 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         let Place::Outdated(state) = mem::replace(&mut on_disk.place, Place::InImport) else { return None };
-        on_disk.stalls.job = Some((Purpose::Import, self.mono));
+        self.stalls.begin(Purpose::Import, self.mono);
         Some((snapshot.clone(), Importer::new(state, on_disk.casts, on_disk.home)))
     }
 
@@ -220,7 +207,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn import_done(&mut self, snapshot: SnapshotId, imported: Imported<S>) {
         if let Some(on_disk) = &mut self.on_disk {
             on_disk.place = Place::AfterImport(snapshot, Box::new(imported));
-            on_disk.stalls.job = None;
+            self.stalls.end();
         }
     }
 
@@ -260,37 +247,12 @@ impl<S: StateMachine> Replica<S> {
         Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
     }
 
-    /// Lets the next batch export the database, and call `then`. Does nothing if another export is waiting.
-    pub(crate) fn export_in_job(&mut self, then: TakeExport) {
-        if let Some(on_disk) =
-            self.on_disk.as_mut().filter(|it| self.phase == Phase::Running && it.backup.is_none())
-        {
-            (on_disk.backup, on_disk.gathers_until) = (Some(then), 0);
-        }
-    }
-
-    fn take_backup(&mut self) -> Option<PreparedVisit<S>> {
-        let (then, point, export) =
-            (self.on_disk.as_mut()?.backup.take()?, self.applied_point()?, self.exporter()?);
-        Some(Box::new(move |machine| then(point, export(machine), machine.digest())))
-    }
-
     /// Returns the function that exports the database on any thread, or `None` for a state in memory.
     pub(in crate::replica) fn exporter(
         &self,
     ) -> Option<impl FnOnce(&Machine<S>) -> Exported + Send + use<S>> {
         let casts = self.on_disk.as_ref()?.casts;
         Some(move |machine: &Machine<S>| Exported::of(machine, casts))
-    }
-
-    /// Returns whether the node must take no further entries, because too many wait for the database. They would
-    /// otherwise fill the memory of a node whose database is slower than the leader's, or imports a snapshot.
-    #[inline]
-    pub(crate) fn is_database_behind(&self) -> bool {
-        self.on_disk.is_some()
-            && self.raft.committed_bytes_after(self.machine.applied.index)
-                > BACKLOG_BYTES.min(self.config.raft.max_uncommitted_bytes)
-            && !planted!("slow-database-takes-any-backlog")
     }
 
     /// Returns whether a running job has queries. Those would be just as slow at the leader.
@@ -327,7 +289,7 @@ impl<S: StateMachine> Replica<S> {
         let until = self.on_disk.as_ref()?.gathers_until;
         let follows = self.phase == Phase::Running && self.leader.is_some_and(|it| it != self.config.raft.id);
         let is_awaited = self.pending.len() > 0
-            || self.wake_for_visits().is_some()
+            || !self.visits.is_empty()
             || !(1..BATCH_LEN).contains(&self.backlog.len());
         (self.mono < until && follows && !is_awaited).then_some(until)
     }
@@ -357,7 +319,7 @@ impl<S: StateMachine> Replica<S> {
         (self.on_disk.is_some() && self.done.has_regained_state && self.gathers_until().is_none())
             && (self.applicable().next().is_some()
                 || self.pending.has_answerable(self.machine.applied.index)
-                || self.on_disk.as_ref().is_some_and(|it| it.backup.is_some())
+                || !self.visits.is_empty()
                 || self.ending(true, 0) != Ending::Nothing)
     }
 
@@ -373,7 +335,6 @@ impl<S: StateMachine> Replica<S> {
     /// Takes the database back from a job that has ended, and acts on the job's result.
     pub(in crate::replica) fn take_database_back(&mut self, out: &mut Actions<S>) {
         self.conclude_queries(out);
-        self.judge_database();
         let Some(on_disk) = &mut self.on_disk else { return };
         let awaited = on_disk.import.as_ref().map(|it| it.id);
         match mem::replace(&mut on_disk.place, Place::Home) {

@@ -25,7 +25,6 @@
 //! | `jobs.rs` | the replica's side: when a job is due, and what follows from its result |
 //! | `batch.rs` | the job that runs queries, applies entries, commits and syncs |
 //! | `readers.rs` | the jobs that run queries beside the batches |
-//! | `stalls.rs` | notices a database that hangs |
 //! | `records.rs` | the format of the records |
 //! | `start.rs` | decides at a start whether the database fits the log |
 //! | `export.rs` | the format of an exported database in a snapshot or a backup |
@@ -38,7 +37,6 @@ mod import;
 mod jobs;
 mod readers;
 mod records;
-mod stalls;
 mod start;
 mod unpack;
 

@@ -12,7 +12,7 @@ const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 
 /// nonce, stored replies, and one session that was closed again.
 fn machine() -> Machine<Tape> {
     use super::super::envelope::Envelope;
-    let open = |nonce| Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce };
+    let open = |nonce| Envelope::OpenSession { max_sessions: 9, limits: LIMITS, base: 0, nonce };
     let once = |session, seq, ack, command| Envelope::Once { session, seq, ack, command };
     let script = [
         Envelope::Write(b"a"),

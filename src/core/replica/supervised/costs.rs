@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn kind_is_slow_until_quick_runs_have_made_up_for_its_slow_run() {
-        let (mut costs, kind) = (Costs::new(10_000_000), Kind::of_query(b"q"));
+        let (mut costs, kind) = (Costs::new(10_000_000), Kind::of_command(b"q"));
         assert!(costs.is_slow(kind, 0), "it has never run");
         costs.note(kind, 50_000_000);
         for _ in 0..50 {

@@ -79,7 +79,7 @@ impl World {
         }
     }
 
-    fn inject(&mut self, fault: Fault, at: usize, duration: u64) {
+    pub fn inject(&mut self, fault: Fault, at: usize, duration: u64) {
         self.log(at, format_args!("fault {fault:?}"));
         let (host, rng, until) = (&mut self.hosts[at], &mut self.rng, self.now + duration);
         match fault {

@@ -23,6 +23,8 @@
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
 //! | `batches.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
+//! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
+//! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
 //! | `departures.rs` | leaders that stop or leave, also together with their successors |
 //! | `members/` | clusters that grow, shrink and repair themselves |
@@ -37,11 +39,13 @@ mod cases;
 mod departures;
 mod deployments;
 mod faults;
+mod health;
 mod members;
 mod neighbours;
 mod program;
 mod random;
 mod space;
+mod starts;
 mod watchers;
 mod world;
 

@@ -27,6 +27,7 @@ use crate::replica::{Outline, Program};
 /// Describes a program with the commands `C` and the state `M`.
 pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
     Program {
+        name: |_| None,
         outline: || Outline::new(names::of::<C>(), names::of::<M>()),
         check: |command, version| decode_at::<C>(command, version).map(drop),
         demands: |command, version| demands::of(&decode_at::<C>(command, version)?, command),

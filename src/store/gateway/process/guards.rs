@@ -39,9 +39,7 @@ impl Process {
     /// is out of memory, commands that add data get `OOM`.
     pub fn set_allowance(&mut self, own: NodeId, memory_budget: MemoryBudget) {
         let reports = &self.reports;
-        let is_heard = |id| {
-            reports.heard_at.get(id).is_some_and(|at| reports.made_at < at + crate::gateway::health::SILENT)
-        };
+        let is_heard = |id| reports.heard_at.contains_key(id) && reports.silence(*id).is_none();
         let other = reports.vitals.iter().find(|(id, it)| it.lacks_memory && **id != own && is_heard(*id));
         self.guards.lacks_memory =
             if memory_budget.pressure == Pressure::Critical { Some(own) } else { other.map(|it| *it.0) };

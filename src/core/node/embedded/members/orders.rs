@@ -299,6 +299,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 open.is_in_doubt = true;
                 true
             }
+            Receipt::Refused(Refused::Transfer(TransferFailed::AlreadyLeads)) => {
+                return Some(Receipt::Transferred);
+            }
             Receipt::Refused(why) => {
                 open.refusal = why;
                 match why {

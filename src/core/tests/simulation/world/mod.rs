@@ -44,6 +44,9 @@ pub struct World {
     pub has_small_files: bool,
     /// Whether nodes may warn that their states differ. Otherwise that fails the test.
     pub may_differ: bool,
+    /// Whether each start of a node gets the same random number, which is a mistake of its driver.
+    pub repeats_random: bool,
+    pub max_sessions: Option<usize>,
     /// The history of each cluster.
     clusters: Vec<Safety>,
 }
@@ -60,6 +63,8 @@ impl World {
             calls: Calls::default(),
             has_small_files: false,
             may_differ: false,
+            repeats_random: false,
+            max_sessions: None,
             clusters: Vec::new(),
         }
     }
@@ -159,8 +164,10 @@ impl World {
         let Host { process: process @ None, settings, database, clock, .. } = &mut self.hosts[host] else {
             return;
         };
+        let random = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
         let mut config =
-            settings.config(u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64()));
+            settings.config(if self.repeats_random { u128::from(settings.id) << 100 } else { random });
+        config.node.max_sessions = self.max_sessions.unwrap_or(config.node.max_sessions);
         // Longer segments would only add the time for zeroing them.
         config.node.segment_bytes = 256 << 10;
         if self.has_small_files {

@@ -437,6 +437,10 @@ fn health(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
         Some((_, why)) => write!(to, "writes:refused\r\nwrites_refused:{why}\r\n")?,
         None => write!(to, "writes:accepted\r\n")?,
     }
+    match &health.needed {
+        Some(why) => write!(to, "can_stop:no\r\ncannot_stop:{why}\r\n")?,
+        None => write!(to, "can_stop:yes\r\n")?,
+    }
     health.warnings.iter().enumerate().try_for_each(|(n, text)| write!(to, "warning{n}:{text}\r\n"))?;
     reports.first_leader_at.iter().try_for_each(|at| write!(to, "first_leader_at:{at}\r\n"))?;
     for (n, (at, text)) in reports.incidents.iter().take(3).enumerate() {

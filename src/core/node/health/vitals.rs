@@ -6,16 +6,16 @@
 //! short history of *incidents*: elections and stalls, with their likely causes.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::{Action, Actions, Garbage, LinkId, Node};
-use crate::codec::peer::PeerMessage;
+use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
 use crate::codec::vitals::Vitals;
+use crate::node::{Action, Actions, Garbage, Node};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
@@ -48,28 +48,50 @@ pub struct Reports {
     pub first_leader_at: Option<Millis>,
     /// This node's election timeout, which is the yardstick for deciding whether a reported delay is a problem.
     pub election_timeout: Micros,
+    /// The peers whose builds do not report whether they are ready.
+    pub(super) older_builds: BTreeSet<NodeId>,
 }
 
 /// The state from which this node builds its health reports and its history of incidents.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(in crate::node) struct Watch {
     reports: Arc<Reports>,
     pings: BTreeMap<NodeId, Pings>,
     /// The commit index at the time of the previous report, or 0 if this node was not the leader. A follower
     /// that has not reached this index by the next report is reported as lagging.
     committed: LogIndex,
     /// The longest stall of this process since its previous health report, in microseconds.
-    pub(super) stall: Micros,
+    pub(in crate::node) stall: Micros,
     /// The total time that this node's leaders have reported spending on slow commands, in microseconds.
-    pub(super) leader_work: Micros,
+    pub(in crate::node) leader_work: Micros,
     /// The last term that began with a leadership transfer. Used to name the cause of an election.
-    pub(super) handed_over_in: Term,
+    pub(in crate::node) handed_over_in: Term,
     last_leader: Option<(NodeId, Term)>,
+    pub(super) logged_ailment: Option<super::Ailment>,
+}
+
+impl Watch {
+    /// Adds a damaged `file` to the last report of this node, whose id is `own`, because it must not stop from now on.
+    pub(in crate::node) fn note_damage(&mut self, own: NodeId, file: String) {
+        if let Some(report) = Arc::make_mut(&mut self.reports).vitals.get_mut(&own) {
+            Arc::make_mut(report).damaged_files.push(file);
+        }
+    }
+
+    /// Drops what is known of a `peer` that has a new connection, because it may have restarted with another build.
+    pub(in crate::node) fn forget(&mut self, peer: NodeId) {
+        self.pings.remove(&peer);
+        if self.reports.heard_at.contains_key(&peer) {
+            let reports = Arc::make_mut(&mut self.reports);
+            reports.vitals.remove(&peer);
+            reports.heard_at.remove(&peer);
+            reports.older_builds.remove(&peer);
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Pings {
-    link: LinkId,
     sent_at: Option<Micros>,
     /// The last two round-trip times. The shorter time is reported, because a single sample may include time in
     /// which either node was busy.
@@ -78,7 +100,7 @@ struct Pings {
 
 impl<S: StateMachine> Node<S> {
     /// Returns the latest health reports of this node and its peers. There are no reports unless the driver
-    /// sends [`Event::Vitals`](super::Event).
+    /// sends [`Event::Vitals`](crate::node::Event).
     pub fn reports(&self) -> &Arc<Reports> {
         &self.watch.reports
     }
@@ -89,9 +111,12 @@ impl<S: StateMachine> Node<S> {
     /// The reports also say how far each member has applied the log. Entries that all members have applied are
     /// released from memory here.
     #[cold]
-    pub(super) fn report_vitals(&mut self, mut own: Box<Vitals>, out: &mut Actions<S>) {
+    pub(in crate::node) fn report_vitals(&mut self, mut own: Box<Vitals>, out: &mut Actions<S>) {
+        // A peer that has just connected has had no time to catch up.
+        let settled = Vec::from_iter(self.watch.pings.keys().copied());
         self.ping_peers(out);
-        let status = self.status();
+        self.check_file_names(out);
+        let status = self.status_without_state();
         own.repair = self.own_repair().or_else(|| self.led_repair());
         let Some(raft) = &status.raft else {
             // A node without a replica has nothing to tell its peers, but its own operator may ask.
@@ -102,7 +127,12 @@ impl<S: StateMachine> Node<S> {
         };
         self.report_scrubs(&mut own);
         own.snapshot_trouble = self.snapshot_trouble();
-        own.warnings = self.differences().chain(self.risky_settings()).chain(self.database_stall()).collect();
+        own.warnings =
+            self.differences().chain(self.risky_settings()).chain(self.session_shortage()).collect();
+        own.ailment = self.ailment().map(|it| it.to_string());
+        own.is_unready |= self.why_not_ready().is_some() || self.draining.is_some();
+        own.unheard =
+            status.members.keys().copied().filter(|id| !self.watch.reports.hears(&status, *id)).collect();
         let commit = if self.leads() { raft.commit } else { 0 };
         let committed = mem::replace(&mut self.watch.committed, commit);
         (own.term, own.leader, own.last, own.applied) =
@@ -118,7 +148,12 @@ impl<S: StateMachine> Node<S> {
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();
-        let behind = status.matched.iter().filter(|(id, at)| **id != status.id && **at < committed);
+        let behind = status.matched.iter().filter(|(id, at)| {
+            (settled.contains(id) || !self.watch.pings.contains_key(id))
+                && **id != status.id
+                && status.connected.contains(id)
+                && **at < committed
+        });
         own.lags = behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))).collect();
         self.broadcast(&PeerMessage::Vitals(own.clone()), out);
         self.take_vitals(status.id, *own);
@@ -130,6 +165,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Tells the peers at once that this node is about to stop, so that none of them counts on its vote.
+    #[cold]
+    pub(in crate::node) fn report_stop(&mut self, out: &mut Actions<S>) {
+        if let Some(last) = self.watch.reports.vitals.get(&self.config.raft.id) {
+            let own = Vitals { is_unready: true, stall_us: 0, ..Vitals::clone(last) };
+            self.broadcast(&PeerMessage::Vitals(own.into()), out);
+        }
+    }
+
     /// Sends a round-trip ping to each connected peer that has no recent unanswered ping, and drops the reports
     /// of peers that have disconnected.
     fn ping_peers(&mut self, out: &mut Actions<S>) {
@@ -138,16 +182,19 @@ impl<S: StateMachine> Node<S> {
         let open: BTreeMap<_, _> = self.links.open_at(ping.level()).collect();
         let (reports, pings) = (Arc::make_mut(&mut self.watch.reports), &mut self.watch.pings);
         (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
-        // Drop the report of a peer that has reconnected, because it may have restarted with a different build.
-        let is_new = |id: &NodeId| pings.get(id).is_some_and(|it| open.get(id) != Some(&it.link));
-        reports.vitals.retain(|id, _| *id == own || (open.contains_key(id) && !is_new(id)));
-        pings.retain(|id, it| open.get(id) == Some(&it.link));
+        reports.vitals.retain(|id, _| *id == own || open.contains_key(id));
+        pings.retain(|id, _| open.contains_key(id));
+        reports.older_builds.clear();
+        reports.older_builds.extend(self.links.open().map(|(id, _)| id));
+        for (id, _) in self.links.open_at(BUILDS_LEVEL) {
+            reports.older_builds.remove(&id);
+        }
         reports.heard_at.retain(|id, _| pings.contains_key(id) && self.watch.stall == 0);
 
         let mut due = Vec::new();
         for (id, link) in open {
             reports.heard_at.entry(id).or_insert(now);
-            let it = pings.entry(id).or_insert(Pings { link, sent_at: None, times: [0; 2] });
+            let it = pings.entry(id).or_insert(Pings { sent_at: None, times: [0; 2] });
             if it.sent_at.is_none_or(|at| now.saturating_sub(at) >= PING_AGAIN) {
                 it.sent_at = Some(now);
                 due.push(link);
@@ -157,7 +204,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     #[cold]
-    pub(super) fn take_pong(&mut self, peer: NodeId, number: u64) {
+    pub(in crate::node) fn take_pong(&mut self, peer: NodeId, number: u64) {
         if let Some(it) = self.watch.pings.get_mut(&peer)
             && let Some(at) = it.sent_at.take_if(|at| TIMED | *at == number)
         {
@@ -169,7 +216,7 @@ impl<S: StateMachine> Node<S> {
     /// Stores the health report of node `id`, and records an incident if the report shows that its process or
     /// its disk has stalled.
     #[cold]
-    pub(super) fn take_vitals(&mut self, id: NodeId, new: Vitals) {
+    pub(in crate::node) fn take_vitals(&mut self, id: NodeId, new: Vitals) {
         // Ignore reports until this node has made its own first report, which sets `election_timeout`. The
         // reports of former peers are only removed when this node reports, so they would otherwise pile up.
         if self.watch.reports.election_timeout == 0 {
@@ -198,7 +245,7 @@ impl<S: StateMachine> Node<S> {
     /// Records an incident for a newly elected leader, with the most likely cause of the election as this node
     /// sees it.
     #[cold]
-    pub(super) fn note_election(&mut self, leader: NodeId, term: Term) {
+    pub(in crate::node) fn note_election(&mut self, leader: NodeId, term: Term) {
         let cause = match self.watch.last_leader.replace((leader, term)) {
             Some((_, known)) if known == term => return,
             None => {
