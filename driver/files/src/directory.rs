@@ -185,6 +185,9 @@ impl Files {
             );
             return Err(io::Error::new(io::ErrorKind::ResourceBusy, text));
         }
+        if let Some(lock) = &self.hold().lock {
+            lock.claim();
+        }
         Ok(Self { _claim: Some(Arc::new(Claim(Arc::clone(&self.shared)))), ..self.clone() })
     }
 

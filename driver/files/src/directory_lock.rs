@@ -5,6 +5,7 @@ use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::sys::{self, HOW_TO_GET_ACCESS, Lock};
 
@@ -19,13 +20,14 @@ pub const UNFINISHED: &str = "unfinished-restore";
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: File,
-    /// The process that has taken the lock. A forked child that drops its copy must not release it.
-    holder: u32,
+    /// The process whose node uses the directory, or 0. Only that process releases the lock when it drops this value.
+    /// A forked child must not, and neither must the parent of a program that has become a daemon.
+    holder: AtomicU32,
 }
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        if self.holder == std::process::id() {
+        if self.holder.load(Ordering::Relaxed) == std::process::id() {
             sys::unlock(&self.file);
         }
     }
@@ -109,7 +111,12 @@ impl DirectoryLock {
         // a node from starting.
         let _ = file.set_len(0).and_then(|()| file.rewind());
         let _ = writeln!(file, "{}", std::process::id());
-        Ok(Self { file, holder: std::process::id() })
+        Ok(Self { file, holder: AtomicU32::new(0) })
+    }
+
+    /// Takes note that a node of this process uses the directory.
+    pub(crate) fn claim(&self) {
+        self.holder.store(std::process::id(), Ordering::Relaxed);
     }
 
     /// Returns whether the locked file is still that of `directory`. A deleted lock file keeps no other process out.
@@ -128,12 +135,21 @@ impl DirectoryLock {
             Err(error) => return Err(LockError::Directory { path: directory.to_owned(), error }),
         };
         lock(directory, &mut file, Lock::Shared)?;
-        Ok(Some(Self { file, holder: std::process::id() }))
+        Ok(Some(Self { file, holder: AtomicU32::new(0) }))
     }
 }
 
 fn lock(directory: &Path, file: &mut File, kind: Lock) -> Result<(), LockError> {
-    match sys::try_lock(file, kind) {
+    let mut locked = sys::try_lock(file, kind);
+    // A child that this process is starting shares the lock of an earlier value until its `exec`.
+    for _ in 0..20 {
+        if !matches!(locked, Ok(false)) {
+            break;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        locked = sys::try_lock(file, kind);
+    }
+    match locked {
         Ok(true) => Ok(()),
         Ok(false) => {
             let mut text = String::new();

@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use quorate_core::node::Addresses;
-use quorate_core::raft::{LogIndex, NodeId};
-use quorate_core::replica::{NoRestorer, Replay, StateMachine};
+use quorate_core::raft::{LogId, LogIndex, NodeId};
+use quorate_core::replica::{Durable, NoRestorer, Replay, StateMachine, Survivor};
 use quorate_files::recovery::{
-    Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, other_folders, refuse_diverged,
-    refuse_repeated, report,
+    Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, found_from_database,
+    other_folders, refuse_diverged, refuse_repeated, report,
 };
 
 use crate::random::random;
@@ -77,9 +77,9 @@ impl fmt::Display for RecoveryReport {
 }
 
 impl RecoveryReport {
-    fn new<S: StateMachine>(salvage: &Salvage, left_out: &[Input], result: &Replay<S>) -> Self {
-        let (plan, last_index) = (&salvage.plan, result.applied().index);
-        let dissent = report::dissent(salvage, result);
+    /// `dissent` names the directories whose states differ from the result.
+    fn new(salvage: &Salvage, left_out: &[Input], last_index: LogIndex, dissent: Option<String>) -> Self {
+        let plan = &salvage.plan;
         let (loss, verdict) = match report::loss(plan) {
             _ if last_index < plan.reach() => (
                 Loss::Known,
@@ -105,6 +105,14 @@ impl RecoveryReport {
         text.extend(dissent);
         Self { last_index, loss, text }
     }
+
+    fn without_logs(last_index: LogIndex) -> Self {
+        let text = format!(
+            "The result ends with index {last_index}.\n\nAcknowledged writes may be lost: the database lacks its last \
+             commits after a crash, and its node may have lagged. Add the data directory of every node that still has one."
+        );
+        Self { last_index, loss: Loss::Possible, text }
+    }
 }
 
 /// The two steps of [`recover`], between which you can look at the report. No node can start in the old directories
@@ -121,11 +129,49 @@ impl RecoveryReport {
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub struct Recovery<S: StateMachine> {
-    source: SourceDisk<S>,
+    source: Source<S>,
     report: RecoveryReport,
     paths: Vec<PathBuf>,
     /// The lock of an emptied directory guards the folders within it.
     _left_out: Vec<Input>,
+}
+
+enum Source<S: StateMachine> {
+    Rebuilt(Box<SourceDisk<S>>),
+    /// A state on disk, and the logs that have the entries after it.
+    Database(Box<Survivor<S>>, Option<Salvage>),
+}
+
+impl<S: StateMachine + Durable> Recovery<S> {
+    /// Like [`read`](Self::read), for a state on disk. `database` is that of any stopped node, and `directories` are the
+    /// data directories of all nodes that still have one. They may be none. This function blocks, and writes nothing.
+    ///
+    /// [`found`](Self::found) then applies the later entries of those logs **to `database`**, and copies it into the new
+    /// directory. Start the new node with a new database. If the [loss](Loss) is `Known`, try another node's database,
+    /// which may be newer.
+    ///
+    /// # Errors
+    ///
+    /// The database is new or damaged, or belongs to another cluster than the directories. Also as for `read`.
+    pub fn read_on_disk(
+        database: S,
+        directories: impl IntoIterator<Item = impl AsRef<Path>>,
+    ) -> io::Result<Self> {
+        let unusable = |why: &dyn fmt::Display| {
+            io::Error::new(ErrorKind::InvalidData, format!("nothing was written: {why}"))
+        };
+        let survivor = Box::new(Survivor::open(database).map_err(|error| unusable(&error))?);
+        let (paths, last) =
+            (Vec::from_iter(directories.into_iter().map(|it| it.as_ref().to_owned())), survivor.position().0);
+        if paths.is_empty() {
+            let (source, report) =
+                (Source::Database(survivor, None), RecoveryReport::without_logs(last.index));
+            return Ok(Self { source, report, paths, _left_out: Vec::new() });
+        }
+        let (salvage, left_out) = scan(&paths, Some((survivor.cluster(), last)))?;
+        let report = RecoveryReport::new(&salvage, &left_out, salvage.plan.reach(), None);
+        Ok(Self { source: Source::Database(survivor, Some(salvage)), report, paths, _left_out: left_out })
+    }
 }
 
 impl<S: StateMachine> fmt::Debug for Recovery<S> {
@@ -147,7 +193,7 @@ impl<S: StateMachine> Recovery<S> {
     /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
     /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
     ///   such a command.
-    /// * `S` is a state on disk, whose data is not in these directories. The kind of this error is `Unsupported`.
+    /// * `S` is a state on disk, which needs [`read_on_disk`](Self::read_on_disk). The kind of this error is `Unsupported`.
     pub fn read(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> io::Result<Self> {
         let directories = Directories::open::<S>(directories)?;
         let last = Until::Index(directories.salvage.plan.reach());
@@ -156,8 +202,14 @@ impl<S: StateMachine> Recovery<S> {
     }
 
     pub(crate) fn of(Directories { paths, salvage, left_out }: Directories, replay: Replay<S>) -> Self {
-        let report = RecoveryReport::new(&salvage, &left_out, &replay);
-        Self { source: salvage.into_source(replay), report, paths, _left_out: left_out }
+        let dissent = report::dissent(&salvage, &replay);
+        let report = RecoveryReport::new(&salvage, &left_out, replay.applied().index, dissent);
+        Self {
+            source: Source::Rebuilt(Box::new(salvage.into_source(replay))),
+            report,
+            paths,
+            _left_out: left_out,
+        }
     }
 
     /// Returns what is damaged, and what a new cluster would lack.
@@ -195,9 +247,18 @@ impl<S: StateMachine> Recovery<S> {
             ));
         }
         let choose = |old: &PathBuf| Destination::choose(into.as_ref(), old);
-        self.paths[1..].iter().try_for_each(|old| choose(old).map(drop))?;
+        self.paths.iter().try_for_each(|old| choose(old).map(drop))?;
+        // The empty path contains nothing.
+        let destination = choose(&PathBuf::new())?;
         let addresses = Addresses { peer: address.to_string(), client: String::new() };
-        Founder { node, ..Founder::of(&self.source, random) }.found(&choose(&self.paths[0])?, &addresses)?;
+        match self.source {
+            Source::Rebuilt(source) => {
+                Founder { node, ..Founder::of(&source, random) }.found(&destination, &addresses)?;
+            }
+            Source::Database(survivor, logs) => {
+                found_from_database(*survivor, logs.as_ref(), &destination, (node, &addresses), random)?;
+            }
+        }
         Ok(self.report)
     }
 }
@@ -214,13 +275,13 @@ impl Directories {
         paths: impl IntoIterator<Item = impl AsRef<Path>>,
     ) -> io::Result<Self> {
         if TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>() {
-            let text = "a state on disk cannot be recovered from data directories, and nothing was done; keep all \
-                        databases and directories; call backup_local at a node that still starts, or take your \
-                        newest backup, and pass that to restore";
+            let text = "a state on disk cannot be recovered from data directories alone, and nothing was done; keep \
+                        all databases and directories, and pass them to Recovery::read_on_disk; or call backup_local \
+                        at a node that still starts, and pass that to restore";
             return Err(io::Error::new(ErrorKind::Unsupported, text));
         }
         let paths: Vec<_> = paths.into_iter().map(|it| it.as_ref().to_owned()).collect();
-        let (salvage, left_out) = scan(&paths)?;
+        let (salvage, left_out) = scan(&paths, None)?;
         Ok(Self { paths, salvage, left_out })
     }
 
@@ -230,8 +291,8 @@ impl Directories {
 }
 
 /// Scans `paths` and the folders that their nodes have set aside. Also returns those that were left out, each with the
-/// reason as its note.
-fn scan(paths: &[PathBuf]) -> Result<(Salvage, Vec<Input>), RecoveryError> {
+/// reason as its note. `database` is the cluster and the position of the state on disk from which the history starts.
+fn scan(paths: &[PathBuf], database: Option<(u128, LogId)>) -> Result<(Salvage, Vec<Input>), RecoveryError> {
     if paths.is_empty() {
         return Err(RecoveryError::Directory("name at least one data directory to recover from".into()));
     }
@@ -279,6 +340,15 @@ fn scan(paths: &[PathBuf]) -> Result<(Salvage, Vec<Input>), RecoveryError> {
     }
     if inputs.is_empty() {
         return Err(no_state(&left_out.into_iter().flat_map(|it| it.notes).collect::<Vec<_>>().join("\n")));
+    }
+    if let Some((cluster, last)) = database {
+        if let Some((path, _)) = clusters.iter().find(|it| it.1 != Some(cluster)) {
+            return Err(RecoveryError::Directory(format!(
+                "the database belongs to another cluster than {}, and nothing was written; check both paths",
+                path.display()
+            )));
+        }
+        scans.iter_mut().for_each(|it| it.start_from_database(last));
     }
     Ok((Salvage::new(inputs, scans, "Recovery::read")?, left_out))
 }

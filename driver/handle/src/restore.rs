@@ -25,8 +25,8 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// and use [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
 ///
 /// The new cluster uses the indexes after the backup again. So fencing tokens go back. A session that was opened after
-/// the backup has expired. If the backup has a cluster version below 10, [`upgrade`](crate::Handle::upgrade) the new
-/// cluster before its first write, or it gives out the ids of such sessions again.
+/// the backup has expired. The new cluster keeps the backup's feature level, and takes the cluster version of the build
+/// that first starts it.
 ///
 /// # Errors
 ///

@@ -66,18 +66,26 @@ pub fn send(socket: &SockRef<'_>, slices: &[IoSlice<'_>]) -> io::Result<usize> {
 
 /// Frees the port of a listener when it is dropped. Closing the listener would not, while a child process that has just
 /// been forked shares it.
+///
+/// Create this value when the node starts. Until then, a program may fork to become a daemon, and its parent must not take
+/// the port along when it ends.
 #[derive(Debug)]
-pub struct Port(socket2::Socket);
+pub struct Port {
+    listener: socket2::Socket,
+    process: u32,
+}
 
 impl Port {
     pub fn of(listener: &SockRef<'_>) -> io::Result<Self> {
-        listener.try_clone().map(Self)
+        Ok(Self { listener: listener.try_clone()?, process: std::process::id() })
     }
 }
 
 impl Drop for Port {
     fn drop(&mut self) {
-        let _ = self.0.shutdown(std::net::Shutdown::Read);
+        if self.process == std::process::id() {
+            let _ = self.listener.shutdown(std::net::Shutdown::Read);
+        }
     }
 }
 

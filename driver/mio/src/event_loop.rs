@@ -63,7 +63,7 @@ fn start<S: StateMachine>(
     tcp: Tcp,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
-    let config = config.check_address(|address| tcp.1.check_address(address))?;
+    let config = config.check_address(|address| tcp.security.check_address(address))?;
     let mut event_loop = EventLoop::new(tcp, config.wall_clock).map_err(StartError::System)?;
     let (now, waker) = (event_loop.clocks.now(), Waker::from(Arc::clone(&event_loop.bell)));
     let (mut host, handle) = Host::start(config, storage, |config| create(config, now), waker, Mio(()))?;

@@ -13,7 +13,7 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::Status;
 use quorate_core::raft::{Change, LogIndex, NodeId, RoleChange};
 use quorate_core::replica::{Outcome, SessionId, StateMachine};
-use quorate_core::typed::TypedMachine;
+use quorate_core::typed::{Lender, OnDisk, TypedMachine};
 use quorate_handle::driver::{Driver, Work};
 
 use crate::{Applied, AsyncWatch, Failure, Freshness, Health, WatchError};
@@ -113,6 +113,15 @@ impl<S: TypedMachine> Handle<S> {
         fn read_local(query: S::Query, freshness: Freshness) -> Result<S::Reply, CallError>;
         /// Runs a command exactly once for a remote client, which may retry it through any node.
         fn write_once(session: SessionId, seq: u64, command: S::Command) -> Result<S::Reply, CallError>;
+    }
+}
+
+impl<D: Lender> Handle<OnDisk<D>> {
+    blocking! {
+        /// Calls `read` with a read-only connection of `quorate-sqlite`, as a linearizable read.
+        fn read_with[T: Send + 'static](read: impl FnOnce(&D::Connection) -> T + Send + 'static) -> Result<T, CallError>;
+        /// Like `read_with`, on this node's own data, once that is fresh enough.
+        fn read_local_with[T: Send + 'static](freshness: Freshness, read: impl FnOnce(&D::Connection) -> T + Send + 'static) -> Result<T, CallError>;
     }
 }
 

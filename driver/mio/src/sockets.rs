@@ -80,11 +80,12 @@ impl Socket {
 
 impl Sockets {
     pub(crate) fn new(
-        Tcp(listener, security, port): Tcp,
+        Tcp { listener, security, is_own }: Tcp,
         registry: Registry,
         waker: Waker,
     ) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
+        let port = is_own.then(|| streams::Port::of(&(&listener).into())).transpose()?;
         let mut listener = TcpListener::from_std(listener);
         registry.register(&mut listener, LISTENER, Interest::READABLE)?;
         let (is_listening, may_accept, is_failing, open, rotation) = Default::default();

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use quorate_handle::connection::{Connection, Remote};
-use quorate_handle::streams::{self, Port, Rotation, SockRef};
+use quorate_handle::streams::{self, Rotation, SockRef};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -15,7 +15,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
-pub struct Tcp(pub(crate) TcpListener, pub(crate) Security, pub(crate) Option<Port>);
+pub struct Tcp {
+    pub(crate) listener: TcpListener,
+    pub(crate) security: Security,
+    /// Whether the port is the node's own. A listener that the program has passed in may outlive the node.
+    pub(crate) is_own: bool,
+}
 
 impl Tcp {
     /// Binds a listener at `address`.
@@ -24,16 +29,14 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        let listener = TcpListener::bind(address)?;
-        let port = Port::of(&SockRef::from(&listener))?;
-        Ok(Self(listener, Security::Plain, Some(port)))
+        Ok(Self { is_own: true, ..TcpListener::bind(address)?.into() })
     }
 
     /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(self, tls: crate::Tls) -> Self {
-        Self(self.0, Security::Tls(tls), self.2)
+        Self { security: Security::Tls(tls), ..self }
     }
 
     /// Returns the address that the listener is bound to, which tells the port after binding to port 0.
@@ -42,13 +45,13 @@ impl Tcp {
     ///
     /// Returns the operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.listener.local_addr()
     }
 }
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self(listener, Security::Plain, None)
+        Self { listener, security: Security::Plain, is_own: false }
     }
 }
 

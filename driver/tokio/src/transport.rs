@@ -3,6 +3,7 @@
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::task::{Context, Poll, ready};
 
 use quorate_core::raft::NodeId;
@@ -63,7 +64,8 @@ pub trait Transport: Send + Sync + 'static {
 pub struct Tcp {
     listener: TcpListener,
     rotation: Rotation,
-    _port: Option<Port>,
+    /// Filled when a node begins to accept. `None` for a listener that the program has passed in, which may outlive the node.
+    port: Option<OnceLock<Option<Port>>>,
 }
 
 impl Tcp {
@@ -74,7 +76,7 @@ impl Tcp {
     /// The address is already in use, or does not belong to this machine.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
-        Ok(Self { _port: Some(Port::of(&SockRef::from(&listener))?), ..listener.into() })
+        Ok(Self { port: Some(OnceLock::new()), ..listener.into() })
     }
 
     /// Returns the address that the listener is bound to. Useful after binding to port 0.
@@ -89,7 +91,7 @@ impl Tcp {
 
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
-        Self { listener, rotation: Rotation::default(), _port: None }
+        Self { listener, rotation: Rotation::default(), port: None }
     }
 }
 
@@ -109,6 +111,9 @@ impl Transport for Tcp {
     }
 
     async fn accept(&self) -> io::Result<TcpStream> {
+        if let Some(port) = &self.port {
+            port.get_or_init(|| Port::of(&SockRef::from(&self.listener)).ok());
+        }
         Ok(self.listener.accept().await?.0)
     }
 

@@ -98,6 +98,11 @@ pub struct Vitals {
     /// The members that are silent or not connected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) unheard: Vec<NodeId>,
+    /// The name and the version of the database's engine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) engine: Option<String>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) has_damaged_database: bool,
 }
 
 /// The progress of replacing a member that has lost its data. See

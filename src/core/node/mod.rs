@@ -242,7 +242,10 @@ pub struct Node<S: StateMachine> {
     /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
     tracking: Option<Box<redis::tracking::Tracking>>,
     memory_budget: crate::budget::MemoryBudget,
+    /// The time until which a stop may wait for deleted files to be written again. `None` before the stop.
+    postponed_stop: Option<Micros>,
     watch: health::Watch,
+    checkups: Option<Box<files::checkups::Checkups>>,
     /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
     /// from its recovered log or from a peer. The node refuses requests until it has applied that entry.
     awaited_amendment: Option<crate::raft::LogId>,
@@ -336,7 +339,9 @@ impl<S: StateMachine> Node<S> {
             subscriptions: Subscriptions::default(),
             tracking: None,
             memory_budget: Default::default(),
+            postponed_stop: None,
             watch: health::Watch::default(),
+            checkups: None,
             awaited_amendment: None,
             disk: DiskWork::default(),
             space: Space::new(),

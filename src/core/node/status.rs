@@ -171,7 +171,10 @@ impl<S: StateMachine> Node<S> {
     /// cluster, and an own address that cannot be dialled.
     pub fn warnings(&self) -> Vec<String> {
         let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.risky_settings());
-        let all = all.chain(self.session_shortage()).chain(self.ailment().map(|it| format!("{it}")));
+        let all = all
+            .chain(self.database_warnings())
+            .chain(self.session_shortage())
+            .chain(self.ailment().map(|it| format!("{it}")));
         let other_program = self.builds.other_program.clone().filter(|_| self.member.is_none());
         all.map(|text| format!("node {} {text}", self.config.raft.id)).chain(other_program).collect()
     }

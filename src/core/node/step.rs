@@ -312,7 +312,10 @@ impl<S: StateMachine> Node<S> {
                 // asked again and again, which would flood the log.
                 if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full && it.busy_with.is_none())
                 {
-                    out.warn(format!("{trouble}: transferring leadership to node {to}"));
+                    out.warn(format!(
+                        "{}: transferring leadership to node {to}",
+                        self.describe_trouble(trouble)
+                    ));
                 }
             }
             replica::Action::Yielding { to } => {
@@ -406,6 +409,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn halt(&mut self, fault: Fault, out: &mut Actions<S>) {
         self.phase = Phase::Halted;
+        self.interrupt_database();
         self.inbox.clear();
         self.end_requests(true, out);
         self.flush_answers(out);

@@ -101,6 +101,9 @@ impl<S: StateMachine> Node<S> {
     /// Runs the periodic work of all parts of the node. Called once a second after the cluster is formed.
     fn housekeep(&mut self, out: &mut Actions<S>) {
         self.housekeep_scrubs(out);
+        if self.postponed_stop.is_some() {
+            self.stop(out);
+        }
         self.housekeep_disk(out);
         self.log_ailment(out);
         self.housekeep_database(out);

@@ -461,4 +461,9 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("call-overtakes-the-first-upgrade", Node, "a new cluster answers a call before it has its build's feature level", "embedded"),
     bug("deleted-files-go-unnoticed", Node, "a node acknowledges writes into deleted files", "embedded"),
     bug("any-connected-voter-counts", Node, "a rolling restart stops a node while another cannot store entries", "embedded"),
+    bug("stop-leaves-missing-files", Node, "a node stops before it has written its deleted files again", "embedded"),
+    bug("queries-wait-for-a-batch", Replica, "a long command stops the stale reads of all nodes", "embedded"),
+    bug("database-is-not-scrubbed", Node, "damage that no call meets is never found", "embedded"),
+    bug("damaged-database-leads", Replica, "no follower gets a copy, because the leader cannot make one", "embedded"),
+    bug("damaged-database-costs-the-majority", Node, "a node gives up its vote for a repair while the majority needs it", "embedded"),
 ];

@@ -27,6 +27,8 @@ pub enum DiskTrouble {
     DatabaseStalls,
     /// A task has had the state in memory for ten election timeouts, and writes wait.
     StateStalls,
+    /// The state on disk has a damaged page, so the node can make no copy for a follower.
+    DatabaseDamaged,
 }
 
 /// The condition of the state, as `replica/stalls.rs` judges it.
@@ -36,9 +38,7 @@ pub(crate) enum StateHealth {
     /// The node declines a leadership transfer.
     Slow,
     /// The node also gives up its own leadership.
-    Stalled {
-        is_database: bool,
-    },
+    Unfit(DiskTrouble),
 }
 
 impl core::fmt::Display for DiskTrouble {
@@ -48,6 +48,7 @@ impl core::fmt::Display for DiskTrouble {
             Self::Full => "the disk of this node is full",
             Self::DatabaseStalls => "the database of this node has stalled",
             Self::StateStalls => "the state of this node has stalled",
+            Self::DatabaseDamaged => "the database of this node is damaged",
         })
     }
 }
@@ -83,8 +84,7 @@ impl Raft {
         match self.state_health {
             _ if self.disk_stall().is_some() => Some(DiskTrouble::Hangs),
             _ if self.is_full => Some(DiskTrouble::Full),
-            StateHealth::Stalled { is_database: true } => Some(DiskTrouble::DatabaseStalls),
-            StateHealth::Stalled { is_database: false } => Some(DiskTrouble::StateStalls),
+            StateHealth::Unfit(trouble) => Some(trouble),
             StateHealth::Fit | StateHealth::Slow => None,
         }
     }
@@ -100,7 +100,7 @@ impl Raft {
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
         if self.writes.done() < self.writes.issued()
             || self.is_full
-            || matches!(self.state_health, StateHealth::Stalled { .. })
+            || matches!(self.state_health, StateHealth::Unfit(_))
         {
             self.transfer_if_disk_fails(out);
         }
@@ -140,7 +140,7 @@ impl Raft {
             DiskTrouble::Hangs => others > self.writes.persisted(),
             DiskTrouble::Full => others == self.log.last().index,
             // Acknowledgements say nothing about a state, so the successor judges its own.
-            DiskTrouble::DatabaseStalls | DiskTrouble::StateStalls => true,
+            DiskTrouble::DatabaseStalls | DiskTrouble::StateStalls | DiskTrouble::DatabaseDamaged => true,
         };
         let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

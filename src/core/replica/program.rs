@@ -82,6 +82,11 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
+    /// Returns the fingerprint of a state whose hash is `content`, and has taken about `work` nanoseconds.
+    pub const fn of_content(content: u64, work: u64) -> Self {
+        Self { content, order: 0, lists: 0, work }
+    }
+
     /// Returns whether the two states are equal. A build that has replaced a `Vec` by a `LinkedList` knows fewer lists, and
     /// is then compared by content alone.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {

@@ -1,7 +1,7 @@
 //! Takes a view of the state at an exact index, from which a job computes a fingerprint.
 //!
 //! The replica applies nothing beyond that index until it has the view. Like the view for a snapshot, it is taken on
-//! another thread if the driver supervises the state.
+//! another thread if the driver supervises the state. A database gives its view at the end of a batch.
 
 use alloc::boxed::Box;
 
@@ -45,6 +45,13 @@ impl Samples {
         self.is_busy &= !core::mem::take(&mut self.is_being_taken);
     }
 
+    /// Keeps the view that a batch has taken of a database.
+    pub(super) fn keep_frozen(&mut self, index: LogIndex, view: Option<Box<dyn View>>) {
+        self.due_at = None;
+        self.is_busy = true;
+        self.keep(index, view, 0);
+    }
+
     pub(super) fn keep(&mut self, index: LogIndex, view: Option<Box<dyn View>>, pause: u64) {
         self.is_being_taken = false;
         self.taken = Some(Sample { index, pause, view, fingerprint: None });
@@ -65,10 +72,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Asks for a sample at `index`. The request is dropped if that index has passed, or if an earlier request is open.
     pub(crate) fn ask_for_sample(&mut self, index: LogIndex) {
-        if index >= self.machine.applied.index
-            && self.recheck.awaited_state().is_none()
-            && self.on_disk.is_none()
-        {
+        if index >= self.machine.applied.index && self.recheck.awaited_state().is_none() {
             self.samples.due_at = Some(self.samples.due_at.map_or(index, |it| it.min(index)));
         }
     }
@@ -78,9 +82,18 @@ impl<S: StateMachine> Replica<S> {
         self.samples.is_busy || !self.policy.is_free()
     }
 
+    /// Returns the index at which a database's batch must end for a view.
+    pub(super) fn next_sample(&self) -> Option<LogIndex> {
+        self.samples.due_at.filter(|at| *at >= self.machine.applied.index && !self.samples.is_busy)
+    }
+
     /// Takes the view if it is due. Called at the end of a step.
     pub(super) fn tend_samples(&mut self, out: &mut Actions<S>) {
         let applied = self.machine.applied.index;
+        if self.on_disk.is_some() {
+            self.samples.due_at = self.next_sample();
+            return;
+        }
         if self.is_state_lent()
             || self.samples.due_at.take_if(|at| *at <= applied) != Some(applied)
             || self.samples.is_busy
@@ -105,6 +118,9 @@ impl<S: StateMachine> Replica<S> {
 
     pub(crate) fn sample_done(&mut self, sample: &Sample) {
         self.samples.is_busy = false;
-        self.recheck.add_state(sample.index, sample.fingerprint.unwrap_or_default());
+        // A database replays nothing that it has committed.
+        if self.on_disk.is_none() {
+            self.recheck.add_state(sample.index, sample.fingerprint.unwrap_or_default());
+        }
     }
 }

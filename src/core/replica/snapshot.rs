@@ -400,7 +400,13 @@ impl<S: StateMachine> ReplicaRestorer<S> {
     /// and adds it.
     fn session(&mut self) -> Result<(), RestoreError> {
         let (id, session) = read_session(self.partial.get(4..).unwrap_or_default())?;
-        if id <= self.last_session || id > self.applied.index {
+        // A successor's ids are indexes plus a number that only its cluster id tells.
+        let highest = if self.version.has_unique_sessions() {
+            self.applied.index.saturating_add(1 << 47)
+        } else {
+            self.applied.index
+        };
+        if id <= self.last_session || id > highest {
             return Err(RestoreError::Malformed("a session's id is out of order"));
         }
         if session.used_ms > self.stamp.cluster_ms {

@@ -8,7 +8,7 @@
 //! which it counts as stalled, so nodes of similar speed do not pass the leadership around.
 
 use super::{Replica, StateMachine};
-use crate::raft::{PATIENCE, StateHealth};
+use crate::raft::{DiskTrouble, PATIENCE, StateHealth};
 use crate::time::Micros;
 
 /// The size in bytes of the committed entries that may wait for a database or a stalled state, unless
@@ -35,6 +35,7 @@ pub(super) struct Stalls {
     /// The running task or job, and its start.
     running: Option<(Purpose, Micros)>,
     slow_until: Micros,
+    is_damaged: bool,
     /// Whether the next step must judge the state.
     pub(super) is_in_doubt: bool,
 }
@@ -51,7 +52,7 @@ impl Stalls {
 }
 
 impl<S: StateMachine> Replica<S> {
-    fn patience(&self) -> Micros {
+    pub(super) fn patience(&self) -> Micros {
         PATIENCE.saturating_mul(self.config.raft.election_timeout)
     }
 
@@ -72,6 +73,12 @@ impl<S: StateMachine> Replica<S> {
             && !planted!("slow-database-takes-any-backlog")
     }
 
+    /// Says whether the database is damaged, in which case the node should not lead.
+    pub(crate) fn set_damaged(&mut self, is_damaged: bool) {
+        self.stalls.is_in_doubt |= is_damaged;
+        self.stalls.is_damaged = is_damaged;
+    }
+
     /// Tells the Raft core whether the state is fit for a leader.
     #[cold]
     pub(super) fn judge_state(&mut self) {
@@ -88,8 +95,15 @@ impl<S: StateMachine> Replica<S> {
             // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
             self.stalls.slow_until = self.mono.saturating_add(patience.max(time / 2));
         }
-        let health = if time >= patience && holds_up_writes && !planted!("stalled-database-leads") {
-            StateHealth::Stalled { is_database: self.on_disk.is_some() }
+        let health = if self.stalls.is_damaged && !planted!("damaged-database-leads") {
+            StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
+        } else if time >= patience && holds_up_writes && !planted!("stalled-database-leads") {
+            let is_database = self.on_disk.is_some();
+            StateHealth::Unfit(if is_database {
+                DiskTrouble::DatabaseStalls
+            } else {
+                DiskTrouble::StateStalls
+            })
         } else if (is_slow || self.mono < self.stalls.slow_until) && !planted!("slow-database-takes-over") {
             StateHealth::Slow
         } else {

@@ -8,7 +8,10 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::replica::{Context, Durable, Export, Import, NoRestorer, RawReader, StateError, StateMachine};
+use crate::replica::{
+    Condition, Context, Damaged, Durable, Export, Import, NoRestorer, RawReader, ReadClosure, SharedDatabase,
+    StateError, StateMachine, View,
+};
 use crate::rng::Rng;
 use crate::typed::{decode, encode};
 
@@ -62,6 +65,14 @@ pub enum Readers {
     Live,
 }
 
+/// A damaged page, which stays until an import ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BadPage {
+    /// Whether commands and queries read the page. Exports and scrubs always do.
+    pub is_in_use: bool,
+    pub is_found: bool,
+}
+
 /// Makes one call fail: the one that comes `later` calls after the next call of the kind `from`.
 #[derive(Debug, Clone, Copy)]
 pub struct Trap {
@@ -78,6 +89,9 @@ pub struct Storage {
     replaced: Option<Vec<u64>>,
     pub style: Style,
     pub readers: Option<Readers>,
+    /// Whether the database has a [shared side](SharedDatabase), which needs live readers.
+    pub is_shared: bool,
+    pub bad_page: Option<BadPage>,
     pub export_len: Option<u64>,
     /// The number of MiB that follow the data in an export. Such an export cannot be imported.
     pub padding: usize,
@@ -119,9 +133,19 @@ impl Storage {
         self.unsynced.push(content);
     }
 
-    /// Counts a call, and fails it if the trap is due.
+    /// Counts a call, and fails it if it meets the bad page, or if the trap is due.
     pub fn enter(&mut self, call: Call) -> Result<(), StateError> {
         self.calls[call as usize] += 1;
+        match (call, &mut self.bad_page) {
+            (Call::Records, Some(BadPage { is_found: true, .. })) => return Err(Box::new(damage())),
+            (Call::Export, Some(page))
+            | (Call::Apply | Call::Query, Some(page @ BadPage { is_in_use: true, .. })) => {
+                page.is_found = true;
+                return Err(Box::new(damage()));
+            }
+            (Call::ImportEnd, page) => *page = None,
+            _ => {}
+        }
         let Some(trap) = self.trap.as_mut().filter(|it| it.from.is_none_or(|from| from == call)) else {
             return Ok(());
         };
@@ -142,6 +166,41 @@ pub struct Files(Arc<Mutex<Storage>>);
 impl Files {
     pub fn lock(&self) -> MutexGuard<'_, Storage> {
         self.0.lock().expect("no call has panicked")
+    }
+}
+
+fn damage() -> Damaged {
+    Damaged("the bad page".into())
+}
+
+impl SharedDatabase for Files {
+    fn check(&self) -> Condition {
+        Condition {
+            damage: self.lock().bad_page.filter(|it| it.is_found).map(|_| damage()),
+            ..Condition::default()
+        }
+    }
+
+    fn scrub(&self, from: u64) -> Option<u64> {
+        if from < 2 {
+            return Some(from + 1);
+        }
+        self.lock().bad_page.iter_mut().for_each(|page| page.is_found = true);
+        None
+    }
+
+    fn freeze(&self) -> Option<Box<dyn View>> {
+        None
+    }
+
+    fn interrupt(&self) {}
+
+    fn keep(&self, _: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync> {
+        unreachable!("a journal has no connection to lend")
+    }
+
+    fn run(&self, _: Context, _: &[u8]) -> Result<(), StateError> {
+        Ok(())
     }
 }
 
@@ -309,6 +368,10 @@ impl Durable for Journal {
             _ => {}
         }
         Ok(())
+    }
+
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.files.lock().is_shared.then(|| Arc::new(self.files.clone()) as _)
     }
 
     fn take_error(&mut self) -> Option<StateError> {

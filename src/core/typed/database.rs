@@ -1,6 +1,7 @@
 //! Typed commands for a state that keeps itself on disk: the trait `Database`, and its adapter `OnDisk`.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::Cell;
 use core::fmt;
@@ -12,7 +13,8 @@ use serde::de::DeserializeOwned;
 use super::{Decoded, TypedMachine, builds, cbor, read_query, write_reply};
 use crate::raft::Version;
 use crate::replica::{
-    Context, Durable, Export, Import, NoRestorer, Program, RawReader, StateError, StateMachine,
+    CLOSURE, Context, Durable, Export, Import, NoRestorer, Program, RawReader, SharedDatabase, StateError,
+    StateMachine,
 };
 use crate::time::Millis;
 
@@ -90,6 +92,13 @@ pub trait Database: Durable + Send + 'static {
         Ok(())
     }
 
+    /// Like [`raised`](Self::raised), for the cluster version. `secret` is a random number that all nodes get.
+    #[doc(hidden)]
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) -> Result<(), StateError> {
+        let _ = (cluster, secret);
+        Ok(())
+    }
+
     /// Returns the next time at which the state must change without a command, in Unix milliseconds. Keep this
     /// time in memory. See [`Model::next_deadline`](super::Model::next_deadline).
     fn next_deadline(&self) -> Option<Millis> {
@@ -107,6 +116,12 @@ pub trait Database: Durable + Send + 'static {
     fn digest(&self) -> u128 {
         0
     }
+}
+
+/// A database whose [shared side](SharedDatabase) lends a connection of this type to a caller's closure.
+#[doc(hidden)]
+pub trait Lender: Database {
+    type Connection: 'static;
 }
 
 /// An adapter that implements [`StateMachine`] for a [`Database`]. Create it with `OnDisk::from(database)`, and
@@ -140,6 +155,14 @@ impl<D: Database> OnDisk<D> {
     fn database_mut(&mut self) -> &mut D {
         self.noted.set(None);
         self.database.as_mut().expect(MISSING)
+    }
+
+    /// Tells the database of an upgrade, unless it has failed, and keeps its error.
+    fn announce(&mut self, tell: impl FnOnce(&mut D) -> Result<(), StateError>) {
+        if let (Some(database), error @ None) = (&mut self.database, self.error.get_mut()) {
+            self.noted.set(None);
+            *error = tell(database).err();
+        }
     }
 
     /// Appends the reply in `result` to `out`, or keeps its error.
@@ -194,10 +217,11 @@ impl<D: Database> StateMachine for OnDisk<D> {
     }
 
     fn raised(&mut self, level: u64) {
-        if let (Some(database), error @ None) = (&mut self.database, self.error.get_mut()) {
-            self.noted.set(None);
-            *error = database.raised(level).err();
-        }
+        self.announce(|database| database.raised(level));
+    }
+
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        self.announce(|database| database.cluster_raised(cluster, secret));
     }
 
     fn understands(&self, command: &[u8]) -> bool {
@@ -284,12 +308,20 @@ impl<D: Database> Durable for OnDisk<D> {
 
     fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
         let Some(mut reader) = D::reader(self)? else { return Ok(None) };
+        let shared = self.shared();
         Ok(Some(Box::new(move |context, query, out| {
+            if let (Some(shared), [CLOSURE, ..]) = (&shared, query) {
+                return shared.run(context, query);
+            }
             if let Some(query) = read_query(query, out) {
                 write_reply(&reader(context, query)?, out);
             }
             Ok(())
         })))
+    }
+
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.database.as_ref()?.shared()
     }
 
     fn take_error(&mut self) -> Option<StateError> {

@@ -10,7 +10,7 @@ use crate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
 use crate::storage::{
-    BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains,
+    BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains, successor_id,
 };
 
 /// The state that was salvaged from a lost cluster, out of a backup or a node's data directory.
@@ -85,7 +85,8 @@ impl<S: StateMachine> Cluster<S> {
     /// must be down.
     pub(in crate::sim) fn refound(&mut self, node: NodeId, remnant: Remnant<S>) -> Checked<()> {
         let Remnant { replay, term, uncommitted } = remnant;
-        let (member, cluster, last) = (self.member(node), self.rng.next_u64().into(), replay.applied());
+        let (member, cluster, last) =
+            (self.member(node), successor_id(self.rng.next_u64().into()), replay.applied());
         let Member { peer_address, client_address, .. } = member.clone();
         let remains =
             Remains { term, last, stamp: replay.stamp(), view: replay.view(), peer_address, client_address };

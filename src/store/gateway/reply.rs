@@ -233,7 +233,7 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::Busy => "TRYAGAIN too many commands wait already; nothing was done",
         Refused::TooLarge => "ERR the command is longer than a log entry may be; nothing was done",
         Refused::DiskFull => {
-            "MISCONF the disk has no room for the log: make room, then write again; nothing was done, and reads go on"
+            "MISCONF the disk has no room for the log, or cannot be used: see writes_refused in INFO, then write again; nothing was done, and reads go on"
         }
         Refused::AfterRefusal => {
             "TRYAGAIN an earlier command of this pipeline was refused; this one was not done"

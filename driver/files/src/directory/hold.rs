@@ -42,7 +42,7 @@ impl Files {
         Ok(DiskReply::Files(files))
     }
 
-    /// Locks the directory again if its lock file was deleted, or if it was created anew. A directory with other data,
+    /// Locks the directory again if its lock file was deleted, or if it was created again. A directory with other data,
     /// such as a restored backup, counts as missing, so that the node does not repair it.
     fn renew_hold(&self) -> io::Result<()> {
         let (hold, path) = (self.hold(), &self.shared.path);
@@ -58,6 +58,7 @@ impl Files {
             LockError::Directory { error, .. } => error,
             LockError::Held { .. } | LockError::Unfinished { .. } => ErrorKind::NotFound.into(),
         })?;
+        lock.claim();
         let renewed = Hold { directory: Directory::open(path)?, lock: Some(lock) };
         *self.shared.hold.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(renewed);
         Ok(())

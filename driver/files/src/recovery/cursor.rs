@@ -120,7 +120,7 @@ fn load<S: StateMachine>(salvage: &Salvage, base: &Base) -> Result<Replay<S>, Re
     }
 }
 
-fn changed(path: &Path) -> RecoveryError {
+pub(super) fn changed(path: &Path) -> RecoveryError {
     let what =
         "gave other bytes when it was read again; nothing was written; copy the directory to a sound disk";
     RecoveryError::Disk(format!("{} {what}", path.display()))

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::node::Addresses;
 use quorate_core::raft::{DiskId, NodeId, Term, Version};
-use quorate_core::replica::{Replay, StateMachine};
+use quorate_core::replica::{Replay, StateMachine, View};
 use quorate_core::storage::{
     ClusterId, DiskOp, FileName, RaiseIdentity, Refounding, Remains, Settings, successor_id,
 };
@@ -42,12 +42,7 @@ impl<'a, S: StateMachine> Founder<'a, S> {
         destination: &Destination,
         addresses: &Addresses,
     ) -> Result<ClusterId, RecoveryError> {
-        let disk = destination.begin()?;
-        // Ignore a failed cleanup: the directory stays marked as unfinished, and the next attempt clears it.
-        let cluster =
-            self.make(&disk, destination, addresses).inspect_err(|_| drop(destination.abandon(&disk)))?;
-        destination.unmark(&disk)?;
-        Ok(cluster)
+        destination.fill(|disk| self.make(disk, destination, addresses))
     }
 
     pub(super) fn make(
@@ -57,12 +52,6 @@ impl<'a, S: StateMachine> Founder<'a, S> {
         addresses: &Addresses,
     ) -> Result<ClusterId, RecoveryError> {
         let path = &destination.path;
-        let random = || (self.random)().map_err(|error| RecoveryError::disk(path, error));
-        let (cluster, fresh_disk) = (successor_id(random()?), DiskId(random()?));
-        let node = self.node;
-        // The two sizes do not have to match the node's settings. Only the first record is written to the log,
-        // and a node discards a spare segment whose length differs from its own segment size.
-        let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
         let remains = Remains {
             term: self.term,
             last: self.replay.applied(),
@@ -71,22 +60,41 @@ impl<'a, S: StateMachine> Founder<'a, S> {
             peer_address: addresses.peer.clone(),
             client_address: addresses.client.clone(),
         };
-        let mut refounding = Refounding::new(settings, cluster, remains);
-        disk.run(&mut refounding);
-        refounding.take().map_err(|error| RecoveryError::open(path, &error))?;
-        if self.replay.version() != Version::FIRST {
-            // Upgrade the identity file too, so that older builds reject the directory up front instead of
-            // failing on a snapshot that they cannot read.
-            let mut raise = RaiseIdentity::new();
-            disk.run(&mut raise);
-            raise.take().map_err(|error| RecoveryError::disk(path, error))?;
-        }
+        let is_upgraded = self.replay.version() != Version::FIRST;
+        let cluster = refound(disk, destination, self.node, remains, is_upgraded, self.random)?;
         let made = SourceDisk::<S>::read_from(disk, path)?;
         if made.last() != self.replay.applied() || made.replay.digest() != self.replay.digest() {
             return Err(RecoveryError::disk(path, "the written data could not be read back"));
         }
         Ok(cluster)
     }
+}
+
+/// Writes the files of a cluster whose only member is `node`, and returns the cluster's id.
+pub(super) fn refound(
+    disk: &Files,
+    Destination { path, .. }: &Destination,
+    node: NodeId,
+    remains: Remains<impl View>,
+    is_upgraded: bool,
+    random: fn() -> io::Result<u128>,
+) -> Result<ClusterId, RecoveryError> {
+    let random = || random().map_err(|error| RecoveryError::disk(path, error));
+    let (cluster, fresh_disk) = (successor_id(random()?), DiskId(random()?));
+    // The two sizes do not have to match the node's settings. Only the first record is written to the log,
+    // and a node discards a spare segment whose length differs from its own segment size.
+    let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
+    let mut refounding = Refounding::new(settings, cluster, remains);
+    disk.run(&mut refounding);
+    refounding.take().map_err(|error| RecoveryError::open(path, &error))?;
+    if is_upgraded {
+        // Upgrade the identity file too, so that older builds reject the directory up front instead of
+        // failing on a snapshot that they cannot read.
+        let mut raise = RaiseIdentity::new();
+        disk.run(&mut raise);
+        raise.take().map_err(|error| RecoveryError::disk(path, error))?;
+    }
+    Ok(cluster)
 }
 
 /// The path of a new data directory. The directory may be a mount point, which cannot be renamed, so it is
@@ -140,6 +148,18 @@ impl Destination {
             }
         }
         Ok(files)
+    }
+
+    /// Lets `make` write the files while the directory is marked as unfinished.
+    pub(super) fn fill<T>(
+        &self,
+        make: impl FnOnce(&Files) -> Result<T, RecoveryError>,
+    ) -> Result<T, RecoveryError> {
+        let disk = self.begin()?;
+        // Ignore a failed cleanup: the directory stays marked as unfinished, and the next attempt clears it.
+        let made = make(&disk).inspect_err(|_| drop(self.abandon(&disk)))?;
+        self.unmark(&disk)?;
+        Ok(made)
     }
 
     /// Locks the directory, removes the files of an interrupted attempt, and creates the `UNFINISHED` marker.

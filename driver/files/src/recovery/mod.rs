@@ -12,11 +12,13 @@
 //! | `cursor` | applies the entries of that history one by one |
 //! | `report` | says what is damaged, and what may be lost |
 //! | `founding` | writes the directory of the new cluster |
+//! | `database` | does the same from a state on disk |
 //! | `backup_file` | verifies and loads a backup or snapshot file |
 //! | `error` | the errors of all these steps |
 
 pub mod backup_file;
 mod cursor;
+mod database;
 mod error;
 mod founding;
 mod input;
@@ -27,6 +29,7 @@ mod source;
 mod tests;
 
 pub use cursor::{BadEntry, Cursor};
+pub use database::found_from_database;
 pub use error::RecoveryError;
 pub use founding::{Destination, Founder};
 pub use input::{Input, other_folders, refuse_diverged, refuse_repeated};

@@ -108,10 +108,15 @@ fn directory_and_port_are_free_at_once_while_children_start() {
                 Command::new("true").status().unwrap();
             }
         });
-        let failures =
-            (0..500).filter(|_| Files::open(root.path()).is_err() || Tcp::bind(address).is_err()).count();
+        let run = || -> Result<(), Box<dyn std::error::Error>> {
+            let (files, tcp) = (Files::open(root.path())?, Tcp::bind(address)?);
+            let node: Handle<Typed<Store>> =
+                quorate_mio::spawn(config(1, [(1, address.to_string())]), files, tcp)?;
+            Ok(node.shutdown()?)
+        };
+        let failures = Vec::from_iter((0..50).filter_map(|_| run().err()));
         is_over.store(true, SeqCst);
-        assert_eq!(failures, 0);
+        assert!(failures.is_empty(), "{failures:?}");
     });
 }
 
@@ -168,6 +173,13 @@ fn session_from_after_a_backup_is_not_given_out_again() {
         for &session in &sessions {
             node.write_once(session, 1, append("new")).unwrap();
         }
+        node.backup(File::create(path.with_extension("backup")).unwrap()).unwrap();
+        node.shutdown().unwrap();
+        // The new ids must also pass through a snapshot.
+        let (file, path) = (File::open(path.with_extension("backup")).unwrap(), path.with_extension("next"));
+        quorate_mio::restore(file, &Files::open(&path).unwrap(), 1, "127.0.0.1:1").unwrap();
+        let node = start(&path);
+        assert_eq!(node.write_once(sessions[0], 1, append("new")), Ok(Reply::Length(4)));
         for &session in &earlier {
             assert_eq!(
                 node.write_once(session, 1, append("old")),

@@ -8,6 +8,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::ToString;
 
+use super::checkups::Checkups;
 use super::job::Work;
 use super::reserve::{Reserve, SaveCopy};
 use crate::node::{Action, Actions, Config, Fault, Garbage, Job, Member, Node, Note};
@@ -62,6 +63,7 @@ impl<S: StateMachine + Durable> Node<S> {
         config.replica().validate()?;
         let mut node = Self::blank(config, now);
         node.disk.copies = Some(Box::default());
+        node.checkups = state.shared().map(Checkups::of);
         out.push(Action::Job(Job::new(Work::ReadRecords(Handed::new(state), Ok(())))));
         Ok(node)
     }
@@ -170,7 +172,7 @@ impl<S: StateMachine> Node<S> {
                 return member.replica.queries_done(queries);
             }
             (None, None) => {}
-            (Some(error), _) => self.fault = Some(Fault::State(error.to_string())),
+            (Some(error), _) => self.database_failed(error),
         }
         out.push(Action::Discard(Garbage::Leftovers(Box::new(queries))));
     }
@@ -187,7 +189,10 @@ impl<S: StateMachine> Node<S> {
                 if let Some(index) = batch.interrupted_entry() {
                     out.warn(format!("the database has failed in the log entry at index {index}"));
                 }
-                self.fault = Some(Fault::State(error.to_string()));
+                self.database_failed(error);
+                if self.rejoining.has_damaged_database {
+                    return self.keep_database(batch.into_database());
+                }
             }
             (Some(Failure::Entry(fault)), _) => self.halt_at_entry(fault, batch.refused_entry(), out),
         }

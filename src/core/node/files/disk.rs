@@ -216,6 +216,8 @@ impl<S: StateMachine> Node<S> {
             Work::Import(snapshot, load) => self.imported(snapshot, load.take(), out),
             Work::SaveCopy(save) => self.copy_saved(save, out),
             Work::Queries(queries) => self.queries_done(queries, out),
+            Work::Checkup(checkup) => self.database_checked(checkup, out),
+            Work::ScrubDatabase(scrub) => self.database_scrubbed(scrub, out),
             Work::Measure => {}
             Work::ReadResults(read) => self.builds.stored.found = read,
             Work::WriteResults(write) => self.results_written(write.take(), out),

@@ -4,7 +4,9 @@
 use alloc::boxed::Box;
 use core::fmt;
 
+use super::checkups::Checkup;
 use super::reserve::SaveCopy;
+use super::scrub::DatabaseScrub;
 use crate::raft::{LogIndex, NodeId, SnapshotId, SnapshotMeta, Term, Version};
 use crate::replica::{
     Batch, Garbage, Handed, Importer, QUERY_LANES, Queries, ReplicaRestorer, ReplicaView, Sample, StateError,
@@ -98,6 +100,10 @@ pub(in crate::node) enum Work<S: StateMachine> {
     SaveCopy(SaveCopy),
     /// Runs queries on a reader of a state on disk.
     Queries(Queries),
+    /// Asks a state on disk for its condition.
+    Checkup(Checkup),
+    /// Verifies the next slice of a state on disk.
+    ScrubDatabase(DatabaseScrub),
     /// Does nothing. The driver reports the free space after it, as after any job.
     Measure,
     /// Reads the hashes of the program's results at startup.
@@ -160,6 +166,8 @@ impl<S: StateMachine> Job<S> {
             Work::Import(..) => "import snapshot",
             Work::SaveCopy(_) => "copy database",
             Work::Queries(_) => "queries",
+            Work::Checkup(_) => "check database",
+            Work::ScrubDatabase(_) => "scrub database",
             Work::Measure => "measure space",
             Work::ReadResults(_) => "read results",
             Work::WriteResults(_) => "write results",
@@ -203,10 +211,10 @@ impl<S: StateMachine> Job<S> {
             Work::Measure | Work::WriteResults(_) => Pace::Short,
             // In the class of the recovery, this job ends before any entry is applied.
             Work::ReadResults(_) => Pace::Long,
-            Work::Fingerprint(_) => Pace::Leisure,
+            Work::Fingerprint(_) | Work::ScrubDatabase(_) => Pace::Leisure,
             Work::Marker(pace) => *pace,
             // As a short job, this would make the driver hurry with each spare segment.
-            Work::CheckNames(_) => Pace::Ahead,
+            Work::CheckNames(_) | Work::Checkup(_) => Pace::Ahead,
             // Loading takes long, but as a `Short` job it runs in parallel with recovery, which is a `Long`
             // job. No other short job has to wait for it at startup. The replay follows on the same thread, because
             // allocators reuse a thread's own blocks best.
@@ -339,6 +347,14 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::WriteResults(job) => job.next(last),
             Self::Fingerprint(sample) => {
                 sample.run();
+                None
+            }
+            Self::Checkup(checkup) => {
+                checkup.run();
+                None
+            }
+            Self::ScrubDatabase(scrub) => {
+                scrub.run();
                 None
             }
             Self::Marker(_) | Self::Measure => None,

@@ -6,10 +6,12 @@
 //! | `space.rs` | backpressure when the log has no free space |
 //! | `transfers.rs` | sends and receives snapshots |
 //! | `database.rs` | runs the jobs of a state that is on disk |
+//! | `checkups.rs` | asks a database for its condition, and acts on its damage |
 //! | `reserve.rs` | keeps copies of a database from filling the disk |
 //! | `stored_log.rs` | reads and keeps old entries for lagging followers |
 //! | `scrub.rs` | finds damaged files, and replaces them from memory |
 
+pub(super) mod checkups;
 pub(super) mod database;
 pub(super) mod disk;
 pub(super) mod job;

@@ -14,8 +14,11 @@
 //! `storage/scrub.rs` does the reading. This file decides when a scrub is due, how fast it runs, and what follows
 //! from its findings. A read for a follower that fails is such a finding too.
 //!
+//! After the files, a scrub reads a [shared database](SharedDatabase). `checkups.rs` acts on its damage.
+//!
 //! A deleted file cannot wait for the next scrub, because writes to it go on succeeding. So each health report also checks
 //! the files' names. A missing directory is not created again, because its volume may have been moved or unmounted.
+//! Until the missing files are back, the node is not ready, refuses writes, and puts off its stop.
 //!
 //! Neither scrubbing nor self-repair changes Raft. Fetching single entries from peers would be faster, but
 //! would change elections and the log's format, and would not help a node whose volume is lost.
@@ -24,12 +27,13 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::ToString;
+use alloc::sync::Arc;
 use core::mem;
 
 use super::job::Work;
 use crate::node::{Action, Actions, Job, Member, Node, Note, Vitals};
 use crate::raft::{HardState, Version};
-use crate::replica::{self, StateMachine};
+use crate::replica::{self, SharedDatabase, StateMachine};
 use crate::rng::Rng;
 use crate::storage::{Damage, DiskError, FileName, RemoveFile, RewriteIdentity, Scrub};
 use crate::time::Micros;
@@ -66,7 +70,26 @@ enum Progress {
     Idle,
     /// A job has been reading the next slice since the given time.
     Reading(Micros),
-    Resting(Box<Scrub>),
+    Resting(Slice),
+}
+
+/// The part of a scrub that comes next.
+enum Slice {
+    Files(Box<Scrub>),
+    Database(DatabaseScrub),
+}
+
+/// The job that verifies the next slice of a database.
+pub(in crate::node) struct DatabaseScrub {
+    database: Arc<dyn SharedDatabase>,
+    /// `None` after the last slice.
+    position: Option<u64>,
+}
+
+impl DatabaseScrub {
+    pub(super) fn run(&mut self) {
+        self.position = self.position.and_then(|from| self.database.scrub(from));
+    }
 }
 
 impl Scrubs {
@@ -121,13 +144,16 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn continue_scrub(&mut self, out: &mut Actions<S>) {
         let (Some(member), Some(identity)) = (&self.member, self.identity) else { return };
         let scrubs = &mut self.scrubs;
-        let scrub = match mem::take(&mut scrubs.progress) {
-            Progress::Resting(scrub) => scrub,
-            Progress::Idle if mem::take(&mut scrubs.is_asked) => Box::new(member.log.scrub(identity)),
+        let work = match mem::take(&mut scrubs.progress) {
+            Progress::Resting(Slice::Files(scrub)) => Work::Scrub(scrub),
+            Progress::Resting(Slice::Database(scrub)) => Work::ScrubDatabase(scrub),
+            Progress::Idle if mem::take(&mut scrubs.is_asked) => {
+                Work::Scrub(Box::new(member.log.scrub(identity)))
+            }
             other => return scrubs.progress = other,
         };
         scrubs.progress = Progress::Reading(self.now.mono);
-        out.push(Action::Job(Job::new(Work::Scrub(scrub))));
+        out.push(Action::Job(Job::new(work)));
     }
 
     /// Starts the job that checks whether the files in use still have their names.
@@ -145,8 +171,8 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn names_checked(&mut self, check: &mut Scrub, out: &mut Actions<S>) {
         if mem::take(&mut self.scrubs.is_checking_names) {
             self.space.lacks_directory = check.lacks_directory().unwrap_or(self.space.lacks_directory);
-            self.refresh_space();
             self.take_findings(check, out);
+            self.refresh_space();
         }
     }
 
@@ -161,17 +187,32 @@ impl<S: StateMachine> Node<S> {
     /// Handles the end of a slice: acts on the damage that it has found, and schedules the next slice.
     pub(in crate::node) fn scrubbed(&mut self, mut scrub: Box<Scrub>, out: &mut Actions<S>) {
         self.take_findings(&mut scrub, out);
+        let next = if scrub.is_done() {
+            let database = self.shared_database().filter(|_| !planted!("database-is-not-scrubbed")).cloned();
+            database.map(|database| Slice::Database(DatabaseScrub { database, position: Some(0) }))
+        } else {
+            Some(Slice::Files(scrub))
+        };
+        self.schedule_slice(next, out);
+    }
+
+    pub(in crate::node) fn database_scrubbed(&mut self, scrub: DatabaseScrub, out: &mut Actions<S>) {
+        self.schedule_slice(scrub.position.is_some().then_some(Slice::Database(scrub)), out);
+    }
+
+    /// Starts the `next` slice after a rest, or ends the scrub.
+    fn schedule_slice(&mut self, next: Option<Slice>, out: &mut Actions<S>) {
         let (now, activity) = (self.now.mono, self.counters.log_batches + self.requests.tags_used());
         let is_busy = mem::replace(&mut self.scrubs.activity, activity) != activity;
         let rest = match mem::take(&mut self.scrubs.progress) {
             Progress::Reading(since) if is_busy => (now - since).saturating_mul(REST).min(MAX_REST),
             Progress::Reading(_) | Progress::Idle | Progress::Resting(_) => 0,
         };
-        if scrub.is_done() {
+        if let Some(next) = next {
+            self.scrubs.progress = Progress::Resting(next);
+        } else {
             self.counters.scrubs += 1;
             (self.scrubs.read_at, self.scrubs.due_at) = (now, None);
-        } else {
-            self.scrubs.progress = Progress::Resting(scrub);
         }
         if rest == 0 {
             self.continue_scrub(out);
@@ -188,6 +229,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         self.counters.damaged_files += 1;
+        self.space.is_refilling |= *is_missing && !matches!(file, FileName::Spare(_));
         self.watch.note_damage(self.config.raft.id, file.to_string());
         let mut fix = "a snapshot from memory replaces it";
         match (file, replica.raft().status()) {
@@ -261,6 +303,8 @@ impl<S: StateMachine> Node<S> {
 
     fn note_replaced(&mut self, file: FileName, out: &mut Actions<S>) {
         self.scrubs.damaged.remove(&file);
+        self.space.is_refilling &= !self.scrubs.damaged.is_empty();
+        self.refresh_space();
         out.push(Action::Note(Note(format!("the damaged file {file} has been replaced"))));
     }
 

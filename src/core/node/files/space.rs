@@ -35,6 +35,10 @@ pub(in crate::node) struct Space<S: StateMachine> {
     pub(in crate::node) lacks_descriptors: bool,
     /// Whether the data directory is gone. Writes to its open files would succeed, and a restart would lose them.
     pub(in crate::node) lacks_directory: bool,
+    /// Whether files were deleted from the directory, and have not been written again yet.
+    pub(in crate::node) is_refilling: bool,
+    /// Whether the files of the database are gone.
+    pub(in crate::node) lacks_database: bool,
     /// Whether the replica was last told that the log is full.
     pub(in crate::node) is_full: bool,
 }
@@ -48,12 +52,19 @@ impl<S: StateMachine> Space<S> {
             is_driver_waiting: false,
             lacks_descriptors: false,
             lacks_directory: false,
+            is_refilling: false,
+            lacks_database: false,
             is_full: false,
         }
     }
 
     const fn is_blocked(&self) -> bool {
-        self.is_driver_waiting | self.lacks_descriptors | self.lacks_directory
+        self.is_driver_waiting | self.lacks_descriptors | self.is_only_in_memory()
+    }
+
+    /// Returns whether a restart would not find the node's data.
+    pub(in crate::node) const fn is_only_in_memory(&self) -> bool {
+        self.lacks_directory | self.is_refilling | self.lacks_database
     }
 }
 
@@ -176,7 +187,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether the disk only [looks full](Self::looks_full), because the node cannot open its files.
     #[doc(hidden)]
     pub const fn lacks_files(&self) -> bool {
-        self.space.lacks_descriptors || self.space.lacks_directory
+        self.space.lacks_descriptors || self.space.is_only_in_memory()
     }
 
     /// Returns whether the last attempt to create a log segment found the disk full. Writes may still fit into
@@ -239,7 +250,12 @@ impl<S: StateMachine> Node<S> {
     /// Dropping the append keeps a full disk from causing a failed log write, which would halt the node (disk
     /// fault test `storage_rows` 7).
     pub(in crate::node) fn lacks_space_for(&self, entries: &Entries) -> bool {
-        if self.is_behind() || self.has_too_much_to_apply() || self.space.lacks_directory {
+        // A node that writes its files again takes entries, because its snapshot may have to wait for their commit.
+        if self.is_behind()
+            || self.has_too_much_to_apply()
+            || self.space.lacks_directory
+            || self.space.lacks_database
+        {
             return !entries.is_empty();
         }
         let log = self.member.as_ref().map(|member| &member.log);

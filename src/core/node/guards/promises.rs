@@ -186,6 +186,11 @@ enum FileState {
 }
 
 impl Promises {
+    /// Returns the highest committed index that `disk` is known to hold.
+    pub(in crate::node) fn held_by(&self, disk: DiskId) -> Option<LogIndex> {
+        self.known.get(&disk).map(|it| it.held)
+    }
+
     /// Merges `promise` into the known acknowledged state of `disk`, and marks the file as dirty if that adds
     /// anything.
     fn learn(&mut self, disk: DiskId, promise: &Promise) {

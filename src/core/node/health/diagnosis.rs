@@ -109,7 +109,27 @@ impl<'a> Diagnosis<'a> {
                 "node {id} has not replaced the damaged {files} yet: keep it running, and check its disk"
             ));
         }
+        self.warn_of_databases(&mut warnings);
         warnings
+    }
+
+    /// Adds warnings for the peers whose database is damaged, or has another version than this node's.
+    fn warn_of_databases(&self, warnings: &mut Vec<String>) {
+        let own = self.node.id;
+        let engine = self.reports.vitals.get(&own).and_then(|it| it.engine.as_ref());
+        for (id, it) in self.vitals().filter(|(id, _)| *id != own) {
+            if it.has_damaged_database {
+                warnings.push(format!("the database of node {id} is damaged"));
+            }
+            if let Some((ours, theirs)) =
+                engine.zip(it.engine.as_ref()).filter(|(ours, theirs)| ours != theirs)
+            {
+                warnings.push(format!(
+                    "node {id} runs {}, and node {own} runs {ours}, so their results may differ; run one build on all nodes",
+                    one_line(theirs)
+                ));
+            }
+        }
     }
 
     /// Adds warnings for long-running commands, slow disks, slow links and lagging followers.
@@ -208,6 +228,9 @@ impl<'a> Diagnosis<'a> {
         if self.reports.vitals.get(&own).is_some_and(|it| !it.damaged_files.is_empty()) {
             return Some("it has not replaced its damaged files yet".into());
         }
+        if self.reports.is_only_in_memory {
+            return Some("its files are missing".into());
+        }
         let others =
             || configuration.members.keys().copied().filter(|id| *id != own && configuration.is_voter(*id));
         let counts = |id| id != own && self.flaw_of(id).is_none();
@@ -236,7 +259,10 @@ impl<'a> Diagnosis<'a> {
         planted!("any-connected-voter-counts" => return None);
         match self.reports.vitals.get(&id) {
             _ if self.vitals().any(|(_, it)| it.lags.contains_key(&id)) => Some("lags"),
-            None if self.reports.older_builds.contains(&id) => None,
+            _ if self.reports.older_builds.get(&id) == Some(&false) => {
+                Some("has not shown that it has caught up")
+            }
+            None if self.reports.older_builds.contains_key(&id) => None,
             None => Some("has not reported yet"),
             Some(it) if it.is_unready || it.leader.is_none() => Some("is not ready"),
             Some(it) if it.is_disk_full || it.lacks_segment => Some("has a full disk"),

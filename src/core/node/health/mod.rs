@@ -19,6 +19,7 @@ pub use self::vitals::Reports;
 pub(super) use self::vitals::Watch;
 use super::belonging::Lack;
 use super::{Action, Actions, Node, Note, Phase};
+use crate::raft::DiskTrouble;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
@@ -26,7 +27,10 @@ use crate::time::Micros;
 /// begins with the node.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Ailment {
-    NoDirectory,
+    /// Holds whether the node can write all its data again. It cannot with most databases.
+    NoDirectory(bool),
+    NoDatabase,
+    Refilling,
     NoDescriptors,
     DiskHangs(Micros),
     DatabaseStalls(Micros),
@@ -37,7 +41,11 @@ impl Ailment {
     /// Returns the reason for a readiness probe, and the log line for the end of the ailment.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::NoDirectory => ("its data directory is missing", "the data directory is back"),
+            Self::NoDirectory(_) => ("its data directory is missing", "the data directory is back"),
+            Self::NoDatabase => {
+                ("the files of its database are missing", "the files of the database are back")
+            }
+            Self::Refilling => ("it writes its deleted files again", "the deleted files are back"),
             Self::NoDescriptors => ("its process has no file descriptor left", "files can be opened again"),
             Self::DiskHangs(_) => ("a write to its disk hangs", "the disk works again"),
             Self::DatabaseStalls(_) => ("its database has stalled", "the database works again"),
@@ -49,10 +57,22 @@ impl Ailment {
 impl fmt::Display for Ailment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoDirectory => f.write_str(
-                "stores no writes, because its data directory is missing or was replaced. Keep it running, and move the \
-                 directory back; or create it again, empty, and the node writes its files from memory",
+            Self::NoDirectory(can_refill) => {
+                let other_way = match can_refill {
+                    true => "create it again, empty, and wait until the node has written its files and is ready",
+                    false => "take a backup with backup_local, if no other node has the data",
+                };
+                write!(
+                    f,
+                    "stores no writes, because its data directory is missing or was replaced. Keep it running, and move \
+                     the directory back; or {other_way}"
+                )
+            }
+            Self::NoDatabase => f.write_str(
+                "stores no writes, because the files of its database are missing or were replaced. Keep it running. It \
+                 writes them again as soon as the folder above theirs exists, and no other database is in their place",
             ),
+            Self::Refilling => f.write_str("stores no writes until it has written its deleted files again; keep it running"),
             Self::NoDescriptors => f.write_str(
                 "cannot open a file, because its process has no file descriptor left; it waits, so close files or \
                  sockets, or raise the limit on open files",
@@ -77,14 +97,32 @@ impl fmt::Display for Ailment {
 impl<S: StateMachine> Node<S> {
     pub(super) fn ailment(&self) -> Option<Ailment> {
         if self.space.lacks_directory {
-            return Some(Ailment::NoDirectory);
+            return Some(Ailment::NoDirectory(!self.has_database() || self.shared_database().is_some()));
+        }
+        if self.space.lacks_database {
+            return Some(Ailment::NoDatabase);
+        }
+        if self.space.is_refilling {
+            return Some(Ailment::Refilling);
         }
         if self.space.lacks_descriptors {
             return Some(Ailment::NoDescriptors);
         }
         let replica = self.replica()?;
         let stalls = if self.has_database() { Ailment::DatabaseStalls } else { Ailment::StateStalls };
-        replica.raft().disk_stall().map(Ailment::DiskHangs).or(replica.stall().map(stalls))
+        replica
+            .raft()
+            .disk_stall()
+            .map(Ailment::DiskHangs)
+            .or(replica.stall().or(replica.query_stall()).map(stalls))
+    }
+
+    /// Describes why this leader hands over. The Raft core takes every lack of files for a full disk.
+    pub(super) fn describe_trouble(&self, trouble: DiskTrouble) -> String {
+        match self.ailment().filter(|_| trouble == DiskTrouble::Full && self.lacks_files()) {
+            Some(ailment) => format!("this node cannot store writes, because {}", ailment.words().0),
+            None => format!("{trouble}"),
+        }
     }
 
     /// Logs the beginning and the end of an ailment.

@@ -6,7 +6,7 @@
 //! short history of *incidents*: elections and stalls, with their likely causes.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -48,8 +48,10 @@ pub struct Reports {
     pub first_leader_at: Option<Millis>,
     /// This node's election timeout, which is the yardstick for deciding whether a reported delay is a problem.
     pub election_timeout: Micros,
-    /// The peers whose builds do not report whether they are ready.
-    pub(super) older_builds: BTreeSet<NodeId>,
+    /// The peers whose builds do not report whether they are ready, each with whether its log has caught up.
+    pub(super) older_builds: BTreeMap<NodeId, bool>,
+    /// Whether a restart would not find this node's data.
+    pub(super) is_only_in_memory: bool,
 }
 
 /// The state from which this node builds its health reports and its history of incidents.
@@ -60,6 +62,8 @@ pub(in crate::node) struct Watch {
     /// The commit index at the time of the previous report, or 0 if this node was not the leader. A follower
     /// that has not reached this index by the next report is reported as lagging.
     committed: LogIndex,
+    /// This node's commit indexes at its last two reports, the older first.
+    commits: [Option<LogIndex>; 2],
     /// The longest stall of this process since its previous health report, in microseconds.
     pub(in crate::node) stall: Micros,
     /// The total time that this node's leaders have reported spending on slow commands, in microseconds.
@@ -125,10 +129,13 @@ impl<S: StateMachine> Node<S> {
             }
             return;
         };
+        self.judge_older_builds(raft.commit);
         self.report_scrubs(&mut own);
         own.snapshot_trouble = self.snapshot_trouble();
         own.warnings =
             self.differences().chain(self.risky_settings()).chain(self.session_shortage()).collect();
+        own.warnings.extend(self.database_warnings());
+        self.check_database(&mut own, out);
         own.ailment = self.ailment().map(|it| it.to_string());
         own.is_unready |= self.why_not_ready().is_some() || self.draining.is_some();
         own.unheard =
@@ -140,8 +147,9 @@ impl<S: StateMachine> Node<S> {
         (own.version, own.is_disk_full) = (self.version().cluster, self.looks_full());
         own.lacks_segment = self.lacks_segment();
         own.busy_with = self.replica().and_then(Replica::busy_with).map(|(name, since)| {
-            let name =
-                name.map_or("a command".into(), |it| it[..it.len().min(64)].escape_ascii().to_string());
+            let name = name.map_or("a command or a closure".into(), |it| {
+                it[..it.len().min(64)].escape_ascii().to_string()
+            });
             (name, self.now.mono - since)
         });
         own.lacks_memory = self.memory_budget.pressure == crate::budget::Pressure::Critical;
@@ -165,6 +173,23 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Judges the peers that do not report whether they are ready. Each tells once a second how far its log is committed
+    /// (`guards/promises.rs`), so it has caught up if it has what this node had two reports ago.
+    fn judge_older_builds(&mut self, commit: LogIndex) {
+        let [earlier, last] = self.watch.commits;
+        self.watch.commits = [last, Some(commit)];
+        let has_caught_up = |id| {
+            let disk = self.roster.configuration.members.get(&id).map(|it| it.disk);
+            disk.and_then(|it| self.promises.held_by(it))
+                .is_some_and(|held| held >= earlier.unwrap_or(commit))
+        };
+        let mut older: BTreeMap<_, _> = self.links.open().map(|(id, _)| (id, has_caught_up(id))).collect();
+        for (id, _) in self.links.open_at(BUILDS_LEVEL) {
+            older.remove(&id);
+        }
+        Arc::make_mut(&mut self.watch.reports).older_builds = older;
+    }
+
     /// Tells the peers at once that this node is about to stop, so that none of them counts on its vote.
     #[cold]
     pub(in crate::node) fn report_stop(&mut self, out: &mut Actions<S>) {
@@ -184,11 +209,7 @@ impl<S: StateMachine> Node<S> {
         (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
         reports.vitals.retain(|id, _| *id == own || open.contains_key(id));
         pings.retain(|id, _| open.contains_key(id));
-        reports.older_builds.clear();
-        reports.older_builds.extend(self.links.open().map(|(id, _)| id));
-        for (id, _) in self.links.open_at(BUILDS_LEVEL) {
-            reports.older_builds.remove(&id);
-        }
+        reports.is_only_in_memory = self.space.is_only_in_memory();
         reports.heard_at.retain(|id, _| pings.contains_key(id) && self.watch.stall == 0);
 
         let mut due = Vec::new();

@@ -77,6 +77,8 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// The tag of that proposal while it is in progress, and whether this leader's requests wait for the upgrade.
     pub(in crate::node) raise: Option<crate::replica::Tag>,
     pub(in crate::node) awaits_raise: bool,
+    /// Whether that upgrade is of a cluster that was restored or recovered.
+    pub(in crate::node) is_successor: bool,
     /// Whether this process has founded the cluster.
     pub(in crate::node) has_founded: bool,
 }
@@ -95,6 +97,7 @@ impl<S: StateMachine> Startup<S> {
             raised_in_term: None,
             raise: None,
             awaits_raise: false,
+            is_successor: false,
             has_founded: false,
         }
     }
@@ -431,7 +434,9 @@ impl<S: StateMachine> Node<S> {
         // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
-        self.startup.raised_in_term = self.is_new_cluster(&recovered, last).then_some(0);
+        let is_new = self.is_new_cluster(&recovered, last);
+        self.startup.is_successor = !is_new && self.is_new_successor(&recovered);
+        self.startup.raised_in_term = (is_new || self.startup.is_successor).then_some(0);
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_membership(&recovered);
         let vote = recovered.vote;

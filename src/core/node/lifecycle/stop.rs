@@ -12,7 +12,7 @@
 //! leadership, but refuses no requests.
 
 use crate::codec::peer::PeerMessage;
-use crate::node::{Action, Actions, LinkId, Node, Phase};
+use crate::node::{Action, Actions, Fault, LinkId, Node, Phase};
 use crate::raft::{Message, Term};
 use crate::replica::{self, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
@@ -20,6 +20,9 @@ use crate::time::Micros;
 /// The number of election timeouts that a shutdown waits for requests in progress: one for the leadership
 /// transfer, and one for requests that wait for the next leader.
 const STOP_TIMEOUTS: u64 = 2;
+
+/// The time for which a stop waits while the node writes its deleted files again: one minute.
+const REFILL_PATIENCE: Micros = 60_000_000;
 
 /// The maximum number of leadership transfers during one drain. Without a limit, nodes that drain at the same
 /// time would pass the leadership around for ever.
@@ -108,12 +111,22 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Begins a graceful shutdown: cancels blocking commands, and refuses the requests that are still queued.
-    /// `advance_stop` does the rest, beginning in the same step.
+    /// `advance_stop` does the rest, beginning in the same step. A node that writes its deleted files again goes on
+    /// with that, and its housekeeping repeats this call.
     #[cold]
     pub(in crate::node) fn stop(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Stopping {
             return;
         }
+        let until = *self.postponed_stop.get_or_insert(self.now.mono.saturating_add(REFILL_PATIENCE));
+        if self.space.is_refilling
+            && !self.space.lacks_directory
+            && self.now.mono < until
+            && !planted!("stop-leaves-missing-files")
+        {
+            return;
+        }
+        self.interrupt_database();
         // Requests that arrived earlier in this batch were accepted before the stop, so send them on before the
         // queues are refused.
         self.dispatch(out);
@@ -238,7 +251,12 @@ impl<S: StateMachine> Node<S> {
                 .is_some_and(|it| it.replica.is_database_busy() || it.replica.is_saving_for_stop());
         if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() && !is_busy {
             stopping.stage = Stage::Stopped;
-            out.push(Action::Stopped);
+            if !self.space.is_only_in_memory() {
+                return out.push(Action::Stopped);
+            }
+            let text = "the node has stopped while its files were missing, so its next start will not find its data; move \
+                        the files back if they exist; otherwise replace the node, or restore a backup if no majority is left";
+            self.halt(Fault::Directory(text.into()), out);
         }
     }
 }

@@ -69,15 +69,29 @@ impl<S: StateMachine> Node<S> {
             && !planted!("cluster-from-an-export-is-not-raised")
     }
 
+    /// Returns whether the `recovered` log is that of a cluster that was restored or recovered, and has never started.
+    ///
+    /// Below cluster version 10, such a cluster would give out the session ids of its predecessor's clients again. So it
+    /// gets the newest cluster version, but keeps its feature level. The backup remains for a return to an older build.
+    pub(super) fn is_new_successor(&self, recovered: &Recovered) -> bool {
+        self.identity.and_then(|it| it.cluster).is_some_and(|it| crate::storage::session_base(it) != 0)
+            && recovered.vote.vote.is_none()
+            && recovered.entries.is_empty()
+            && recovered
+                .snapshot
+                .as_ref()
+                .is_some_and(|it| it.configuration.members.keys().eq([&self.config.raft.id]))
+    }
+
     /// Upgrades a new cluster to the newest version, because it has no older build to downgrade to.
     ///
-    /// Raft takes the upgrade after the leader's first commit. If the state has a feature level, requests wait until the
-    /// upgrade is applied, since the first commands often migrate a schema. They do not wait for an absent founder.
+    /// Raft takes the upgrade after the leader's first commit. If the state has a feature level or is on disk, requests
+    /// wait until the upgrade is applied, since the first commands often migrate a schema. They do not wait for an absent founder.
     #[inline]
     pub(in crate::node) fn raise_new_cluster(&mut self) {
         if let Some(asked) = self.startup.raised_in_term {
             self.startup.awaits_raise = self.advance_first_raise(asked)
-                && self.feature_level > 0
+                && (self.feature_level > 0 || self.has_database() || self.startup.is_successor)
                 && !planted!("call-overtakes-the-first-upgrade");
         }
     }
@@ -85,7 +99,8 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether this node, which has last proposed the upgrade in the term `asked`, is about to complete it.
     #[cold]
     fn advance_first_raise(&mut self, asked: Term) -> bool {
-        if self.version() != Version::FIRST {
+        let (current, is_successor) = (self.version(), self.startup.is_successor);
+        if current.has_unique_sessions() || (current != Version::FIRST && !is_successor) {
             self.startup.raised_in_term = None;
             return false;
         }
@@ -93,7 +108,8 @@ impl<S: StateMachine> Node<S> {
         if !self.leads() || asked == self.term {
             return self.leads() && self.startup.raise.is_some();
         }
-        let version = match self.next_version(self.can_do()) {
+        let level = if is_successor { current.machine } else { self.feature_level };
+        let version = match self.next_version(Version::new(CLUSTER_VERSION, level)) {
             Ok(version) => version,
             Err(RaiseRefused::Absent(_)) => return false,
             Err(_) => {

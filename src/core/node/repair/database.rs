@@ -6,20 +6,23 @@
 //! majority without this node has committed the repair. The node then sets its directory aside and applies again,
 //! which the leader takes for a second loss.
 //!
+//! **Damage counts as a loss at a start.** A node that finds a damaged page while it runs starts again in place, with all
+//! its files, and its database then reports the damage in place of its records.
+//!
 //! **A used database is replaced by an import.** The node cannot empty a database, and must not apply the log to it
 //! from the first entry. So it refuses that entry, and a leader withholds it and sends a copy. Until the import, the
 //! records name the earlier disk, by which a start after a crash knows that the database is still outdated.
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Job, Node};
 use crate::raft::{Configuration, DiskId, EntryKind, NodeId, Recovered};
-use crate::replica::{Handed, Imported, StateMachine};
+use crate::replica::{Damaged, Handed, Imported, Misfit, StateError, StateMachine};
 use crate::storage::{ClusterId, Identity};
 
 /// What a node knows about the repair of its database.
@@ -53,18 +56,33 @@ pub(in crate::node) fn is_only_voter(node: NodeId, log: &Recovered) -> bool {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Returns whether this node repairs itself, and its database is new or its own. `cluster` is that of the
+    /// Returns whether this node repairs itself, and its database is new, damaged or its own. `cluster` is that of the
     /// directory, if it is known.
     pub(in crate::node) fn may_replace_database(&self, cluster: Option<ClusterId>) -> bool {
         let is_own = |database: &Handed<S>| {
             let owner = database.cluster_of(self.config.raft.id);
             database.is_new()
+                || database.is_damaged()
                 || (owner.is_some() && (cluster.is_none() || cluster == owner))
                 || planted!("repair-takes-any-database")
         };
         self.options.repairs_itself
             && self.may_have_peers()
             && self.startup.database.as_deref().is_some_and(is_own)
+    }
+
+    /// Halts the node because of `error`. If that is damage and another voter exists, a node that repairs itself starts again.
+    pub(in crate::node) fn database_failed(&mut self, error: StateError) {
+        let (own, voters) = (self.config.raft.id, &self.roster.configuration.voters);
+        let text = match error.downcast_ref::<Damaged>() {
+            Some(damage) => {
+                self.rejoining.has_damaged_database =
+                    self.options.repairs_itself && voters.iter().any(|id| *id != own);
+                Misfit::of_damage(damage, own).message()
+            }
+            None => error.to_string(),
+        };
+        self.fault = Some(Fault::State(text));
     }
 
     /// Keeps this node from founding a cluster, and from joining any other than its own.
@@ -135,18 +153,18 @@ impl<S: StateMachine> Node<S> {
         });
     }
 
-    /// Keeps the `database` for the start that follows when the directory has been set aside.
-    pub(super) fn keep_database(&mut self, database: Option<S>) {
+    /// Keeps the `database` for the node's next start in place.
+    pub(in crate::node) fn keep_database(&mut self, database: Option<S>) {
         if let Some((hand, database)) = self.startup.database_repair.hand.zip(database) {
             self.startup.database = Some(Box::new(hand(database)));
         }
     }
 
-    /// Starts again with the database, after the directory has been set aside. Halts if its last job has failed.
+    /// Starts again with the database. Halts if its last job has failed.
     pub(super) fn reopen_database(&mut self, out: &mut Actions<S>) {
         let Some(database) = self.startup.database.take() else {
-            let text = "this disk lost synced data, and its files were set aside; the database has failed meanwhile, \
-                        and was not replaced; start this node again to go on with its repair";
+            let text = "the database has failed during this node's repair, and was not replaced; start this node again \
+                        to go on with its repair";
             return self.fault = Some(Fault::Directory(text.into()));
         };
         out.push(Action::Job(Job::new(Work::ReadRecords(*database, Ok(())))));

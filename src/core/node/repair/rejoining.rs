@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use crate::codec::vitals::RepairReport;
+use crate::node::files::checkups::Checkups;
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Fault, Garbage, Job, Member, Node, Note, Pace};
 use crate::replica::StateMachine;
@@ -26,6 +27,8 @@ use crate::time::Micros;
 pub(in crate::node) struct Rejoining {
     /// The proof that the disk has lost data, from its discovery until the node gives up the directory.
     loss: Option<String>,
+    /// Whether the node starts again because its database is damaged. It keeps its directory then (`database.rs`).
+    pub(in crate::node) has_damaged_database: bool,
     stage: Stage,
     /// Whether the directory that is given up was intact, and only older than the peers remember.
     was_intact: bool,
@@ -109,12 +112,16 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn start_over(&mut self, fault: &Fault, out: &mut Actions<S>) -> bool {
         let is_loss = matches!(fault, Fault::Directory(_) | Fault::Fenced(_));
-        let finding = match self.rejoining.loss.take().filter(|_| is_loss && self.may_have_peers()) {
-            Some(finding) if self.stopping.is_none() && self.draining.is_none() => finding,
-            None if self.options.repairs_itself && planted!("every-fault-starts-a-repair") => String::new(),
-            _ => return false,
-        };
-        out.warn(format!("this disk lost synced data: {finding}; this node asks to be replaced"));
+        let has_damaged_database = self.rejoining.has_damaged_database && matches!(fault, Fault::State(_));
+        match self.rejoining.loss.take().filter(|_| is_loss && self.may_have_peers()) {
+            _ if self.postponed_stop.is_some() || self.draining.is_some() => return false,
+            Some(finding) => {
+                out.warn(format!("this disk lost synced data: {finding}; this node asks to be replaced"));
+            }
+            None if has_damaged_database => {}
+            None if self.options.repairs_itself && planted!("every-fault-starts-a-repair") => {}
+            None => return false,
+        }
         self.dismiss_subscribers(out);
         self.dismiss_tracking(out);
         self.links.all().for_each(|link| out.push(Action::CloseLink { link }));
@@ -127,6 +134,7 @@ impl<S: StateMachine> Node<S> {
         (self.options, self.memory_budget) = (old.options, old.memory_budget);
         (self.is_embedded, self.supervisor) = (old.is_embedded, old.supervisor);
         self.belonging.enrolment = old.belonging.enrolment;
+        self.checkups = old.checkups.map(|it| Checkups::of(it.database));
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);
         if let Some(Member { mut replica, .. }) = old.member.take() {
@@ -138,13 +146,13 @@ impl<S: StateMachine> Node<S> {
                 out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
             }
         }
-        self.counters.repairs += 1;
+        self.counters.repairs += u64::from(!has_damaged_database);
         // The jobs of one class run in order, so all earlier jobs have ended when these markers have.
         let mut markers = Vec::from([Pace::Short, Pace::Ahead, Pace::Long, Pace::Leisure]);
         markers.extend(self.has_database().then_some(Pace::State));
         markers.iter().for_each(|&pace| out.push(Action::Job(Job::new(Work::Marker(pace)))));
         let (stage, since) = (Stage::Waiting(markers.len()), Some(self.now.mono));
-        self.rejoining = Rejoining { stage, was_intact, since, ..Rejoining::default() };
+        self.rejoining = Rejoining { has_damaged_database, stage, was_intact, since, ..Rejoining::default() };
         true
     }
 
@@ -168,6 +176,10 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn move_files_when_quiet(&mut self, out: &mut Actions<S>) {
         if self.rejoining.stage == Stage::Waiting(0) && self.disk.is_quiet() && self.background_tasks == 0 {
+            if mem::take(&mut self.rejoining.has_damaged_database) {
+                self.rejoining.stage = Stage::Using;
+                return self.reopen_database(out);
+            }
             self.rejoining.stage = Stage::Moving;
             out.push(Action::Job(Job::new(Work::SetAside(SetAside::new(self.rejoining.was_intact)))));
         }

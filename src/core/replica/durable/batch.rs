@@ -1,5 +1,6 @@
 //! The job that does a database's daily work: runs queries, applies entries in one transaction, and syncs.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -7,13 +8,13 @@ use bytes::Bytes;
 
 use super::export::Exported;
 use super::records::{self, Home};
-use super::{Casts, Durable, QUERY_LANES, RawReader, StateError};
+use super::{Casts, Damaged, Durable, QUERY_LANES, RawReader, StateError};
 use crate::raft::{Entry, Fault, LogIndex};
 use crate::replica::Kind;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::failed_entry::Progress;
 use crate::replica::visits::PreparedVisit;
-use crate::replica::{Outcome, StateMachine, Supervisor, Tag};
+use crate::replica::{Outcome, StateMachine, Supervisor, Tag, View};
 use crate::time::Millis;
 
 /// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
@@ -64,6 +65,8 @@ pub(crate) struct Batch<S> {
     pub(super) room: u64,
     pub(super) entries: Vec<Entry>,
     pub(super) ending: Ending,
+    /// The index at which a view for a fingerprint is due. The entries end there at the latest.
+    pub(super) sample_at: Option<LogIndex>,
     pub(super) results: Results,
 }
 
@@ -77,10 +80,33 @@ pub(super) struct Results {
     pub(super) readers: Vec<RawReader>,
     /// The export, or its estimated length if it does not fit.
     pub(super) exported: Option<Result<Exported, u64>>,
+    pub(super) sample: Option<Box<dyn View>>,
     failure: Option<Failure>,
+    /// Whether the database has failed in a way that no import cures.
+    is_broken: bool,
 }
 
 impl<S: StateMachine> Batch<S> {
+    /// Returns a batch that only applies `entries`.
+    pub(super) fn of_entries(machine: Machine<S>, casts: Casts<S>, home: Home, entries: Vec<Entry>) -> Self {
+        Self {
+            machine,
+            casts,
+            home,
+            queries: Vec::new(),
+            wall: 0,
+            in_chunks: false,
+            supervisor: None,
+            visits: Vec::new(),
+            readers: 0,
+            room: 0,
+            entries,
+            ending: Ending::Nothing,
+            sample_at: None,
+            results: Results::default(),
+        }
+    }
+
     /// Does all the work. This blocks for as long as the database does.
     pub(crate) fn run(&mut self) {
         let timed = |(kind, run): (_, PreparedVisit<S>)| {
@@ -88,6 +114,11 @@ impl<S: StateMachine> Batch<S> {
         };
         self.results.visit_costs = self.visits.drain(..).map(timed).collect();
         self.results.failure = self.run_queries().and_then(|()| self.apply()).and_then(|()| self.end()).err();
+        self.results.is_broken = match &self.results.failure {
+            Some(Failure::State(error)) => !error.is::<Damaged>(),
+            Some(Failure::Entry(_)) => true,
+            None => false,
+        };
     }
 
     /// Returns the reason why the batch has failed. The node must then halt, without using any result.
@@ -103,9 +134,9 @@ impl<S: StateMachine> Batch<S> {
         self.machine.refused_entry()
     }
 
-    /// Drops the results, and returns the database unless it has failed.
+    /// Drops the results, and returns the database if it can still import a copy.
     pub(crate) fn into_database(self) -> Option<S> {
-        self.results.failure.is_none().then_some(self.machine.state)
+        (!self.results.is_broken).then_some(self.machine.state)
     }
 
     fn database(&mut self) -> &mut dyn Durable {
@@ -179,6 +210,9 @@ impl<S: StateMachine> Batch<S> {
             let len = self.database().export_len().unwrap_or(0);
             self.results.exported =
                 Some((len < self.room).then(|| Exported::of(&self.machine, self.casts)).ok_or(len));
+        }
+        if self.sample_at == Some(self.machine.applied.index) {
+            self.results.sample = self.database().shared().and_then(|it| it.freeze());
         }
         while self.results.readers.len() < self.readers
             && let Some(reader) = self.database().raw_reader()?

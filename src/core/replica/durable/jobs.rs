@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use super::Casts;
-use super::batch::{Batch, Ending, Results};
+use super::batch::{Batch, Ending};
 use super::export::Exported;
 use super::import::{Imported, Importer};
 use super::readers::{QUERY_LANES, Readers};
@@ -22,7 +22,7 @@ use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored
 use crate::time::Micros;
 
 /// The maximum number of entries in a batch, and of queries. No reply leaves before the batch has ended.
-const BATCH_LEN: usize = 1024;
+pub(super) const BATCH_LEN: usize = 1024;
 
 /// The time for which a follower gathers entries after a batch of at least `BUSY_LEN` entries: 25 ms. No client waits
 /// for a follower's database, and a commit costs about as much as ten small inserts.
@@ -114,15 +114,16 @@ impl<S: StateMachine> Replica<S> {
         {
             return None;
         }
-        let entries: Vec<Entry> =
-            self.applicable().take(if is_running { BATCH_LEN } else { 0 }).cloned().collect();
+        let (applied, sample_at) = (self.machine.applied.index, self.next_sample().filter(|_| is_running));
+        let is_due = |entry: &&Entry| is_running && sample_at.is_none_or(|at| entry.id.index <= at);
+        let entries: Vec<Entry> = self.applicable().take(BATCH_LEN).take_while(is_due).cloned().collect();
         let on_disk = self.on_disk.as_ref()?;
         let (query_limit, lanes) = match on_disk.readers.are_offered {
+            true if on_disk.readers.are_live => (0, on_disk.readers.missing()),
             true if entries.is_empty() => (0, on_disk.readers.free_lanes()),
             true => (0, QUERY_LANES),
             false => (on_disk.query_limit, 0),
         };
-        let applied = self.machine.applied.index;
         let queries: Vec<_> = self.waiting_queries(applied).take(query_limit).collect();
         let readers = self.waiting_queries(applied + entries.len() as u64).take(lanes).count();
         let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
@@ -132,6 +133,7 @@ impl<S: StateMachine> Replica<S> {
             && readers == 0
             && visits.is_empty()
             && ending == Ending::Nothing
+            && sample_at != Some(applied)
         {
             return None;
         }
@@ -150,12 +152,8 @@ impl<S: StateMachine> Replica<S> {
         on_disk.gathers_until =
             if entries.len() < BUSY_LEN { 0 } else { self.mono.saturating_add(GATHERING) };
         let (casts, home, wall, in_chunks) = (on_disk.casts, on_disk.home, self.wall, self.replies_in_chunks);
-        let (machine, supervisor, results) =
-            (self.lend_without_task(), self.supervisor(), Results::default());
+        let (machine, supervisor) = (self.lend_without_task(), self.supervisor());
         Some(Box::new(Batch {
-            machine,
-            casts,
-            home,
             queries,
             wall,
             in_chunks,
@@ -163,9 +161,9 @@ impl<S: StateMachine> Replica<S> {
             visits,
             readers,
             room: room.unwrap_or(0),
-            entries,
             ending,
-            results,
+            sample_at,
+            ..Batch::of_entries(machine, casts, home, entries)
         }))
     }
 
@@ -255,6 +253,19 @@ impl<S: StateMachine> Replica<S> {
         Some(move |machine: &Machine<S>| Exported::of(machine, casts))
     }
 
+    /// Returns whether the database waits for an import, or is in one.
+    pub(crate) fn is_database_outdated(&self) -> bool {
+        self.on_disk.as_ref().is_some_and(|it| it.import.is_some() || matches!(it.place, Place::Outdated(_)))
+    }
+
+    /// Keeps all work from the database until it has imported a snapshot.
+    pub(super) fn shelve_database(&mut self) {
+        let machine = self.lend_without_task();
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.place = Place::Outdated(machine.state);
+        }
+    }
+
     /// Returns whether a running job has queries. Those would be just as slow at the leader.
     pub(in crate::replica) fn is_querying_database(&self) -> bool {
         let is_querying = |it: &OnDisk<S>| {
@@ -320,6 +331,7 @@ impl<S: StateMachine> Replica<S> {
             && (self.applicable().next().is_some()
                 || self.pending.has_answerable(self.machine.applied.index)
                 || !self.visits.is_empty()
+                || self.next_sample() == Some(self.machine.applied.index)
                 || self.ending(true, 0) != Ending::Nothing)
     }
 
@@ -359,7 +371,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
-        let Batch { machine, queries, entries, ending, readers, results, .. } = batch;
+        let Batch { machine, queries, entries, ending, readers, sample_at, results, .. } = batch;
         let stand_in = self.regain(machine);
         results.visit_costs.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
         if let Some(on_disk) = &mut self.on_disk
@@ -382,6 +394,9 @@ impl<S: StateMachine> Replica<S> {
             self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect, out);
         }
         self.repeat_settings(&stand_in);
+        if sample_at == Some(self.machine.applied.index) {
+            self.samples.keep_frozen(self.machine.applied.index, results.sample);
+        }
         let Some(on_disk) = &mut self.on_disk else { return };
         if readers > 0 {
             on_disk.readers.opened(self.machine.applied.index, results.readers);
@@ -409,16 +424,16 @@ impl<S: StateMachine> Replica<S> {
     /// Moves the replica to the position and the sessions of `snapshot`, which `restored` holds. The database
     /// counts as lent until it has imported the snapshot, so no entry is applied and no query runs meanwhile.
     pub(in crate::replica) fn await_import(&mut self, snapshot: SnapshotMeta, restored: Restored<S>) {
-        let at_home = (!self.is_state_lent()).then(|| self.lend_without_task());
+        if !self.is_state_lent() {
+            self.shelve_database();
+        }
         let digest = restored.exported_digest.wrapping_add(restored.catalog.digest());
         let listening = self.machine.listening;
         self.machine = Machine::restored(restored);
         self.machine.listen(listening);
         self.heavy.loan.iter_mut().for_each(|loan| loan.digest = digest);
-        let Some(on_disk) = &mut self.on_disk else { return };
-        on_disk.import = Some(snapshot);
-        if let Some(machine) = at_home {
-            on_disk.place = Place::Outdated(machine.state);
+        if let Some(on_disk) = &mut self.on_disk {
+            on_disk.import = Some(snapshot);
         }
     }
 }

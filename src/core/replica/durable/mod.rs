@@ -25,10 +25,12 @@
 //! | `jobs.rs` | the replica's side: when a job is due, and what follows from its result |
 //! | `batch.rs` | the job that runs queries, applies entries, commits and syncs |
 //! | `readers.rs` | the jobs that run queries beside the batches |
+//! | `shared.rs` | what a database may offer beside its batches: scrubs, fingerprints and closures |
 //! | `records.rs` | the format of the records |
 //! | `start.rs` | decides at a start whether the database fits the log |
 //! | `export.rs` | the format of an exported database in a snapshot or a backup |
 //! | `import.rs` | the job that replaces the database's content by a snapshot |
+//! | `survivor.rs` | applies the rest of a log to the database of a stopped node |
 //! | `unpack.rs` | finds the export in a backup, for any type of database |
 
 mod batch;
@@ -37,7 +39,9 @@ mod import;
 mod jobs;
 mod readers;
 mod records;
+mod shared;
 mod start;
+mod survivor;
 mod unpack;
 
 pub(crate) use batch::{Batch, Failure};
@@ -47,10 +51,13 @@ pub(crate) use import::{Imported, Importer};
 pub(super) use jobs::OnDisk;
 pub(crate) use readers::{QUERY_LANES, Queries};
 pub(crate) use records::Home;
-pub(crate) use start::{Handed, Start};
+pub use shared::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase};
+pub(crate) use start::{Handed, Misfit, Start};
+pub use survivor::Survivor;
 pub(crate) use unpack::Unpacker;
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
@@ -171,6 +178,12 @@ pub trait Durable {
     #[doc(hidden)]
     fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
         Ok(None)
+    }
+
+    /// Returns the side of the database that any thread may use. This must return at once.
+    #[doc(hidden)]
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        None
     }
 
     /// Returns the error of the last command or query, if the state machine has kept one. Called after each entry

@@ -4,6 +4,9 @@
 //! queries only until the replica applies another entry. A reader may also show later commits. That is linearizable,
 //! because their entries are committed, so every later read waits for them too.
 //!
+//! The readers of a [shared database](super::SharedDatabase) are *live*: they always show the last commit. The replica
+//! opens them at its start and keeps them, so a query does not wait for a batch unless it needs that batch's entries.
+//!
 //! Each of a few *lanes* runs one job at a time. If more queries wait than lanes are free, a job takes several. If
 //! such a job turns out to be slow, the other lanes run its queries again, one by one. The first answer counts.
 
@@ -79,6 +82,7 @@ struct Running {
 pub(super) struct Readers {
     /// Whether the database gave a reader when it was last asked. Otherwise the batches run the queries.
     pub(super) are_offered: bool,
+    pub(super) are_live: bool,
     /// The readers that no job has, each with the applied index at which it was opened.
     idle: Vec<(LogIndex, RawReader)>,
     lanes: [Option<Running>; QUERY_LANES],
@@ -90,6 +94,11 @@ impl Readers {
     pub(super) fn opened(&mut self, index: LogIndex, readers: Vec<RawReader>) {
         self.are_offered = !readers.is_empty();
         self.idle.extend(readers.into_iter().map(|it| (index, it)));
+    }
+
+    /// Returns the number of free lanes without a reader. A live reader is missing only after its query has panicked.
+    pub(super) fn missing(&self) -> usize {
+        self.free_lanes().saturating_sub(self.idle.len())
     }
 
     pub(super) fn free_lanes(&self) -> usize {
@@ -121,8 +130,12 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the next job, if a query waits, a lane is free, and a reader is up to date.
     pub(crate) fn next_queries(&mut self) -> Option<Queries> {
         let (readers, applied) = (&self.on_disk.as_ref()?.readers, self.machine.applied.index);
+        let is_current = |opened_at| match readers.are_live {
+            true => !self.is_database_outdated(),
+            false => opened_at == applied,
+        };
         let reader =
-            readers.idle.iter().position(|it| it.0 == applied || planted!("outdated-reader-answers"))?;
+            readers.idle.iter().position(|it| is_current(it.0) || planted!("outdated-reader-answers"))?;
         let (lane, free) = (readers.lanes.iter().position(Option::is_none)?, readers.free_lanes());
         let mut queries: Vec<_> = self.waiting_queries(applied).take(free * JOB_LEN).collect();
         queries.truncate(queries.len().div_ceil(free));
@@ -142,10 +155,17 @@ impl<S: StateMachine> Replica<S> {
         Some(Queries { lane, since, reader, context, supervisor, queries, replies: Vec::new(), error: None })
     }
 
+    /// Returns for how long no lane has been free, if that counts as a stall. No query is answered meanwhile.
+    pub(crate) fn query_stall(&self) -> Option<Micros> {
+        let mut lanes = self.on_disk.as_ref()?.readers.lanes.iter();
+        let latest = lanes.try_fold(0, |latest, lane| Some(lane.as_ref()?.since.max(latest)))?;
+        Some(self.mono - latest).filter(|time| *time >= self.patience())
+    }
+
     /// Gives up the readers that have got no job. An open reader may keep the database from reusing its space.
     pub(crate) fn take_idle_readers(&mut self) -> Option<Garbage<S>> {
-        let idle = &mut self.on_disk.as_mut()?.readers.idle;
-        (!idle.is_empty()).then(|| Garbage::Leftovers(Box::new(mem::take(idle))))
+        let Readers { idle, are_live, .. } = &mut self.on_disk.as_mut()?.readers;
+        (!idle.is_empty() && !*are_live).then(|| Garbage::Leftovers(Box::new(mem::take(idle))))
     }
 
     /// Takes a job that has succeeded. The next step answers its requests.

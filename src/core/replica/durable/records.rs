@@ -6,7 +6,7 @@
 //! ```text
 //! key 0       format u32 = 1 | cluster u128 | node u64 | disk u128 | the header of a snapshot in format 4
 //! key 1       the catalog, once it has been changed
-//! other keys  the session with that id, which is a log index above 1
+//! other keys  the session with that id, which is above 1
 //! ```
 //!
 //! Each value ends with an XXH3 checksum of 8 bytes, which is seeded with the key. Numbers are little-endian.

@@ -8,16 +8,18 @@
 //! | before the log, which starts from a checkpoint | halts |
 //! | after the end of the log, or at another entry | halts |
 //! | from another data directory | halts |
+//! | damaged | halts, unless its log starts from a snapshot file |
 //!
 //! A node that halts has changed neither the database nor the log. With self-repair, a node whose database is new
 //! or its own asks to be replaced instead (`node/repair/database.rs`).
 
 use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use super::records::{self, Home};
-use super::{Casts, Durable, OnDisk, StateError};
+use super::{Casts, Damaged, Durable, OnDisk, QUERY_LANES, RawReader, StateError};
 use crate::raft::{ConfigError, LogId, NodeId, Recovered};
 use crate::replica::apply::Machine;
 use crate::replica::{Config, Replica, RestoreError, Restored, StateMachine};
@@ -28,6 +30,7 @@ pub(crate) struct Handed<S: StateMachine> {
     state: S,
     casts: Casts<S>,
     content: Content<S>,
+    live_readers: Vec<RawReader>,
     /// The constructor, for code that does not know that `S` is `Durable`.
     pub(crate) hand: fn(S) -> Self,
 }
@@ -39,6 +42,15 @@ pub(crate) struct Misfit {
 }
 
 impl Misfit {
+    pub(crate) fn of_damage(damage: &Damaged, node: NodeId) -> Self {
+        let advice = format!(
+            "check the disk. To replace the database by a copy, turn Config::self_repair on; or move the database and \
+             the data directory away, remove node {node} from the cluster and add it again. If no majority is left \
+             without this node, recover from another node's database, or restore a backup"
+        );
+        Self { finding: damage.to_string(), advice }
+    }
+
     pub(crate) fn message(&self) -> String {
         format!("{}; nothing was changed; {}", self.finding, self.advice)
     }
@@ -49,6 +61,7 @@ enum Content<S: StateMachine> {
     New,
     Used(Home, Box<Restored<S>>),
     Unreadable(RestoreError),
+    Damaged(Damaged),
 }
 
 /// The way in which a node brings its database up to date.
@@ -62,21 +75,33 @@ pub(crate) enum Start {
 
 impl<S: StateMachine + Durable> Handed<S> {
     pub(crate) fn new(state: S) -> Self {
-        Self { state, casts: Casts::new(), content: Content::New, hand: Self::new }
+        Self { state, casts: Casts::new(), content: Content::New, live_readers: Vec::new(), hand: Self::new }
     }
 }
 
 impl<S: StateMachine> Handed<S> {
     /// Reads the records. This blocks for as long as the database does.
     pub(crate) fn read_records(&mut self) -> Result<(), StateError> {
-        let records = (self.casts.shared)(&self.state).records()?;
-        if !records.is_empty() {
-            self.content = match records::read(records) {
+        let database = (self.casts.shared)(&self.state);
+        self.content = match database.records() {
+            Ok(records) if records.is_empty() => Content::New,
+            Ok(records) => match records::read(records) {
                 Ok((home, restored)) => Content::Used(home, Box::new(restored)),
                 Err(error) => Content::Unreadable(error),
-            };
+            },
+            Err(error) => Content::Damaged(*error.downcast()?),
+        };
+        if database.shared().is_some() && !planted!("queries-wait-for-a-batch") {
+            for _ in self.live_readers.len()..QUERY_LANES {
+                self.live_readers.extend(database.raw_reader()?);
+            }
         }
         Ok(())
+    }
+
+    /// Returns whether the database is damaged, so that nobody knows whose it is.
+    pub(crate) fn is_damaged(&self) -> bool {
+        matches!(self.content, Content::Damaged(_))
     }
 
     /// Returns whether the database has not applied any entry.
@@ -107,6 +132,7 @@ impl<S: StateMachine> Handed<S> {
             Content::New => return Ok(()),
             Content::Used(Home { node, .. }, _) => format!("node {node}"),
             Content::Unreadable(_) => "another node".into(),
+            Content::Damaged(damage) => return Err(format!("{damage}; move it away to start as a new node")),
         };
         Err(format!(
             "the data directory is empty, but the database holds the state of {whose}; the database was not \
@@ -123,7 +149,7 @@ impl<S: StateMachine> Handed<S> {
         let position = match &self.content {
             Content::New => LogId::ZERO,
             // An interrupted import may leave any records.
-            Content::Unreadable(_) if has_file => return Ok(Start::Import),
+            Content::Unreadable(_) | Content::Damaged(_) if has_file => return Ok(Start::Import),
             Content::Unreadable(error) => {
                 let what = if let RestoreError::Malformed(what) = error { what } else { "one is cut short" };
                 return Err(lost(
@@ -144,10 +170,13 @@ impl<S: StateMachine> Handed<S> {
             }
             // A repair was interrupted before its import. With an empty log, the node goes on waiting for a copy.
             Content::Used(..) if repairs && has_file => return Ok(Start::Import),
-            Content::Used(..) if repairs && log.snapshot.is_none() && log.entries.is_empty() => {
+            Content::Used(..) | Content::Damaged(_)
+                if repairs && log.snapshot.is_none() && log.entries.is_empty() =>
+            {
                 return Ok(Start::Resume);
             }
             Content::Used(found, _) => return Err(foreign(*found, home)),
+            Content::Damaged(damage) => return Err(Misfit::of_damage(damage, home.node)),
         };
         let (at, first) = (position.index, start.index + 1);
         let last = log.entries.last_id().unwrap_or(start).index;
@@ -198,8 +227,10 @@ impl<S: StateMachine> Replica<S> {
         (database, home): (Handed<S>, Home),
         now: Now,
     ) -> Result<Self, ConfigError> {
-        let Handed { state, casts, content, .. } = database;
-        let mut on_disk = OnDisk::new(casts, home);
+        let Handed { state, casts, content, live_readers, .. } = database;
+        let (mut on_disk, is_damaged) = (OnDisk::new(casts, home), matches!(content, Content::Damaged(_)));
+        on_disk.readers.are_live = !live_readers.is_empty();
+        on_disk.readers.opened(0, live_readers);
         let import = recovered.snapshot.clone().zip(snapshot);
         // If the last process ended just after an import, the log still refers to the snapshot's file.
         let has_file = recovered.snapshot.as_ref().is_some_and(|it| !it.is_checkpoint());
@@ -217,6 +248,9 @@ impl<S: StateMachine> Replica<S> {
         let mut replica = Self::with_machine(config, recovered, machine, base, now)?;
         replica.on_disk = Some(Box::new(on_disk));
         replica.snapshot_asked = has_file && import.is_none();
+        if is_damaged {
+            replica.shelve_database();
+        }
         if let Some((snapshot, restored)) = import {
             replica.await_import(snapshot, restored);
             replica.settle_offset();

@@ -23,6 +23,9 @@ use crate::storage::{BackupError, BackupMeta, FileName, FoundPromises, Identity,
 
 const HEADER: u64 = BLOCK as u64;
 
+const IN_DATABASE: &str =
+    "was never written, because this node's state is in a database; use Recovery::read_on_disk";
+
 /// A place in a directory that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
@@ -86,6 +89,14 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// Makes the history start from a database that has applied the entries up to `last`, in place of any snapshot.
+    #[doc(hidden)]
+    pub fn start_from_database(&mut self, last: LogId) {
+        self.ancestry.commit(last);
+        self.damage.retain(|it| it.what != IN_DATABASE);
+        self.snapshots = Vec::from([(FileName::snapshot(last), last)]);
+    }
+
     /// Returns whether the directory shows no entry and has no intact snapshot.
     pub fn is_empty(&self) -> bool {
         self.last.index == 0 && self.intact.is_empty() && self.snapshots.is_empty()
@@ -377,6 +388,9 @@ impl Scan {
         let old = mem::replace(&mut self.log, Lineage(vec![Span::of(last)]));
         self.commit(last.index);
         self.needed = Some((FileName::snapshot(last), switch.snapshot.is_checkpoint()));
+        if switch.snapshot.is_checkpoint() {
+            self.found.configurations.insert(last, switch.snapshot.configuration.clone());
+        }
         if switch.keeps_suffix {
             let suffix = old.0.iter().filter_map(|it| it.within(last.index.saturating_add(1), LogIndex::MAX));
             suffix.for_each(|span| self.append(span));
@@ -428,9 +442,7 @@ impl Scan {
                 || self.found.damage.iter().any(|it| it.file == file)
         };
         if let Some((file, is_checkpoint)) = self.needed.filter(|(file, _)| !is_listed(*file)) {
-            let in_database =
-                "was never written, because this node's state is in a database; restore a backup instead";
-            self.damaged(file, None, if is_checkpoint { in_database } else { "is missing" });
+            self.damaged(file, None, if is_checkpoint { IN_DATABASE } else { "is missing" });
         }
         let torn = self.breaks.iter().find(|it| it.sequence > self.synced).copied();
         self.found.end = if self.life.is_none() {

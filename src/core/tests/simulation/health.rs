@@ -111,18 +111,40 @@ fn command_that_is_slow_everywhere_moves_no_leadership() {
     keeps_its_leader(|world, leader| _ = world.call(leader, Op::Write(8 * SECOND)));
 }
 
+fn delete_files(world: &mut World) {
+    for host in &mut world.hosts {
+        for (file, _) in host.drive.disk.list() {
+            host.drive.disk.perform(&DiskOp::Remove { file }, &mut world.rng).unwrap();
+        }
+    }
+}
+
 #[test]
 fn deleted_files_are_written_again() {
     check(&["deleted-files-go-unnoticed"], || {
         let (mut world, hosts) = ready(100);
         world.run_for(5 * SECOND);
-        for host in &mut world.hosts {
-            for (file, _) in host.drive.disk.list() {
-                host.drive.disk.perform(&DiskOp::Remove { file }, &mut world.rng).unwrap();
-            }
-        }
+        delete_files(&mut world);
         world.run_for(10 * SECOND);
         hosts.into_iter().for_each(|host| world.kill(host));
+        world.judge();
+    });
+}
+
+#[test]
+fn stop_waits_until_the_deleted_files_are_written_again() {
+    check(&["stop-leaves-missing-files"], || {
+        let mut world = World::empty(1);
+        world.add_cluster(1, Build::Model);
+        world.form();
+        assert!(completes_a_write(&mut world, 0));
+        world.run_for(5 * SECOND);
+        delete_files(&mut world);
+        while world.is_ready(0) {
+            world.run_for(10);
+        }
+        world.hosts[0].tell(Input::Stop);
+        world.run_until(|it| it.hosts[0].process.is_none());
         world.judge();
     });
 }

@@ -26,6 +26,7 @@
 //! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
 //! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
+//! | `damage.rs` | databases that verify their pages, and are read beside their batches |
 //! | `departures.rs` | leaders that stop or leave, also together with their successors |
 //! | `members/` | clusters that grow, shrink and repair themselves |
 //! | `neighbours.rs` | named clusters that move, grow and lose disks on shared addresses |
@@ -36,6 +37,7 @@ mod batches;
 mod builds;
 mod calls;
 mod cases;
+mod damage;
 mod departures;
 mod deployments;
 mod faults;

@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | the digest of the whole state (`digests.rs`) | a warning | the node halts for good (`verdict.rs`) |
 //! | the replies to a range of entries (`replies.rs`) | a warning | a warning, because a new build may reword a reply |
-//! | the fingerprint of a user's state in memory (`states.rs`) | a warning, which is stored | the same |
+//! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the same |
 
 mod digests;
 mod replies;
@@ -218,8 +218,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn describe_difference(&self, kind: Kind, peer: NodeId, index: LogIndex) -> String {
-        // The state of a database is known only by its replies.
-        let kind = if kind == Kind::State && self.has_database() { Kind::Replies } else { kind };
+        // Most databases show their state only in their replies.
+        let kind = if kind == Kind::State && !self.has_fingerprints() { Kind::Replies } else { kind };
         describe(kind, peer, index, self.options.advice)
     }
 

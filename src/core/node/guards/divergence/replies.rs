@@ -78,7 +78,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn compare_replies(&mut self, range: Range, out: &mut Actions<S>) {
-        // A database without a digest shows its state only in its replies, and keeps that state through a restart.
+        // A database without a digest shows its state in its replies, and keeps that state through a restart. Its
+        // fingerprints, if it has any, can end the warning.
         let is_lasting = S::PROGRAM.is_some()
             && self.has_database()
             && self.replica().is_some_and(|it| it.digest() == it.blank_digest());

@@ -34,6 +34,8 @@ pub(super) struct States {
     hashed_at: Micros,
     cost: Micros,
     pub(super) is_urgent: bool,
+    /// The time before which a database is not hashed again, because it has given up its last fingerprint.
+    retry_at: Micros,
 }
 
 impl States {
@@ -47,19 +49,31 @@ impl States {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Returns whether this node can hash its state.
+    pub(super) fn has_fingerprints(&self) -> bool {
+        S::PROGRAM.is_some() && (!self.has_database() || self.shared_database().is_some())
+    }
+
     /// Starts the next comparison if this node leads, and has rested. Runs once a second.
     pub(in crate::node) fn ask_for_fingerprints(&mut self, out: &mut Actions<S>) {
-        let may_ask =
-            self.leads() && self.is_running() && !self.has_database() && !planted!("states-are-not-compared");
+        let may_ask = self.leads()
+            && self.is_running()
+            && self.has_fingerprints()
+            && !planted!("states-are-not-compared");
         let Some(replica) = self.replica().filter(|it| may_ask && !it.has_copy()) else { return };
         let (index, own, states) =
             (replica.status().last.index, self.config.raft.id, &self.divergence.states);
         let rest = states.cost.saturating_mul(if states.is_urgent { SHORT_REST } else { REST });
-        let has_rested = self.now.mono - states.hashed_at >= rest.min(LONGEST_REST);
+        // The cost of a database is an estimate, which no stall raises. It can be an hour.
+        let longest = if self.has_database() { Micros::MAX } else { LONGEST_REST };
+        let has_rested = self.now.mono - states.hashed_at >= rest.min(longest);
         let mut nodes = self.links.open_at(BUILDS_LEVEL).map(|(peer, _)| peer).chain([own]);
         let is_complete = nodes.all(|it| states.claim(index, it).is_some());
         drop(nodes);
-        if !is_complete && (has_rested || states.claim(index, own).is_some()) {
+        if !is_complete
+            && states.retry_at <= self.now.mono
+            && (has_rested || states.claim(index, own).is_some())
+        {
             self.divergence.states.is_urgent = false;
             self.tell_all(Content::Compare(index), out);
             self.fingerprint_at(index, out);
@@ -74,7 +88,10 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn fingerprint_at(&mut self, index: LogIndex, out: &mut Actions<S>) {
         if let Some(fingerprint) = self.divergence.states.claim(index, self.config.raft.id) {
             self.announce_fingerprint(index, fingerprint, out);
-        } else if let Some(member) = self.member.as_mut().filter(|_| S::PROGRAM.is_some()) {
+        } else if self.has_fingerprints()
+            && self.divergence.states.retry_at <= self.now.mono
+            && let Some(member) = &mut self.member
+        {
             member.replica.ask_for_sample(index);
             self.timers.is_replica_due = true;
         }
@@ -95,6 +112,10 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn sample_hashed(&mut self, sample: &Sample, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
         member.replica.sample_done(sample);
+        if sample.fingerprint.is_none() && self.has_database() {
+            self.divergence.states.retry_at = self.now.mono.saturating_add(LONGEST_REST);
+            return;
+        }
         let (fingerprint, states) = (sample.fingerprint.unwrap_or_default(), &mut self.divergence.states);
         states.hashed_at = self.now.mono;
         states.cost = sample.pause.max(fingerprint.work) / 1_000;

@@ -1,6 +1,8 @@
 //! The program as a `Database`. The simulated journal has its storage, its digest and its faults.
 
-use quorate_core::replica::{Context, Durable, Export, Import, StateError, StateMachine};
+use std::sync::Arc;
+
+use quorate_core::replica::{Context, Durable, Export, Import, SharedDatabase, StateError, StateMachine};
 use quorate_core::sim_parts::journal::{Call, Files, Journal, Readers};
 use quorate_core::time::Micros;
 use quorate_core::typed::{Database, OnDisk, Reader};
@@ -85,6 +87,10 @@ impl Durable for Table {
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
         self.progress = Progress::default();
         self.journal.import(step)
+    }
+
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.journal.shared()
     }
 }
 

@@ -221,6 +221,7 @@ impl World {
         let choices = if database.style == Style::Gradual { 2 } else { 3 };
         database.readers =
             [None, Some(Readers::Frozen), Some(Readers::Live)][self.rng.below(choices) as usize];
+        database.is_shared = database.readers == Some(Readers::Live);
     }
 
     /// Kills `host`, and gives it a `copy` that was made of the disk of `original`, and may be out of date.

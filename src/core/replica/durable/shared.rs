@@ -1,0 +1,72 @@
+//! What a node can do with a database beside its batches, if the database offers that. `quorate-sqlite` does.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::any::Any;
+use core::fmt;
+
+use super::StateError;
+use crate::replica::{Context, View};
+
+/// The error of a database whose stored bytes are not those that it has written. The text says where.
+///
+/// Only this node has such damage, so a copy from the leader cures it (`node/repair/database.rs`). After it has found
+/// damage, a database returns this error from [`records`](super::Durable::records) until it has imported a copy.
+#[derive(Debug, Clone)]
+pub struct Damaged(pub String);
+
+impl fmt::Display for Damaged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the database is damaged: {}", self.0)
+    }
+}
+
+impl core::error::Error for Damaged {}
+
+/// What a database says about itself.
+#[derive(Debug, Clone, Default)]
+pub struct Condition {
+    /// The name and the version of the database's engine, on which the nodes should agree.
+    pub engine: String,
+    /// Each warning is the rest of a sentence that begins with the node.
+    pub warnings: Vec<String>,
+    /// The damage that any thread has found since the last import.
+    pub damage: Option<Damaged>,
+    /// Whether the open files were deleted. A [`sync`](super::Durable::sync) writes them again if it can.
+    pub is_missing: bool,
+}
+
+/// A caller's closure, which gets a connection. It returns the delivery of its result, which the database runs only if
+/// all that the closure has read was sound.
+pub type ReadClosure = Box<dyn FnOnce(&dyn Any) -> Box<dyn FnOnce()> + Send>;
+
+/// The side of a database that any thread may use, also during a batch or an import.
+///
+/// The [readers](crate::typed::Database::reader) of such a database always show its last commit, even after an import. So
+/// the node keeps them, and a query that the last commit can answer does not wait for a batch.
+pub trait SharedDatabase: Send + Sync + 'static {
+    /// Returns the condition of the database. Called once a second.
+    fn check(&self) -> Condition;
+
+    /// Verifies about a MiB from the position `from` on, which is 0 at first, and returns the next position. Damage ends
+    /// the scrub, and the next [`check`](Self::check) reports it.
+    fn scrub(&self, from: u64) -> Option<u64>;
+
+    /// Returns a view of the last commit, of which only the [fingerprint](View::fingerprint) is taken. No batch runs during
+    /// this call.
+    fn freeze(&self) -> Option<Box<dyn View>>;
+
+    /// Ends long fingerprints and waits soon, because the node stops or starts again. This must return at once.
+    fn interrupt(&self);
+
+    /// Keeps `closure`, and returns the query that runs it. That query begins with [`CLOSURE`]. Dropping the result drops
+    /// the closure too, unless it has begun.
+    fn keep(&self, closure: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync>;
+
+    /// Runs the closure that `query` stands for, unless it has run or was dropped.
+    fn run(&self, context: Context, query: &[u8]) -> Result<(), StateError>;
+}
+
+/// The first byte of a query that stands for a closure. No CBOR value begins with this byte.
+pub const CLOSURE: u8 = 0xff;

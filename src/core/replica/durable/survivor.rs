@@ -1,0 +1,78 @@
+//! Applies the rest of a log to the database of a stopped node, so that a new cluster can be founded from it.
+
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::fmt;
+
+use super::batch::{Batch, Failure};
+use super::export::Exported;
+use super::jobs::BATCH_LEN;
+use super::records::{self, Home};
+use super::{Casts, Durable, StateError};
+use crate::raft::{Entry, LogId, Stamp, Version};
+use crate::replica::apply::Machine;
+use crate::replica::{Restored, StateMachine, View};
+
+/// The database of a stopped node, with the position and the sessions that its records hold.
+pub struct Survivor<S> {
+    machine: Machine<S>,
+    casts: Casts<S>,
+    home: Home,
+}
+
+impl<S> fmt::Debug for Survivor<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Survivor").field("applied", &self.machine.applied).finish_non_exhaustive()
+    }
+}
+
+impl<S: StateMachine + Durable> Survivor<S> {
+    /// Reads the records of `state`, and changes nothing.
+    pub fn open(state: S) -> Result<Self, StateError> {
+        let stored = state.records()?;
+        if stored.is_empty() {
+            return Err("the database is new; check its path".into());
+        }
+        let (home, restored) = records::read::<S>(stored)
+            .map_err(|error| format!("the node's records in the database cannot be read: {error}"))?;
+        let mut machine = Machine::restored(Restored { state, ..restored });
+        machine.sessions.track_changes();
+        Ok(Self { machine, casts: Casts::new(), home })
+    }
+}
+
+impl<S: StateMachine> Survivor<S> {
+    /// Returns the id of the database's cluster.
+    pub const fn cluster(&self) -> u128 {
+        self.home.cluster
+    }
+
+    /// Returns the last applied entry, with its timestamps and the cluster version.
+    pub const fn position(&self) -> (LogId, Stamp, Version) {
+        (self.machine.applied, self.machine.stamp, self.machine.version)
+    }
+
+    /// Applies and commits `entries`, which directly follow the position.
+    pub fn apply(mut self, mut entries: &[Entry]) -> Result<Self, StateError> {
+        while !entries.is_empty() {
+            let next = Vec::from_iter(entries.iter().take(BATCH_LEN).cloned());
+            let mut batch = Batch::of_entries(self.machine, self.casts, self.home, next);
+            batch.run();
+            match batch.take_failure() {
+                Some(Failure::State(error)) => return Err(error),
+                Some(Failure::Entry(fault)) => {
+                    return Err(batch.refused_entry().unwrap_or_else(|| fault.to_string()).into());
+                }
+                None => entries = entries.get(batch.results.effects.len()..).unwrap_or_default(),
+            }
+            self.machine = batch.machine;
+        }
+        Ok(self)
+    }
+
+    /// Returns the snapshot of the data and the sessions.
+    pub fn view(&self) -> impl View + use<S> {
+        Exported::of(&self.machine, self.casts)
+    }
+}
