@@ -62,6 +62,14 @@ build_old_sql_server() (
     install -D target/debug/sqlite-server "$QUORATE_OLD_SERVER"
 )
 
+# A program links only one SQLite, so quorate-sqlite must accept the version that sqlx and diesel choose.
+sqlite_builds_beside_others() (
+  crate="$PWD/driver/sqlite" tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT &&
+    export CARGO_TARGET_DIR="$PWD/target/beside" && cd "$tree" && cargo init --quiet --vcs none --name beside &&
+    cargo add --quiet --path "$crate" && cargo add --quiet sqlx diesel --features sqlx/sqlite,diesel/sqlite &&
+    cargo check --quiet && cargo tree --depth 0 -p sqlx -p diesel -p rusqlite
+)
+
 # By default, one lightly optimized build serves the tests and the processes. The database is larger than their memory.
 processes_databases() {
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug

@@ -1,47 +1,52 @@
-//! The database of one node: its files, and the traits through which the node uses it.
+//! The database of one node, and the traits through which the node's batches use it.
 
-use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::{fmt, io};
 
 use quorate_core::Context;
-use quorate_core::replica::{Durable, Export, Import, StateError};
-use quorate_core::typed::{Database, Reader};
-use tempfile::NamedTempFile;
+use quorate_core::replica::{Damaged, Durable, Export, Import, SharedDatabase, StateError};
+use quorate_core::typed::{Database, Lender, Reader};
+use rusqlite::OpenFlags;
 
+use crate::checksums::Checksums;
 use crate::export::{Exports, lengths};
+use crate::files::{self, sync_directory};
+use crate::import::Incoming;
 use crate::readers::Readers;
+use crate::rules::Rules;
+use crate::shared::{Shared, State};
+use crate::source::{Lock, Source, TEMPORARY, as_damage, structural_damage};
 use crate::writer::{WAL_BYTES, Writer};
-use crate::{App, DATA, Outcome, WAL};
+use crate::{App, DATA, Outcome, lock, vacuum};
 
 /// The length of the write-ahead log, in bytes, from which queries pause so that it can start over.
 const LONG_WAL: u64 = 128 << 20;
 
+/// The further bytes after which queries pause again, if their last pause has not helped.
+const PAUSE_GROWTH: u64 = 32 << 20;
+
 /// The least free space, in bytes, that exports and queries must leave for commits.
 const RESERVE: u64 = 16 << 20;
-
-/// The folder for the file of an import, which each start empties.
-const TEMPORARY: &str = "temporary";
 
 /// One node's SQLite database for the [`App`] `A`. Pass `OnDisk::from(database)` to a driver's `spawn_on_disk`.
 pub struct Sqlite<A: App> {
     directory: PathBuf,
-    /// `None` after an import has failed.
+    shared: Arc<Shared>,
+    /// `None` if the database was too damaged to open, or an import has failed.
     open: Option<Open<A>>,
-    incoming: Option<NamedTempFile>,
-    _lock: File,
+    incoming: Option<Incoming>,
+    lock: Lock,
 }
 
-/// The fields close in this order, so that the writer is the last connection, and removes the write-ahead log.
 struct Open<A: App> {
     readers: Arc<Readers>,
-    writer: Writer<A>,
     exports: Exports,
-    wal: File,
+    writer: Writer<A>,
     wal_len: u64,
+    /// The length of the write-ahead log at which queries were last asked to pause, or 0.
+    paused_at: u64,
 }
 
 const CLOSED: &str = "an import has failed; start the node again";
@@ -50,9 +55,12 @@ impl<A: App> Sqlite<A> {
     /// Opens the database `data.sqlite` in a `directory` of its own, and creates both if they are missing. Other programs
     /// may open that file, but only read-only.
     ///
+    /// The checksums of the pages are in `data.checksums`. If those are missing, as after release 0.1.8, this function reads
+    /// the whole database twice. A damaged database opens too, so that its node can replace it.
+    ///
     /// # Errors
     ///
-    /// The directory is in use, the database is damaged, or another program has filled it. To begin with such data, use
+    /// The directory is in use, or another program has filled the database. To begin with such data, use
     /// [`export_file`](crate::export_file).
     pub fn open(directory: &Path) -> Result<Self, StateError> {
         let open = || -> Result<Self, StateError> {
@@ -61,17 +69,15 @@ impl<A: App> Sqlite<A> {
             }
             // SQLite would take a relative name that begins with `file:` for a URI.
             let directory = std::path::absolute(directory)?;
-            fs::create_dir_all(directory.join(TEMPORARY))?;
-            directory.parent().map_or(Ok(()), sync_directory)?;
-            let lock = File::create(directory.join("data.lock"))?;
-            lock.try_lock().map_err(|_| "another node is using it; give each node its own directory")?;
-            for entry in fs::read_dir(directory.join(TEMPORARY))? {
-                let entry = entry?;
-                if entry.file_name().as_encoded_bytes().starts_with(b".tmp") {
-                    fs::remove_file(entry.path())?;
-                }
+            let (lock, shared) = (Lock::take(&directory)?, Shared::new(A::QUERY_TIMEOUT));
+            let mut database = Self { directory, shared, open: None, incoming: None, lock };
+            let is_trusted = database.lock.is_marked()? && Checksums::are_current(&database.directory)?;
+            if !is_trusted {
+                database.lock.set_mark(false)?;
+                Checksums::compute(&database.directory)?;
             }
-            Ok(Self { open: Some(Open::new(&directory)?), directory, incoming: None, _lock: lock })
+            database.connect(|_| !is_trusted)?;
+            Ok(database)
         };
         open().map_err(|error| format!("cannot open the database in {}: {error}", directory.display()).into())
     }
@@ -85,52 +91,137 @@ impl<A: App> Sqlite<A> {
         self.query(context, query).map_err(|error| crate::Error::from(error.to_string()))?
     }
 
-    fn shared(&self) -> Result<&Open<A>, StateError> {
-        Ok(self.open.as_ref().ok_or(CLOSED)?)
-    }
-
-    fn writer(&mut self) -> Result<&mut Writer<A>, StateError> {
-        Ok(&mut self.open.as_mut().ok_or(CLOSED)?.writer)
-    }
-
-    /// Puts the imported file in the place of the database. After a crash in between, the database is new.
-    fn replace_by(&mut self, incoming: NamedTempFile) -> Result<(), StateError> {
-        incoming.as_file().sync_all()?;
-        self.open = None;
-        // Neither database may ever be found with the wrong write-ahead log, nor the old one without its own.
-        for name in [DATA, WAL, "data.sqlite-shm"].map(|it| self.directory.join(it)) {
-            if name.try_exists()? {
-                fs::remove_file(name)?;
-                sync_directory(&self.directory)?;
+    /// Opens the connections, or takes note of the damage that prevents it. `needs_check` says whether a database with the
+    /// given rules may have had damage before its checksums were computed.
+    fn connect(&mut self, needs_check: impl Fn(Rules) -> bool) -> Result<(), StateError> {
+        let attempt = || match Open::new(&self.directory, &self.shared, &needs_check) {
+            Ok(open) => Ok(Ok(open)),
+            Err(error) => error.downcast::<Damaged>().map(Err),
+        };
+        match self.shared.patience.outwait(attempt)? {
+            Ok(open) => {
+                self.lock.set_mark(true)?;
+                self.shared.set(State::Open(Arc::clone(&open.readers)));
+                self.open = Some(open);
             }
+            Err(damage) => self.shared.set(State::Damaged(*damage)),
         }
-        incoming.into_temp_path().persist(self.directory.join(DATA))?;
-        self.open = Some(Open::new(&self.directory)?);
         Ok(())
+    }
+
+    fn opened(&self) -> Result<&Open<A>, StateError> {
+        self.open.as_ref().ok_or_else(|| self.shared.damage().map_or_else(Into::into, |()| CLOSED.into()))
+    }
+
+    /// Runs `work` on the writer. If that meets a damaged page, the result is the damage, whatever SQLite has made of it.
+    fn write<T, E: Into<StateError>>(
+        &mut self,
+        work: impl FnOnce(&mut Writer<A>) -> Result<T, E>,
+    ) -> Result<T, StateError> {
+        self.opened()?;
+        let Open { writer, readers, .. } = self.open.as_mut().ok_or(CLOSED)?;
+        let result = work(writer).map_err(Into::into);
+        if writer.guarded.db.environment().has_met_damage.swap(false, Relaxed) {
+            readers.source.checksums.check()?;
+        }
+        result
+    }
+
+    /// Puts the imported file in the place of the database.
+    fn replace_by(&mut self, incoming: Incoming) -> Result<(), StateError> {
+        self.lock.set_mark(false)?;
+        incoming.finish(&self.directory, &self.shared.patience, || {
+            self.shared.set(State::Closed);
+            self.open = None;
+        })?;
+        // Until its cluster is upgraded, the copy may come from release 0.1.8, which verifies nothing.
+        self.connect(|rules| rules < Rules::Current)?;
+        self.shared.damage().map_err(|Damaged(place)| {
+            format!("the copy is of a damaged database: {place}; replace the node that has made it, and then this node").into()
+        })
+    }
+
+    /// Writes the database again from its open files, which were deleted. Does nothing while the directory's parent is
+    /// missing, because that may be a volume, or if another database has taken the place.
+    fn rewrite(&mut self) -> Result<(), StateError> {
+        let path = self.directory.join(DATA);
+        let is_replaced =
+            path.exists() && files::is_gone(self.opened()?.readers.source.checksums.data(), &path);
+        if is_replaced || !self.directory.parent().is_some_and(Path::exists) {
+            return Ok(());
+        }
+        let export = self.export()?;
+        if self.lock.is_gone(&self.directory) {
+            self.lock = Lock::take(&self.directory)?;
+            self.lock.claim();
+        }
+        let mut incoming = Incoming::begin(&self.directory, &self.shared.patience)?;
+        for chunk in export {
+            incoming.push(&chunk?)?;
+        }
+        self.replace_by(incoming)
+    }
+
+    /// Gives the free pages back. A node that cannot do so only warns, because no result depends on it.
+    fn vacuum(&mut self) -> Result<(), StateError> {
+        let folder = self.directory.join(TEMPORARY);
+        let result = self.write(|writer| {
+            let needed = 2 * vacuum::used_bytes(&writer.guarded.db)? + RESERVE;
+            match needed.checked_sub(fs4::available_space(&folder)?) {
+                Some(missing) => Err(format!("free at least {missing} bytes").into()),
+                None => vacuum::run(&mut writer.guarded, &folder),
+            }
+        });
+        lock(&self.shared.warnings).vacuum = result.err().map(|it| it.to_string());
+        self.write(|writer| writer.guarded.reload_schema())
+    }
+}
+
+impl<A: App> Drop for Sqlite<A> {
+    /// The writer must be the last connection, so that it removes the write-ahead log.
+    fn drop(&mut self) {
+        self.shared.set(State::Closed);
     }
 }
 
 impl<A: App> Open<A> {
-    fn new(directory: &Path) -> Result<Self, StateError> {
-        let writer = Writer::open(directory)?;
-        let wal = File::options().write(true).open(directory.join(WAL))?;
-        sync_directory(directory)?;
-        Ok(Self {
-            readers: Readers::new(directory),
-            writer,
-            exports: Exports::new(directory)?,
-            wal,
-            wal_len: 0,
+    fn new(
+        directory: &Path,
+        shared: &Shared,
+        needs_check: impl Fn(Rules) -> bool,
+    ) -> Result<Self, StateError> {
+        let checksums = Arc::new(Checksums::open(directory)?);
+        let source = Source {
+            directory: directory.into(),
+            checksums,
+            patience: shared.patience.clone(),
+            register: A::register,
+        };
+        let open = || -> Result<Self, StateError> {
+            let writer = Writer::open(source.connect(OpenFlags::SQLITE_OPEN_READ_WRITE)?)?;
+            if needs_check(writer.rules())
+                && let Some(damage) = structural_damage(&writer.guarded.db)
+            {
+                return Err(Damaged(damage).into());
+            }
+            source.checksums.follow_wal(directory)?;
+            sync_directory(directory)?;
+            let readers = Readers::open(source.clone(), (writer.level, writer.rules()))?;
+            Ok(Self { readers, exports: Exports::default(), writer, wal_len: 0, paused_at: 0 })
+        };
+        open().map_err(|error| match error.downcast_ref().and_then(as_damage) {
+            Some(damage) => damage.into(),
+            None => source.explain(error),
         })
     }
 
     /// Keeps exports and queries from letting the write-ahead log fill the disk, whose `free` bytes are measured only
     /// if the log is longer than usual.
     fn bound_wal(&mut self, free: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
-        let len = self.wal.metadata()?.len();
+        let len = self.readers.source.checksums.wal().metadata()?.len();
         let growth = len.saturating_sub(std::mem::replace(&mut self.wal_len, len));
         // The checkpoint that ends the growth may add as much to the database.
-        let (needed, mut is_long) = (RESERVE + 2 * growth + len, len > LONG_WAL);
+        let (needed, mut is_short) = (RESERVE + 2 * growth + len, false);
         if len > WAL_BYTES
             && let Some(missing) = needed.checked_sub(free()?)
         {
@@ -138,15 +229,25 @@ impl<A: App> Open<A> {
                 "the export was abandoned to leave space for commits; free at least {missing} bytes"
             ));
             self.readers.interruptions.fetch_add(1, Relaxed);
-            is_long = true;
+            is_short = true;
         }
-        self.readers.is_pause_due.store(is_long && !self.exports.is_any_open(), Relaxed);
+        if len <= LONG_WAL && !is_short {
+            self.paused_at = 0;
+            self.readers.is_pause_due.store(false, Relaxed);
+            return Ok(());
+        }
+        self.readers.cancellations.fetch_add(1, Relaxed);
+        if !self.exports.is_any_open() && (is_short || len >= self.paused_at + PAUSE_GROWTH) {
+            self.paused_at = len;
+            self.readers.is_pause_due.store(true, Relaxed);
+        }
         Ok(())
     }
-}
 
-pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+    /// Returns whether the write-ahead log has gone on growing after a pause of the queries.
+    const fn has_long_wal(&self) -> bool {
+        self.paused_at >= LONG_WAL + PAUSE_GROWTH
+    }
 }
 
 impl<A: App> Database for Sqlite<A> {
@@ -157,20 +258,18 @@ impl<A: App> Database for Sqlite<A> {
     const LEVEL: u64 = A::LEVEL;
 
     fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
-        self.writer()?
-            .apply(context, command)
-            .map_err(|error| format!("at the log index {}: {error}", context.index).into())
+        let located = |error| format!("at the log index {}: {error}", context.index);
+        self.write(|writer| writer.apply(context, command).map_err(located))
     }
 
     fn query(&self, context: Context, query: A::Query) -> Result<Outcome<A>, StateError> {
-        let Open { readers, writer, .. } = self.shared()?;
-        readers.take(writer.level)?.query::<A>(context, query)
+        self.opened()?;
+        self.shared.query::<A>(context, query, false)
     }
 
     fn reader(&self) -> Result<Option<Reader<A::Query, Outcome<A>>>, StateError> {
-        let Open { readers, writer, .. } = self.shared()?;
-        let mut loan = readers.take(writer.level)?;
-        Ok(Some(Box::new(move |context, query| loan.query_in_turn::<A>(context, query))))
+        let shared = Arc::clone(&self.shared);
+        Ok(Some(Box::new(move |context, query| shared.query::<A>(context, query, true))))
     }
 
     fn level(command: &A::Command) -> u64 {
@@ -178,17 +277,34 @@ impl<A: App> Database for Sqlite<A> {
     }
 
     fn raised(&mut self, level: u64) -> Result<(), StateError> {
-        self.writer().map(|it| it.level = level)
+        self.write(|writer| {
+            writer.level = level;
+            Ok::<_, StateError>(())
+        })
     }
+
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) -> Result<(), StateError> {
+        self.write(|writer| writer.raise(cluster, secret))
+    }
+}
+
+impl<A: App> Lender for Sqlite<A> {
+    type Connection = rusqlite::Connection;
 }
 
 impl<A: App> Durable for Sqlite<A> {
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
-        self.shared()?.writer.records()
+        self.lock.claim();
+        self.shared.patience.set(true);
+        self.shared.damage()?;
+        let Open { writer, readers, .. } = self.opened()?;
+        let records = writer.records().map_err(|error| readers.source.explain(error))?;
+        *lock(&readers.version) = (writer.level, writer.rules());
+        Ok(records)
     }
 
     fn begin(&mut self) -> Result<(), StateError> {
-        Ok(self.writer()?.begin()?)
+        self.write(Writer::begin)
     }
 
     fn is_batch_full(&self) -> bool {
@@ -196,19 +312,37 @@ impl<A: App> Durable for Sqlite<A> {
     }
 
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        self.write(|writer| writer.commit(records))?;
+        if self.opened()?.writer.is_vacuum_due.take() {
+            self.vacuum()?;
+        }
         let open = self.open.as_mut().ok_or(CLOSED)?;
-        open.writer.commit(records)?;
-        Ok(open.bound_wal(|| fs4::available_space(&self.directory))?)
+        *lock(&open.readers.version) = (open.writer.level, open.writer.rules());
+        // A directory that was deleted has no free space to tell.
+        open.bound_wal(|| fs4::available_space(&self.directory).or(Ok(u64::MAX / 2)))?;
+        lock(&self.shared.warnings).has_long_wal = open.has_long_wal();
+        Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StateError> {
+        let source = &self.opened()?.readers.source;
         // SQLite syncs the database's file before it overwrites any commit in this file.
-        Ok(self.shared()?.wal.sync_data()?)
+        source.checksums.wal().sync_data()?;
+        if source.is_gone()
+            && let Err(error) = self.rewrite()
+            && self.open.is_none()
+        {
+            // As long as the old files are open, the node keeps their data, warns, and tries again.
+            return Err(error);
+        }
+        Ok(())
     }
 
     fn export(&self) -> Result<Export, StateError> {
-        let Open { exports, writer, .. } = self.shared()?;
-        exports.begin(&self.directory, &writer.guarded.db)
+        let Open { exports, writer, readers, .. } = self.opened()?;
+        // The node makes a copy on the thread that hashes.
+        readers.cancellations.fetch_add(1, Relaxed);
+        exports.begin(readers, &writer.guarded.db).map_err(|error| readers.source.explain(error))
     }
 
     fn export_len(&self) -> Option<u64> {
@@ -218,15 +352,17 @@ impl<A: App> Durable for Sqlite<A> {
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {
         match (step, self.incoming.take()) {
             (Import::Begin, _) => {
-                let file = NamedTempFile::new_in(self.directory.join(TEMPORARY))?;
-                file.as_file().set_permissions(fs::metadata(self.directory.join(DATA))?.permissions())?;
-                self.incoming = Some(file);
+                self.incoming = Some(Incoming::begin(&self.directory, &self.shared.patience)?)
             }
-            (Import::Chunk(chunk), Some(file)) => self.incoming.insert(file).write_all(chunk)?,
-            (Import::End, Some(file)) => self.replace_by(file)?,
+            (Import::Chunk(chunk), Some(incoming)) => self.incoming.insert(incoming).push(chunk)?,
+            (Import::End, Some(incoming)) => self.replace_by(incoming)?,
             (_, None) => return Err("no import has begun".into()),
         }
         Ok(())
+    }
+
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        Some(self.shared.clone())
     }
 }
 
@@ -272,9 +408,10 @@ mod tests {
     #[test]
     fn export_is_abandoned_when_the_write_ahead_log_would_fill_the_disk() {
         let directory = tempfile::tempdir().unwrap();
-        let open = &mut Open::new(directory.path()).unwrap();
+        let mut database = Sqlite::open(directory.path()).unwrap();
+        let open = database.open.as_mut().unwrap();
         fill(open, 3, u64::MAX);
-        let mut export = open.exports.begin(directory.path(), &open.writer.guarded.db).unwrap();
+        let mut export = open.exports.begin(&open.readers, &open.writer.guarded.db).unwrap();
         assert!(!fill(open, 9, u64::MAX) && export.next().unwrap().is_ok());
         assert!(fill(open, 1, RESERVE) && open.readers.interruptions.load(Relaxed) == 1);
         assert!(export.next().unwrap().unwrap_err().to_string().contains("free at least"));
@@ -285,10 +422,33 @@ mod tests {
     #[test]
     fn queries_pause_for_a_long_write_ahead_log_unless_an_export_keeps_it_anyway() {
         let directory = tempfile::tempdir().unwrap();
-        let open = &mut Open::new(directory.path()).unwrap();
-        let export = open.exports.begin(directory.path(), &open.writer.guarded.db).unwrap();
+        let mut database = Sqlite::open(directory.path()).unwrap();
+        let open = database.open.as_mut().unwrap();
+        let export = open.exports.begin(&open.readers, &open.writer.guarded.db).unwrap();
         assert!(!fill(open, (LONG_WAL >> 20) as u32, u64::MAX));
         drop(export);
         assert_eq!([(); 2].map(|()| fill(open, 1, u64::MAX)), [true, false]);
+    }
+
+    #[test]
+    fn queries_do_not_pause_again_and_again_for_a_reader_of_another_program() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut database = Sqlite::open(directory.path()).unwrap();
+        let open = database.open.as_mut().unwrap();
+        fill(open, 1, u64::MAX);
+        let other = rusqlite::Connection::open_with_flags(
+            directory.path().join(DATA),
+            OpenFlags::SQLITE_OPEN_READ_ONLY,
+        )
+        .unwrap();
+        other.execute_batch("BEGIN; SELECT count(*) FROM t").unwrap();
+        assert!(fill(open, (LONG_WAL >> 20) as u32, u64::MAX) && !open.has_long_wal());
+        // A query has paused in vain.
+        open.readers.is_pause_due.store(false, Relaxed);
+        assert!(!fill(open, 1, u64::MAX));
+        assert!(fill(open, (PAUSE_GROWTH >> 20) as u32, u64::MAX) && open.has_long_wal());
+        drop(other);
+        assert_eq!([(); 2].map(|()| fill(open, 1, u64::MAX)), [true, false]);
+        assert!(!open.has_long_wal());
     }
 }

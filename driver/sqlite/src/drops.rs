@@ -3,23 +3,35 @@
 //! With foreign keys, `DROP TABLE` first deletes the rows, and all that refer to them with a cascade. So the keys are off
 //! from such a statement to the end of the command, and are then checked in full. Turning them on sooner would confuse
 //! SQLite's counter of deferred violations, which assumes that all keys held before.
+//!
+//! A database may have orphans from a time without foreign keys. The check only demands that they have not grown in number.
 
 use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::{Connection, OptionalExtension};
 
+use crate::rules::Rules;
+
 /// What a command's `DROP TABLE` statements have left to do.
 #[derive(Default)]
 pub(crate) struct Drops {
-    are_keys_off: bool,
+    pub(crate) are_keys_off: bool,
+    /// The number of violations before the keys were turned off.
+    orphans: i64,
     /// The last `AUTOINCREMENT` ids of the tables, which a rebuilt table must not give out again.
     sequences: Vec<(String, i64)>,
 }
 
 impl Drops {
     /// Is called between the compilation of `DROP TABLE table` and its run.
-    pub(crate) fn prepare(&mut self, db: &Connection, table: String) -> rusqlite::Result<()> {
+    pub(crate) fn prepare(&mut self, db: &Connection, table: String, rules: Rules) -> rusqlite::Result<()> {
         let children = "SELECT 1 FROM sqlite_schema, pragma_foreign_key_list(name) WHERE type = 'table' AND \"table\" = ? COLLATE NOCASE";
-        if db.prepare(children)?.exists([&table])? {
+        if db.db_config(SQLITE_DBCONFIG_ENABLE_FKEY)? && db.prepare(children)?.exists([&table])? {
+            if rules == Rules::Current {
+                // A schema whose keys cannot be checked fails at the end, unless the command corrects it.
+                self.orphans = db
+                    .query_row("SELECT count(*) FROM pragma_foreign_key_check", [], |row| row.get(0))
+                    .unwrap_or(0);
+            }
             // Unlike the pragma, this switch works within a transaction. The statement is compiled again.
             self.are_keys_off = true;
             db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false)?;
@@ -52,17 +64,8 @@ impl Drops {
         if !self.are_keys_off {
             return Ok(None);
         }
-        db.query_row("SELECT \"table\", parent FROM pragma_foreign_key_check ORDER BY 1, 2", [], |row| {
-            row.try_into()
-        })
-        .optional()
-    }
-
-    /// Turns the foreign keys on again, however the command has ended.
-    pub(crate) fn restore(&self, db: &Connection) -> rusqlite::Result<()> {
-        if self.are_keys_off {
-            db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true)?;
-        }
-        Ok(())
+        let violation =
+            "SELECT \"table\", parent FROM pragma_foreign_key_check ORDER BY 1, 2 LIMIT 1 OFFSET ?";
+        db.query_row(violation, [self.orphans], |row| row.try_into()).optional()
     }
 }

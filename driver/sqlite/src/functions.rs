@@ -1,58 +1,41 @@
-//! Replaces the SQL functions whose results would differ between nodes.
-//!
-//! A date function gets the command's time in place of `'now'`, and is then evaluated by SQLite itself, on a second
-//! connection. Each replacement has the arguments and the flags of the original, because the schema must also load on
-//! connections that have the originals.
+//! Replaces the SQL functions whose results would differ between nodes. `dates.rs` has the date functions.
 
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use rusqlite::functions::FunctionFlags;
-use rusqlite::types::{Value, ValueRef};
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::types::Value;
+use rusqlite::{Connection, ffi};
+use siphasher::sip128::SipHasher24;
 
-use crate::lock;
-use crate::notes::{NOT_UPGRADED, Notes};
+use crate::guard::MAX_VALUE;
+use crate::notes::Notes;
+use crate::rules::Rules;
+use crate::{dates, lock, vfs, words};
 
-/// The date functions, with their numbers of arguments (-1 for any) and the positions of the times among those.
-pub(crate) const DATES: [(&str, i32, Range<usize>); 7] = [
-    ("date", -1, 0..1),
-    ("time", -1, 0..1),
-    ("datetime", -1, 0..1),
-    ("julianday", -1, 0..1),
-    ("unixepoch", -1, 0..1),
-    ("strftime", -1, 1..2),
-    ("timediff", 2, 0..2),
+type Replacement = fn(&Context<'_>, &mut Notes) -> rusqlite::Result<Value>;
+
+const DRAW: &str = "draw the value in the caller, and put it into the command";
+const RETURN: &str = "use RETURNING";
+const QUERY: &str = "call it in a query";
+
+/// Each function with its number of arguments, its replacement under the current rules, and what to do if it is refused.
+const FUNCTIONS: [(&str, i32, Option<Replacement>, &str); 12] = [
+    ("random", 0, Some(random), DRAW),
+    ("randomblob", 1, Some(random_blob), DRAW),
+    ("last_insert_rowid", 0, Some(|call, _| Ok(vfs::counters(call)?.0.into())), RETURN),
+    ("changes", 0, Some(|call, _| Ok(vfs::counters(call)?.1.into())), RETURN),
+    ("total_changes", 0, None, RETURN),
+    ("sqlite_version", 0, None, QUERY),
+    ("sqlite_source_id", 0, None, QUERY),
+    ("fts5_source_id", 0, None, QUERY),
+    ("sqlite_compileoption_get", 1, None, QUERY),
+    ("sqlite_compileoption_used", 1, None, QUERY),
+    ("fts3_tokenizer", 1, None, QUERY),
+    ("fts3_tokenizer", 2, None, QUERY),
 ];
 
-const KEYWORDS: [(&str, &str); 3] =
-    [("current_date", "date"), ("current_time", "time"), ("current_timestamp", "datetime")];
-
-/// The refused functions with their numbers of arguments, by what to do instead. Random values that follow from the log
-/// would be equal on all nodes, but unfit for tokens and keys.
-const REFUSED: [(&[(&str, i32)], &str); 3] = [
-    (&[("random", 0), ("randomblob", 1)], "draw the value in the caller, and put it into the command"),
-    (&[("last_insert_rowid", 0), ("changes", 0), ("total_changes", 0)], "use RETURNING"),
-    (
-        &[
-            ("sqlite_version", 0),
-            ("sqlite_source_id", 0),
-            ("fts5_source_id", 0),
-            ("sqlite_compileoption_get", 1),
-            ("sqlite_compileoption_used", 1),
-            ("fts3_tokenizer", 1),
-            ("fts3_tokenizer", 2),
-        ],
-        "call it in a query",
-    ),
-];
-
-fn refuse<T>(notes: &mut Notes, why: String) -> rusqlite::Result<T> {
+pub(crate) fn refuse<T>(notes: &mut Notes, why: String) -> rusqlite::Result<T> {
     Err(rusqlite::Error::UserFunctionError(notes.refusal.insert(why).clone().into()))
-}
-
-fn check_rules(notes: &mut Notes) -> rusqlite::Result<()> {
-    if notes.has_old_rules { refuse(notes, NOT_UPGRADED.into()) } else { Ok(()) }
 }
 
 pub(crate) fn add_now_ms(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::Result<()> {
@@ -63,87 +46,54 @@ pub(crate) fn add_now_ms(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite
 }
 
 pub(crate) fn replace(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::Result<()> {
-    let flags = FunctionFlags::SQLITE_UTF8;
-    for (&(name, count), advice) in
-        REFUSED.into_iter().flat_map(|(all, advice)| all.iter().map(move |it| (it, advice)))
-    {
+    for (name, count, replacement, advice) in FUNCTIONS {
         let notes = Arc::clone(notes);
-        db.create_scalar_function(name, count, flags, move |_| {
-            refuse::<i64>(&mut lock(&notes), format!("{name}() would differ between nodes; {advice}"))
+        db.create_scalar_function(name, count, FunctionFlags::SQLITE_UTF8, move |call| {
+            let mut notes = lock(&notes);
+            match replacement.filter(|_| notes.rules == Rules::Current) {
+                Some(replacement) => replacement(call, &mut notes),
+                None => refuse(&mut notes, format!("{name}() would differ between nodes; {advice}")),
+            }
         })?;
     }
-    let calendar = Arc::new(Mutex::new(Calendar(Connection::open_in_memory()?)));
-    for (keyword, name) in KEYWORDS {
-        let (notes, calendar) = (Arc::clone(notes), Arc::clone(&calendar));
-        db.create_scalar_function(keyword, 0, flags, move |_| {
-            let (mut notes, calendar) = (lock(&notes), lock(&calendar));
-            check_rules(&mut notes)?;
-            calendar.evaluate(name, vec![calendar.now(&notes)?])
-        })?;
-    }
-    for (name, count, times) in DATES {
-        let (notes, calendar) = (Arc::clone(notes), Arc::clone(&calendar));
-        db.create_scalar_function(name, count, flags | FunctionFlags::SQLITE_DETERMINISTIC, move |call| {
-            lock(&calendar).call(
-                name,
-                &times,
-                (0..call.len()).map(|at| call.get_raw(at)).collect(),
-                &mut lock(&notes),
-            )
-        })?;
-    }
-    Ok(())
+    dates::replace(db, notes)
 }
 
-/// A connection that has the original date functions.
-struct Calendar(Connection);
-
-impl Calendar {
-    fn call(
-        &self,
-        name: &str,
-        times: &Range<usize>,
-        mut given: Vec<ValueRef<'_>>,
-        notes: &mut Notes,
-    ) -> rusqlite::Result<Value> {
-        check_rules(notes)?;
-        given.extend((given.len() == times.start).then_some(ValueRef::Text(b"now")));
-        let (mut arguments, mut has_fractions) = (Vec::new(), false);
-        for (at, value) in given.into_iter().enumerate() {
-            // SQLite reads a text or a blob up to its first zero.
-            let text = value.as_bytes().unwrap_or_default().split(|it| *it == 0).next().unwrap_or_default();
-            let is_any = |words: &[&str]| words.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(text));
-            if at >= times.end && is_any(&["localtime", "utc"]) {
-                return refuse(
-                    notes,
-                    "the time zones of the nodes may differ; give an offset, such as '+2 hours'".into(),
-                );
-            } else if !times.contains(&at) || !is_any(&["now", "subsec", "subsecond"]) {
-                arguments.push(value.try_into()?);
-            } else if notes.changes_schema || notes.pure_functions.contains(&name) {
-                // An index that has stored the current time counts as corrupt a moment later.
-                let why =
-                    "an index or a generated column may rely on it; pass CURRENT_TIMESTAMP in place of 'now'";
-                return refuse(notes, format!("{name}() cannot read the time here, because {why}"));
-            } else {
-                has_fractions |= !is_any(&["now"]) && name != "timediff";
-                arguments.push(self.now(notes)?);
-            }
+/// Returns why a call in `sql` would be refused, or would differ if SQLite `uses_originals` in place of the replacements.
+pub(crate) fn unfit_call(sql: &str, uses_originals: bool) -> Option<String> {
+    words::calls(sql, false).iter().find_map(|call| {
+        let differs =
+            |replacement: Option<_>, advice| replacement.is_none() || (uses_originals && advice == DRAW);
+        match FUNCTIONS.iter().find(|it| call.name.eq_ignore_ascii_case(it.0) && differs(it.2, it.3)) {
+            Some((name, .., advice)) => Some(format!("{name}() would differ between nodes; {advice}")),
+            None => dates::has_time_zone(call).then(|| dates::TIME_ZONES.into()),
         }
-        arguments.extend(has_fractions.then(|| Value::Text("subsec".into())));
-        self.evaluate(name, arguments)
-    }
+    })
+}
 
-    fn now(&self, notes: &Notes) -> rusqlite::Result<Value> {
-        let seconds = notes.context.map_or(0.0, |it| it.unix_ms as f64 / 1000.0);
-        self.evaluate(
-            "datetime",
-            vec![seconds.into(), Value::Text("unixepoch".into()), Value::Text("subsec".into())],
-        )
-    }
+/// Returns the command's next 16 random bytes. They follow from the log, but nobody can predict them without the cluster's
+/// secret. The time keeps a restored cluster from repeating the values of the indexes that it uses again.
+fn draw(notes: &mut Notes) -> [u8; 16] {
+    let (index, time) = notes.context.map_or((0, 0), |it| (it.index, it.unix_ms));
+    notes.draws += 1;
+    let input = [index, time, notes.draws].map(u64::to_le_bytes);
+    SipHasher24::new_with_key(&notes.secret.to_le_bytes()).hash(input.as_flattened()).as_bytes()
+}
 
-    fn evaluate(&self, name: &str, arguments: Vec<Value>) -> rusqlite::Result<Value> {
-        let sql = format!("SELECT {name}({})", vec!["?"; arguments.len()].join(","));
-        self.0.prepare_cached(&sql)?.query_row(params_from_iter(arguments), |row| row.get(0))
+fn random(_: &Context<'_>, notes: &mut Notes) -> rusqlite::Result<Value> {
+    // Like SQLite's function, this leaves out the one number for which `abs(random())` would fail.
+    Ok((i128::from_le_bytes(draw(notes)) as i64).max(-i64::MAX).into())
+}
+
+fn random_blob(call: &Context<'_>, notes: &mut Notes) -> rusqlite::Result<Value> {
+    let len = match call.get(0)? {
+        Value::Integer(len) => len,
+        Value::Real(len) => len as i64,
+        Value::Text(len) => len.trim().parse().unwrap_or(0),
+        Value::Null | Value::Blob(_) => 0,
+    };
+    if len > i64::from(MAX_VALUE) {
+        return Err(rusqlite::Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_TOOBIG), None));
     }
+    Ok(Value::Blob(std::iter::repeat_with(|| draw(notes)).flatten().take(len.max(1) as usize).collect()))
 }

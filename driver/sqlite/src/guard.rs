@@ -1,15 +1,16 @@
-//! Watches a connection through SQLite's callbacks: refuses what would leave state in one connection, and notes what a
-//! statement has done.
+//! Watches a connection through SQLite's callbacks: asks `rules.rs` about each statement, and notes what it has done.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use rusqlite::Connection;
 use rusqlite::config::DbConfig;
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::hooks::{Action, AuthContext, Authorization};
 use rusqlite::limits::Limit;
+use rusqlite::{Row, types::ValueRef};
 
-use crate::notes::{NOT_UPGRADED, Notes};
-use crate::{functions, lock, words};
+use crate::dates::Dates;
+use crate::notes::{Notes, Schema};
+use crate::vfs::Db;
+use crate::{functions, lock, rules, words};
 
 /// The maximum length of a row, a text or a blob, in bytes.
 pub(crate) const MAX_VALUE: i32 = 16 << 20;
@@ -17,41 +18,37 @@ pub(crate) const MAX_VALUE: i32 = 16 << 20;
 /// The number of prepared statements that a connection keeps.
 const STATEMENTS: usize = 256;
 
-/// The pragmas that only read the schema or the data, or whose value is a part of the database.
-const PRAGMAS: [&str; 11] = [
-    "user_version",
-    "application_id",
-    "table_info",
-    "table_xinfo",
-    "index_list",
-    "index_info",
-    "index_xinfo",
-    "foreign_key_list",
-    "foreign_key_check",
-    "quick_check",
-    "integrity_check",
-];
-
 /// A connection with its callbacks.
 pub(crate) struct Guarded {
-    pub(crate) db: Connection,
+    pub(crate) db: Db,
     pub(crate) is_writer: bool,
     notes: Arc<Mutex<Notes>>,
 }
 
+/// Returns a text of the schema, which an older program may have written in Latin-1.
+pub(crate) fn lossy(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
+    Ok(match row.get_ref(column)? {
+        ValueRef::Text(bytes) | ValueRef::Blob(bytes) => String::from_utf8_lossy(bytes).into(),
+        ValueRef::Null | ValueRef::Integer(_) | ValueRef::Real(_) => String::new(),
+    })
+}
+
 impl Guarded {
-    pub(crate) fn reader(db: Connection) -> rusqlite::Result<Self> {
-        Self::new(db, false, |access, _| suits_a_query(access))
+    pub(crate) fn reader(db: Db) -> rusqlite::Result<Self> {
+        Self::new(db, false, |access, _| rules::suits_a_query(access))
     }
 
-    pub(crate) fn writer(db: Connection, allows_recursion: bool) -> rusqlite::Result<Self> {
-        let mut guarded =
-            Self::new(db, true, move |access, notes| suits_a_command(access, notes, allows_recursion))?;
+    pub(crate) fn writer(db: Db, allows_recursion: bool) -> rusqlite::Result<Self> {
+        let mut guarded = Self::new(db, true, move |access, notes| {
+            rules::suits_a_command(access, notes, allows_recursion)
+        })?;
         let notes = Arc::clone(&guarded.notes);
         functions::replace(&guarded.db, &notes)?;
-        guarded.db.update_hook(Some(move |_, _: &str, table: &str, rowid| {
-            if rowid == i64::MAX && table != "quorate_records" {
-                lock(&notes).has_last_rowid = true;
+        guarded.db.update_hook(Some(move |action, _: &str, table: &str, rowid| {
+            let mut notes = lock(&notes);
+            notes.has_last_rowid |= rowid == i64::MAX && table != "quorate_records";
+            if action != Action::SQLITE_DELETE && notes.context.is_some() {
+                notes.dates.note_row(table, rowid);
             }
         }))?;
         guarded.reload_schema()?;
@@ -59,9 +56,9 @@ impl Guarded {
     }
 
     fn new(
-        mut db: Connection,
+        mut db: Db,
         is_writer: bool,
-        judge: impl Fn(AuthContext<'_>, &mut Notes) -> Result<(), &'static str> + Send + 'static,
+        judge: impl Fn(AuthContext<'_>, &mut Notes) -> Result<Authorization, &'static str> + Send + 'static,
     ) -> rusqlite::Result<Self> {
         // A build of SQLite can have other defaults for these.
         db.execute_batch(
@@ -76,11 +73,13 @@ impl Guarded {
         let shared = Arc::clone(&notes);
         db.authorizer(Some(move |access: AuthContext<'_>| {
             let mut notes = lock(&shared);
-            let Some(Err(why)) = notes.context.map(|_| judge(access, &mut notes)) else {
+            if notes.context.is_none() {
                 return Authorization::Allow;
-            };
-            notes.refusal = Some(why.into());
-            Authorization::Deny
+            }
+            judge(access, &mut notes).unwrap_or_else(|why| {
+                notes.refusal = Some(why.into());
+                Authorization::Deny
+            })
         }))?;
         Ok(Self { db, is_writer, notes })
     }
@@ -95,107 +94,60 @@ impl Guarded {
         self.db.prepare_cached(sql)?.raw_execute().map(drop)
     }
 
+    /// Runs `work` without the limit on the length of a value, which the node's records may exceed.
+    pub(crate) fn unlimited<T>(&self, work: impl FnOnce() -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+        self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, i32::MAX)?;
+        let result = work();
+        self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE)?;
+        result
+    }
+
+    /// Unlike rusqlite's `table_exists`, this reads the transaction's schema, and not the one that the connection has cached.
+    pub(crate) fn has_table(&self, name: &str) -> rusqlite::Result<bool> {
+        let select = "SELECT 1 FROM main.sqlite_schema AS quorate_records WHERE type = 'table' AND name = ?";
+        self.db.prepare_cached(select)?.exists([name])
+    }
+
+    /// Makes each full-text index write the terms that it has in memory.
+    pub(crate) fn flush(&self) -> rusqlite::Result<()> {
+        self.run("SAVEPOINT quorate_records")?;
+        self.run("RELEASE quorate_records")
+    }
+
     /// Brings the connection into the state that it would have after a restart.
     ///
     /// SQLite changes its schema in memory step by step. The result can have the indexes and triggers in another order
     /// than a schema that was just read, and keeps the changes of a failed `ALTER TABLE`.
     pub(crate) fn reload_schema(&self) -> rusqlite::Result<()> {
+        // The successor of a full-text index would lack the terms in memory.
+        self.flush()?;
         self.db.flush_prepared_statement_cache();
-        // A savepoint makes a full-text index write the terms that it has in memory. Its successor would lack them.
-        self.db.execute_batch(
-            "SAVEPOINT quorate_records; RELEASE quorate_records; PRAGMA writable_schema = RESET",
-        )?;
-        let mut select = self.db.prepare("SELECT type = 'index', name, sql FROM sqlite_schema WHERE type IN ('index', 'table') AND sql NOT NULL")?;
-        let (mut pure_functions, mut has_sequences) = (Vec::new(), false);
-        for row in select.query_map([], |row| <(bool, String, String)>::try_from(row))? {
-            let (is_index, name, sql) = row?;
-            let called = words::stored_calls(&sql, is_index);
-            pure_functions.extend(
-                functions::DATES
-                    .map(|it| it.0)
-                    .into_iter()
-                    .filter(|name| called.iter().any(|it| words::is(it, name))),
-            );
-            has_sequences |= name == "sqlite_sequence";
+        self.db.execute_batch("PRAGMA writable_schema = RESET")?;
+        let (mut dates, mut schema) = (Dates::default(), Schema::default());
+        let databases = if self.notes().has_temporaries { &["main", "temp"][..] } else { &["main"] };
+        for database in databases {
+            let mut select = self.db.prepare(&format!(
+                "SELECT it.type = 'index', it.tbl_name, it.sql, its.sql, its.rootpage = 0
+                 FROM {database}.sqlite_schema AS it JOIN {database}.sqlite_schema AS its ON its.name = it.tbl_name
+                 WHERE it.type IN ('index', 'table') AND it.sql NOT NULL AND its.type = 'table'"
+            ))?;
+            let mut rows = select.query([])?;
+            while let Some(row) = rows.next()? {
+                let (table, sql, table_sql) = (lossy(row, 1)?, lossy(row, 2)?, lossy(row, 3)?);
+                let has = |word| words::tokens(&table_sql).any(|it| words::is(it.1, word));
+                dates.add(
+                    &sql,
+                    row.get(0)?,
+                    &table,
+                    *database == "main" && !has("without") && !has("_rowid_"),
+                );
+                schema.has_sequences |= table == "sqlite_sequence";
+                schema.has_deferred_keys |= has("deferred");
+                schema.has_virtual_tables |= row.get::<_, Option<bool>>(4)? != Some(false);
+            }
         }
         let mut notes = self.notes();
-        (notes.pure_functions, notes.has_sequences) = (pure_functions, has_sequences);
+        (notes.dates, notes.schema) = (dates, schema);
         Ok(())
-    }
-}
-
-fn check_pragma(name: &str, value: Option<&str>) -> Result<(), &'static str> {
-    // Full-text and spatial indexes read the latter two.
-    let is_allowed = PRAGMAS.iter().any(|it| it.eq_ignore_ascii_case(name))
-        || (value.is_none() && ["data_version", "page_size"].contains(&name));
-    is_allowed.then_some(()).ok_or(
-        "this pragma would apply to one connection only, so leave it out; foreign keys are always on, and DROP TABLE \
-         keeps the rows that refer to the table",
-    )
-}
-
-fn suits_a_command(
-    access: AuthContext<'_>,
-    notes: &mut Notes,
-    allows_recursion: bool,
-) -> Result<(), &'static str> {
-    use AuthAction::*;
-    const TEMPORARY: &str =
-        "a restart would lose temporary objects, statistics and attached databases; use ordinary tables";
-    match access.action {
-        Insert { .. } if access.database_name != Some("main") => return Err(TEMPORARY),
-        Select
-        | Read { .. }
-        | Function { .. }
-        | Insert { .. }
-        | Update { .. }
-        | Delete { .. }
-        | Reindex { .. } => {}
-        // `ALTER TABLE` checks a new constraint with this pragma.
-        Pragma { pragma_name: "quick_check", .. } => {}
-        Pragma { .. } | CreateVtable { .. } if notes.has_old_rules => return Err(NOT_UPGRADED),
-        Pragma { pragma_name, pragma_value } => check_pragma(pragma_name, pragma_value)?,
-        Recursive if allows_recursion => {}
-        Recursive => return Err("a recursive command might never end; see App::ALLOWS_RECURSION"),
-        Transaction { .. } | Savepoint { .. } => {
-            return Err(
-                "a command is a transaction already; leave this statement out, and return an error to roll back",
-            );
-        }
-        CreateVtable { module_name, .. }
-            if !["fts5", "rtree"].iter().any(|it| it.eq_ignore_ascii_case(module_name)) =>
-        {
-            return Err("only virtual tables of fts5 and rtree are known to be the same on all nodes");
-        }
-        AlterTable { table_name, .. } => {
-            (notes.changes_schema, notes.altered_table) = (true, Some(table_name.into()))
-        }
-        DropTable { table_name } => {
-            (notes.changes_schema, notes.dropped_table) = (true, Some(table_name.into()))
-        }
-        CreateTable { .. }
-        | CreateIndex { .. }
-        | CreateView { .. }
-        | CreateTrigger { .. }
-        | CreateVtable { .. }
-        | DropIndex { .. }
-        | DropView { .. }
-        | DropTrigger { .. }
-        | DropVtable { .. } => {
-            notes.changes_schema = true;
-        }
-        _ => return Err(TEMPORARY),
-    }
-    Ok(())
-}
-
-fn suits_a_query(access: AuthContext<'_>) -> Result<(), &'static str> {
-    use AuthAction::*;
-    match access.action {
-        Select | Read { .. } | Function { .. } | Recursive => Ok(()),
-        // A spatial index prepares its writes when it is opened. The connection cannot run them.
-        Insert { .. } | Update { .. } | Delete { .. } if access.database_name == Some("main") => Ok(()),
-        Pragma { pragma_name, pragma_value } => check_pragma(pragma_name, pragma_value),
-        _ => Err("a query can only read, and is a transaction already"),
     }
 }

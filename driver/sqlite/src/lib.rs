@@ -11,6 +11,8 @@
 //! | --- | --- |
 //! | know which SQL a command may use | [`Transaction`] |
 //! | create or change tables | [`Migration`] |
+//! | read with existing code that takes a `&Connection` | the handle's `read_with` and `read_local_with` |
+//! | add functions or collations | [`App::register`] |
 //! | get a backup as an ordinary SQLite file | [`PlainBackup`] |
 //! | found a cluster from such a file | [`export_file`] |
 //!
@@ -18,23 +20,42 @@
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `database.rs` | implements the node's traits |
+//! | `database.rs`, `shared.rs` | implement the node's traits: for its batches, and for all other threads |
 //! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
 //! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
-//! | `guard.rs`, `functions.rs`, `words.rs`, `notes.rs` | refuse or replace the SQL that would make nodes differ |
-//! | `export.rs`, `plain.rs` | copy a live database; convert to and from ordinary files |
+//! | `rules.rs`, `words.rs`, `functions.rs`, `dates.rs` | refuse or replace the SQL that would make nodes differ |
+//! | `controls.rs`, `dumps.rs`, `vacuum.rs` | the statements that the crate runs in place of SQLite |
+//! | `guard.rs`, `notes.rs` | a connection with its callbacks, and what those have seen |
+//! | `source.rs`, `files.rs` | the files of a database, and the connections to them |
+//! | `vfs.rs`, `checksums.rs`, `frames.rs` | verify each page that is read |
+//! | `export.rs`, `import.rs`, `contents.rs` | copy, replace and hash a live database |
+//! | `plain.rs`, `founding.rs` | convert to and from ordinary files |
 
+mod checksums;
+mod contents;
+mod controls;
 mod database;
+mod dates;
 mod drops;
+mod dumps;
 mod error;
 mod export;
+mod files;
+mod founding;
+mod frames;
 mod functions;
 mod guard;
+mod import;
 mod migration;
 mod notes;
 mod plain;
 mod readers;
+mod rules;
+mod shared;
+mod source;
 mod transaction;
+mod vacuum;
+mod vfs;
 mod words;
 mod writer;
 
@@ -46,8 +67,9 @@ use serde::de::DeserializeOwned;
 
 pub use self::database::Sqlite;
 pub use self::error::{Error, ErrorKind};
+pub use self::founding::export_file;
 pub use self::migration::Migration;
-pub use self::plain::{PlainBackup, export_file};
+pub use self::plain::PlainBackup;
 pub use self::transaction::Transaction;
 
 /// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`.
@@ -74,8 +96,27 @@ pub trait App: 'static {
     /// each recursion a `LIMIT` before you turn this on.
     const ALLOWS_RECURSION: bool = false;
 
+    /// Whether each command begins with foreign keys on. A command can change that with `PRAGMA foreign_keys`.
+    ///
+    /// Like the code of a command, this must not change while old commands are in the log.
+    const FOREIGN_KEYS: bool = true;
+
     /// The time after which the SQL of a query is interrupted. Keep it below the timeout of a call.
     const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// Adds your functions and collations to a new connection, with `create_scalar_function`, `create_aggregate_function` and
+    /// `create_collation`. Do nothing else with the connection.
+    ///
+    /// Their results must depend only on their arguments, and must never change, because indexes store them. Give the
+    /// commands that use a new function a [feature level](Self::level).
+    ///
+    /// # Errors
+    ///
+    /// An error keeps the database from opening.
+    fn register(connection: &rusqlite::Connection) -> rusqlite::Result<()> {
+        let _ = connection;
+        Ok(())
+    }
 
     /// Runs a command. If this returns an error or panics, the command changes nothing, and its caller gets the error.
     ///
@@ -95,9 +136,10 @@ pub trait App: 'static {
 
 type Outcome<A> = Result<<A as App>::Reply, <A as App>::Error>;
 
-/// The names of the database and of its write-ahead log within their directory.
+/// The names of the database, its write-ahead log and its checksums within their directory.
 const DATA: &str = "data.sqlite";
 const WAL: &str = "data.sqlite-wal";
+const CHECKSUMS: &str = "data.checksums";
 
 /// Locks a mutex whose data no panic can leave half changed.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

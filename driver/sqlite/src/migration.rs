@@ -14,6 +14,9 @@ use crate::{Error, Transaction, words};
 ///
 /// To rebuild a table, create the new table, copy the rows, drop the old table and rename the new one, all in one
 /// migration. The rows that refer to the table stay. Create its indexes and triggers again.
+///
+/// A migration file that was written for plain SQLite runs unchanged, with its `BEGIN`, its temporary tables and its
+/// pragmas. So does the output of the shell's `.dump`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {
     number: u32,
@@ -57,7 +60,7 @@ impl Transaction<'_> {
     /// can choose its SQL by this.
     pub fn last_migration(&self) -> Result<u32, Error> {
         self.own(|it| {
-            if !it.db.table_exists(None, "quorate_migrations")? {
+            if !it.has_table("quorate_migrations")? {
                 return Ok(0);
             }
             it.db

@@ -2,26 +2,55 @@
 
 use quorate_core::Context;
 
+use crate::dates::Dates;
+use crate::rules::Rules;
 use crate::words::Approved;
-
-pub(crate) const NOT_UPGRADED: &str =
-    "this SQL was not run, because it needs a cluster that has been upgraded";
 
 #[derive(Default)]
 pub(crate) struct Notes {
     /// `None` while the crate's own statements run, which are not restricted.
     pub(crate) context: Option<Context>,
+    pub(crate) rules: Rules,
+    /// The key of `random()`, and the number of values that the command has drawn.
+    pub(crate) secret: u128,
+    pub(crate) draws: u64,
     /// The reason why the current statement was refused.
     pub(crate) refusal: Option<String>,
     pub(crate) changes_schema: bool,
+    /// Whether the statement drops a table or an index, for which SQLite reads page numbers.
+    pub(crate) frees_pages: bool,
     pub(crate) altered_table: Option<String>,
     pub(crate) dropped_table: Option<String>,
     pub(crate) has_last_rowid: bool,
-    /// See `Transaction::use_old_rules`.
-    pub(crate) has_old_rules: bool,
-    /// The date functions on which an index or a generated column may rely.
-    pub(crate) pure_functions: Vec<&'static str>,
+    /// Whether the command may have created a temporary object.
+    pub(crate) has_temporaries: bool,
+    pub(crate) dates: Dates,
+    pub(crate) schema: Schema,
+    pub(crate) approved: Approved,
+}
+
+/// The features of the schema that need work at the end of each command.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Schema {
     /// Whether any table has `AUTOINCREMENT`.
     pub(crate) has_sequences: bool,
-    pub(crate) approved: Approved,
+    pub(crate) has_deferred_keys: bool,
+    pub(crate) has_virtual_tables: bool,
+}
+
+impl Notes {
+    /// Begins a command or a query.
+    pub(crate) fn begin(&mut self, context: Context) {
+        self.context = Some(context);
+        self.draws = 0;
+        self.has_last_rowid = false;
+        self.has_temporaries = false;
+        self.refusal = None;
+        self.dates.take_suspects();
+    }
+
+    pub(crate) fn end_statement(&mut self) {
+        self.dropped_table = None;
+        self.frees_pages = false;
+    }
 }

@@ -3,19 +3,21 @@
 //! The write-ahead log starts over only at a moment without any reader. Queries that always overlap would let it grow
 //! forever. So when it is long, new queries wait for the running ones and then pause briefly. Commands never wait.
 
-use std::path::{Path, PathBuf};
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_core::Context;
 use quorate_core::replica::StateError;
+use rusqlite::OpenFlags;
 use rusqlite::config::DbConfig;
-use rusqlite::{Connection, OpenFlags};
 
 use crate::guard::Guarded;
-use crate::{App, DATA, Outcome, Transaction, lock};
+use crate::rules::Rules;
+use crate::source::Source;
+use crate::{Transaction, lock};
 
 /// The number of SQLite's instructions between two looks at the clock.
 const INSTRUCTIONS: i32 = 100_000;
@@ -24,88 +26,142 @@ const INSTRUCTIONS: i32 = 100_000;
 /// and one that starts it over.
 const PAUSE_MS: usize = 500;
 
-/// Opens a connection that cannot change any file, even after an import has replaced the database.
-pub(crate) fn connect(directory: &Path) -> rusqlite::Result<Connection> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let db = Connection::open_with_flags(directory.join(DATA), flags)?;
-    db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
-    // The first read opens the write-ahead log, whose name may later belong to another database.
-    db.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
-    Ok(db)
-}
+/// The most connections that wait for their next query.
+const MAX_IDLE: usize = 8;
 
-#[derive(Default)]
+/// The connections to one database file. An import brings a new pool.
 pub(crate) struct Readers {
-    directory: PathBuf,
-    idle: Mutex<Vec<Guarded>>,
+    pub(crate) source: Source,
+    /// `None` once the database is closed.
+    idle: Mutex<Option<Vec<Guarded>>>,
+    /// The feature level and the rules as of the last commit.
+    pub(crate) version: Mutex<(u64, Rules)>,
     /// Each running query shares this lock.
     running: RwLock<()>,
     pub(crate) is_pause_due: AtomicBool,
     /// An increase interrupts the running queries.
-    pub(crate) interruptions: Arc<AtomicU64>,
+    pub(crate) interruptions: AtomicU64,
+    /// An increase interrupts the running fingerprints.
+    pub(crate) cancellations: AtomicU64,
 }
 
 impl Readers {
-    pub(crate) fn new(directory: &Path) -> Arc<Self> {
-        Arc::new(Self { directory: directory.into(), ..Self::default() })
+    /// Opens the first connection at once, so that a database whose files are deleted can still be copied.
+    pub(crate) fn open(source: Source, version: (u64, Rules)) -> rusqlite::Result<Arc<Self>> {
+        let (running, is_pause_due, interruptions, cancellations) = Default::default();
+        let (idle, version) = (Mutex::new(Some(vec![connect(&source)?])), Mutex::new(version));
+        Ok(Arc::new(Self { source, idle, version, running, is_pause_due, interruptions, cancellations }))
     }
 
-    pub(crate) fn take(self: &Arc<Self>, level: u64) -> rusqlite::Result<Loan> {
-        let idle = lock(&self.idle).pop();
-        let guarded = idle.map_or_else(|| Guarded::reader(connect(&self.directory)?), Ok)?;
-        Ok(Loan { pool: Arc::clone(self), guarded: Some(guarded), level })
+    /// Closes the idle connections, and opens no more, because the file's name may soon belong to another database.
+    pub(crate) fn close(&self) {
+        *lock(&self.idle) = None;
+        self.cancellations.fetch_add(1, Relaxed);
+    }
+
+    /// Returns a connection in a transaction, which shows the last commit before its first statement.
+    pub(crate) fn begin(self: &Arc<Self>) -> Result<Loan, StateError> {
+        let mut idle = lock(&self.idle);
+        let guarded = match idle.as_mut().ok_or("the database is closed")?.pop() {
+            Some(guarded) => guarded,
+            None if self.source.is_gone() => return Err("the files of the database are missing".into()),
+            None => connect(&self.source)?,
+        };
+        drop(idle);
+        guarded.db.environment().has_met_damage.store(false, Relaxed);
+        guarded.run("BEGIN TRANSACTION quorate_records")?;
+        Ok(Loan { pool: Arc::clone(self), guarded: Some(guarded) })
+    }
+
+    /// Waits if the queries must pause. The query runs while the result lives.
+    pub(crate) fn take_turn(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        if self.is_pause_due.load(Relaxed) {
+            let _alone = self.running.write();
+            for _ in (0..PAUSE_MS).take_while(|_| self.is_pause_due.load(Relaxed)) {
+                thread::sleep(Duration::from_millis(1));
+            }
+            self.is_pause_due.store(false, Relaxed);
+        }
+        self.running.read().ok()
     }
 }
 
-/// A connection that returns to its pool.
+/// Opens a connection that cannot change any file, even after an import has replaced the database.
+fn connect(source: &Source) -> rusqlite::Result<Guarded> {
+    let db = source.connect(OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    // The first read opens the write-ahead log, whose name may later belong to another database.
+    db.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+    Guarded::reader(db)
+}
+
+/// A connection in a transaction. It returns to its pool when it is dropped.
 pub(crate) struct Loan {
     pool: Arc<Readers>,
     guarded: Option<Guarded>,
-    level: u64,
+}
+
+impl Deref for Loan {
+    type Target = Guarded;
+
+    fn deref(&self) -> &Guarded {
+        self.guarded.as_ref().expect("only `drop` takes the connection")
+    }
 }
 
 impl Loan {
-    /// Like `query`, on a thread that may wait.
-    pub(crate) fn query_in_turn<A: App>(
+    /// Interrupts the statements of this loan once `must_stop` holds. The result tells whether that has happened.
+    pub(crate) fn stop_when(
         &mut self,
-        context: Context,
-        query: A::Query,
-    ) -> Result<Outcome<A>, StateError> {
-        let pool = Arc::clone(&self.pool);
-        if pool.is_pause_due.load(Relaxed) {
-            let _alone = pool.running.write();
-            (0..PAUSE_MS)
-                .take_while(|_| pool.is_pause_due.load(Relaxed))
-                .for_each(|_| thread::sleep(Duration::from_millis(1)));
-            pool.is_pause_due.store(false, Relaxed);
+        must_stop: impl Fn(&Readers) -> bool + Send + 'static,
+    ) -> rusqlite::Result<Arc<AtomicBool>> {
+        let (pool, has_stopped) = (Arc::clone(&self.pool), Arc::<AtomicBool>::default());
+        let flag = Arc::clone(&has_stopped);
+        let handler = move || {
+            flag.store(flag.load(Relaxed) || must_stop(&pool), Relaxed);
+            flag.load(Relaxed)
+        };
+        if let Some(guarded) = &mut self.guarded {
+            guarded.db.progress_handler(INSTRUCTIONS, Some(handler))?;
         }
-        let _running = pool.running.read();
-        self.query::<A>(context, query)
+        Ok(has_stopped)
     }
 
-    pub(crate) fn query<A: App>(
-        &mut self,
+    pub(crate) fn pool(&self) -> &Readers {
+        &self.pool
+    }
+
+    /// Calls `read`, whose statements are interrupted after `timeout`. Also returns whether that has happened.
+    ///
+    /// Damage and other failures of the database are errors, whatever `read` has made of them.
+    pub(crate) fn read<T>(
+        mut self,
         context: Context,
-        query: A::Query,
-    ) -> Result<Outcome<A>, StateError> {
-        let guarded = self.guarded.as_mut().expect("only `drop` takes the connection");
-        guarded.run("BEGIN TRANSACTION quorate_records")?;
-        let interruptions = Arc::clone(&self.pool.interruptions);
-        let (start, before) = (Instant::now(), interruptions.load(Relaxed));
-        let must_stop = move || start.elapsed() > A::QUERY_TIMEOUT || interruptions.load(Relaxed) != before;
-        guarded.db.progress_handler(INSTRUCTIONS, Some(must_stop))?;
-        let tx = Transaction::new(guarded, context, self.level, 0);
-        let (outcome, failure) = (tx.call(|tx| A::query(tx, query)), tx.failure.into_inner());
-        guarded.db.progress_handler(0, None::<fn() -> bool>)?;
-        if !guarded.db.is_autocommit() {
-            guarded.run("ROLLBACK TRANSACTION quorate_records")?;
+        timeout: Duration,
+        read: impl FnOnce(&Transaction<'_>) -> T,
+    ) -> Result<(T, bool), StateError> {
+        let (start, before) = (Instant::now(), self.pool.interruptions.load(Relaxed));
+        let has_stopped = self
+            .stop_when(move |pool| start.elapsed() > timeout || pool.interruptions.load(Relaxed) != before)?;
+        let (level, rules) = *lock(&self.pool.version);
+        self.notes().rules = rules;
+        let tx = Transaction::new(&self, context, level, 0);
+        let (result, failure) = (read(&tx), tx.failure.into_inner());
+        if self.db.environment().has_met_damage.load(Relaxed) {
+            self.pool.source.checksums.check()?;
         }
-        failure.map_or(Ok(outcome), |error| Err(error.into()))
+        failure.map_or(Ok((result, has_stopped.load(Relaxed))), |error| Err(error.into()))
     }
 }
 
 impl Drop for Loan {
     fn drop(&mut self) {
-        lock(&self.pool.idle).extend(self.guarded.take());
+        let Some(mut guarded) = self.guarded.take() else { return };
+        guarded.notes().context = None;
+        let is_reset = guarded.db.progress_handler(0, None::<fn() -> bool>).is_ok()
+            && (guarded.db.is_autocommit() || guarded.run("ROLLBACK TRANSACTION quorate_records").is_ok());
+        if let Some(idle) = lock(&self.pool.idle).as_mut().filter(|it| is_reset && it.len() < MAX_IDLE) {
+            idle.push(guarded);
+        }
     }
 }

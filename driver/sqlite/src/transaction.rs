@@ -6,16 +6,19 @@
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::Ordering::Relaxed;
 use std::{fmt, mem};
 
 use quorate_core::Context;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
 
+use crate::controls::{Control, Controls};
 use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
-use crate::{Error, ErrorKind, words};
+use crate::rules::Rules;
+use crate::{Error, ErrorKind, dates, words};
 
 pub(crate) const LAST_ROWID: &str =
     "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
@@ -31,18 +34,27 @@ pub(crate) const LAST_ROWID: &str =
 /// | SQL | in a command |
 /// | --- | --- |
 /// | `CURRENT_TIMESTAMP`, `'now'`, the added `now_ms()` | the [time of the command](Self::context) |
-/// | `'now'` in a function that an index or a generated column also uses | refused: use `CURRENT_TIMESTAMP` |
-/// | `'localtime'`, `'utc'`, `random()`, `randomblob()` | refused: put the value into the command |
-/// | `last_insert_rowid()`, `changes()` | refused: use `RETURNING`, or the result of `execute` |
-/// | `BEGIN`, `COMMIT`, savepoints | refused: the command is the transaction |
+/// | `random()`, `randomblob()` | the same values on all nodes; good for ids, but draw keys and passwords in the caller |
+/// | `last_insert_rowid()`, `changes()` | 0 at the start of each command |
+/// | `BEGIN`, `COMMIT`, `ROLLBACK`, savepoints | a transaction within the command, which an error still undoes as a whole |
 /// | `OR ROLLBACK`, `RAISE(ROLLBACK, …)` | become `ABORT`, also in the stored schema |
-/// | foreign keys | always on; deferred keys are checked at the end of the command |
-/// | `DROP TABLE` | if other tables refer to it, the rest of the command has no cascades, and its end checks all foreign keys |
-/// | pragmas | only `user_version`, `application_id`, and those that describe or check tables |
-/// | virtual tables | only `fts5` and `rtree` |
+/// | temporary tables, views and triggers | last until the end of the command, and cannot have `AUTOINCREMENT` |
+/// | foreign keys | [on by default](crate::App::FOREIGN_KEYS); deferred keys are checked at the end of the command |
+/// | `DROP TABLE` with keys on | if other tables refer to it, the rest of the command has no cascades, and its end checks all keys |
+/// | the pragmas `foreign_keys`, `defer_foreign_keys`, `legacy_alter_table`, `recursive_triggers`, `ignore_check_constraints` | last until the end of the command |
+/// | pragmas for speed and durability, such as `journal_mode` | do nothing |
+/// | `user_version`, `application_id`, and the pragmas that describe or check tables | as usual |
+/// | `ANALYZE` | as usual, but without `sqlite_stat4` |
+/// | `VACUUM`, `PRAGMA incremental_vacuum` | give free space back after the command, and keep all row ids |
+/// | virtual tables | only `fts3`, `fts4`, `fts5`, `fts5vocab`, `rtree` and `rtree_i32` |
 /// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
-/// | temporary objects, `ATTACH`, `ANALYZE`, `VACUUM`, `sqlite_version()`, the tables of SQLite and of the node | refused |
+/// | `'localtime'`, `'utc'` | refused: give an offset |
+/// | `ATTACH`, `EXPLAIN`, other pragmas, `total_changes()`, `sqlite_version()`, page numbers, `quorate_records` | refused |
 /// | the row id 2⁶³ − 1 | refused, because later rows would get random ids |
+///
+/// A cluster of release 0.1.8 keeps that release's rules until it is upgraded. They also refuse `random()`,
+/// `last_insert_rowid()`, `changes()`, transactions, temporary objects, the pragmas that set anything, `ANALYZE`, `VACUUM`,
+/// `fts3`, `fts4`, SQLite's own tables, and `'now'` in a function that any index uses.
 ///
 /// These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for an hour
 /// runs for an hour on every node.
@@ -61,11 +73,12 @@ pub struct Transaction<'a> {
     /// The error with which the command ends, whatever `apply` makes of it. No further statement runs.
     pub(crate) doom: OnceCell<Error>,
     /// The number of statements that are running.
-    depth: Cell<usize>,
+    pub(crate) depth: Cell<usize>,
     pub(crate) has_changed_schema: Cell<bool>,
     /// Whether a statement has failed that keeps its rows under the old rules.
     pub(crate) keeps_rows: Cell<bool>,
     pub(crate) drops: RefCell<Drops>,
+    pub(crate) controls: Controls,
 }
 
 type Visit<'a> = &'a mut dyn FnMut(&Row<'_>) -> rusqlite::Result<bool>;
@@ -84,7 +97,7 @@ impl Transaction<'_> {
     /// Runs one statement, and returns the number of rows that it has inserted, updated or deleted.
     pub fn execute(&self, sql: &str, params: impl Params) -> Result<u64, Error> {
         let (db, before) = (&self.guarded.db, self.guarded.db.total_changes());
-        self.statement(sql, params, &mut |_| Ok(true))?;
+        self.statement(sql, params, true, &mut |_| Ok(true))?;
         // After any other kind of statement, `changes` has the count of some earlier command.
         let first = words::tokens(sql).next().unwrap_or_default().1;
         let counts =
@@ -94,6 +107,10 @@ impl Transaction<'_> {
 
     /// Runs statements without parameters, up to the first that fails.
     pub fn execute_batch(&self, sql: &str) -> Result<(), Error> {
+        if self.has_controls() {
+            return words::statements(sql)
+                .try_for_each(|sql| self.statement(sql, [], false, &mut |_| Ok(true)));
+        }
         let sql = self.text(sql)?;
         let mut batch = Batch::new(&self.guarded.db, &sql);
         while self
@@ -121,7 +138,7 @@ impl Transaction<'_> {
         read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Option<T>, Error> {
         let (mut read, mut found) = (Some(read), None);
-        self.statement(sql, params, &mut |row| {
+        self.statement(sql, params, true, &mut |row| {
             found = read.take().map(|read| read(row)).transpose()?;
             Ok(false)
         })?;
@@ -136,11 +153,16 @@ impl Transaction<'_> {
         mut read: impl FnMut(&Row<'_>) -> rusqlite::Result<T>,
     ) -> Result<Vec<T>, Error> {
         let mut found = Vec::new();
-        self.statement(sql, params, &mut |row| {
+        self.statement(sql, params, true, &mut |row| {
             found.push(read(row)?);
             Ok(true)
         })?;
         Ok(found)
+    }
+
+    /// Returns the row id of this command's last insert, or 0 if it has inserted nothing.
+    pub fn last_insert_rowid(&self) -> i64 {
+        self.guarded.db.last_insert_rowid()
     }
 
     /// Makes this command behave as in the SQL server of release 0.1.7, whose logs must replay with the same results.
@@ -148,7 +170,7 @@ impl Transaction<'_> {
     /// allowed. The caller checks the words.
     #[doc(hidden)]
     pub fn use_old_rules(&self) {
-        self.guarded.notes().has_old_rules = true;
+        self.guarded.notes().rules = Rules::Of017;
     }
 }
 
@@ -159,7 +181,7 @@ impl<'a> Transaction<'a> {
         cluster_level: u64,
         command_level: u64,
     ) -> Self {
-        let (failure, doom, depth, has_changed_schema, keeps_rows, drops) = Default::default();
+        let (failure, doom, depth, has_changed_schema, keeps_rows, drops, controls) = Default::default();
         Self {
             guarded,
             context,
@@ -171,6 +193,7 @@ impl<'a> Transaction<'a> {
             has_changed_schema,
             keeps_rows,
             drops,
+            controls,
         }
     }
 
@@ -179,9 +202,7 @@ impl<'a> Transaction<'a> {
         &self,
         function: impl FnOnce(&Self) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut notes = self.guarded.notes();
-        (notes.context, notes.has_old_rules, notes.has_last_rowid) = (Some(self.context), false, false);
-        drop(notes);
+        self.guarded.notes().begin(self.context);
         let result = panic::catch_unwind(AssertUnwindSafe(|| function(self)));
         self.guarded.notes().context = None;
         let result = result.unwrap_or_else(|payload| {
@@ -202,18 +223,52 @@ impl<'a> Transaction<'a> {
         result
     }
 
+    pub(crate) fn rules(&self) -> Rules {
+        self.guarded.notes().rules
+    }
+
+    /// Returns whether the crate itself runs some statements of this command (`controls.rs`).
+    fn has_controls(&self) -> bool {
+        self.guarded.is_writer && self.rules() == Rules::Current
+    }
+
+    /// Checks the words of `sql`, and returns the text to run.
     fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
-        let mut notes = self.guarded.notes();
-        if self.guarded.is_writer && !notes.has_old_rules {
-            notes.approved.prepare(sql)
-        } else {
-            Ok(sql.into())
+        match self.rules() {
+            rules @ (Rules::Of018 | Rules::Current) if self.guarded.is_writer => words::prepare(sql, rules),
+            Rules::Of017 | Rules::Of018 | Rules::Current => Ok(sql.into()),
         }
     }
 
-    fn statement(&self, sql: &str, params: impl Params, visit: Visit<'_>) -> Result<(), Error> {
-        let sql = self.text(sql)?;
-        self.watch(|| self.step(&mut *self.guarded.db.prepare_cached(&sql)?, params, visit))
+    /// Runs one statement. The statements of a script are not cached, because few of them run twice.
+    pub(crate) fn statement(
+        &self,
+        sql: &str,
+        params: impl Params,
+        is_cached: bool,
+        visit: Visit<'_>,
+    ) -> Result<(), Error> {
+        let mut text = Cow::Borrowed(sql);
+        if self.guarded.is_writer && !self.guarded.notes().approved.contains(sql) {
+            text = self.text(sql)?;
+            if self.has_controls()
+                && let Some(control) = Control::of(&text)?
+            {
+                return self.perform(control);
+            }
+            if is_cached && text == sql && self.rules() > Rules::Of017 {
+                self.guarded.notes().approved.insert(sql);
+            }
+        }
+        self.watch(|| match is_cached {
+            true => self.step(&mut *self.guarded.db.prepare_cached(&text)?, params, visit),
+            false => self.step(&mut self.guarded.db.prepare(&text)?, params, visit),
+        })
+    }
+
+    /// Runs a statement of the user that has passed the checks of its words.
+    pub(crate) fn run_checked(&self, sql: &str) -> Result<(), Error> {
+        self.watch(|| self.step(&mut self.guarded.db.prepare(sql)?, [], &mut |_| Ok(true)))
     }
 
     /// Runs a prepared statement, and shows its rows to `visit` for as long as that returns `true`.
@@ -229,10 +284,10 @@ impl<'a> Transaction<'a> {
                 Some("the schema cannot change while rows are being read; collect them first".into());
             return Err(rusqlite::Error::InvalidQuery);
         }
-        let dropped = notes.dropped_table.take().filter(|_| !notes.has_old_rules);
+        let (dropped, rules) = (notes.dropped_table.take(), notes.rules);
         drop(notes);
-        if let Some(table) = dropped {
-            self.drops.borrow_mut().prepare(db, table)?;
+        if let Some(table) = dropped.filter(|_| rules > Rules::Of017) {
+            self.drops.borrow_mut().prepare(db, table, rules)?;
         }
         let (writes, mut rows, mut goes_on) = (!statement.readonly(), statement.query(params)?, Ok(true));
         // A write with `RETURNING` can report its error after its last row.
@@ -260,9 +315,18 @@ impl<'a> Transaction<'a> {
         let names: Vec<String> =
             guarded.db.prepare(affected)?.query_map([table], |row| row.get(0))?.collect::<Result<_, _>>()?;
         for name in names {
-            guarded.db.execute_batch(&format!("REINDEX main.\"{}\"", name.replace('"', "\"\"")))?;
+            guarded.db.execute_batch(&format!("REINDEX main.{}", words::quoted(&name)))?;
         }
         self.drops.borrow().restore_sequences(&guarded.db)
+    }
+
+    /// Dooms the command if a row of `suspects` has put the present time into an index or a generated column.
+    fn check_dates(&self, suspects: Vec<(usize, i64)>) -> Result<(), Error> {
+        if suspects.is_empty() {
+            return Ok(());
+        }
+        let checked = self.own(|it| dates::check_rows(it, suspects));
+        checked.map_err(|error| self.doom.get_or_init(|| error).clone())
     }
 
     /// Prepares and runs one statement by `run`, and acts on what the callbacks have noted.
@@ -272,15 +336,15 @@ impl<'a> Transaction<'a> {
         let result = run();
         self.depth.set(self.depth.get() - 1);
         let mut notes = self.guarded.notes();
-        let (changes_schema, has_last_rowid) =
-            (mem::take(&mut notes.changes_schema), notes.has_last_rowid && !notes.has_old_rules);
+        let (changes_schema, is_oldest) = (mem::take(&mut notes.changes_schema), notes.rules == Rules::Of017);
         let code = result.as_ref().err().and_then(rusqlite::Error::sqlite_error_code);
-        self.keeps_rows.set(notes.has_old_rules && code.is_some() && !changes_schema);
-        let (refusal, altered) =
-            (notes.refusal.take(), notes.altered_table.take().filter(|_| !notes.has_old_rules));
-        notes.dropped_table = None;
+        self.keeps_rows.set(is_oldest && code.is_some() && !changes_schema);
+        let (refusal, altered) = (notes.refusal.take(), notes.altered_table.take().filter(|_| !is_oldest));
+        let (has_last_rowid, suspects) = (notes.has_last_rowid && !is_oldest, notes.dates.take_suspects());
+        notes.end_statement();
         drop(notes);
         self.has_changed_schema.set(self.has_changed_schema.get() || changes_schema);
+        self.check_dates(suspects)?;
 
         let error = match result {
             // This comes first, because `AUTOINCREMENT` reports a full disk after the last id.
@@ -290,19 +354,33 @@ impl<'a> Transaction<'a> {
                 Err(error) => error,
             },
             Ok(value) => return Ok(value),
-            Err(error) if is_failure(&error, self.guarded.is_writer) => {
-                self.failure.get_or_init(|| error).to_string().into()
-            }
-            Err(error) if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) => {
-                Error::refused("a query can only read")
-            }
-            Err(error) => refusal.map_or_else(|| error.into(), Error::refused),
+            Err(error) => self.judge(error, refusal),
         };
         if changes_schema || has_last_rowid || self.failure.get().is_some() || self.guarded.db.is_autocommit()
         {
             self.doom.get_or_init(|| error.clone());
         }
         Err(error)
+    }
+
+    /// Returns the reply for a statement's `error`, and keeps the error if it is a failure of this node.
+    fn judge(&self, error: rusqlite::Error, refusal: Option<String>) -> Error {
+        let is_disk_full = self.guarded.db.environment().has_met_full_disk.load(Relaxed);
+        if is_failure(&error, self.guarded.is_writer, is_disk_full) {
+            return self.failure.get_or_init(|| error).to_string().into();
+        }
+        match (error.sqlite_error_code(), refusal) {
+            (Some(ErrorCode::ReadOnly), _) => Error::refused("a query can only read"),
+            (Some(ErrorCode::DiskFull), _) if self.guarded.is_writer => Error::refused(LAST_ROWID),
+            (_, Some(why)) => Error::refused(why),
+            (_, None) => self.reply(error.into()),
+        }
+    }
+
+    /// Removes the code of `error` under older rules, because older nodes compare their replies with this node's.
+    pub(crate) fn reply(&self, mut error: Error) -> Error {
+        error.code.take_if(|_| self.rules() < Rules::Current);
+        error
     }
 }
 

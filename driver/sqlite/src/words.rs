@@ -5,16 +5,20 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use crate::Error;
+use crate::rules::Rules;
 
-/// The names that no command may contain, even in quotes, each with its reason.
-const REFUSED: [(&[&str], &str); 3] = [
+/// The names that no command may contain, even in quotes, each with its reason. The names of the first list were refused
+/// only before the current rules.
+const REFUSED: [(&[&str], &[&str], &str); 3] = [
     (
-        &["sqlite_schema", "sqlite_master", "dbstat", "data_version", "pragma_data_version"],
+        &["sqlite_schema", "sqlite_master", "dbstat", "data_version"],
+        &["pragma_data_version"],
         "it differs between nodes; read it in a query",
     ),
-    (&["quorate_records", "quorate_migrations"], "it belongs to the node"),
+    (&["quorate_migrations"], &["quorate_records"], "it belongs to the node"),
     (
         &["sqlite_sequence", "sqlite_stat1", "sqlite_stat4"],
+        &[],
         "changing it could halt the nodes, or make them differ",
     ),
 ];
@@ -49,23 +53,65 @@ pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Returns whether `token` is `name`, with or without quotes.
 pub(crate) fn is(token: &str, name: &str) -> bool {
-    token.trim_matches(['\'', '"', '`', '[', ']']).eq_ignore_ascii_case(name)
+    unquoted(token).eq_ignore_ascii_case(name)
 }
 
-/// Returns the functions whose results an index stores, or else the generated columns of a table.
-pub(crate) fn stored_calls(sql: &str, is_index: bool) -> Vec<&str> {
-    let (mut calls, mut before, mut depth) = (Vec::new(), ["", ""], usize::from(is_index));
-    for (_, token) in tokens(sql) {
-        if token == "(" && (depth > 0 || is(before[1], "as")) {
+/// Returns a name or a text without its quotes.
+pub(crate) fn unquoted(token: &str) -> &str {
+    token.trim_matches(['\'', '"', '`', '[', ']'])
+}
+
+/// Returns `name` as an identifier.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// A name with the parentheses that follow it.
+pub(crate) struct Call<'s> {
+    pub(crate) name: &'s str,
+    pub(crate) text: &'s str,
+    /// Whether an index or a generated column stores the result.
+    pub(crate) is_stored: bool,
+}
+
+/// Returns the calls of functions in `sql`, which `is_index` or else is any other statement.
+pub(crate) fn calls(sql: &str, is_index: bool) -> Vec<Call<'_>> {
+    let (mut calls, mut open, mut before) = (Vec::new(), Vec::new(), [(0, ""); 2]);
+    for (at, token) in tokens(sql) {
+        if token == "(" {
+            let is_stored =
+                is_index || is(before[1].1, "as") || open.last().is_some_and(|it: &(_, _, _)| it.2);
             // A table or a type can have the name of a function.
-            calls.extend((!is(before[0], "on") && !is(before[0], "as")).then_some(before[1]));
-            depth += 1;
-        } else if token == ")" {
-            depth = depth.saturating_sub(1);
+            open.push((before[1], !is(before[0].1, "on") && !is(before[0].1, "as"), is_stored));
+        } else if token == ")"
+            && let Some(((start, name), true, is_stored)) = open.pop()
+        {
+            calls.push(Call { name, text: &sql[start..=at], is_stored });
         }
-        before = [before[1], token];
+        before = [before[1], (at, token)];
     }
     calls
+}
+
+/// Splits a script into its statements, and skips those that are empty.
+pub(crate) fn statements(script: &str) -> impl Iterator<Item = &str> {
+    let mut rest = script;
+    iter::from_fn(move || {
+        rest = rest.trim_start_matches('\u{feff}');
+        rest = &rest[tokens(rest).find(|it| it.1 != ";")?.0..];
+        let mut head = tokens(rest).map(|it| it.1).filter(|it| !is(it, "temp") && !is(it, "temporary"));
+        let is_trigger = ["create", "trigger"].iter().all(|word| head.next().is_some_and(|it| is(it, word)));
+        let mut before = [""; 2];
+        let end = tokens(rest).find(|(_, token)| {
+            let [earlier, last] = before;
+            before = [last, token];
+            *token == ";" && (!is_trigger || (earlier == ";" && last.eq_ignore_ascii_case("end")))
+        });
+        let statement;
+        (statement, rest) = rest.split_at(end.map_or(rest.len(), |it| it.0));
+        rest = rest.strip_prefix(';').unwrap_or(rest);
+        Some(statement)
+    })
 }
 
 /// Remembers short statements that may run as they are, so that their words are read only once.
@@ -77,25 +123,23 @@ impl Approved {
     const COUNT: usize = 256;
     const LEN: usize = 4096;
 
-    /// Returns the result of [`prepare`].
-    pub(crate) fn prepare<'s>(&mut self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
-        if self.0.contains(sql) {
-            return Ok(sql.into());
-        }
-        let prepared = prepare(sql)?;
-        if sql.len() <= Self::LEN && prepared == sql {
+    pub(crate) fn contains(&self, sql: &str) -> bool {
+        self.0.contains(sql)
+    }
+
+    pub(crate) fn insert(&mut self, sql: &str) {
+        if sql.len() <= Self::LEN {
             if self.0.len() == Self::COUNT {
                 self.0.clear();
             }
             self.0.insert(sql.into());
         }
-        Ok(prepared)
     }
 }
 
 /// Refuses the forbidden names, and turns the conflict resolution `ROLLBACK` into `ABORT`. The former would undo the
 /// other commands of the batch too.
-fn prepare(sql: &str) -> Result<Cow<'_, str>, Error> {
+pub(crate) fn prepare(sql: &str, rules: Rules) -> Result<Cow<'_, str>, Error> {
     let (mut result, mut before) = (Cow::Borrowed(sql), [";", ";"]);
     for (at, token) in tokens(sql) {
         let follows = |words: [&str; 2]| is(before[0], words[0]) && is(before[1], words[1]);
@@ -108,7 +152,10 @@ fn prepare(sql: &str) -> Result<Cow<'_, str>, Error> {
         } else if before[1] == ";" && token.eq_ignore_ascii_case("explain") {
             return Err(Error::refused("EXPLAIN differs between nodes; use it in a query"));
         } else if token.len() > 5
-            && let Some((_, why)) = REFUSED.iter().find(|(names, _)| names.iter().any(|name| is(token, name)))
+            && let Some((.., why)) = REFUSED.iter().find(|(earlier, always, _)| {
+                let earlier = if rules < Rules::Current { *earlier } else { &[] };
+                earlier.iter().chain(*always).any(|name| is(token, name))
+            })
         {
             return Err(Error::refused(format!("a command must not name {token}, because {why}")));
         }

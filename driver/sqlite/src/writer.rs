@@ -6,17 +6,23 @@
 //! A few errors make SQLite roll back the whole transaction: too long a value, or a `ROLLBACK` in the schema of a founding
 //! file. The earlier commands of the batch then run again, and the batch ends, so no command runs more than twice.
 
-use std::path::Path;
+use std::cell::Cell;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use quorate_core::Context;
+use quorate_core::raft::CLUSTER_VERSION;
 use quorate_core::replica::StateError;
-use rusqlite::{Connection, OptionalExtension, ffi};
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
+use rusqlite::types::FromSql;
+use rusqlite::{Connection, OptionalExtension};
 
+use crate::controls::{FOREIGN_KEY, drop_samples};
 use crate::guard::Guarded;
-use crate::notes::NOT_UPGRADED;
+use crate::rules::{NOT_UPGRADED, Rules};
 use crate::transaction::LAST_ROWID;
-use crate::{App, DATA, Error, ErrorKind, Outcome, Transaction};
+use crate::vfs::Db;
+use crate::{App, Error, Outcome, Transaction};
 
 /// The length in bytes to which the write-ahead log is cut when it starts over. That is twice its usual length.
 pub(crate) const WAL_BYTES: u64 = 8 << 20;
@@ -25,27 +31,40 @@ pub(crate) const WAL_BYTES: u64 = 8 << 20;
 const BATCH_TIME: Duration = Duration::from_millis(100);
 
 /// The node's records have the keys from 0 on. The key -1 has the feature level. A founding file has that key too, which
-/// tells it from a database that another program has filled.
+/// tells it from a database that another program has filled. From cluster version 10 on, the key -2 has that version as a
+/// u16, and the secret of `random()` as a u128.
 pub(crate) const CREATE_RECORDS: &str =
     "CREATE TABLE IF NOT EXISTS quorate_records (key INTEGER PRIMARY KEY, value BLOB NOT NULL)";
 pub(crate) const STORE_LEVEL: &str = "REPLACE INTO quorate_records VALUES (-1, ?)";
+const STORE_VERSION: &str = "REPLACE INTO quorate_records VALUES (-2, ?)";
 
 pub(crate) struct Writer<A: App> {
     pub(crate) guarded: Guarded,
     pub(crate) level: u64,
     stored_level: u64,
+    /// The cluster version, unless the database has stored none.
+    version: Option<u16>,
+    /// Whether no node has used the database. A test without a node gets the rules of a new cluster.
+    is_on_its_own: Cell<bool>,
     /// The commands that have succeeded in the open transaction, each with the cluster's level at its time.
     batch: Vec<(Context, u64, A::Command)>,
     ends_at: Instant,
+    /// Whether one of those commands has asked for a `VACUUM`.
+    pub(crate) is_vacuum_due: Cell<bool>,
 }
 
-fn has_records(db: &Connection) -> rusqlite::Result<bool> {
-    Ok(db.table_exists(None, "quorate_records")? && db.prepare("SELECT 1 FROM quorate_records")?.exists([])?)
+fn has_records(db: &Connection, from: i64) -> rusqlite::Result<bool> {
+    Ok(db.table_exists(None, "quorate_records")?
+        && db.prepare("SELECT 1 FROM quorate_records WHERE key >= ?")?.exists([from])?)
+}
+
+fn record<T: FromSql>(db: &Connection, key: i64) -> rusqlite::Result<Option<T>> {
+    db.query_row("SELECT value FROM quorate_records WHERE key = ?", [key], |row| row.get(0)).optional()
 }
 
 /// Refuses a database whose data no other node would have.
-fn check_origin(db: &Connection) -> Result<(), StateError> {
-    if !has_records(db)?
+pub(crate) fn check_origin(db: &Connection) -> Result<(), StateError> {
+    if !has_records(db, i64::MIN)?
         && db.prepare("SELECT 1 FROM sqlite_schema WHERE name != 'quorate_records'")?.exists([])?
     {
         let text = "the database has tables that no node has written, and was not changed; move it out of the directory, \
@@ -56,8 +75,7 @@ fn check_origin(db: &Connection) -> Result<(), StateError> {
 }
 
 impl<A: App> Writer<A> {
-    pub(crate) fn open(directory: &Path) -> Result<Self, StateError> {
-        let db = Connection::open(directory.join(DATA))?;
+    pub(crate) fn open(db: Db) -> Result<Self, StateError> {
         check_origin(&db)?;
         if db.query_row("PRAGMA journal_mode = WAL", [], |row| row.get::<_, String>(0))? != "wal" {
             return Err("SQLite cannot have a write-ahead log here; use a local file system".into());
@@ -67,18 +85,59 @@ impl<A: App> Writer<A> {
             "PRAGMA synchronous = NORMAL; PRAGMA checkpoint_fullfsync = ON; PRAGMA journal_size_limit = {WAL_BYTES};
              {CREATE_RECORDS}"
         ))?;
-        let level = db.query_row("SELECT value FROM quorate_records WHERE key = -1", [], |row| row.get(0));
-        let stored_level = level.optional()?.map_or(0, u64::from_le_bytes);
+        let stored_level = record(&db, -1)?.map_or(0, u64::from_le_bytes);
         // A node announces the level before its first command. A test without a node gets that of a new cluster.
-        let level = if has_records(&db)? { stored_level } else { A::LEVEL };
+        let level = if has_records(&db, i64::MIN)? { stored_level } else { A::LEVEL };
+        let (stored, is_on_its_own) = (record::<[u8; 18]>(&db, -2)?, Cell::new(!has_records(&db, 0)?));
         let guarded = Guarded::writer(db, A::ALLOWS_RECURSION)?;
-        Ok(Self { guarded, level, stored_level, batch: Vec::new(), ends_at: Instant::now() })
+        let version = stored.map(|[low, high, secret @ ..]| {
+            guarded.notes().secret = u128::from_le_bytes(secret);
+            u16::from_le_bytes([low, high])
+        });
+        let (batch, is_vacuum_due) = Default::default();
+        Ok(Self {
+            guarded,
+            level,
+            stored_level,
+            version,
+            is_on_its_own,
+            batch,
+            ends_at: Instant::now(),
+            is_vacuum_due,
+        })
     }
 
-    pub(crate) fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
+    pub(crate) fn rules(&self) -> Rules {
+        match self.version {
+            Some(version) => Rules::of_cluster(version),
+            None if self.is_on_its_own.get() => Rules::Current,
+            None => Rules::Of018,
+        }
+    }
+
+    /// A node calls this at its start and after an import, and then announces each upgrade that its log has.
+    pub(crate) fn records(&self) -> rusqlite::Result<Vec<(u64, Vec<u8>)>> {
+        self.is_on_its_own.set(false);
         let mut select = self.guarded.db.prepare("SELECT key, value FROM quorate_records WHERE key >= 0")?;
-        let records = select.query_map([], |row| Ok((row.get::<_, i64>(0)? as u64, row.get(1)?)))?;
-        Ok(records.collect::<Result<_, _>>()?)
+        self.guarded.unlimited(|| {
+            select.query_map([], |row| Ok((row.get::<_, i64>(0)? as u64, row.get(1)?)))?.collect()
+        })
+    }
+
+    /// Stores the cluster's version, and ends the batch, so that no rollback of a later command can undo that.
+    pub(crate) fn raise(&mut self, version: u16, secret: u128) -> rusqlite::Result<()> {
+        if Rules::of_cluster(version) == Rules::Current {
+            self.guarded
+                .db
+                .execute(STORE_VERSION, [[&version.to_le_bytes()[..], &secret.to_le_bytes()].concat()])?;
+            self.version = Some(version);
+            self.guarded.notes().secret = secret;
+            self.ends_at = Instant::now();
+            drop_samples(&self.guarded)?;
+            self.guarded.notes().approved = Default::default();
+            self.guarded.reload_schema()?;
+        }
+        Ok(())
     }
 
     pub(crate) fn begin(&mut self) -> rusqlite::Result<()> {
@@ -91,17 +150,17 @@ impl<A: App> Writer<A> {
     }
 
     pub(crate) fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> rusqlite::Result<()> {
-        let db = &self.guarded.db;
-        for (key, value) in records {
-            match value {
-                Some(value) => db
-                    .prepare_cached("REPLACE INTO quorate_records VALUES (?, ?)")?
-                    .execute((*key as i64, value))?,
-                None => {
-                    db.prepare_cached("DELETE FROM quorate_records WHERE key = ?")?.execute([*key as i64])?
-                }
-            };
+        if self.version.is_none() && self.is_on_its_own.get() {
+            self.raise(CLUSTER_VERSION, 0)?;
         }
+        let db = &self.guarded.db;
+        let store = |(key, value): &(u64, Option<Vec<u8>>)| match value {
+            Some(value) => {
+                db.prepare_cached("REPLACE INTO quorate_records VALUES (?, ?)")?.execute((*key as i64, value))
+            }
+            None => db.prepare_cached("DELETE FROM quorate_records WHERE key = ?")?.execute([*key as i64]),
+        };
+        self.guarded.unlimited(|| records.iter().try_for_each(|it| store(it).map(drop)))?;
         if self.level != self.stored_level {
             db.execute(STORE_LEVEL, [self.level.to_le_bytes()])?;
             self.stored_level = self.level;
@@ -138,6 +197,7 @@ impl<A: App> Writer<A> {
         command: A::Command,
     ) -> rusqlite::Result<(Outcome<A>, bool)> {
         let guarded = &self.guarded;
+        self.prepare_connection(context)?;
         guarded.run("SAVEPOINT quorate_records")?;
         let mut tx = Transaction::new(guarded, context, level, A::level(&command));
         let outcome =
@@ -145,59 +205,67 @@ impl<A: App> Writer<A> {
         tx.failure.take().map_or(Ok(()), Err)?;
         let is_open = !guarded.db.is_autocommit();
         let is_kept = is_open && (outcome.is_ok() || tx.keeps_rows.get());
-        tx.drops.get_mut().restore(&guarded.db)?;
         if is_open {
             if !is_kept {
                 guarded.run("ROLLBACK TO quorate_records")?;
             }
             guarded.run("RELEASE quorate_records")?;
         }
+        tx.reset_switches()?;
         if outcome.is_err() && (tx.has_changed_schema.get() || !is_open) {
             guarded.reload_schema()?;
         }
+        self.is_vacuum_due.set(self.is_vacuum_due.get() || (is_kept && tx.controls.wants_vacuum.get()));
         Ok((outcome, is_kept))
+    }
+
+    /// Makes the connection forget the earlier commands, which a node that has restarted would not know.
+    fn prepare_connection(&self, context: Context) -> rusqlite::Result<()> {
+        let (guarded, rules) = (&self.guarded, self.rules());
+        guarded.notes().rules = rules;
+        guarded.db.environment().time.store(context.unix_ms.max(1), Relaxed);
+        guarded.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, A::FOREIGN_KEYS || rules < Rules::Current)?;
+        guarded.db.forget_last_rowid();
+        if rules == Rules::Current && guarded.db.changes() != 0 {
+            guarded.run("DELETE FROM quorate_records WHERE false")?;
+        }
+        Ok(())
     }
 }
 
-/// Checks what must hold between two commands.
+/// Checks what must hold between two commands. Whatever could fail at the commit fails here, where that is a reply.
 fn check_end(tx: &Transaction<'_>) -> Result<(), Error> {
-    if has_deferred_violations(&tx.guarded.db) {
-        return Err(Error::new(ErrorKind::Constraint, "FOREIGN KEY constraint failed"));
+    if tx.guarded.db.has_deferred_violations() {
+        return Err(tx.reply(Error::of_foreign_key(FOREIGN_KEY)));
+    }
+    let schema = tx.guarded.notes().schema;
+    if schema.has_deferred_keys || tx.has_changed_schema.get() {
+        // A command that cures an orphan leaves SQLite's count of violations below zero, which would fail the commit.
+        // Compiling this pragma resets the count. Running it would also discard all prepared statements.
+        tx.own(|it| it.db.prepare("PRAGMA defer_foreign_keys = OFF").map(drop))?;
     }
     // An ignored insert advances the sequence without any row.
-    let (has_sequences, is_used_up) =
-        (tx.guarded.notes().has_sequences, "SELECT 1 FROM sqlite_sequence WHERE seq = ?");
-    if has_sequences && tx.own(|it| it.db.prepare_cached(is_used_up)?.exists([i64::MAX]))? {
+    let is_used_up = "SELECT 1 FROM sqlite_sequence WHERE seq = ?";
+    if schema.has_sequences && tx.own(|it| it.db.prepare_cached(is_used_up)?.exists([i64::MAX]))? {
         return Err(Error::refused(LAST_ROWID));
     }
     let drops = tx.drops.borrow();
     if !drops.is_empty()
         && let Some((child, parent)) = tx.own(|it| drops.finish(&it.db))?
     {
-        let text = format!(
+        return Err(tx.reply(Error::of_foreign_key(format!(
             "after DROP TABLE, rows of {child} refer to missing rows of {parent}, so nothing was changed; to rebuild a \
              table, create the new table, copy all rows, drop the old table and rename the new one, in one command"
-        );
-        return Err(Error::new(ErrorKind::Constraint, text));
+        ))));
+    }
+    tx.end_controls()?;
+    if schema.has_virtual_tables {
+        tx.own(Guarded::flush)?;
     }
     let notes = tx.guarded.notes();
-    if notes.has_old_rules && tx.has_changed_schema.get() && !notes.pure_functions.is_empty() {
+    if notes.rules == Rules::Of017 && tx.has_changed_schema.get() && notes.dates.are_stored() {
         Err(Error::refused(NOT_UPGRADED))
     } else {
         Ok(())
     }
-}
-
-/// Returns whether a commit would fail because of a deferred foreign key.
-///
-/// rusqlite does not offer SQLite's counter. The safe way, `PRAGMA foreign_key_check`, took 0.2 s for a million rows, and
-/// each command would need it.
-#[allow(unsafe_code)]
-fn has_deferred_violations(db: &Connection) -> bool {
-    let (mut count, mut highest) = (0, 0);
-    // SAFETY: the handle is open while `db` is borrowed, no other thread can use it, and the call writes only the two numbers.
-    unsafe {
-        ffi::sqlite3_db_status(db.handle(), ffi::SQLITE_DBSTATUS_DEFERRED_FKS, &mut count, &mut highest, 0)
-    };
-    count != 0
 }

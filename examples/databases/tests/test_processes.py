@@ -9,7 +9,7 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
         to make cgroups.
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
 upgrade Replaces the released server in QUORATE_OLD_SERVER node by node while clients write. Each build imports the
-        other's database.
+        other's database, and refuses the same SQL until the upgrade.
 
 QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
@@ -112,6 +112,8 @@ class Cluster(contextlib.ExitStack):
             connection.request(method, path, text, {"Content-Type": "application/json"})
             response = connection.getresponse()
             text = response.read()
+            if response.status == 400 and "/* may be refused */" in str(body):
+                return ["refused"]
             assert response.status in (200, 503, 504), (path, response.status, text)
             return [json.loads(text or "null")] if response.status == 200 else []
         return []
@@ -138,6 +140,9 @@ class Cluster(contextlib.ExitStack):
                 for row, name, padding in database.execute("SELECT rowid, name, padding FROM t"):
                     digest.update(padding)
                     rows[row] = name
+                others = "SELECT name, sql FROM sqlite_schema WHERE rootpage AND name NOT IN ('t', 'quorate_records')"
+                for name, sql in database.execute(others).fetchall():
+                    digest.update(repr((sql, database.execute(f"SELECT rowid, * FROM {name}").fetchall())).encode())
                 found.append((digest.digest(), rows))
         assert all(it == found[0] for it in found), "the databases differ"
         return found[0][1]
@@ -323,6 +328,13 @@ def upgrade():
         witness, writers = Writer(cluster), [Writer(cluster) for _ in range(4)]
         request = witness.write()
 
+        cluster.insist("/execute", {"sql": "CREATE TABLE IF NOT EXISTS later (value)"})
+
+        def send_newer_sql():
+            texts = [f"INSERT INTO later VALUES ({it}())" for it in ("random", "last_insert_rowid", "changes")]
+            texts += ["CREATE TEMP TABLE work (a)", "ANALYZE", "VACUUM"]
+            return [cluster.insist("/execute", {"sql": f"{it} /* may be refused */"}) for it in texts]
+
         def restart_behind_the_log(i, server):
             assert cluster.kill(i), f"node {i} has ended"
             # The leader may keep eight times `log_bytes` for a follower, which is about 800 writes.
@@ -330,12 +342,18 @@ def upgrade():
             wait("writes", lambda: sum(len(it.replies) for it in writers) > goal)
             cluster.start(i, server=server)
             wait(f"an import at node {i}", lambda: "has imported" in cluster.log(i)[seen:], 30)
+            assert send_newer_sql() == ["refused"] * 6
 
+        # The new build applies entries that the old build has written and refused.
+        assert cluster.kill(2) and send_newer_sql() == ["refused"] * 6
+        cluster.start(2)
+        assert cluster.insist("/query", {"sql": "SELECT count(*) FROM later"}, node=2) == [[0]]
         with writing(writers):
             for step in (1, SERVER), (1, old), (1, SERVER), (2, SERVER), (3, old), (3, SERVER):
                 restart_behind_the_log(*step)
             cluster.insist("/upgrade")
             assert cluster.insist("/execute", {"sql": "SELECT date('now') > '2020'"}) == [[1]]
+            assert send_newer_sql() == [[]] * 6
         assert cluster.insist(*request[:2]) == request[2]
         rows = cluster.stop_and_compare()
         assert rows == {row: name for it in (witness, *writers) for row, name in it.replies.items()}

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use quorate_mio::{Config, Files, OnDisk, Tcp, found_from, spawn_on_disk};
-use quorate_sqlite::rusqlite::Connection;
 use quorate_sqlite::{PlainBackup, export_file};
 
 use super::*;
@@ -26,8 +25,9 @@ fn overlapping_exports_each_show_their_own_moment() {
         );
     }
     copy.run("DELETE FROM t").unwrap();
+    // A reader from before the imports shows the last commit.
     assert_eq!(
-        copy.between_batches(move |_| reader(NOW, "SELECT count(*) FROM old".into()).unwrap()).unwrap(),
+        copy.between_batches(move |_| reader(NOW, "SELECT count(*) FROM t".into()).unwrap()).unwrap(),
         "0"
     );
     assert_eq!(copy.restart().read("SELECT count(*) FROM t").unwrap(), "0");
@@ -66,21 +66,82 @@ fn ordinary_file_founds_a_cluster_and_so_does_its_backup() {
 }
 
 #[test]
-fn unfit_files_are_refused() {
+fn unfit_file_is_refused_with_all_that_would_not_work() {
     let root = tempfile::tempdir().unwrap();
-    for (sql, why) in [
+    let path = root.path().join("file");
+    let parts = [
         (
-            "PRAGMA foreign_keys = OFF; CREATE TABLE t (a PRIMARY KEY, b REFERENCES t); INSERT INTO t VALUES (1, 2)",
-            "foreign key",
+            "CREATE TABLE ids (a INTEGER PRIMARY KEY); INSERT INTO ids VALUES (9223372036854775807)",
+            "table ids: after the row id",
         ),
-        ("CREATE TABLE t (a INTEGER PRIMARY KEY); INSERT INTO t VALUES (9223372036854775807)", "random ids"),
-        ("CREATE TABLE t (a); INSERT INTO t VALUES (1), (zeroblob(17 << 20))", "16 MiB"),
-    ] {
-        let path = root.path().join(why.len().to_string());
-        Connection::open(&path).unwrap().execute_batch(sql).unwrap();
-        assert!(export_file(path).err().unwrap().to_string().contains(why));
-    }
+        (
+            "CREATE TABLE long (a); INSERT INTO long VALUES (1), (zeroblob(17 << 20))",
+            "table long: it has a value of more than 16",
+        ),
+        ("CREATE TABLE zone (a DEFAULT (datetime('now', 'localtime')))", "table zone: the time zones"),
+        ("CREATE TABLE sorted (a COLLATE backwards)", "table sorted: no such collation sequence: backwards"),
+        ("CREATE TABLE doubled (a DEFAULT (twice(1)))", "table doubled: unknown function: twice"),
+        (
+            "CREATE TABLE old (a); CREATE TRIGGER g AFTER UPDATE ON old BEGIN SELECT f(); END",
+            "table old: no such function: f",
+        ),
+        ("CREATE VIEW v AS SELECT g()", "view v: no such function: g"),
+        (
+            "INSERT INTO sqlite_schema VALUES ('table', 'm', 'm', 0, 'CREATE VIRTUAL TABLE m USING vectors (a)')",
+            "table m: no such module",
+        ),
+    ];
+    let db = Connection::open(&path).unwrap();
+    Plain::register(&db).unwrap();
+    db.execute_batch(&format!("PRAGMA writable_schema = ON; {}", parts.map(|it| it.0).join(";"))).unwrap();
+    let error = export_file(&path).err().unwrap().to_string();
+    assert!(parts.iter().all(|it| error.contains(it.1)), "{error}");
+    let error = Sqlite::<Plain>::export_file(&path).err().unwrap().to_string();
+    assert_eq!(parts.iter().filter(|it| error.contains(it.1)).count(), parts.len() - 2, "{error}");
+
     let missing = root.path().join("missing");
     assert!(PlainBackup::create(&missing).unwrap().finish().is_err() && export_file(&missing).is_err());
-    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 3);
+    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn file_with_orphans_old_texts_and_an_unfinished_transaction_founds_a_cluster() {
+    let root = tempfile::tempdir().unwrap();
+    let db = Connection::open(root.path().join("live")).unwrap();
+    db.execute_batch(
+        "PRAGMA foreign_keys = OFF; PRAGMA writable_schema = ON; PRAGMA cache_size = 1;
+         CREATE TABLE t (id INTEGER PRIMARY KEY, up REFERENCES t /* caf? */, zone DEFAULT 'UTC', key DEFAULT (randomblob(8)));
+         CREATE INDEX ups ON t (up); INSERT INTO t (id, up) VALUES (1, 2); ANALYZE;
+         UPDATE sqlite_schema SET sql = replace(sql, '?', CAST(x'e9' AS TEXT));
+         BEGIN; INSERT INTO t (key) VALUES (zeroblob(1000000))",
+    )
+    .unwrap();
+    for suffix in ["", "-journal"] {
+        std::fs::copy(
+            root.path().join(format!("live{suffix}")),
+            root.path().join(format!("crashed{suffix}")),
+        )
+        .unwrap();
+    }
+    let mut node = Node::with("SELECT 1");
+    node.import(export_file(root.path().join("crashed")).unwrap());
+    node.run("INSERT INTO t (up) VALUES (1)").unwrap();
+    assert_eq!(
+        node.read("SELECT id FROM t ORDER BY id | SELECT count(*) FROM sqlite_stat4").unwrap(),
+        "1 2 0"
+    );
+    assert!(root.path().join("crashed-journal").exists());
+}
+
+#[test]
+fn upgrade_drops_the_samples_by_which_a_plan_would_depend_on_its_time() {
+    let Node { db, directory } =
+        Node::of_0_1_8("CREATE TABLE t (a UNIQUE) | INSERT INTO t VALUES (1), (2)").restart();
+    drop(db);
+    as_release_0_1_8(directory.path(), "ANALYZE");
+    let mut node = Node::open(directory);
+    let counts = "SELECT count(*) > 0 FROM sqlite_stat1 | SELECT count(*) > 0 FROM sqlite_stat4";
+    assert_eq!(node.read(counts).unwrap(), "1 1");
+    node.upgrade();
+    assert_eq!(node.read(counts).unwrap(), "1 0");
 }

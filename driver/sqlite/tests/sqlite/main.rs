@@ -2,15 +2,20 @@
 
 mod commands;
 mod copies;
+mod damage;
 mod golden;
+mod migrations;
+mod nodes;
 mod old_paths;
 mod program;
 mod random;
 
 use quorate_core::Context;
-use quorate_core::replica::{Durable, Export, Import};
+use quorate_core::replica::{Durable, Export, Fingerprint, Import};
 use quorate_core::typed::Database;
+use quorate_sqlite::rusqlite::functions::FunctionFlags;
 use quorate_sqlite::rusqlite::types::Value;
+use quorate_sqlite::rusqlite::{self, Connection};
 use quorate_sqlite::{App, Error, Migration, Sqlite, Transaction};
 use tempfile::TempDir;
 
@@ -21,6 +26,7 @@ enum Command {
     /// Statements, separated by `|`. The error of a statement that begins with `?` is ignored, and `!` panics.
     Sql(String),
     Migrate(Migration),
+    Script(String),
 }
 
 struct Plain;
@@ -33,11 +39,18 @@ impl App for Plain {
 
     const QUERY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
+    fn register(db: &Connection) -> rusqlite::Result<()> {
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC;
+        db.create_scalar_function("twice", 1, flags, |call| Ok(2 * call.get::<i64>(0)?))?;
+        db.create_collation("backwards", |one, other| other.cmp(one))
+    }
+
     fn apply(tx: &Transaction<'_>, command: Command) -> Result<String, Error> {
         APPLIED.set(APPLIED.get() + 1);
         match command {
             Command::Sql(sql) => Self::query(tx, sql),
             Command::Migrate(migration) => Ok(tx.migrate(&migration)?.to_string()),
+            Command::Script(sql) => tx.execute_batch(&sql).map(|()| String::new()),
         }
     }
 
@@ -77,6 +90,23 @@ impl Node {
         node
     }
 
+    /// Returns the database of a node whose cluster has not been upgraded.
+    fn of_0_1_8(sql: &str) -> Self {
+        let mut node = Self::open(tempfile::tempdir().unwrap());
+        node.db.records().unwrap();
+        node.run(sql).unwrap();
+        node
+    }
+
+    fn upgrade(&mut self) {
+        self.db.cluster_raised(10, 7).unwrap();
+        self.between_batches(|_| ());
+    }
+
+    fn script(&mut self, sql: &str) -> Result<(), Error> {
+        self.db.apply(NOW, Command::Script(sql.into())).unwrap().map(drop)
+    }
+
     fn open(directory: TempDir) -> Self {
         let mut db = Sqlite::open(directory.path()).unwrap();
         db.begin().unwrap();
@@ -98,6 +128,10 @@ impl Node {
         self.between_batches(|db| db.query(NOW, sql.into()).unwrap())
     }
 
+    fn fingerprint(&mut self) -> Fingerprint {
+        self.between_batches(|db| db.shared().unwrap().freeze().unwrap().fingerprint().unwrap())
+    }
+
     fn export(&mut self) -> Export {
         self.between_batches(|db| db.export().unwrap())
     }
@@ -115,4 +149,10 @@ impl Node {
         drop(self.db);
         Self::open(self.directory)
     }
+}
+
+/// Runs `sql` as release 0.1.8 would, which empties the lock file, and knows nothing of the checksums.
+fn as_release_0_1_8(directory: &std::path::Path, sql: &str) {
+    std::fs::File::create(directory.join("data.lock")).unwrap();
+    Connection::open(directory.join("data.sqlite")).unwrap().execute_batch(sql).unwrap();
 }

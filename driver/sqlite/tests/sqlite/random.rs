@@ -9,7 +9,14 @@ use quorate_core::rng::Rng;
 use super::*;
 
 /// `@` is a table, `%` a column, `#` a number, and `~` a way to resolve a conflict.
-const ROWS: [&str; 20] = [
+const ROWS: [&str; 27] = [
+    "INSERT INTO @ (a, b) VALUES (last_insert_rowid(), changes()) RETURNING *",
+    "BEGIN | INSERT INTO @ (a) VALUES (#) | SAVEPOINT s | DELETE FROM @ WHERE a < # | ROLLBACK TO s | COMMIT",
+    "PRAGMA foreign_keys = OFF | INSERT INTO @ (a, b) VALUES (#, #)",
+    "PRAGMA defer_foreign_keys = ON | UPDATE @ SET % = # WHERE a = #",
+    "PRAGMA recursive_triggers = ON",
+    "UPDATE sqlite_sequence SET seq = seq + #",
+    "SELECT name FROM sqlite_schema LIMIT 2 OFFSET #",
     "INSERT OR ~ INTO @ (a, b) VALUES (#, #), (#, #) RETURNING *",
     "INSERT OR ~ INTO @ (a, b) VALUES (#, #)",
     "INSERT INTO @ (%) VALUES (#) RETURNING id",
@@ -32,7 +39,13 @@ const ROWS: [&str; 20] = [
     "PRAGMA user_version = #",
 ];
 
-const SCHEMA: [&str; 22] = [
+const SCHEMA: [&str; 28] = [
+    "CREATE TEMP TABLE work AS SELECT * FROM @ | INSERT OR IGNORE INTO @ (a) SELECT a + # FROM work LIMIT 2",
+    "CREATE TEMP TRIGGER later AFTER INSERT ON @ BEGIN UPDATE @ SET b = # WHERE a = #; END | INSERT INTO @ (a) VALUES (#)",
+    "BEGIN | DROP TABLE @ | CREATE INDEX i% ON @ (date(%)) | ROLLBACK",
+    "PRAGMA legacy_alter_table = ON | ALTER TABLE @ RENAME TO @",
+    "ANALYZE",
+    "VACUUM",
     "REPLACE INTO words (rowid, text) VALUES (#, 'w#') | CREATE TABLE IF NOT EXISTS log (a) | UPDATE words SET text = 'w#'",
     "CREATE TABLE old AS SELECT id, a, b FROM t1 | DROP TABLE t1
      | CREATE TABLE t1 (id INTEGER PRIMARY KEY, a UNIQUE, b REFERENCES t1 (a) DEFERRABLE INITIALLY DEFERRED)
@@ -101,8 +114,11 @@ fn replies_and_dumps_do_not_depend_on_batches_restarts_or_imports() {
     while statements < wanted {
         let seed = seeds.next().unwrap();
         let (mut rng, [mut single, mut long, mut restless, mut spared]) =
-            (Rng::new(seed), ["SELECT 1"; 4].map(Node::with));
+            (Rng::new(seed), ["SELECT 1"; 4].map(Node::of_0_1_8));
         for index in 0..2_000 {
+            if index == 400 {
+                [&mut single, &mut long, &mut restless, &mut spared].into_iter().for_each(Node::upgrade);
+            }
             let (sql, context) = (command(&mut rng), Context::at(index, NOW.unix_ms + 777_777 * index));
             let apply = |node: &mut Node| {
                 node.db
@@ -127,6 +143,7 @@ fn replies_and_dumps_do_not_depend_on_batches_restarts_or_imports() {
                 let expected = dump(&mut single);
                 for node in [&mut long, &mut restless, &mut spared] {
                     assert_eq!(dump(node), expected, "seed {seed}, command {index}");
+                    assert_eq!(node.fingerprint(), single.fingerprint(), "seed {seed}, command {index}");
                 }
             }
         }

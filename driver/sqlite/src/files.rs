@@ -1,0 +1,106 @@
+//! The operations on files that differ between systems, and the wait for a file descriptor.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The number of repetitions without a visible shortage, which may have ended just after the attempt.
+const REPETITIONS: usize = 10;
+
+/// Says whether a running node uses the database. Such a node outlives a shortage of descriptors in its process.
+#[derive(Clone, Default)]
+pub(crate) struct Patience(Arc<AtomicBool>);
+
+impl Patience {
+    pub(crate) fn set(&self, waits: bool) {
+        self.0.store(waits, Relaxed);
+    }
+
+    /// Repeats `attempt`, which opens files, for as long as it fails and the process lacks descriptors.
+    pub(crate) fn outwait<T, E>(&self, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+        let mut repetitions = 0;
+        loop {
+            let result = attempt();
+            if result.is_ok() || !self.0.load(Relaxed) || repetitions == REPETITIONS {
+                return result;
+            }
+            repetitions += usize::from(!lacks_descriptors());
+            thread::sleep(PAUSE);
+        }
+    }
+}
+
+/// SQLite's errors do not name their cause, so this tries to open as many files as a database needs.
+fn lacks_descriptors() -> bool {
+    let opened = (0..8).map(|_| File::open("/dev/null")).collect::<io::Result<Vec<_>>>();
+    // These are `ENFILE` and `EMFILE` on every Unix.
+    cfg!(unix) && opened.is_err_and(|it| matches!(it.raw_os_error(), Some(23 | 24)))
+}
+
+/// Opens a file for reading and writing, and creates it if it is missing.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create(true).truncate(false).open(path)
+}
+
+/// Fills `buffer` from `offset` on, with zeros beyond the end of the file.
+pub(crate) fn read_at(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
+    while !buffer.is_empty() {
+        #[cfg(unix)]
+        let read = std::os::unix::fs::FileExt::read_at(file, buffer, offset);
+        #[cfg(windows)]
+        let read = std::os::windows::fs::FileExt::seek_read(file, buffer, offset);
+        match read {
+            Ok(0) => break,
+            Ok(len) => {
+                offset += len as u64;
+                buffer = &mut buffer[len..];
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    buffer.fill(0);
+    Ok(())
+}
+
+pub(crate) fn write_at(file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    #[cfg(unix)]
+    return std::os::unix::fs::FileExt::write_all_at(file, bytes, offset);
+    #[cfg(windows)]
+    match std::os::windows::fs::FileExt::seek_write(file, bytes, offset)? {
+        len if len == bytes.len() => Ok(()),
+        _ => Err(ErrorKind::WriteZero.into()),
+    }
+}
+
+pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+}
+
+/// Drops a range from the page cache if possible, because the cache may hold an intact copy of damaged data.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+pub(crate) fn evict(file: &File, offset: u64, len: u64) {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, offset, std::num::NonZero::new(len), rustix::fs::Advice::DontNeed);
+}
+
+/// Returns whether `file` was deleted, moved or replaced, so that `path` does not name it. Windows prevents that.
+#[cfg_attr(not(unix), allow(unused_variables))]
+pub(crate) fn is_gone(file: &File, path: &Path) -> bool {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        match (file.metadata(), path.metadata()) {
+            (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+            (_, named) => named.is_err_and(|it| it.kind() == ErrorKind::NotFound),
+        }
+    }
+    #[cfg(not(unix))]
+    false
+}

@@ -1,0 +1,185 @@
+//! The side of a database that any thread may use: queries, closures, scrubs and warnings. It outlives each import.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_core::Context;
+use quorate_core::replica::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase, StateError, View};
+use rusqlite::Connection;
+
+use crate::contents::Contents;
+use crate::files::Patience;
+use crate::readers::{Loan, Readers};
+use crate::{App, Error, ErrorKind, Outcome, lock};
+
+type Closures = Arc<Mutex<BTreeMap<[u8; 9], ReadClosure>>>;
+
+/// What a database is at the moment.
+#[derive(Clone)]
+pub(crate) enum State {
+    Open(Arc<Readers>),
+    /// The database could not be opened.
+    Damaged(Damaged),
+    Closed,
+}
+
+/// The troubles of which the database warns.
+#[derive(Default)]
+pub(crate) struct Warnings {
+    pub(crate) has_long_wal: bool,
+    /// Why the last `VACUUM` has failed.
+    pub(crate) vacuum: Option<String>,
+}
+
+pub(crate) struct Shared {
+    state: Mutex<State>,
+    pub(crate) warnings: Mutex<Warnings>,
+    pub(crate) patience: Patience,
+    timeout: Duration,
+    closures: Closures,
+    /// The numbers of closures begin at random, so that no other query names one by mistake.
+    next_closure: AtomicU64,
+}
+
+impl Shared {
+    pub(crate) fn new(timeout: Duration) -> Arc<Self> {
+        let (warnings, patience, closures) = Default::default();
+        let (state, next_closure) = (Mutex::new(State::Closed), RandomState::new().hash_one(0).into());
+        Arc::new(Self { state, warnings, patience, timeout, closures, next_closure })
+    }
+
+    pub(crate) fn set(&self, state: State) {
+        let old = std::mem::replace(&mut *lock(&self.state), state);
+        if let State::Open(readers) = old {
+            readers.close();
+        }
+    }
+
+    fn readers(&self) -> Result<Option<Arc<Readers>>, Damaged> {
+        match lock(&self.state).clone() {
+            State::Open(readers) => Ok(Some(readers)),
+            State::Damaged(damage) => Err(damage),
+            State::Closed => Ok(None),
+        }
+    }
+
+    /// Returns the damage that any thread has found.
+    pub(crate) fn damage(&self) -> Result<(), Damaged> {
+        self.readers()?.map_or(Ok(()), |it| it.source.checksums.check())
+    }
+
+    /// Calls `read` with a connection. The inner error says why none is to be had, which is no failure of the database.
+    fn lend<T>(
+        &self,
+        waits: bool,
+        read: impl FnOnce(Loan) -> Result<T, StateError>,
+    ) -> Result<Result<T, String>, StateError> {
+        let Some(readers) = self.readers()? else { return Ok(Err("the database is closed".into())) };
+        let _turn = waits.then(|| readers.take_turn());
+        match readers.begin() {
+            Ok(loan) => read(loan).map(Ok),
+            Err(error) => Ok(readers.source.checksums.check().map(|()| Err(error.to_string()))?),
+        }
+    }
+
+    /// Answers a query. `waits` says whether this thread may take part in a pause of the queries.
+    pub(crate) fn query<A: App>(
+        &self,
+        context: Context,
+        query: A::Query,
+        waits: bool,
+    ) -> Result<Outcome<A>, StateError> {
+        let answer = self
+            .lend(waits, |loan| loan.read(context, self.timeout, |tx| tx.call(|tx| A::query(tx, query))))?;
+        Ok(match answer {
+            Ok((outcome, _)) => outcome,
+            Err(why) => {
+                Err(Error::new(ErrorKind::Interrupted, format!("the query was not run: {why}")).into())
+            }
+        })
+    }
+}
+
+/// A closure that waits for its query.
+struct Kept {
+    query: [u8; 9],
+    closures: Closures,
+}
+
+impl AsRef<[u8]> for Kept {
+    fn as_ref(&self) -> &[u8] {
+        &self.query
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        // The closure may own the last handle to its node, so it is dropped without the lock.
+        let closure = lock(&self.closures).remove(&self.query);
+        drop(closure);
+    }
+}
+
+impl SharedDatabase for Shared {
+    fn check(&self) -> Condition {
+        let is_missing = self.readers().is_ok_and(|it| it.is_some_and(|it| it.source.is_gone()));
+        let (troubles, mut warnings) = (lock(&self.warnings), Vec::new());
+        if troubles.has_long_wal {
+            warnings.push(
+                "has a long write-ahead log, because a reader does not end its transaction; look for another program \
+                 that has the database open, or for a slow backup"
+                    .into(),
+            );
+        }
+        warnings.extend(
+            troubles.vacuum.iter().map(|why| format!("has skipped a VACUUM: {why}; then send it again")),
+        );
+        Condition {
+            engine: format!("SQLite {}", rusqlite::version()),
+            warnings,
+            damage: self.damage().err(),
+            is_missing,
+        }
+    }
+
+    fn scrub(&self, from: u64) -> Option<u64> {
+        self.readers().ok()??.source.checksums.scrub(from).ok()?
+    }
+
+    fn freeze(&self) -> Option<Box<dyn View>> {
+        let contents = self.lend(false, |loan| Ok(Contents::of(loan)?)).ok()?.ok()?;
+        Some(Box::new(contents))
+    }
+
+    fn interrupt(&self) {
+        self.patience.set(false);
+        if let Ok(Some(readers)) = self.readers() {
+            readers.cancellations.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn keep(&self, closure: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync> {
+        let mut query = [CLOSURE; 9];
+        query[1..].copy_from_slice(&self.next_closure.fetch_add(1, Relaxed).to_le_bytes());
+        lock(&self.closures).insert(query, closure);
+        Box::new(Kept { query, closures: Arc::clone(&self.closures) })
+    }
+
+    fn run(&self, context: Context, query: &[u8]) -> Result<(), StateError> {
+        let Some(closure) = lock(&self.closures).remove(query) else { return Ok(()) };
+        let read = |loan: Loan| {
+            loan.read(context, self.timeout, |tx| {
+                tx.guarded.notes().begin(context);
+                closure(&*tx.guarded.db as &Connection)
+            })
+        };
+        // A closure that has ignored an interruption may have seen only a part of its rows.
+        if let Ok((deliver, false)) = self.lend(true, read)? {
+            deliver();
+        }
+        Ok(())
+    }
+}
