@@ -464,6 +464,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("stop-leaves-missing-files", Node, "a node stops before it has written its deleted files again", "embedded"),
     bug("queries-wait-for-a-batch", Replica, "a long command stops the stale reads of all nodes", "embedded"),
     bug("database-is-not-scrubbed", Node, "damage that no call meets is never found", "embedded"),
+    bug("second-finding-of-damage-halts", Node, "two queries meet one damaged page, and the node halts instead of repairing itself", "embedded"),
     bug("damaged-database-leads", Replica, "no follower gets a copy, because the leader cannot make one", "embedded"),
     bug("damaged-database-costs-the-majority", Node, "a node gives up its vote for a repair while the majority needs it", "embedded"),
 ];

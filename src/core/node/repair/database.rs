@@ -75,9 +75,14 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn database_failed(&mut self, error: StateError) {
         let (own, voters) = (self.config.raft.id, &self.roster.configuration.voters);
         let text = match error.downcast_ref::<Damaged>() {
+            // The job is from before a start in place, and that start finds the damage by itself.
+            Some(_) if self.member.is_none() => {
+                planted!("second-finding-of-damage-halts" => self.fault = Some(Fault::Directory(error.to_string())));
+                return;
+            }
             Some(damage) => {
                 self.rejoining.has_damaged_database =
-                    self.options.repairs_itself && voters.iter().any(|id| *id != own);
+                    self.options.repairs_itself && !voters.iter().eq([&own]);
                 Misfit::of_damage(damage, own).message()
             }
             None => error.to_string(),

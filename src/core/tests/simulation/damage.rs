@@ -100,6 +100,20 @@ fn two_damaged_nodes_are_repaired_in_turn() {
 }
 
 #[test]
+fn queries_that_meet_the_same_damage_at_any_stage_of_its_repair_halt_nothing() {
+    check(&["second-finding-of-damage-halts"], || {
+        for later in (0..12).map(|power| 50 << power) {
+            let (mut world, [_, damaged, _]) = cluster(World::empty(1));
+            spoil(&world, damaged, BadPage { is_in_use: true, is_found: false });
+            world.call(damaged, Op::Read(10 * MS));
+            world.call(damaged, Op::Read(10 * MS + later));
+            world.run_until(|it| is_sound(it, damaged));
+            world.judge();
+        }
+    });
+}
+
+#[test]
 fn repair_of_a_page_in_use_survives_crashes() {
     for seed in seeds(12) {
         let (mut world, hosts) = cluster(World::random(seed));

@@ -25,8 +25,8 @@ impl Table {
 }
 
 fn answer(files: &Files, ids: &[u64], query: Query) -> Result<Reply, StateError> {
-    files.lock().enter(Call::Query)?;
-    Ok(query.answer(ids.len(), |id| ids.contains(&(id as u64))))
+    let reply = query.answer(ids.len(), |id| ids.contains(&(id as u64)));
+    files.lock().enter(Call::Query).map(|()| reply)
 }
 
 impl Database for Table {
