@@ -14,11 +14,15 @@
 //! which the node applies again, unless a checkpoint has copied later frames already. The database would then be a mixture
 //! of two moments, with valid checksums. So the header says how many frames of which log the database depends on.
 //!
+//! **The log has a second name.** If SQLite's shell opens the database of a killed node, it copies the log into the database
+//! and deletes it. Those pages then lack their checksums. A start gets the log back by its hard link, so such a look does no
+//! harm, and no checksum is ever computed from a page that may be damaged.
+//!
 //! The log's checksums are kept in memory (`frames.rs`).
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
 use quorate_core::replica::{Damaged, StateError};
@@ -29,6 +33,9 @@ use crate::frames::{Frames, Placed};
 use crate::{CHECKSUMS, DATA, WAL, lock};
 
 const MAGIC: &[u8; 8] = b"QSUMS001";
+
+/// The name of the hard link to the log.
+const WAL_LINK: &str = "data.wal-link";
 
 /// The length of the smallest page, and of the header. Every page size is a multiple of this.
 const BLOCK: usize = 512;
@@ -79,6 +86,10 @@ fn sum(block: &[u8]) -> [u8; 4] {
     ((xxh3_64(block) ^ *OF_ZEROS) as u32).to_le_bytes()
 }
 
+fn has_bytes(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.len() > 0)
+}
+
 /// Returns the offset of the checksum for the block at `offset`.
 const fn place(offset: u64) -> u64 {
     BLOCK as u64 + offset / BLOCK as u64 * 4
@@ -124,27 +135,18 @@ pub(crate) struct Checksums {
     sums: File,
     /// Closing any descriptor of the database would release SQLite's POSIX locks. This one outlives the connections.
     data: File,
-    /// SQLite may create the log anew when it opens the database, so this is opened afterwards.
+    /// SQLite may create the log again when it opens the database, so this is opened afterwards.
     wal: OnceLock<File>,
+    link: PathBuf,
     /// The frames, and the header as it was last written.
     log: Mutex<(Frames, Header)>,
     damage: OnceLock<Damaged>,
 }
 
 impl Checksums {
-    /// Returns whether `directory` has checksums that no other program has outdated.
-    ///
-    /// A program that opens the database for writing after a crash, such as SQLite's shell, copies the log into the
-    /// database when it ends, and deletes the log.
-    pub(crate) fn are_current(directory: &Path) -> io::Result<bool> {
-        let has_bytes = |name| directory.join(name).metadata().is_ok_and(|it| it.len() > 0);
-        match File::open(directory.join(CHECKSUMS)) {
-            Ok(file) => {
-                Ok(has_bytes(DATA) && (has_bytes(WAL) || Header::read(&file)?.is_none_or(|it| !it.has_wal)))
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
+    /// Returns whether `directory` has a database and its checksums.
+    pub(crate) fn exist(directory: &Path) -> io::Result<bool> {
+        Ok(has_bytes(&directory.join(DATA)) && fs::exists(directory.join(CHECKSUMS))?)
     }
 
     /// Computes the checksums of the database as it is. No connection may be open.
@@ -157,20 +159,27 @@ impl Checksums {
     /// Opens the checksums, and reads the log. No connection may be open.
     pub(crate) fn open(directory: &Path) -> Result<Self, StateError> {
         let (sums, data) = (files::open(&directory.join(CHECKSUMS))?, files::open(&directory.join(DATA))?);
-        let frames = match File::open(directory.join(WAL)) {
+        let header = Header::read(&sums)?.ok_or_else(|| Damaged(format!("{CHECKSUMS} has a bad header")))?;
+        let (wal, link) = (directory.join(WAL), directory.join(WAL_LINK));
+        if has_bytes(&link) && header.has_wal && !has_bytes(&wal) {
+            fs::rename(&link, &wal)?;
+        } else if fs::exists(&link)? {
+            fs::remove_file(&link)?;
+        }
+        let frames = match File::open(wal) {
             Ok(wal) => Frames::recover(BufReader::with_capacity(SLICE, wal))?,
             Err(error) if error.kind() == ErrorKind::NotFound => Frames::default(),
             Err(error) => return Err(error.into()),
         };
-        let header = Header::read(&sums)?.ok_or_else(|| Damaged(format!("{CHECKSUMS} has a bad header")))?;
         let has_started_over = frames.page_len > 0 && frames.salt != header.salt;
         if !has_started_over && (frames.committed as u64) < header.frames {
-            return Err(Damaged(format!("{WAL} has a bad frame that a checkpoint has used")).into());
+            return Err(Damaged(format!("{WAL} has lost a frame that a checkpoint has used")).into());
         }
         Ok(Self {
             sums,
             data,
             wal: OnceLock::new(),
+            link,
             log: Mutex::new((frames, header)),
             damage: OnceLock::new(),
         })
@@ -180,6 +189,8 @@ impl Checksums {
     pub(crate) fn follow_wal(&self, directory: &Path) -> io::Result<()> {
         let wal = File::options().read(true).write(true).open(directory.join(WAL))?;
         self.wal.get_or_init(|| wal);
+        // On a file system without hard links, the shell's checkpoint counts as damage.
+        let _ = fs::hard_link(directory.join(WAL), &self.link);
         Ok(())
     }
 
@@ -274,7 +285,10 @@ impl Checksums {
     pub(crate) fn forget_wal(&self) -> io::Result<()> {
         *lock(&self.log) = Default::default();
         write_at(&self.sums, 0, &Header::default().encode())?;
-        self.sums.sync_data()
+        self.sums.sync_data()?;
+        // The next start removes a link that is left.
+        let _ = fs::remove_file(&self.link);
+        Ok(())
     }
 
     /// Returns the first `count` frames of the log.

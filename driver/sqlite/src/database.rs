@@ -71,7 +71,7 @@ impl<A: App> Sqlite<A> {
             let directory = std::path::absolute(directory)?;
             let (lock, shared) = (Lock::take(&directory)?, Shared::new(A::QUERY_TIMEOUT));
             let mut database = Self { directory, shared, open: None, incoming: None, lock };
-            let is_trusted = database.lock.is_marked()? && Checksums::are_current(&database.directory)?;
+            let is_trusted = database.lock.is_marked()? && Checksums::exist(&database.directory)?;
             if !is_trusted {
                 database.lock.set_mark(false)?;
                 Checksums::compute(&database.directory)?;

@@ -15,11 +15,10 @@ use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::controls::drop_samples;
 use crate::export::CHUNK;
 use crate::guard::{Guarded, lossy};
 use crate::plain::parent;
-use crate::transaction::LAST_ROWID;
+use crate::transaction::{LAST_ROWID, drop_samples};
 use crate::vfs::{Db, Environment};
 use crate::words::{self, quoted};
 use crate::writer::{CREATE_RECORDS, STORE_LEVEL};

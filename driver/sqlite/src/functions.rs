@@ -7,10 +7,9 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, ffi};
 use siphasher::sip128::SipHasher24;
 
-use crate::guard::MAX_VALUE;
-use crate::notes::Notes;
-use crate::rules::Rules;
-use crate::{dates, lock, vfs, words};
+use crate::notes::{Notes, refuse};
+use crate::rules::{MAX_VALUE, Rules};
+use crate::{calendar, dates, lock, vfs, words};
 
 type Replacement = fn(&Context<'_>, &mut Notes) -> rusqlite::Result<Value>;
 
@@ -34,10 +33,6 @@ const FUNCTIONS: [(&str, i32, Option<Replacement>, &str); 12] = [
     ("fts3_tokenizer", 2, None, QUERY),
 ];
 
-pub(crate) fn refuse<T>(notes: &mut Notes, why: String) -> rusqlite::Result<T> {
-    Err(rusqlite::Error::UserFunctionError(notes.refusal.insert(why).clone().into()))
-}
-
 pub(crate) fn add_now_ms(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::Result<()> {
     let notes = Arc::clone(notes);
     db.create_scalar_function("now_ms", 0, FunctionFlags::SQLITE_UTF8, move |_| {
@@ -56,7 +51,7 @@ pub(crate) fn replace(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::R
             }
         })?;
     }
-    dates::replace(db, notes)
+    calendar::replace(db, notes)
 }
 
 /// Returns why a call in `sql` would be refused, or would differ if SQLite `uses_originals` in place of the replacements.

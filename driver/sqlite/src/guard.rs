@@ -9,11 +9,9 @@ use rusqlite::{Row, types::ValueRef};
 
 use crate::dates::Dates;
 use crate::notes::{Notes, Schema};
+use crate::rules::MAX_VALUE;
 use crate::vfs::Db;
-use crate::{functions, lock, rules, words};
-
-/// The maximum length of a row, a text or a blob, in bytes.
-pub(crate) const MAX_VALUE: i32 = 16 << 20;
+use crate::{authorizer, functions, lock, words};
 
 /// The number of prepared statements that a connection keeps.
 const STATEMENTS: usize = 256;
@@ -35,12 +33,12 @@ pub(crate) fn lossy(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
 
 impl Guarded {
     pub(crate) fn reader(db: Db) -> rusqlite::Result<Self> {
-        Self::new(db, false, |access, _| rules::suits_a_query(access))
+        Self::new(db, false, |access, _| authorizer::suits_a_query(access))
     }
 
     pub(crate) fn writer(db: Db, allows_recursion: bool) -> rusqlite::Result<Self> {
         let mut guarded = Self::new(db, true, move |access, notes| {
-            rules::suits_a_command(access, notes, allows_recursion)
+            authorizer::suits_a_command(access, notes, allows_recursion)
         })?;
         let notes = Arc::clone(&guarded.notes);
         functions::replace(&guarded.db, &notes)?;

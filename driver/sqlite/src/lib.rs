@@ -23,17 +23,19 @@
 //! | `database.rs`, `shared.rs` | implement the node's traits: for its batches, and for all other threads |
 //! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
 //! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
-//! | `rules.rs`, `words.rs`, `functions.rs`, `dates.rs` | refuse or replace the SQL that would make nodes differ |
-//! | `controls.rs`, `dumps.rs`, `vacuum.rs` | the statements that the crate runs in place of SQLite |
+//! | `rules.rs`, `authorizer.rs`, `words.rs`, `dates.rs` | refuse the SQL that would make nodes differ |
+//! | `functions.rs`, `calendar.rs` | replace the functions that would |
+//! | `transaction/controls.rs`, `dumps.rs`, `vacuum.rs` | the statements that the crate runs in place of SQLite |
 //! | `guard.rs`, `notes.rs` | a connection with its callbacks, and what those have seen |
 //! | `source.rs`, `files.rs` | the files of a database, and the connections to them |
 //! | `vfs.rs`, `checksums.rs`, `frames.rs` | verify each page that is read |
 //! | `export.rs`, `import.rs`, `contents.rs` | copy, replace and hash a live database |
 //! | `plain.rs`, `founding.rs` | convert to and from ordinary files |
 
+mod authorizer;
+mod calendar;
 mod checksums;
 mod contents;
-mod controls;
 mod database;
 mod dates;
 mod drops;

@@ -54,3 +54,8 @@ impl Notes {
         self.frees_pages = false;
     }
 }
+
+/// Returns the error with which a function refuses its statement.
+pub(crate) fn refuse<T>(notes: &mut Notes, why: String) -> rusqlite::Result<T> {
+    Err(rusqlite::Error::UserFunctionError(notes.refusal.insert(why).clone().into()))
+}

@@ -3,6 +3,8 @@
 //! The user never gets the connection. Every result passes through here, so that a full disk halts the node even if
 //! `apply` ignores the error.
 
+mod controls;
+
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
@@ -13,12 +15,13 @@ use quorate_core::Context;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
 
-use crate::controls::{Control, Controls};
+use self::controls::{Control, Controls};
+pub(crate) use self::controls::{FOREIGN_KEY, drop_samples};
 use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::rules::Rules;
-use crate::{Error, ErrorKind, dates, words};
+use crate::{Error, ErrorKind, words};
 
 pub(crate) const LAST_ROWID: &str =
     "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
@@ -325,7 +328,14 @@ impl<'a> Transaction<'a> {
         if suspects.is_empty() {
             return Ok(());
         }
-        let checked = self.own(|it| dates::check_rows(it, suspects));
+        let checked = self.own(|it| {
+            it.notes().dates.is_strict = true;
+            for (at, rowid) in suspects {
+                let Some(check) = it.notes().dates.check(at) else { continue };
+                it.db.prepare_cached(&check)?.exists([rowid])?;
+            }
+            Ok(())
+        });
         checked.map_err(|error| self.doom.get_or_init(|| error).clone())
     }
 

@@ -17,10 +17,9 @@ use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
 use rusqlite::types::FromSql;
 use rusqlite::{Connection, OptionalExtension};
 
-use crate::controls::{FOREIGN_KEY, drop_samples};
 use crate::guard::Guarded;
 use crate::rules::{NOT_UPGRADED, Rules};
-use crate::transaction::LAST_ROWID;
+use crate::transaction::{FOREIGN_KEY, LAST_ROWID, drop_samples};
 use crate::vfs::Db;
 use crate::{App, Error, Outcome, Transaction};
 

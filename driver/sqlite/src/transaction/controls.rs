@@ -9,12 +9,8 @@ use std::cell::Cell;
 use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_ENABLE_FKEY};
 
 use crate::guard::{Guarded, lossy};
-use crate::rules::{PRAGMA, is_among};
+use crate::rules::{PRAGMA, SWITCHES, is_among};
 use crate::{Error, Transaction, dumps, functions, words};
-
-/// The pragmas that a command may turn on until its end.
-pub(crate) const SWITCHES: [&str; 4] =
-    ["defer_foreign_keys", "ignore_check_constraints", "legacy_alter_table", "recursive_triggers"];
 
 /// The pragmas for speed, space and durability, which are the node's to choose.
 const IGNORED: [&str; 20] = [
@@ -202,6 +198,10 @@ impl Transaction<'_> {
 
 /// Collects statistics, but keeps none of the node's records, which differ between nodes, and no samples (`rules.rs`).
 fn analyze(guarded: &Guarded, target: Option<&str>) -> rusqlite::Result<()> {
+    let is_temporary = "SELECT 1 FROM temp.sqlite_schema WHERE name = ? COLLATE NOCASE";
+    if guarded.db.prepare(is_temporary)?.exists([target.map(words::unquoted)])? {
+        return Ok(());
+    }
     let target = target.map(|it| format!(".{it}")).unwrap_or_default();
     guarded.unlimited(|| guarded.db.execute_batch(&format!("ANALYZE main{target}")))?;
     guarded.db.execute("DELETE FROM main.sqlite_stat1 WHERE tbl = 'quorate_records'", [])?;

@@ -38,6 +38,8 @@ fn after_a_kill(node: &Node) -> TempDir {
     for name in ["data.sqlite", "data.sqlite-wal", "data.checksums", "data.lock"] {
         fs::copy(node.directory.path().join(name), copy.path().join(name)).unwrap();
     }
+    assert!(node.directory.path().join("data.wal-link").exists());
+    fs::hard_link(copy.path().join("data.sqlite-wal"), copy.path().join("data.wal-link")).unwrap();
     copy
 }
 
@@ -118,18 +120,47 @@ fn kill_at_any_commit_leaves_checksums_that_hold() {
     }
 }
 
+/// Does what SQLite's shell does to the files of a killed node: copies the log into the database, and deletes it.
+fn look_with_the_shell(directory: &Path) {
+    Connection::open(directory.join("data.sqlite")).unwrap().execute_batch("SELECT count(*) FROM t").unwrap();
+    assert!(!directory.join("data.sqlite-wal").exists());
+}
+
+#[test]
+fn log_that_is_gone_after_a_kill_hides_no_damage() {
+    let mut found = [0; 2];
+    for seed in 0..20 {
+        let (node, commits) = grown(&mut Rng::new(seed));
+        let [looked_at, deleted, emptied, flipped] = [(); 4].map(|()| after_a_kill(&node));
+        look_with_the_shell(looked_at.path());
+        fs::remove_file(deleted.path().join("data.sqlite-wal")).unwrap();
+        File::create(emptied.path().join("data.sqlite-wal")).unwrap();
+        look_with_the_shell(flipped.path());
+        flip(&flipped.path().join("data.sqlite"), &mut Rng::new(seed));
+        for directory in [looked_at, deleted] {
+            let mut restarted = Node::open(directory).restart();
+            assert!(scrub(&restarted.db).is_none(), "seed {seed}");
+            assert_eq!(restarted.read(ROWS).ok().as_ref(), commits.last());
+        }
+        for (directory, found) in [emptied, flipped].iter().zip(&mut found) {
+            let db = Sqlite::<Plain>::open(directory.path()).unwrap();
+            match scrub(&db) {
+                Some(_) => *found += 1,
+                None => assert!(commits.contains(&db.read(NOW, ROWS.into()).unwrap()), "seed {seed}"),
+            }
+        }
+    }
+    assert!(found.iter().all(|it| *it > 0), "{found:?}");
+}
+
 #[test]
 fn database_that_was_written_without_checksums_gains_them() {
     let (node, _) = grown(&mut Rng::new(1));
-    // SQLite's shell copies the log of a killed node into the database.
-    let by_the_shell = after_a_kill(&node);
-    Connection::open(by_the_shell.path().join("data.sqlite"))
-        .unwrap()
-        .execute_batch("SELECT count(*) FROM t")
-        .unwrap();
     let by_0_1_8 = after_a_kill(&node);
     as_release_0_1_8(by_0_1_8.path(), "UPDATE t SET n = n + 1");
-    for directory in [by_the_shell, by_0_1_8] {
+    let without_checksums = after_a_kill(&node);
+    fs::remove_file(without_checksums.path().join("data.checksums")).unwrap();
+    for directory in [without_checksums, by_0_1_8] {
         let Node { db, directory } = Node::open(directory).restart();
         assert!(scrub(&db).is_none());
         drop(db);

@@ -32,7 +32,7 @@ fn scripts_have_the_effect_that_they_have_in_plain_sqlite() {
          CREATE TABLE parents (id INTEGER PRIMARY KEY, name); INSERT INTO parents SELECT id, 'x' FROM old; DROP TABLE old; COMMIT",
         "BEGIN; PRAGMA defer_foreign_keys = TRUE; INSERT INTO children VALUES (5); INSERT INTO parents VALUES (5); COMMIT",
         "CREATE TEMPORARY TABLE work (a UNIQUE); CREATE TABLE temp.more (b); CREATE INDEX temp.i ON more (b);
-         CREATE TEMP VIEW v AS SELECT 8; INSERT INTO work SELECT * FROM v; INSERT INTO parents SELECT a FROM work",
+         CREATE TEMP VIEW v AS SELECT 8; INSERT INTO work SELECT * FROM v; ANALYZE work; INSERT INTO parents SELECT a FROM work",
         "CREATE TRIGGER g AFTER INSERT ON parents BEGIN INSERT INTO children VALUES (CASE WHEN 1 THEN new.id END); SELECT ';'; END;
          INSERT INTO parents DEFAULT VALUES; INSERT INTO children VALUES (last_insert_rowid())",
         "PRAGMA journal_mode = WAL; PRAGMA main.synchronous(1); PRAGMA cache_size = -2000; PRAGMA encoding = 'UTF-8'; VACUUM",
