@@ -90,6 +90,29 @@ fn has_bytes(path: &Path) -> bool {
     path.metadata().is_ok_and(|it| it.len() > 0)
 }
 
+/// Makes the link name the present log, or removes it if there is no log.
+fn link_wal(directory: &Path) -> io::Result<()> {
+    let (wal, link) = (directory.join(WAL), directory.join(WAL_LINK));
+    match File::open(&link) {
+        Ok(linked) if cfg!(unix) && !files::is_gone(&linked, &wal) => return Ok(()),
+        Ok(_) => fs::remove_file(&link)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    // On a file system without hard links, the shell's checkpoint counts as damage.
+    let _ = fs::hard_link(wal, link);
+    Ok(())
+}
+
+/// Gets the log back if it has been deleted. No older release may have used the database since the link was made.
+pub(crate) fn restore_wal(directory: &Path) -> io::Result<()> {
+    let (wal, link) = (directory.join(WAL), directory.join(WAL_LINK));
+    if has_bytes(&link) && !has_bytes(&wal) && has_bytes(&directory.join(DATA)) {
+        fs::hard_link(&link, &wal).or_else(|_| fs::rename(&link, &wal))?;
+    }
+    Ok(())
+}
+
 /// Returns the offset of the checksum for the block at `offset`.
 const fn place(offset: u64) -> u64 {
     BLOCK as u64 + offset / BLOCK as u64 * 4
@@ -158,15 +181,10 @@ impl Checksums {
 
     /// Opens the checksums, and reads the log. No connection may be open.
     pub(crate) fn open(directory: &Path) -> Result<Self, StateError> {
+        link_wal(directory)?;
         let (sums, data) = (files::open(&directory.join(CHECKSUMS))?, files::open(&directory.join(DATA))?);
         let header = Header::read(&sums)?.ok_or_else(|| Damaged(format!("{CHECKSUMS} has a bad header")))?;
-        let (wal, link) = (directory.join(WAL), directory.join(WAL_LINK));
-        if has_bytes(&link) && header.has_wal && !has_bytes(&wal) {
-            fs::rename(&link, &wal)?;
-        } else if fs::exists(&link)? {
-            fs::remove_file(&link)?;
-        }
-        let frames = match File::open(wal) {
+        let frames = match File::open(directory.join(WAL)) {
             Ok(wal) => Frames::recover(BufReader::with_capacity(SLICE, wal))?,
             Err(error) if error.kind() == ErrorKind::NotFound => Frames::default(),
             Err(error) => return Err(error.into()),
@@ -179,7 +197,7 @@ impl Checksums {
             sums,
             data,
             wal: OnceLock::new(),
-            link,
+            link: directory.join(WAL_LINK),
             log: Mutex::new((frames, header)),
             damage: OnceLock::new(),
         })
@@ -189,9 +207,7 @@ impl Checksums {
     pub(crate) fn follow_wal(&self, directory: &Path) -> io::Result<()> {
         let wal = File::options().read(true).write(true).open(directory.join(WAL))?;
         self.wal.get_or_init(|| wal);
-        // On a file system without hard links, the shell's checkpoint counts as damage.
-        let _ = fs::hard_link(directory.join(WAL), &self.link);
-        Ok(())
+        link_wal(directory)
     }
 
     pub(crate) fn wal(&self) -> &File {

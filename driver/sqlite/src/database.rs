@@ -10,14 +10,14 @@ use quorate_core::replica::{Damaged, Durable, Export, Import, SharedDatabase, St
 use quorate_core::typed::{Database, Lender, Reader};
 use rusqlite::OpenFlags;
 
-use crate::checksums::Checksums;
+use crate::checksums::{Checksums, restore_wal};
 use crate::export::{Exports, lengths};
 use crate::files::{self, sync_directory};
 use crate::import::Incoming;
 use crate::readers::Readers;
 use crate::rules::Rules;
 use crate::shared::{Shared, State};
-use crate::source::{Lock, Source, TEMPORARY, as_damage, structural_damage};
+use crate::source::{LOCK, Lock, Source, TEMPORARY, as_damage, structural_damage};
 use crate::writer::{WAL_BYTES, Writer};
 use crate::{App, DATA, Outcome, lock, vacuum};
 
@@ -69,11 +69,17 @@ impl<A: App> Sqlite<A> {
             }
             // SQLite would take a relative name that begins with `file:` for a URI.
             let directory = std::path::absolute(directory)?;
+            // Release 0.1.8 empties the lock file, but never deletes it. That was an operator.
+            let has_lost_mark = !directory.join(LOCK).exists();
             let (lock, shared) = (Lock::take(&directory)?, Shared::new(A::QUERY_TIMEOUT));
             let mut database = Self { directory, shared, open: None, incoming: None, lock };
-            let is_trusted = database.lock.is_marked()? && Checksums::exist(&database.directory)?;
+            let is_marked = has_lost_mark || database.lock.is_marked()?;
+            if is_marked {
+                restore_wal(&database.directory)?;
+            }
+            let is_trusted = is_marked && Checksums::exist(&database.directory)?;
+            database.lock.set_mark(is_trusted)?;
             if !is_trusted {
-                database.lock.set_mark(false)?;
                 Checksums::compute(&database.directory)?;
             }
             database.connect(|_| !is_trusted)?;

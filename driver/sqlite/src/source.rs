@@ -23,7 +23,7 @@ use crate::{DATA, WAL};
 /// The folder for temporary files, which each start empties.
 pub(crate) const TEMPORARY: &str = "temporary";
 
-const LOCK: &str = "data.lock";
+pub(crate) const LOCK: &str = "data.lock";
 const MARK: &[u8] = b"data.checksums is current\n";
 
 pub(crate) type Register = fn(&Connection) -> rusqlite::Result<()>;

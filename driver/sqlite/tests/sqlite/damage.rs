@@ -133,11 +133,19 @@ fn log_that_is_gone_after_a_kill_hides_no_damage() {
         let (node, commits) = grown(&mut Rng::new(seed));
         let [looked_at, deleted, emptied, flipped] = [(); 4].map(|()| after_a_kill(&node));
         look_with_the_shell(looked_at.path());
-        fs::remove_file(deleted.path().join("data.sqlite-wal")).unwrap();
+        for name in ["data.sqlite-wal", ["data.lock", "data.checksums"][seed as usize % 2]] {
+            fs::remove_file(deleted.path().join(name)).unwrap();
+        }
         File::create(emptied.path().join("data.sqlite-wal")).unwrap();
         look_with_the_shell(flipped.path());
+        fs::remove_file(flipped.path().join("data.lock")).unwrap();
+        // The log is inherited from release 0.1.8, and the new build is killed before its first write.
+        let inherited = after_a_kill(&node);
+        File::create(inherited.path().join("data.lock")).unwrap();
+        let upgraded = after_a_kill(&Node::open(inherited));
+        look_with_the_shell(upgraded.path());
         flip(&flipped.path().join("data.sqlite"), &mut Rng::new(seed));
-        for directory in [looked_at, deleted] {
+        for directory in [looked_at, deleted, upgraded] {
             let mut restarted = Node::open(directory).restart();
             assert!(scrub(&restarted.db).is_none(), "seed {seed}");
             assert_eq!(restarted.read(ROWS).ok().as_ref(), commits.last());
