@@ -12,8 +12,8 @@ use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::raft::Version;
 use quorate::replica::defrag::{Pass, Walk};
 use quorate::replica::{
-    Answer, Context, Durable, Export, Import, MemoryLimit, RawReader, RestoreError, Restorer, StateError,
-    StateMachine, StateSize, Usage,
+    Answer, Context, Durable, Export, Import, MemoryLimit, RawReader, RestoreError, Restorer, SharedDatabase,
+    StateError, StateMachine, StateSize, Usage,
 };
 use quorate::time::Millis;
 
@@ -326,6 +326,10 @@ impl<S: Durable> Durable for Timed<S> {
 
     fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
         self.state.raw_reader()
+    }
+
+    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.state.shared()
     }
 
     fn take_error(&mut self) -> Option<StateError> {
