@@ -1,7 +1,7 @@
 //! Gives the free pages of a database back to the file system.
 //!
 //! A node does this after the commit of a command that has asked for it, and skips it after a crash or without the space.
-//! So no later command may be able to tell. SQLite's own `VACUUM` renumbers rows and reorders the schema. `VACUUM INTO` keeps
+//! No later result may therefore depend on it. SQLite's own `VACUUM` renumbers rows and reorders the schema. `VACUUM INTO` keeps
 //! the row ids, the schema gets its order back here, and one transaction then copies the result over the database.
 
 use std::path::Path;
