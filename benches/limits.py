@@ -41,10 +41,10 @@ from servers import settle
 
 
 class Confined(Cluster):
-    """Three nodes, each in a new cgroup below `parent`."""
+    """A cluster with each node in a new cgroup below `parent`."""
 
-    def __init__(self, parent: Path, memory: int) -> None:
-        super().__init__(3)
+    def __init__(self, parent: Path, memory: int, nodes: int = 3) -> None:
+        super().__init__(nodes)
         self.groups = {i: parent / f"quorate-{os.getpid()}-{i}" for i in self.ids}
         for group in self.groups.values():
             group.mkdir()

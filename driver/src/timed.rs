@@ -217,6 +217,14 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.limit_memory(limit);
     }
 
+    fn weigh(&self, command: &[u8], is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
+        self.state.weigh(command, is_reply_kept, headroom)
+    }
+
+    fn limit_scripts(&mut self, headroom: Option<u64>) {
+        self.state.limit_scripts(headroom);
+    }
+
     fn evictor(&mut self) -> Option<&mut dyn quorate::replica::Evictor> {
         self.state.evictor()
     }

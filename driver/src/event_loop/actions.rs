@@ -40,7 +40,9 @@ where
                 Action::Job(job) => self.jobs.submit(job),
                 Action::RunScript(script) => {
                     self.process.note_long_script(&script, self.now.mono);
-                    let limits = (self.settings.script_timeout, self.memory.memory_budget.request());
+                    let budget = &self.memory.memory_budget;
+                    let limits =
+                        (self.settings.script_timeout, budget.request().min(budget.room_for_requests()));
                     self.scripts.start(*script, limits, &self.process, &self.mailbox)
                 }
                 Action::RunTask(task) => {

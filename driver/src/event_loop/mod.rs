@@ -417,7 +417,7 @@ where
             self.check_lanes();
             self.backups.expire(now.mono);
         }
-        if now.mono >= self.memory.due {
+        if self.is_measurement_due() {
             self.measure_memory();
             self.log_memory();
         }

@@ -18,10 +18,9 @@
 //! The pressure follows real memory, which can be less than the size of the data. The gaps that `SETBIT` and
 //! `SETRANGE` leave in a long string take almost no memory, even after a restart, but a snapshot on disk
 //! contains them in full. A `COPY` of a long string or a large collection shares memory with the original only
-//! until the node loads a snapshot. `maxmemory` counts gaps and copies in full, so set it even if the nodes
-//! have a memory limit.
+//! until the node loads a snapshot, so the server adds such copies to the memory that it measures.
 
-use crate::budget::CLIENTS;
+use crate::budget::{CLIENTS, SPARE};
 
 /// The memory size, in bytes, at which budgets have their full values. With less memory they shrink in
 /// proportion, down to an eighth.
@@ -97,6 +96,14 @@ impl MemoryBudget {
         self.limit.and_then(|limit| (limit / 12).max(16 << 20).try_into().ok()).unwrap_or(usize::MAX)
     }
 
+    /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present. That is half
+    /// of what the process has left, because a request is copied on its way into the log.
+    #[doc(hidden)]
+    pub fn room_for_requests(&self) -> usize {
+        let half = self.limit.map(|limit| (limit.saturating_sub(self.used) / 2).max(SPARE));
+        half.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
+    }
+
     /// Updates `pressure` from the bytes that the process has `used` and the size of the stored `data`.
     pub fn measure(&mut self, used: u64, data: u64) {
         let limit = self.limit.unwrap_or(u64::MAX);
@@ -127,6 +134,13 @@ impl MemoryBudget {
     /// Returns the memory use at which half of the critical margin is gone too.
     fn brink(&self) -> u64 {
         self.limit.map_or(u64::MAX, |limit| limit - margin(limit) / 2)
+    }
+
+    /// Returns the bytes by which the process may grow before it is [exhausted](Self::is_exhausted), or `None` without
+    /// a limit.
+    #[inline]
+    pub(crate) fn headroom(&self) -> Option<u64> {
+        self.limit.map(|_| self.brink().saturating_sub(self.used))
     }
 
     /// Returns whether the process has grown far beyond critical pressure, so that nothing more may take memory.

@@ -228,10 +228,21 @@ impl SnapshotPolicy {
     /// Returns whether a heavy entry of `work` nanoseconds must wait for the snapshot, because its copies might not fit
     /// into memory. Nothing can stop the entry once it runs.
     pub(super) fn holds_back(&mut self, work: u64) -> bool {
-        let copies =
-            self.size().min(if work < LONGEST_ESTIMATE { work * COPIED_PER_NANOSECOND } else { u64::MAX });
-        self.is_in_the_way = !self.is_free() && self.memory_budget.is_exhausted_by(copies);
+        self.is_in_the_way = !self.is_free() && self.memory_budget.is_exhausted_by(self.copies(work));
         self.is_in_the_way
+    }
+
+    /// Returns whether the copies of a fork that has done `work` nanoseconds of writes might not fit into memory.
+    #[inline]
+    pub(super) fn lacks_memory_for_fork(&self, work: u64) -> bool {
+        self.memory_budget
+            .headroom()
+            .is_some_and(|headroom| self.copies(work) > headroom.saturating_add(budget::SPARE))
+    }
+
+    /// Returns the most bytes that writes of `work` nanoseconds copy, while a view or a fork shares the state.
+    fn copies(&self, work: u64) -> u64 {
+        self.size().min(if work < LONGEST_ESTIMATE { work * COPIED_PER_NANOSECOND } else { u64::MAX })
     }
 
     /// Returns the bytes by which the log has grown beyond the threshold for the next snapshot while the

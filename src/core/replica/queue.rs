@@ -138,6 +138,7 @@ impl<S: StateMachine> Replica<S> {
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
             || self.is_state_stalled()
+            || !self.is_light_on_memory(request)
             // A write that makes later writes wait must go through the queue too. Only there is the index of
             // its entry known before the next request is handled.
             || self.count_lag(request)
@@ -247,6 +248,7 @@ impl<S: StateMachine> Replica<S> {
             // go back into the queue.
             let as_sent = request.clone();
             let mut prepared = self.prepare(&waiter, &mut request, &mut served, out);
+            let takes_much_memory = prepared == Ok(true) && self.fit_into_memory(&mut request, out);
             if prepared == Ok(true) && self.needs_parts(&request) {
                 self.drop_fork(out);
                 prepared = self.begin_sending(waiter, &request).map(|()| false);
@@ -263,7 +265,7 @@ impl<S: StateMachine> Replica<S> {
             }
             self.queue.queued_bytes -= bytes;
             let had_turns = self.blocked.has_turns();
-            let holds_later_writes = prepared.is_ok() && self.count_lag(&request);
+            let holds_later_writes = prepared.is_ok() && (self.count_lag(&request) || takes_much_memory);
             let proposed = prepared.and_then(|_| self.propose(waiter, request));
             let before = self.raft.last_id();
             if self.has_long_write() {

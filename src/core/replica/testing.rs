@@ -5,6 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Answer, Context, RestoreError, Restorer, StateMachine, View};
@@ -22,6 +23,7 @@ use crate::time::Millis;
 /// | `alarm N` | appends the item `rang N` when log time reaches `N` |
 /// | `jam` | as the first item, keeps all alarms from ringing |
 /// | `toil N` | counts as `N` nanoseconds of work |
+/// | `take N` | needs `N` MiB of memory, and is replaced by `refused` if they do not fit |
 /// | `script …` | is run by the script runner, if there is one |
 /// | `never…` | never becomes ready when it is sent as a blocking command |
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +106,12 @@ impl StateMachine for Tape {
     fn work(&self, command: &[u8]) -> u64 {
         let toil = core::str::from_utf8(command).ok().and_then(|word| word.strip_prefix("toil "));
         toil.and_then(|work| work.parse().ok()).unwrap_or_default()
+    }
+
+    fn weigh(&self, command: &[u8], _is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
+        let number = core::str::from_utf8(command).ok().and_then(|word| word.strip_prefix("take "));
+        let bytes = number.and_then(|mebibytes| mebibytes.trim().parse().ok()).unwrap_or(0_u64) << 20;
+        if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
     }
 
     fn query(&self, _context: Context, query: &[u8], out: &mut Vec<u8>) {

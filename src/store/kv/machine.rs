@@ -21,7 +21,7 @@ use super::encoding::{Argv, Operation, READ_BIT, Refused, Unpacker, fields, whol
 use super::limits::MAX_VALUE;
 use super::scripts::{effects, scripted};
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
-use super::{blocking, level, shard, table};
+use super::{blocking, headroom, level, shard, table};
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::defrag::{Pass, Walk};
@@ -235,12 +235,21 @@ impl StateMachine for KvStore {
         (usage.bytes, usage.is_full) = (Some(self.bytes()), self.is_full());
         (usage.hits, usage.misses, usage.expired, usage.evicted) = (hits, misses, self.expired, self.evicted);
         usage.other_databases = other_databases;
+        (usage.copied, usage.unshared) = (self.copied, self.unshared_bytes());
         [usage.scripts, usage.libraries, usage.functions] = self.sources.counts();
         usage
     }
 
     fn limit_memory(&mut self, limit: MemoryLimit) {
         self.set_limit(limit);
+    }
+
+    fn weigh(&self, command: &[u8], is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
+        headroom::weigh(self, command, is_reply_kept, headroom)
+    }
+
+    fn limit_scripts(&mut self, headroom: Option<u64>) {
+        self.headroom = headroom;
     }
 
     fn evictor(&mut self) -> Option<&mut dyn Evictor> {

@@ -21,6 +21,7 @@
 //! shard/          the shard table, the SHARD commands, and redirects for keys of other groups
 //! batches/        pipelines and transactions: several commands in one entry
 //! maxmemory       the refusal of writes while the data exceeds the limit
+//! headroom        whether a write fits into the memory that the nodes have left
 //! scripts/        the commands and the effects of scripts
 //! table           the lookup of all commands by name, and of all operations by opcode
 //! commands/       the commands, with a folder for each type of value
@@ -40,7 +41,8 @@
 //! 1. Write an `Operation` with an unused opcode, a feature level that is not released, a cost, and a tuple of
 //!    `Arguments`. The tuple encodes and decodes itself, and provides the arguments that the slow log shows.
 //! 2. Implement `Read` or `Write`. The implementation gets a handle on one database, and reaches a key through
-//!    a typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type.
+//!    a typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type. A write that
+//!    builds or returns much data also estimates its `footprint`.
 //! 3. Add a command spec to `COMMANDS`, with the same feature level. Its parser is `positional` if clients send
 //!    the tuple as it is. Otherwise the parser reads the options with a `Parser`, and calls `encode`.
 //! 4. Add the operation and an example line to `FAMILY`. A new family needs one more line in `table.rs`.
@@ -62,6 +64,7 @@ mod commands;
 #[doc(hidden)]
 pub mod dump;
 mod encoding;
+mod headroom;
 pub(crate) mod level;
 mod limits;
 mod machine;
@@ -84,6 +87,7 @@ pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, P
 pub(crate) use blocking::{anchor, anchored, probe, timeout};
 pub(crate) use commands::keys::keyspace::TOO_MANY_TO_LIST;
 pub(crate) use commands::streams::claim_ms;
+pub(crate) use headroom::{DOES_NOT_FIT, may_add_unchecked};
 pub use limits::{
     CommandLimits, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
     MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,

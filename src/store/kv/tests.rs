@@ -2,8 +2,8 @@
 //!
 //! The tests use the `Client` of `test_client.rs`. They are in `tests/`, with one file for each
 //! subject: `additions`, `commands` (with its cases in `commands.txt`), `databases`, `dates`,
-//! `events`, `expiry`, `keyspace`, `listings`, `memory`, `pipelines`, `scripts`, `snapshots`, `state`,
-//! `transactions` and `work`.
+//! `events`, `expiry`, `headroom`, `keyspace`, `listings`, `memory`, `pipelines`, `scripts`, `snapshots`,
+//! `state`, `transactions` and `work`.
 
 mod additions;
 mod commands;
@@ -11,6 +11,7 @@ mod databases;
 mod dates;
 mod events;
 mod expiry;
+mod headroom;
 mod keyspace;
 mod listings;
 mod memory;

@@ -307,6 +307,12 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
         let (mut limit, most_bytes) = (calls.limit, calls.most_bytes);
+        let ended = if calls.draft.lacks_memory {
+            limit = Some(kv::DOES_NOT_FIT);
+            Err(Abort::Limit)
+        } else {
+            ended
+        };
         calls.report.insert(out, start);
         let mut abort =
             ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
@@ -340,7 +346,13 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             };
             self.effects.clear();
             out.truncate(start);
-            write::error(out, &alloc::format!("ERR the script {what}, and nothing of it was done: {cure}"));
+            match limit {
+                Some(kv::DOES_NOT_FIT) => write::error(out, kv::DOES_NOT_FIT),
+                _ => write::error(
+                    out,
+                    &alloc::format!("ERR the script {what}, and nothing of it was done: {cure}"),
+                ),
+            }
         }
         Ran {
             effects: self.effects.finish(&out[start..]),

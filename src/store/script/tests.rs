@@ -291,3 +291,35 @@ fn a_script_cannot_reach_a_key_or_a_shard_channel_of_another_group() {
         assert!(reply.contains("non local key") && reply.ends_with("with one hash tag|"), "{reply}");
     }
 }
+
+#[test]
+fn script_is_aborted_at_the_call_that_would_not_fit_into_memory() {
+    let store = &mut store_at(KvStore::LEVEL);
+    let calls = |count, call: fn(usize) -> String| (0..count).map(call).collect::<Vec<_>>().join(" / ");
+    run(store, script(0, &calls(30_000, |n| format!("SET k{n} {:0100}", 0))));
+    run(store, script(0, &format!("SET text {}", "v".repeat(1_000_000))));
+    for (headroom, commands, reply) in [
+        (0, calls(5_000, |n| format!("DEL k{n}")), "-OOM"),
+        (0, calls(100, |n| format!("DEL k{n}")), ":1|"),
+        (0, calls(5_000, |_| "DEL k100".into()), ":0|"),
+        (0, "DEL k101 / SET new v".into(), "-OOM"),
+        (1 << 20, calls(20_000, |_| "INCR counter".into()), ":20000|"),
+        (2 << 20, calls(3, |n| format!("COPY text {n}")), "-OOM"),
+        (9 << 20, calls(3, |n| format!("COPY text {n}")), ":1|"),
+    ] {
+        store.limit_scripts(Some(headroom));
+        let (digest, said) = (store.digest(), run(store, script(0, &commands)));
+        assert!(said.starts_with(reply), "{}: {said}", &commands[..20]);
+        assert_eq!(store.digest() == digest, reply == "-OOM");
+    }
+}
+
+#[test]
+fn node_without_headroom_caches_no_new_script() {
+    let store = &mut store_at(KvStore::LEVEL);
+    let replies = [Some(0), None, Some(0)].map(|headroom| {
+        store.limit_scripts(headroom);
+        run(store, script(0, "DEL k"))[..3].to_owned()
+    });
+    assert_eq!(replies, ["-OO", ":0|", ":0|"]);
+}

@@ -19,6 +19,8 @@ const PERIOD: Micros = 5_000;
 pub(in crate::event_loop) struct Memory {
     pub(in crate::event_loop) memory_budget: MemoryBudget,
     pub(in crate::event_loop) due: Micros,
+    /// The bytes that the state had copied by sharing them, at the last measurement.
+    copied: u64,
     gauge: Option<Gauge>,
     /// The limit of the cgroup. `None` while the setting `memory-limit` overrides it.
     cgroup: Option<CgroupLimit>,
@@ -33,6 +35,7 @@ impl Memory {
         Self {
             memory_budget: MemoryBudget::default(),
             due: 0,
+            copied: 0,
             gauge: Gauge::open(),
             cgroup: None,
             logged: None,
@@ -76,16 +79,25 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.set_memory_limit(new);
     }
 
+    /// Returns whether the memory must be measured. A `COPY` of a large value takes no time, so it cannot wait for the
+    /// end of the period.
+    #[inline]
+    pub(in crate::event_loop) fn is_measurement_due(&self) -> bool {
+        self.now.mono >= self.memory.due || self.process.usage.copied != self.memory.copied
+    }
+
     #[inline(never)]
     pub(in crate::event_loop) fn measure_memory(&mut self) {
         self.follow_cgroup();
-        let Memory { memory_budget, due, gauge, cgroup, .. } = &mut self.memory;
+        let Memory { memory_budget, due, copied, gauge, cgroup, .. } = &mut self.memory;
         memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
         let used = gauge.as_ref().and_then(Gauge::bytes).unwrap_or(0)
             + cgroup.as_ref().map_or(0, CgroupLimit::charged);
         // The pressure follows the process's real memory, and not the counted size of the data. That size
         // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
-        memory_budget.measure(used, self.process.usage.bytes.unwrap_or(0));
+        let usage = &self.process.usage;
+        memory_budget.measure(usage.memory_after_restart(used), usage.bytes.unwrap_or(0));
+        *copied = usage.copied;
         *due = self.now.mono + if memory_budget.pressure == Pressure::Low { PERIOD } else { PERIOD / 5 };
         if self.backups.keep_within(memory_budget) {
             self.stderr.warn(OUT_OF_MEMORY);

@@ -39,7 +39,7 @@ pub(in crate::event_loop) struct Pulse {
     refusal: Option<&'static str>,
     was_disk_full: bool,
     pub(in crate::event_loop) resumption: Resumption,
-    lacked_memory: bool,
+    lacked_memory: [bool; 2],
     /// The log index up to which `FLUSHALL` and `FLUSHDB` commands need no audit line, because they were
     /// already logged or were committed before this process started.
     flushed: Option<LogIndex>,
@@ -66,8 +66,10 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.now.mono.saturating_sub(self.pulse.at) >= if has_news { PERIOD / 50 } else { PERIOD }
     }
 
-    fn lacks_memory(&self) -> bool {
-        self.memory.memory_budget.pressure == quorate::budget::Pressure::Critical
+    /// Returns whether the pressure on memory is critical, and whether the memory is exhausted.
+    fn lacks_memory(&self) -> [bool; 2] {
+        let budget = &self.memory.memory_budget;
+        [budget.pressure == quorate::budget::Pressure::Critical, budget.is_exhausted()]
     }
 
     #[cold]

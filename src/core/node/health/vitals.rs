@@ -153,6 +153,7 @@ impl<S: StateMachine> Node<S> {
             (name, self.now.mono - since)
         });
         own.lacks_memory = self.memory_budget.pressure == crate::budget::Pressure::Critical;
+        own.headroom = self.memory_budget.headroom();
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();
@@ -261,6 +262,12 @@ impl<S: StateMachine> Node<S> {
         let reports = Arc::make_mut(&mut self.watch.reports);
         reports.vitals.insert(id, new.into());
         reports.heard_at.insert(id, self.now.mono);
+        let own = self.config.raft.id;
+        let heard = reports.vitals.iter().filter(|(id, _)| **id != own && reports.silence(**id).is_none());
+        let headroom = heard.filter_map(|(_, report)| report.headroom).min();
+        if let Some(member) = &mut self.member {
+            member.replica.set_headroom_of_peers(headroom);
+        }
     }
 
     /// Records an incident for a newly elected leader, with the most likely cause of the election as this node

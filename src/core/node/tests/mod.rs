@@ -33,6 +33,7 @@ mod departures;
 mod disks;
 mod divergence;
 mod failovers;
+mod headroom;
 mod membership;
 mod memory;
 mod priorities;

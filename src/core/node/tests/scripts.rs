@@ -282,3 +282,22 @@ fn long_read_only_script_is_stopped_by_script_kill_or_by_its_deadline() {
     assert!(script.stop_flag().is_set());
     assert_eq!(world.node(follower).replica().unwrap().load(), (0, 0));
 }
+
+#[test]
+fn script_waits_for_earlier_writes_if_a_fork_has_no_memory_for_their_copies() {
+    let appended = [200, 0].map(|headroom| {
+        let (mut world, leader, _) = cluster();
+        super::headroom::leave(&mut world, leader, headroom);
+        let last = |world: &World| world.node(leader).status().raft.unwrap().last.index;
+        let before = last(&world);
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
+        write(&mut world, leader, 1, "toil 1500000");
+        let script = write(&mut world, leader, 2, "script a");
+        world.run_for(10_000);
+        let appended = last(&world) - before;
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
+        assert_eq!(world.answer(leader, script), reply("2"));
+        appended
+    });
+    assert_eq!(appended, [2, 1]);
+}

@@ -346,13 +346,19 @@ impl<S: StateMachine> Replica<S> {
             self.blocked.tries_owed = self.blocked.tries_owed.saturating_sub(1);
             if !is_ready {
                 self.blocked.writes.pass(&turn);
-            } else if let Some(Command { client, timeout, request }) = self.blocked.writes.remove(turn.tag) {
+            } else if let Some(Command { client, timeout, mut request }) =
+                self.blocked.writes.remove(turn.tag)
+            {
+                let takes_much_memory = self.fit_into_memory(&mut request, out);
                 let waiter = Waiter { tag: turn.tag, client, deadline: self.mono.saturating_add(timeout) };
                 if let Err(refused) = self.check_space(&request).and_then(|()| self.propose(waiter, request))
                 {
                     self.replies.ended(turn.tag, Outcome::Refused(refused));
                 }
                 self.feed_core(now, core);
+                if takes_much_memory {
+                    self.hold_queue_behind_log();
+                }
             }
         }
         self.blocked.tries_owed = 0;

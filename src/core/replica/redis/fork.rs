@@ -37,8 +37,8 @@ impl<S: StateMachine> Replica<S> {
     /// `Ok(true)` once the fork has caught up.
     ///
     /// Returns `Ok(false)` if the step's work budget runs out, in which case a later step continues. Also
-    /// returns `Ok(false)` at an entry that is too heavy for a step. The fork is then dropped, and the write
-    /// queue waits until the real state has applied that entry in the background.
+    /// returns `Ok(false)` at an entry that is too heavy for a step, or whose copies might not fit into memory. The
+    /// fork is then dropped, and the write queue waits until the real state has applied that entry.
     ///
     /// Returns an error if the state machine does not support forks, or if an entry causes a fault.
     pub(in crate::replica) fn follow_log(
@@ -59,7 +59,9 @@ impl<S: StateMachine> Replica<S> {
                 return Ok(false);
             }
             let work = ahead.machine.work(entry);
-            if self.heavy.defers(entry, work) && !planted!("fork-runs-a-heavy-entry") {
+            if (self.heavy.defers(entry, work) && !planted!("fork-runs-a-heavy-entry"))
+                || self.policy.lacks_memory_for_fork(ahead.work.saturating_add(work))
+            {
                 heavy = Some(entry.id);
                 break;
             }
@@ -84,7 +86,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(true)
     }
 
-    /// Drops the fork if it is stale or too old. Called at the end of each step.
+    /// Drops the fork if it is stale, too old or too large. Called at the end of each step.
     ///
     /// The fork is stale if this node has stopped leading in the term of the fork's last entry, because another
     /// leader may replace the uncommitted entries. It is useless once the real state has caught up with it.
@@ -95,7 +97,8 @@ impl<S: StateMachine> Replica<S> {
         let mut is_continued =
             applied < end.index && self.raft.next_entry().is_some_and(|(next, _)| next.term == end.term);
         planted!("fork-outlives-its-log" => is_continued = true);
-        if !is_continued || applied >= ahead.origin + MAX_AGE {
+        if !is_continued || applied >= ahead.origin + MAX_AGE || self.policy.lacks_memory_for_fork(ahead.work)
+        {
             self.drop_fork(out);
         }
     }

@@ -242,6 +242,7 @@ impl<S: StateMachine> Replica<S> {
         script: &Bytes,
         actions: &mut Actions<S>,
     ) -> Option<(Ran, bool)> {
+        let headroom = self.headroom();
         let (Scripts { runner, ahead, audience, unread }, turns) = (&mut self.scripts, &mut self.queue.turns);
         let (runner, ahead) =
             (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.has_scripts())?);
@@ -250,6 +251,7 @@ impl<S: StateMachine> Replica<S> {
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
         let (mut is_long, mut run) = (false, None);
         ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
+            fork.limit_scripts(headroom);
             if turns.is_long(waiter)
                 && let Some(own) = fork.fork_state()
             {

@@ -11,6 +11,7 @@ use core::mem;
 use bytes::Bytes;
 
 use super::action::Action;
+use super::admission::guards::NO_ROOM_FOR_REQUEST;
 use super::admission::login::Login;
 use super::batching::pipeline::Pipelines;
 use super::blocking::End;
@@ -262,6 +263,9 @@ impl Connection {
         let is_incomplete = matches!(parsed, Ok(false));
         match parsed {
             Ok(true) => self.on_command(step),
+            Ok(false) if self.lacks_room_for_request(step) => {
+                self.refuse_input(Reply::error(NO_ROOM_FOR_REQUEST), step)
+            }
             Ok(false) => {}
             Err(error) => self.on_protocol_error(error, step),
         }
@@ -275,8 +279,13 @@ impl Connection {
     #[cold]
     fn on_protocol_error(&mut self, error: ProtocolError, step: &mut Step<'_>) {
         self.inbound.is_garbage = self.inbound.parser.has_found_garbage(&self.inbound.input);
+        self.refuse_input(reply::of_protocol_error(error, self.login.user().is_some()), step);
+    }
+
+    /// Replies with `error` to a command that has not arrived completely, and starts closing the connection.
+    #[cold]
+    fn refuse_input(&mut self, error: Reply, step: &mut Step<'_>) {
         self.current = Stamp { parsed: step.now.mono, ..Stamp::default() };
-        let error = reply::of_protocol_error(error, self.login.user().is_some());
         if let Some(error) = self.refuse_long_once(error, step) {
             self.answer_now(error);
         }

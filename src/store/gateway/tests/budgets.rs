@@ -182,15 +182,53 @@ fn at_the_memory_limit_only_commands_that_add_data_are_refused() {
 }
 
 #[test]
-fn exhausted_node_refuses_ttls_but_never_deletions() {
+fn full_node_sends_ttls_to_the_leader_singly_so_that_each_can_be_refused() {
     let (mut h, mut budget) = (Harness::new(), crate::budget::MemoryBudget::default());
     budget.limit = Some(256 << 20);
-    let refused = [200, 230, 250].map(|used| {
+    h.store.raised(3);
+    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, 3);
+    let requests = [200, 230].map(|used| {
         budget.measure(used << 20, 0);
         h.process.set_allowance(NodeId(1), budget);
-        ["SET k v\r\n", "EXPIRE k 9\r\n", "UNLINK k\r\n"].map(|it| h.say(it).starts_with("-OOM"))
+        h.feed(
+            b"SREM s a
+SREM s b
+EXPIRE k 9
+SMOVE s t a
+",
+        );
+        let count = h.requests.len();
+        h.settle();
+        assert_eq!(
+            h.text(),
+            ":0
+"
+            .repeat(4)
+        );
+        count
     });
-    assert_eq!(refused, [[false; 3], [true, false, false], [true, true, false]]);
+    assert_eq!(requests, [1, 3]);
+}
+
+#[test]
+fn request_is_refused_while_it_arrives_if_it_would_take_half_of_the_memory_that_is_left() {
+    let long = format!("*2\r\n$3\r\nDEL\r\n${}\r\n", 10 << 20);
+    let many = format!("*400000\r\n$3\r\nDEL\r\n{}", "$1\r\nk\r\n".repeat(300_000));
+    let queued = format!("MULTI\r\n{}", format!("DEL {}\r\n", "k".repeat(50_000)).repeat(100));
+    for (input, closes) in [(long, true), (many, true), (queued, false)] {
+        for (used, is_refused) in [(230, false), (240, true)] {
+            let (mut h, mut budget) = (Harness::new(), crate::budget::MemoryBudget::default());
+            budget.limit = Some(256 << 20);
+            budget.measure(used << 20, 0);
+            h.process.set_allowance(NodeId(1), budget);
+            let mut output = h.say(&input);
+            while h.connection.wake_at().is_some_and(|at| at <= h.now.mono) {
+                h.step(Event::Wake);
+                output += &h.text();
+            }
+            assert_eq!((output.contains("-OOM the request"), h.closed), (is_refused, is_refused && closes));
+        }
+    }
 }
 
 #[test]

@@ -262,17 +262,8 @@ impl Transaction<'_> {
     /// Runs all commands, and rolls them all back if one exceeds a command limit. `len` is the encoded size of
     /// the transaction, in bytes.
     fn run_all_or_nothing(self, store: &mut KvStore, at: Context, len: u64, out: &mut Vec<u8>) {
-        let is_bounded = |packed: &[u8]| {
-            packed.len() < BOUNDED_COMMAND_BYTES
-                && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
-        };
-        let (command_limits, mut rest) = (store.command_limits, self.commands);
-        let is_short = len * GROWTH_PER_BYTE <= command_limits.growth
-            && len * NANOS_PER_BYTE <= command_limits.work
-            && rest.len() < command_limits.reply() / BOUNDED_REPLY_BYTES;
-        // While a checkpoint exists, each write has to copy the data that it changes. Skip the checkpoint for a
-        // short transaction of simple commands, which cannot exceed a limit.
-        let checkpoint = (!(is_short && rest.all(is_bounded))).then(|| store.checkpoint());
+        let checkpoint =
+            may_meet_a_limit(store.command_limits, len, self.commands).then(|| store.checkpoint());
         let has_run = self.run_within_limits(store, checkpoint.is_some(), out, |store, packed, out| {
             if scripted::is_read(packed) {
                 table::read_whole(store, at, packed, out)
@@ -352,6 +343,29 @@ impl Transaction<'_> {
             }
         }
     }
+}
+
+/// Returns whether a transaction of `len` bytes may exceed a command limit, and so needs a checkpoint. While a
+/// checkpoint exists, each write has to copy the data that it changes, which a short transaction of simple commands avoids.
+#[inline]
+fn may_meet_a_limit(command_limits: CommandLimits, len: u64, mut commands: Fields<'_>) -> bool {
+    let is_bounded = |packed: &[u8]| {
+        packed.len() < BOUNDED_COMMAND_BYTES
+            && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
+    };
+    let is_short = len * GROWTH_PER_BYTE <= command_limits.growth
+        && len * NANOS_PER_BYTE <= command_limits.work
+        && commands.len() < command_limits.reply() / BOUNDED_REPLY_BYTES;
+    !(is_short && commands.all(is_bounded))
+}
+
+/// Returns whether `store` would take a checkpoint for a transaction, given the bytes after its opcode.
+pub(in crate::kv) fn needs_checkpoint(store: &KvStore, packed: &[u8]) -> bool {
+    // Assume the lower limit for replies that a session has.
+    let command_limits = CommandLimits { is_kept: true, ..store.command_limits };
+    let commands = split(packed).and_then(|(_, commands)| Unpacker::new(commands).all_bytes());
+    !command_limits.is_old
+        && commands.is_some_and(|all| may_meet_a_limit(command_limits, packed.len() as u64, all))
 }
 
 /// Formats the EXECABORT error for a transaction that was discarded because of `error`.

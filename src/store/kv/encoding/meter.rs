@@ -8,10 +8,10 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::Pairs;
 use super::argument::{Argument, Blob, Key};
+use super::{Footprint, Keys, Pairs, TtlChange};
 use crate::kv::limits::{CommandLimits, MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, SortedSetRef, StreamRef};
+use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, SortedSetRef, StreamRef, Value};
 
 /// The maximum number of list elements that a cost estimate searches, to find out whether a search will end
 /// early.
@@ -234,5 +234,50 @@ impl<'a> Meter<'a> {
         // In a transaction, an earlier command may have deleted the string, so all `len` bytes may need to be
         // written.
         STORE + copying(if is_old || self.written.is_some() { len } else { (len - old).max(part) })
+    }
+}
+
+/// What the estimates of [memory](Footprint) need to know. Unlike costs, these may change between releases.
+impl<'a> Meter<'a> {
+    pub(crate) const fn db(&self) -> Option<Db<'a>> {
+        self.db
+    }
+
+    /// Returns `key` as it is before the transaction, if it exists.
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<Entry<'a>> {
+        self.db?.peek(key)
+    }
+
+    /// Returns the length in bytes of the string at `key` if it is one allocation, and otherwise 0.
+    pub(crate) fn flat_len(&self, key: &[u8]) -> usize {
+        match self.peek(key).map(Entry::value) {
+            Some(Value::String(bytes)) => bytes.len(),
+            Some(Value::Paged(_) | Value::Collection(_)) => 0,
+            None => self.written(key).len,
+        }
+    }
+
+    /// Estimates the bytes of `count` elements of the collection at `key`, from their average length.
+    pub(crate) fn bytes_of_elements(&self, key: &[u8], count: usize) -> usize {
+        let (size, elements) = (self.size(key), self.elements(key));
+        let longest = self.db.filter(|db| count > 0 && db.has_long_elements());
+        let longest = longest.map_or(0, |_| self.collection(key, Collection::long_element));
+        size.div_ceil(elements.max(1)).saturating_mul(count).saturating_add(longest).min(size)
+    }
+
+    /// Returns the first of `keys` that has elements, from which a pop such as LMPOP takes them.
+    pub(crate) fn first_filled<'k>(&self, keys: Keys<'k>) -> &'k [u8] {
+        keys.map(|Key(key)| key).find(|key| self.elements(key) > 0).unwrap_or_default()
+    }
+
+    /// Returns the bytes that creating `key` takes, or 0 if it exists.
+    pub(crate) fn new_key(&self, key: &[u8]) -> usize {
+        if self.peek(key).is_some() { 0 } else { key.len() + Footprint::INDEX_ENTRY }
+    }
+
+    /// Returns the bytes that `change` adds to the expiry index for `key`. Renewing a TTL adds nothing.
+    pub(crate) fn new_ttl(&self, key: &[u8], change: TtlChange) -> usize {
+        let lacks_ttl = || self.db.is_none_or(|db| db.peek(key).is_some_and(|entry| entry.deadline() == 0));
+        if change.keeps_for_a_time() && lacks_ttl() { Footprint::INDEX_ENTRY } else { 0 }
     }
 }

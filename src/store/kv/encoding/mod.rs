@@ -20,6 +20,7 @@
 mod argument;
 mod argv;
 mod float;
+mod footprint;
 mod list;
 pub(super) mod meter;
 mod operation;
@@ -33,6 +34,7 @@ mod ttl_change;
 pub(super) use argument::{Argument, Blob, Byte, Key};
 pub(super) use argv::Argv;
 pub(super) use float::Extended;
+pub(super) use footprint::Footprint;
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{

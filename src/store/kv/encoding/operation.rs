@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::argument::Argument;
 use super::argv::Argv;
+use super::footprint::Footprint;
 use super::meter::Meter;
 use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
@@ -164,6 +165,12 @@ pub(crate) trait Write: Operation {
     fn prolongs(_packed: &[u8]) -> bool {
         Self::PROLONGS
     }
+
+    /// Estimates the memory that the operation takes. `usual` follows from its length and its cost, and is right if it
+    /// stores only what it carries, replies briefly, and changes elements at arbitrary positions.
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual
+    }
 }
 
 /// An operation that changes no data.
@@ -282,13 +289,21 @@ pub(crate) struct OperationSpec {
     /// immediately.
     pub(crate) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
     pub(crate) work: fn(Db<'_>, &[u8]) -> u64,
+    /// See [`Write::footprint`]. Malformed arguments take no memory.
+    pub(crate) footprint: fn(&Meter<'_>, &[u8], Footprint) -> Footprint,
 }
 
 impl OperationSpec {
     /// Returns the operation spec of the write `T`.
     pub(crate) const fn write<T: Write>() -> Self {
         assert!(T::OPCODE & READ_BIT == 0, "the opcode of a write is below 0x80");
-        Self { prolongs: T::prolongs, ..Self::of::<T>(Run::Write(write::<T>)) }
+        Self {
+            prolongs: T::prolongs,
+            footprint: |meter, packed, usual| {
+                whole::<T>(packed).map_or(Footprint::default(), |it| T::footprint(meter, it, usual))
+            },
+            ..Self::of::<T>(Run::Write(write::<T>))
+        }
     }
 
     /// Returns the operation spec of a write that is refused when `maxmemory` is exceeded. Its commands must
@@ -343,6 +358,7 @@ impl OperationSpec {
             argv: |packed| whole::<T>(packed).ok().map(T::words),
             cost: |meter, packed| whole::<T>(packed).map_or(0, |arguments| T::cost(meter, arguments)),
             work: T::work,
+            footprint: |_, _, usual| usual,
         }
     }
 }

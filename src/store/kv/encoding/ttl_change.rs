@@ -38,6 +38,11 @@ impl TtlChange {
         matches!(self, Self::For(_) | Self::Until(_))
     }
 
+    /// Returns whether this change sets an expiry time that may lie ahead, and so takes memory.
+    pub(crate) const fn keeps_for_a_time(self) -> bool {
+        matches!(self, Self::For(1..) | Self::Until(1..))
+    }
+
     /// Returns the new expiry time of a key whose current expiry time is `old`. The value 0 means that the key
     /// never expires.
     pub(crate) fn deadline(self, db: &DbMut<'_>, old: Millis) -> Millis {

@@ -24,8 +24,9 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{Call, CommandError};
 use crate::glob;
 use crate::kv::encoding::{Done, Packer, Refused, Unpacker, fields};
+use crate::kv::headroom::{DOES_NOT_FIT, Tally};
 use crate::kv::limits::{CommandLimits, MAX_REPLY, old};
-use crate::kv::store::{KvStore, Libraries, Library, Shelf, Sources};
+use crate::kv::store::{KvStore, Libraries, Library, Shelf, Sources, sha_of};
 use crate::kv::{MessageLimit, Prefix, level, reply, table};
 use crate::pubsub::{Audience, Scope};
 use crate::replica::{Context, EXPIRED_BY_ENTRY, MemoryLimit, StateMachine, StateSize, Usage};
@@ -180,6 +181,10 @@ pub(crate) struct Draft<'a> {
     /// The maximum size of the reply to one read, in bytes. It only matters if it is below the cluster's
     /// command limit.
     longest_reply: usize,
+    /// The memory that the script has taken so far, if the nodes have a limit.
+    memory: Option<Tally>,
+    /// Whether a text that the script has cached or loaded does not fit into that memory.
+    pub(crate) lacks_memory: bool,
     pub(crate) effects: &'a mut Effects,
 }
 
@@ -189,7 +194,17 @@ impl<'a> Draft<'a> {
         "ERR Script attempted to access a non local key in a cluster node";
 
     pub(crate) fn new(store: &'a mut KvStore, at: Context, effects: &'a mut Effects) -> Self {
-        Self { size: store.bytes(), longest_reply: usize::MAX, store, at, had_room: None, effects }
+        let memory = store.headroom.map(|headroom| Tally::sharing(store, headroom));
+        Self {
+            size: store.bytes(),
+            longest_reply: usize::MAX,
+            memory,
+            lacks_memory: false,
+            store,
+            at,
+            had_room: None,
+            effects,
+        }
     }
 
     pub(crate) fn command_limits(&self) -> CommandLimits {
@@ -240,9 +255,20 @@ impl<'a> Draft<'a> {
                 .then_some(())
                 .ok_or(CommandError::Limit(Self::NOT_LOCAL));
         }
+        let may_add = match &mut self.memory {
+            Some(memory) => memory
+                .admit_call(self.store, packed, matches!(call, Call::Write(_)))
+                .ok_or(CommandError::Limit(DOES_NOT_FIT))?,
+            None => 0,
+        };
         let done = match call {
             Call::Write(command) => {
+                let before = (may_add > 0 && table::grows(&command, u64::MAX)).then(|| self.store.bytes());
                 let done = perform(self.store, self.at, &command, out);
+                // A script that overwrites the same key a million times adds it only once.
+                if let (Some(memory), Some(before)) = (&mut self.memory, before) {
+                    memory.refund(may_add.saturating_sub(self.store.bytes().saturating_sub(before)));
+                }
                 self.effects.push(command);
                 if !planted!("script-grows-without-a-ceiling") {
                     self.store.command_limits.check_growth(self.store.bytes().saturating_sub(self.size))?;
@@ -334,7 +360,14 @@ impl<'a> Draft<'a> {
         &self.store.sources
     }
 
+    fn count_text(&mut self, text: &[u8]) {
+        self.lacks_memory |= self.memory.as_mut().is_some_and(|memory| !memory.admit_bytes(text.len()));
+    }
+
     pub(crate) fn remember(&mut self, text: &[u8], shelf: Shelf) {
+        if self.memory.is_some() && self.sources().get(&sha_of(text)).is_none() {
+            self.count_text(text);
+        }
         self.record([&[REMEMBER, shelf as u8], text].concat().into());
     }
 
@@ -343,6 +376,7 @@ impl<'a> Draft<'a> {
     }
 
     pub(crate) fn load(&mut self, library: &[u8]) {
+        self.count_text(library);
         self.record([&[LOAD], library].concat().into());
     }
 

@@ -109,6 +109,10 @@ pub struct KvStore {
     /// Whether the store may contain an element that is too long to copy on the event loop. Only work estimates
     /// depend on this flag.
     pub(super) has_long_elements: bool,
+    /// For a fork, the memory in bytes that the next script may take, if the nodes have a limit.
+    pub(super) headroom: Option<u64>,
+    /// The total size in bytes of the values that COPY has shared instead of copying, since the store was loaded.
+    pub(super) copied: u64,
     eviction: Eviction,
     tombstones: Tombstones,
     /// Whether the running command is part of a transaction or a script whose writes rely on its reply. If so,
@@ -154,6 +158,8 @@ impl KvStore {
             limit: MemoryLimit::default(),
             command_limits: CommandLimits::OLD,
             has_long_elements: false,
+            headroom: None,
+            copied: 0,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
             is_all_or_nothing: false,
@@ -213,6 +219,12 @@ impl KvStore {
     /// Returns the number of keys in all databases, including expired keys that have not been removed yet.
     pub fn len(&self) -> usize {
         self.databases.iter().map(|database| database.tree.len()).sum()
+    }
+
+    /// Estimates the memory in bytes that the data takes if nothing is shared, as after loading a snapshot. `maxmemory`
+    /// counts about 48 bytes more for each key than the key takes.
+    pub(super) fn unshared_bytes(&self) -> u64 {
+        if self.copied == 0 { 0 } else { self.bytes().saturating_sub(48 * self.len() as u64) }
     }
 
     /// Returns whether [`len`](Self::len) is 0.

@@ -4,6 +4,7 @@
 //! * `hashes`, `lists`, `sets`, `sorted_sets`, `streams`: random commands, compared with a model.
 //! * `floats`: random numbers, compared with another implementation.
 //! * `command_limits`: commands just within and beyond the configurable limits.
+//! * `footprints`: the estimated memory of every write, compared with its allocations.
 //! * `large`: other tests with very many commands or very long values.
 //! * `checksum`: the core's unit test with the feature `simd`, which the core's own tests leave off.
 
@@ -21,6 +22,7 @@ mod encoding {
 mod checksum;
 mod command_limits;
 mod floats;
+mod footprints;
 mod hashes;
 mod large;
 mod lists;

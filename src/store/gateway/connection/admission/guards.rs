@@ -13,9 +13,11 @@ use crate::gateway::connection::{Connection, NodeRequest, Step};
 use crate::gateway::process::{Options, OutputLimit};
 use crate::gateway::reply::Reply;
 use crate::gateway::table::CommandSpec;
-use crate::kv::{MessageLimit, TOO_MANY_MESSAGES, script_flags};
-use crate::replica::Catalog;
+use crate::kv::{self, MessageLimit, TOO_MANY_MESSAGES, script_flags};
+use crate::replica::{Catalog, Request};
 use crate::time::Micros;
+
+pub(in crate::gateway::connection) const NO_ROOM_FOR_REQUEST: &str = "OOM the request is too long for the memory that this node has left, and nothing was done: send it in smaller steps";
 
 /// A connection's copy of the node's input and output buffer limits, with the state for enforcing them.
 #[derive(Debug)]
@@ -113,6 +115,26 @@ impl Connection {
         }
     }
 
+    /// Returns whether the open transaction, with the command that is arriving, holds more memory than this node can spare.
+    /// A full node would otherwise be killed by one `DEL` of a million keys, before it has deleted any.
+    #[inline]
+    pub(in crate::gateway::connection) fn lacks_room_for_request(&self, step: &Step<'_>) -> bool {
+        let budget = &step.context.process.guards.memory_budget;
+        budget.limit.is_some() && {
+            let parser = &self.inbound.parser;
+            let command = parser.taken() + parser.needed() + size_of_val(&self.inbound.arguments[..]);
+            command > budget.room_for_requests()
+        }
+    }
+
+    /// Returns whether a request must reach the leader on its own, because the leader may have to refuse it for lack of
+    /// memory.
+    #[inline]
+    pub(in crate::gateway::connection) fn must_be_weighed(data: &NodeRequest, step: &Step<'_>) -> bool {
+        step.context.process.guards.lacks_memory.is_some()
+            && matches!(&data.request, Request::Write(command) if kv::may_add_unchecked(command))
+    }
+
     /// Refuses a command because of `busy-reply-threshold`, the memory limit or `min-replicas-to-write`. A
     /// script is told about the last two conditions through its `Terms` instead.
     pub(in crate::gateway::connection) fn check_guards(
@@ -139,12 +161,8 @@ impl Connection {
                 ));
             }
         }
-        // Redis allows TTLs on a full server, and so does a node for as long as it can. But each new TTL takes memory.
-        let sets_ttl =
-            || spec.has(Flag::Write) && (spec.name.contains("expire") || spec.name.ends_with("getex"));
-        if process.guards.lacks_memory.is_some()
-            && (spec.has(Flag::DenyOom) || (process.guards.memory_budget.is_exhausted() && sets_ttl()))
-        {
+        // Redis allows other writes on a full server, and the leader allows each that fits (`kv/headroom.rs`).
+        if process.guards.lacks_memory.is_some() && spec.has(Flag::DenyOom) {
             return Err(NO_MEMORY.into());
         }
         let writes = spec.has(Flag::Write)

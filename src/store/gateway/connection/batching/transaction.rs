@@ -20,6 +20,7 @@ use super::assembly::Assembly;
 use crate::codec::resp::{RequestLimits, write};
 use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
+use crate::gateway::connection::admission::guards::NO_ROOM_FOR_REQUEST;
 use crate::gateway::connection::admission::once::leaves_open;
 use crate::gateway::connection::dispatch::takes_old_form;
 use crate::gateway::connection::encoding::{Encoding, is_long};
@@ -274,6 +275,9 @@ impl Connection {
         let (queued, most) = (self.queued(spec, arguments, step), self.request_limits());
         self.swap_space(step);
         let Some(transaction) = &mut self.transaction else { return };
+        if transaction.memory() > step.context.process.guards.memory_budget.room_for_requests() {
+            return self.reject(Reply::error(NO_ROOM_FOR_REQUEST));
+        }
         transaction.is_paused = is_paused;
         transaction.has_old_form |= takes_old_form(&spec, arguments, step);
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();

@@ -44,6 +44,20 @@ impl<'a> Pattern<'a> {
         }
     }
 
+    /// Estimates the length in bytes of what [`find`](Self::find) returns, without counting a hit or a miss.
+    pub(super) fn peek_len(self, db: Db<'_>, element: &[u8]) -> usize {
+        match self {
+            Self::Element => element.len(),
+            Self::Nothing => 0,
+            Self::Key { prefix, suffix, .. } => {
+                db.peek(&[prefix, element, suffix].concat()).map_or(0, |entry| {
+                    let value = entry.value();
+                    value.size() / value.as_collection().map_or(1, |hash| hash.slots().max(1))
+                })
+            }
+        }
+    }
+
     /// Looks up the value that this pattern refers to for `element`. A key of the wrong type is treated as
     /// missing. `key` is a scratch buffer for the key name.
     pub(super) fn find<'d>(self, db: Db<'d>, element: &'d [u8], key: &mut Vec<u8>) -> Option<&'d [u8]> {

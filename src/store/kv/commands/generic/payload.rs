@@ -154,6 +154,11 @@ impl Write for Restore {
         reply::ok(out);
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, (_, weight, argv): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let bytes = usize::try_from(weight).unwrap_or(usize::MAX).saturating_add(argv.room());
+        Footprint::default().adding(bytes).working(bytes.saturating_mul(2)).copying(bytes)
+    }
 }
 
 /// Parses the options of RESTORE. Returns whether REPLACE was given, the unit of the TTL argument (absolute

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::pattern::Pattern;
-use super::sorting::{BY_ELEMENT, Query, SortOptions, limited, values};
+use super::sorting::{BY_ELEMENT, Query, SORTED_ELEMENT, SortOptions, bytes_for_element, limited, values};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, Search, command,
 };
@@ -154,6 +154,20 @@ impl Write for SortStore {
         reply::count(out, list.len());
         db.store(to, list, "sortstore");
         Ok(())
+    }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, query @ (Key(key), _, limit, _, gets)): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        let (elements, count) = (meter.elements(key), Sort::len(meter, query));
+        let selected = limited(limit, elements).len();
+        let bytes = match gets.len() {
+            0 => meter.bytes_of_elements(key, selected),
+            _ => meter.db().map_or(0, |db| bytes_for_element(db, query)).saturating_mul(selected),
+        };
+        Footprint::building(Kind::List, count, bytes).working(elements.saturating_mul(SORTED_ELEMENT))
     }
 }
 

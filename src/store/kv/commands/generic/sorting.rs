@@ -81,6 +81,21 @@ pub(super) fn values<'d>(
     pairs.map(|(pattern, element)| sorting.find(pattern, element)).collect()
 }
 
+/// Estimates the bytes that the GET patterns of a query find for each element, from the first 64 elements.
+pub(super) fn bytes_for_element(db: Db<'_>, (Key(key), .., gets): Query<'_>) -> usize {
+    let Some(source) = db.peek(key).and_then(|entry| entry.value().as_collection()) else { return 0 };
+    let (mut bytes, count) = (0_usize, source.len().min(64));
+    for element in source.iter().take(count) {
+        for Blob(text) in gets.take(64) {
+            bytes = bytes.saturating_add(Pattern::new(text).peek_len(db, element.name));
+        }
+    }
+    (bytes / count.max(1)).saturating_mul(gets.len().div_ceil(64))
+}
+
+/// The bytes that sorting holds for each element.
+pub(super) const SORTED_ELEMENT: usize = size_of::<Weighted<'_>>() + size_of::<&[u8]>();
+
 /// The state of one SORT command, which tracks the work done so far in order to enforce the command limits.
 /// Each pattern lookup counts as one element of work.
 struct Sorting<'d> {

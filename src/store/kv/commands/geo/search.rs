@@ -248,6 +248,15 @@ impl Write for Store {
         db.store(key, built, if is(name, Self::NAME) { "geosearchstore" } else { "georadiusstore" });
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, asked @ (_, Key(source), _)): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        let members = reach(meter, asked).min(meter.elements(source));
+        Footprint::building(Kind::SortedSet, members, meter.bytes_of_elements(source, members))
+    }
 }
 
 #[cfg(test)]

@@ -116,6 +116,11 @@ pub(super) fn cost(meter: &Meter<'_>, key: &[u8], names: Names<'_>) -> u64 {
     2 * returning(meter, key, names.len()) + touching(names.len())
 }
 
+/// Returns the bytes that the expiry times of the fields `names` may add to a hash.
+pub(super) fn bytes_of_ttls(names: Names<'_>) -> usize {
+    names.room() + names.len() * Footprint::INDEX_ENTRY
+}
+
 struct HExpire;
 
 impl HExpire {
@@ -157,6 +162,10 @@ impl Write for HExpire {
         let deadline = options::deadline(db, expiry.ttl_change(), Self::command(expiry.unit))?;
         reply::array(out, names.len());
         set_deadlines(db, key, names, condition, deadline, |outcome| reply::integer(out, outcome as i64))
+    }
+
+    fn footprint(_: &Meter<'_>, (.., names): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.adding(bytes_of_ttls(names))
     }
 }
 

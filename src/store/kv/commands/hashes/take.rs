@@ -144,6 +144,15 @@ impl Write for HGetEx {
         }
         expiry::set_deadlines(db, key, names, Condition::Always, deadline, |_| {})
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (Key(key), ttl_change, names): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        let added = if ttl_change.keeps_for_a_time() { expiry::bytes_of_ttls(names) } else { 0 };
+        usual.adding(added).replying(names.len(), meter.bytes_of_elements(key, 1).saturating_mul(names.len()))
+    }
 }
 
 fn hgetdel(args: &[Bytes], space: &mut BytesMut) -> Parsed {

@@ -122,6 +122,10 @@ impl Write for Move {
         reply::count(out, usize::from(is_moved));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), _): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.working(meter.flat_len(key)).copying(0)
+    }
 }
 
 struct SwapDb;

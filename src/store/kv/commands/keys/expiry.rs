@@ -166,6 +166,14 @@ impl Write for Expire {
         reply::count(out, usize::from(is_set));
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, ttl_change, Key(key)): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        usual.adding(meter.new_ttl(key, ttl_change)).copying(meter.flat_len(key))
+    }
 }
 
 struct Persist;
@@ -189,6 +197,10 @@ impl Write for Persist {
         }
         reply::count(out, usize::from(is_expiring));
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.copying(meter.flat_len(key))
     }
 }
 

@@ -79,6 +79,10 @@ impl Write for Del {
         reply::count(out, count);
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, _: Footprint) -> Footprint {
+        Footprint::default()
+    }
 }
 
 struct Exists;

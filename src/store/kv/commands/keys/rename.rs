@@ -78,6 +78,14 @@ impl Write for Rename {
         }
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(from), Key(to)): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        usual.adding(to.len().saturating_sub(from.len())).working(meter.flat_len(from)).copying(0)
+    }
 }
 
 struct CopyKey;
@@ -101,6 +109,10 @@ impl Write for CopyKey {
     fn run(db: &mut DbMut<'_>, (replace, from, to): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         copy_key(db, (replace, from, to, db.index()), out);
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, (_, Key(from), Key(to)): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        footprint_of_copy(meter, from, to)
     }
 }
 
@@ -142,6 +154,14 @@ impl Write for CopyAcross {
         copy_key(db, arguments, out);
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(from), Key(to), _): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        footprint_of_copy(meter, from, to)
+    }
 }
 
 fn copy_key(db: &mut DbMut<'_>, arguments: (bool, Key<'_>, Key<'_>, DbIndex), out: &mut Vec<u8>) {
@@ -160,6 +180,12 @@ pub(super) fn cost_of_copy<'a>(meter: &mut Meter<'a>, Key(from): Key<'a>, Key(to
     meter.writes(to, len);
     meter.adds(to, meter.elements(from), meter.size(from));
     2 * STORE + 2 * copying(len)
+}
+
+/// A copy counts in full, although a large value shares its memory at first. A snapshot contains it twice.
+fn footprint_of_copy(meter: &Meter<'_>, from: &[u8], to: &[u8]) -> Footprint {
+    let bytes = meter.size(from).max(meter.len(from));
+    Footprint::default().adding(bytes + to.len() + Footprint::INDEX_ENTRY).copying(meter.flat_len(from))
 }
 
 fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {

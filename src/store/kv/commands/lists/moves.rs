@@ -86,6 +86,10 @@ impl Write for Move {
         reply::bulk_or_null(out, element.as_deref());
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(source), ..): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.returning(meter, source, 1).working(2 * meter.bytes_of_elements(source, 1)).copying(0)
+    }
 }
 
 impl Blocks for Move {

@@ -119,6 +119,10 @@ impl Write for Pop {
             end.remove(list, 1);
         })
     }
+
+    fn footprint(meter: &Meter<'_>, (_, Key(key)): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.returning(meter, key, 1).copying(0)
+    }
 }
 
 /// Pops at most `count` elements, and appends them to `out` as an array. Removes nothing if the reply would be
@@ -183,6 +187,14 @@ impl Write for PopMany {
             pop_many(command_limits, list, end, count, out)
         })?
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(key), count): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        usual.returning(meter, key, saturated(count)).copying(0)
+    }
 }
 
 /// LMPOP, BLMPOP, BLPOP and BRPOP, which pop from the first of several lists that exists. A count of 0 encodes
@@ -226,6 +238,10 @@ impl Write for PopFirst {
             return Pop::run(db, (end, Key(key)), out);
         }
         db.edit_list(key, |list| pop_many(command_limits, list, end, count, out))?
+    }
+
+    fn footprint(meter: &Meter<'_>, (_, count, keys): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.returning(meter, meter.first_filled(keys), saturated(count.max(1))).copying(0)
     }
 }
 

@@ -244,6 +244,10 @@ impl Write for Trim {
             reply::ok(out);
         })
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.copying(0)
+    }
 }
 
 #[cfg(test)]

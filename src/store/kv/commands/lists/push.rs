@@ -82,6 +82,10 @@ impl Write for Push {
             reply::count(out, list.len());
         })
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.copying(0)
+    }
 }
 
 fn push(end: End, creates: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {

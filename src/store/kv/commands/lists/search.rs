@@ -230,6 +230,10 @@ impl Write for Insert {
             Ok(())
         })?
     }
+
+    fn footprint(_: &Meter<'_>, (.., Blob(new)): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        Footprint::usual(new.len(), touching(1), true)
+    }
 }
 
 struct Remove;
@@ -276,6 +280,12 @@ impl Write for Remove {
             reply::count(out, removed);
             Ok(())
         })?
+    }
+
+    fn footprint(_: &Meter<'_>, (_, count, _): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        // Each match may be in another leaf.
+        let matches = if count == 0 { u64::MAX } else { count.unsigned_abs() };
+        Footprint::usual(0, touching(saturated(matches)), false)
     }
 }
 

@@ -304,6 +304,11 @@ impl Write for Store {
         db.store(to, built, operator.names().2);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (operator, _, keys): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let members = operator.result(keys.map(|Key(key)| meter.elements(key)));
+        Footprint::building(Kind::Set, members, operator.result(keys.map(|Key(key)| meter.size(key))))
+    }
 }
 
 struct SInterCard;

@@ -162,6 +162,10 @@ impl Write for SMove {
         reply::count(out, is_member.into());
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (_, Key(to), _): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.adding(meter.new_key(to))
+    }
 }
 
 struct SCard;

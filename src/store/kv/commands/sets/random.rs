@@ -95,6 +95,18 @@ impl Write for SPop {
             set.notify("spop");
         })
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(key), mut count): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        let count = sample::wanted(count.next().unwrap_or(1), meter.elements(key));
+        let chosen = Footprint::building(Kind::Set, count, meter.bytes_of_elements(key, count));
+        Footprint { working: chosen.peak(), ..usual }
+            .returning(meter, key, count)
+            .working(count.saturating_mul(32))
+    }
 }
 
 /// Parses `SPOP key [count]`.

@@ -276,6 +276,11 @@ impl Write for CombineAndStore {
         db.store(to, built, ["zunionstore", "zinterstore", "zdiffstore"][formula.operator as usize]);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (_, formula): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let (members, bytes, _) = formula.measure(meter);
+        Footprint::building(Kind::SortedSet, members, bytes)
+    }
 }
 
 struct InterCard;

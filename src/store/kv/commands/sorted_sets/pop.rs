@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::check_run;
+use super::remove::footprint_of_removal;
 use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
@@ -189,6 +190,12 @@ impl Write for ZPop {
         }
         reply::null_array(out, protocol);
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, (.., count, keys): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        let key = meter.first_filled(keys);
+        let count = at_most(count, meter.elements(key));
+        footprint_of_removal(meter, key, count, usual).returning(meter, key, count).replying(count, 0)
     }
 }
 

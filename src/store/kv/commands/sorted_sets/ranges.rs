@@ -281,6 +281,15 @@ impl Write for ZRangeStore {
         db.store(to, built, "zrangestore");
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(from), selection): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        let members = selection.most_in(meter, from);
+        Footprint::building(Kind::SortedSet, members, meter.bytes_of_elements(from, members))
+    }
 }
 
 /// Parses `ZCOUNT key min max`, or ZLEXCOUNT with the same arguments.

@@ -15,7 +15,7 @@ use crate::kv::encoding::meter::{reading, touching};
 use crate::kv::encoding::*;
 use crate::kv::limits::CommandLimits;
 use crate::kv::reply;
-use crate::kv::store::{DbMut, SortedSetRef};
+use crate::kv::store::{DbMut, Kind, SortedSetRef};
 
 /// Builds the command spec of one of the ZREMRANGEBY commands.
 const fn removing(name: &'static str, pack: Pack) -> CommandInfo {
@@ -128,6 +128,14 @@ impl Write for ZRemRange {
             Ok(())
         })?
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (Key(key), interval): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        footprint_of_removal(meter, key, interval.most_in(meter, key), usual)
+    }
 }
 
 /// Fails if removing the members at `ranks` would exceed the work limit. The store processes either the removed
@@ -143,6 +151,22 @@ fn check_removal(
     command_limits.check_work(set.len() - ranks.len(), 0)?;
     check_run(command_limits, set, 0..ranks.start)?;
     check_run(command_limits, set, ranks.end..set.len())
+}
+
+/// Returns the footprint of removing `count` consecutive members. If they are more than half of the set, the index is
+/// built again from the others.
+pub(super) fn footprint_of_removal(
+    meter: &Meter<'_>,
+    key: &[u8],
+    count: usize,
+    usual: Footprint,
+) -> Footprint {
+    let left = meter.elements(key).saturating_sub(count);
+    if count <= left {
+        usual
+    } else {
+        Footprint { working: Footprint::building(Kind::SortedSet, left, 0).peak(), ..usual }
+    }
 }
 
 /// Parses `ZREMRANGEBYRANK key start stop`, ZREMRANGEBYSCORE or ZREMRANGEBYLEX, depending on `by`.

@@ -174,6 +174,10 @@ impl Write for Add {
             Ok(())
         })?
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.copying(0)
+    }
 }
 
 struct NewHead {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::arguments::{Rest, id, saturated, start};
 use super::pending::is_idle;
 use super::read::Portion;
-use super::shared::{checked, group_of, prepend, quoting, row, showing};
+use super::shared::{checked, delivering, group_of, new_consumer, prepend, quoting, row, showing};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, WRITE_FAST};
 use crate::kv::commands::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, touching};
@@ -172,6 +172,19 @@ impl Write for Claim {
             Ok(())
         })?
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (Key(key), Blob(group), argv): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        let Ok(Request { consumer, ids, is_forced, is_just_id, .. }) = Request::parse(argv, 0) else {
+            return usual;
+        };
+        let forced = if is_forced { ids.len() * Footprint::INDEX_ENTRY } else { 0 };
+        let added = usual.adding(forced + new_consumer(meter, key, [group, consumer]));
+        delivering(added, meter, key, ids.len(), is_just_id)
+    }
 }
 
 struct Search<'a> {
@@ -279,5 +292,13 @@ impl Write for AutoClaim {
             }
             portion.check(out.len() - start)
         })?
+    }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), argv): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        let Ok(Search { group, consumer, count, is_just_id, .. }) = Search::parse(argv) else { return usual };
+        let pending =
+            meter.in_stream(key, |it| it.group(group).map_or(0, |group| it.all_pending(group, None).len()));
+        let added = usual.adding(new_consumer(meter, key, [group, consumer]));
+        delivering(added, meter, key, count.min(pending), is_just_id)
     }
 }

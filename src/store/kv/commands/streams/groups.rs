@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Rest, bound, id, is};
-use super::shared::{group_in, misused, subrow};
+use super::shared::{ROWS_OF_NAME, group_in, misused, subrow};
 use crate::command::{
     Categories, CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, WRITE, command, help,
 };
@@ -233,6 +233,10 @@ impl<const GROWS: bool> Write for Manage<GROWS> {
         let command_limits = db.command_limits();
         let (request, now) = (Request::parse(action, argv)?, db.as_read().unix_ms());
         db.edit_stream(key, |stream| request.run(command_limits, stream, key, now, out))?
+    }
+
+    fn footprint(_: &Meter<'_>, (.., argv): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.working(if GROWS { ROWS_OF_NAME * argv.bytes() } else { 0 })
     }
 }
 

@@ -147,6 +147,13 @@ impl<T: Trims, const OPCODE: u8> Write for Referring<T, OPCODE> {
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         T::run(db, arguments, out)
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), argv): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        // The IDs of the entries are collected before their references are looked up.
+        let trim = T::trim(argv).unwrap_or_default();
+        let lookups = meter.in_stream(key, |it| trim.lookups(it, &meter.command_limits()));
+        usual.working(lookups.saturating_mul(size_of::<crate::kv::StreamId>()))
+    }
 }
 
 /// Parses the options of XDELEX or XACKDEL. Returns the KEEPREF, DELREF or ACKED mode, and the unparsed entry

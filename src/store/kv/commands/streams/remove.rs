@@ -211,6 +211,10 @@ impl Write for Shorten {
                 .map(|()| reply::count(out, trim.apply(stream, &command_limits)))
         })?
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.copying(0)
+    }
 }
 
 /// Parses all arguments as entry IDs. Fails if any ID is invalid, or if their number exceeds the work limit of

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use super::arguments::{Rest, until_nul};
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, Pack, command};
 use crate::kv::encoding::meter::{copying, walking};
-use crate::kv::encoding::{Key, Meter, Operation, Parsed, Parser};
+use crate::kv::encoding::{Footprint, Key, Meter, Operation, Parsed, Parser};
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::store::{ConsumerGroup, StreamRef};
 
@@ -112,4 +112,29 @@ pub(super) fn showing(meter: &Meter<'_>, key: &[u8], count: usize) -> u64 {
     // which is then used as the size of each entry.
     let bytes = count.saturating_mul(each.max(meter.len(key)));
     walking(count.saturating_mul(3)).saturating_add(copying(bytes.min(MAX_REPLY)))
+}
+
+/// Adds to `footprint` a reply with `count` entries of the stream at `key`, or only their IDs if `is_just_id` is set.
+pub(super) fn delivering(
+    footprint: Footprint,
+    meter: &Meter<'_>,
+    key: &[u8],
+    count: usize,
+    is_just_id: bool,
+) -> Footprint {
+    // A short field takes several times as much in a reply as in the stream.
+    let bytes = if is_just_id { 0 } else { meter.bytes_of_elements(key, count) };
+    footprint.replying(count.saturating_mul(2), bytes.saturating_add(bytes.min(count.saturating_mul(64))))
+}
+
+/// How often the name of a new group or consumer exists at once, in the rows of the stream's index and their buffers.
+pub(super) const ROWS_OF_NAME: usize = 7;
+
+/// Returns the bytes that a read or a claim adds to the stream at `key` by creating its consumer.
+pub(super) fn new_consumer(meter: &Meter<'_>, key: &[u8], [group, consumer]: [&[u8]; 2]) -> usize {
+    let is_new = meter.db().is_none_or(|db| {
+        let stream = db.peek_stream(key);
+        stream.is_ok_and(|it| it.group(group).is_some_and(|group| it.consumer(group, consumer).is_none()))
+    });
+    if is_new { ROWS_OF_NAME * (consumer.len() + Footprint::INDEX_ENTRY) } else { 0 }
 }

@@ -319,6 +319,15 @@ impl Write for SetWith {
     fn prolongs(packed: &[u8]) -> bool {
         Flags::need_old_value(packed) || packed.get(1) != Some(&0)
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (flags, _, _, Key(key), _): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        let stored = usual.of_strings();
+        if flags.has(Flags::GET) { stored.replying(1, meter.len(key)) } else { stored }
+    }
 }
 
 /// The short encoding of SET, used when there is no comparison and no new expiry time.
@@ -369,6 +378,10 @@ impl Write for Set {
     fn prolongs(packed: &[u8]) -> bool {
         Flags::need_old_value(packed)
     }
+
+    fn footprint(meter: &Meter<'_>, arguments: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        SetWith::footprint(meter, Self::long_form(arguments), usual)
+    }
 }
 
 /// Estimates the work of a SET. Fast path: most writes are a SET without GET, whose work follows from the
@@ -404,6 +417,10 @@ impl Write for SetNx {
         reply::count(out, usize::from(is_new));
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.of_strings()
+    }
 }
 
 struct DelEx;
@@ -435,6 +452,10 @@ impl Write for DelEx {
         let is_deleted = old.is_some() && compare.holds_for(old)? && db.delete(key);
         reply::count(out, usize::from(is_deleted));
         Ok(())
+    }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, _: Footprint) -> Footprint {
+        Footprint::default()
     }
 }
 

@@ -335,6 +335,11 @@ impl Write for BitField {
         }
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), steps): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let Some(end) = steps.filter_map(Step::written_len).max() else { return Footprint::default() };
+        Footprint::patching(meter, key, end as u64, steps.len(), 0)
+    }
 }
 
 struct BitFieldRo;

@@ -191,6 +191,11 @@ impl Write for BitOp {
         reply::count(out, result.len());
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (_, _, sources): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let (len, _) = measure(sources.map(|Key(key)| meter.len(key)));
+        Footprint::default().adding(len + len / 8).working(len).copying(len)
+    }
 }
 
 /// Parses `BITOP operator destkey key [key …]`.

@@ -191,6 +191,14 @@ impl Write for SetBit {
         reply::count(out, usize::from(was));
         Ok(())
     }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (Key(key), BitOffset(offset), _): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        Footprint::patching(meter, key, offset / 8 + 1, 1, 0)
+    }
 }
 
 struct GetBit;

@@ -122,6 +122,10 @@ impl Write for GetDel {
         db.delete(key);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.replying(1, meter.len(key)).copying(0)
+    }
 }
 
 /// GETEX with an expiry option. Without an option, the command is encoded as GET.
@@ -157,6 +161,14 @@ impl Write for GetEx {
             db.set_deadline(key, ttl_change.deadline(db, 0));
         }
         Ok(())
+    }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (ttl_change, Key(key)): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        usual.adding(meter.new_ttl(key, ttl_change)).replying(1, meter.len(key)).copying(meter.flat_len(key))
     }
 }
 

@@ -120,6 +120,10 @@ impl Write for MSet {
         reply::ok(out);
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.of_strings().copying(0)
+    }
 }
 
 struct MSetNx;
@@ -144,6 +148,10 @@ impl Write for MSetNx {
         }
         reply::count(out, usize::from(are_new));
         Ok(())
+    }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.of_strings().copying(0)
     }
 }
 
@@ -196,6 +204,10 @@ impl Write for MSetEx {
 
     fn prolongs(packed: &[u8]) -> bool {
         Flags::need_old_value(packed)
+    }
+
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
+        usual.of_strings().copying(0)
     }
 }
 

@@ -130,6 +130,11 @@ impl Write for Append {
         reply::count(out, len);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), Blob(tail)): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        let end = meter.peek(key).map_or(0, |entry| entry.payload_len()) + tail.len();
+        Footprint::patching(meter, key, end as u64, 1, tail.len())
+    }
 }
 
 struct SetRange;
@@ -165,6 +170,14 @@ impl Write for SetRange {
         }
         reply::count(out, len);
         Ok(())
+    }
+
+    fn footprint(
+        meter: &Meter<'_>,
+        (Key(key), offset, Blob(part)): Self::Arguments<'_>,
+        _: Footprint,
+    ) -> Footprint {
+        Footprint::patching(meter, key, offset.saturating_add(part.len() as u64), 1, part.len())
     }
 }
 

@@ -206,6 +206,11 @@ impl<'a> Db<'a> {
         self.store.counted(entry.0)
     }
 
+    /// Returns whether the store may contain an element that is far longer than the others of its collection.
+    pub(crate) const fn has_long_elements(self) -> bool {
+        self.store.has_long_elements
+    }
+
     /// Returns the number of keys that have an expiry time.
     pub(crate) fn expiring(self) -> usize {
         self.database().map_or(0, |it| it.deadlines.len())

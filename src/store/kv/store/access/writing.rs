@@ -230,7 +230,12 @@ impl DbMut<'_> {
     /// whether `from` exists.
     pub(crate) fn copy(&mut self, from: &[u8], index: DbIndex, to: &[u8]) -> bool {
         let source = self.get(from).map(|entry| entry.0.to_record());
-        source.inspect(|source| self.select(index).put_copy(source, to)).is_some()
+        let Some(source) = source else { return false };
+        if source.as_ref().large().is_some() || source.as_ref().pages().is_some() {
+            self.store.copied = self.store.copied.saturating_add(source.as_ref().counted());
+        }
+        self.select(index).put_copy(&source, to);
+        true
     }
 
     fn put_copy(&mut self, source: &Record, key: &[u8]) {

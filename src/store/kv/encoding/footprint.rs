@@ -1,0 +1,123 @@
+//! Estimates how much memory a write takes, so that the leader can refuse a write that would not fit.
+//!
+//! The estimates are not replicated, and may change between releases. They assume that the elements of a collection
+//! have about the same length. `tests/bulk/footprints.rs` compares them with the real allocations of every write.
+
+use super::meter::Meter;
+use crate::kv::store::{Kind, PAGED_FROM, Value};
+
+/// The most bytes that a write copies for each nanosecond of its cost. Touching one element costs 500 ns, and copies
+/// a leaf of 1 KiB with its parent in up to two trees.
+const COPIED_PER_NANOSECOND: u64 = 8;
+
+/// The cost in nanoseconds for which a write stores one byte of overhead, which makes about 60 bytes for a key and 30
+/// for an element.
+const NANOSECONDS_PER_BYTE: u64 = 16;
+
+/// The bytes that a reply has for each value besides the value itself, such as its length.
+const FRAMING: usize = 16;
+
+/// The bytes that a reply takes for each of its bytes, because its buffer doubles while it is written.
+const BUFFERING: u64 = 3;
+
+/// How often a long element exists besides its final place, while the leaf that takes it is rewritten and split.
+const COPIES_OF_ELEMENT: usize = 3;
+
+/// The bytes of a page of a long string.
+const PAGE: usize = 8 << 10;
+
+/// The memory that a write takes, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// What stays in use after the write.
+    pub(crate) added: u64,
+    /// The buffer of the reply, which a transaction holds until its last command has run.
+    pub(crate) reply: u64,
+    /// What the write allocates and frees again.
+    pub(crate) working: u64,
+    /// The parts of its values that the write must copy if a checkpoint or a fork shares them.
+    pub(crate) copied: u64,
+}
+
+impl Footprint {
+    /// The bytes that an entry of the expiry index or of a stream's pending entries takes.
+    pub(crate) const INDEX_ENTRY: usize = 64;
+
+    /// Returns the footprint of a write that stores at most what it carries, and replies briefly. `len` is its encoded
+    /// length in bytes, and `cost` is in nanoseconds.
+    pub(crate) fn usual(len: usize, cost: u64, grows: bool) -> Self {
+        let touched = Self { copied: cost.saturating_mul(COPIED_PER_NANOSECOND), ..Self::default() };
+        if !grows {
+            return touched;
+        }
+        let stored = Self { added: cost / NANOSECONDS_PER_BYTE, ..touched };
+        stored.adding(len + len / 8).working(COPIES_OF_ELEMENT * len)
+    }
+
+    /// Returns this footprint for a write that stores whole strings, which go straight to their place.
+    pub(crate) const fn of_strings(self) -> Self {
+        Self { working: 0, ..self }
+    }
+
+    /// Returns the footprint of building a collection of `elements` elements with `bytes` bytes in total. The value that
+    /// the collection replaces counts as a copy, because a checkpoint keeps it.
+    pub(crate) fn building(kind: Kind, elements: usize, bytes: usize) -> Self {
+        // Each element passes through several lists, and a sorted set also builds an index.
+        let (stored, passing) = if kind == Kind::SortedSet { (24, 160) } else { (4, 80) };
+        let added = elements.saturating_mul(stored).saturating_add(bytes);
+        Self::default().adding(added).working(elements.saturating_mul(passing)).copying(added)
+    }
+
+    /// Returns the footprint of writing `len` bytes in `parts` places of the string at `key`, up to the offset `end`.
+    pub(crate) fn patching(meter: &Meter<'_>, key: &[u8], end: u64, parts: usize, len: usize) -> Self {
+        let (old, flat) = match meter.peek(key).map(|entry| entry.value()) {
+            Some(Value::String(bytes)) => (bytes.len(), bytes.len()),
+            Some(Value::Paged(pages)) => (pages.len(), 0),
+            Some(Value::Collection(_)) | None => (0, 0),
+        };
+        let gap = usize::try_from(end).unwrap_or(usize::MAX).saturating_sub(old);
+        let parts = parts.min((old + gap) / PAGE + 1);
+        // A long string is stored in pages, and a page of zeros takes only a pointer.
+        let added = if old + gap < PAGED_FROM {
+            2 * gap
+        } else {
+            len + parts.saturating_mul(PAGE) + gap / (PAGE / 32)
+        };
+        Self::default()
+            .adding(added + meter.new_key(key))
+            .working(flat + gap.min(PAGED_FROM))
+            .copying(added + flat)
+    }
+
+    /// Adds `bytes` that stay in use.
+    pub(crate) fn adding(self, bytes: usize) -> Self {
+        Self { added: self.added.saturating_add(bytes as u64), ..self }
+    }
+
+    /// Adds `bytes` that are in use only while the write runs.
+    pub(crate) fn working(self, bytes: usize) -> Self {
+        Self { working: self.working.saturating_add(bytes as u64), ..self }
+    }
+
+    /// Replaces the bytes that are copied if the values are shared.
+    pub(crate) fn copying(self, bytes: usize) -> Self {
+        Self { copied: bytes as u64, ..self }
+    }
+
+    /// Adds a reply of `count` values with `bytes` bytes in total.
+    pub(crate) fn replying(self, count: usize, bytes: usize) -> Self {
+        let len = count.saturating_mul(FRAMING).saturating_add(bytes) as u64;
+        Self { reply: self.reply.saturating_add(len.saturating_mul(BUFFERING)), ..self }
+    }
+
+    /// Adds a reply of at most `count` elements of the collection at `key`.
+    pub(crate) fn returning(self, meter: &Meter<'_>, key: &[u8], count: usize) -> Self {
+        let count = count.min(meter.elements(key));
+        self.replying(count, meter.bytes_of_elements(key, count))
+    }
+
+    /// Returns all bytes that the write takes at once, if nothing shares its values.
+    pub(crate) const fn peak(self) -> u64 {
+        self.added.saturating_add(self.reply).saturating_add(self.working)
+    }
+}

@@ -1,0 +1,268 @@
+//! Decides whether a write fits into the memory that the cluster's nodes have left, which is their *headroom*.
+//!
+//! Memory differs between nodes, so the state machine cannot refuse a write for it. The leader asks here before a write
+//! enters the log (`src/core/replica/redis/headroom.rs`), and a script asks before each of its calls.
+//!
+//! A write takes memory in two ways. What it *adds* stays, and must fit into the headroom. Its reply, its working
+//! memory and its copies pass, and may exceed the headroom by [`SPARE`]. A node without any headroom thus still takes
+//! deletions, small transactions and small scripts.
+//!
+//! Copies arise because a transaction with a checkpoint, and every script, keeps the old data until it ends. For
+//! example, deleting 50,000 of a million keys changes two thirds of the leaves of the key tree, and so takes more
+//! than 100 MiB before it frees anything. The same `DEL` on its own changes the leaves in place.
+
+use alloc::collections::BTreeMap;
+use core::mem;
+
+use bytes::Bytes;
+
+use super::batches::transaction;
+use super::encoding::{Footprint, Meter, OperationSpec, Run, fields};
+use super::scripts::effects::{self, Effects};
+use super::store::{Db, DbIndex, KvStore};
+use super::table;
+use crate::budget::SPARE;
+
+pub(crate) const DOES_NOT_FIT: &str = "OOM the write would not fit into the memory of a node, and nothing was \
+    done: to free memory, send deletions outside transactions and scripts, and pop or remove ranges in smaller steps";
+
+/// The bytes that the first change of a key copies: its leaf, and its share of the inner nodes and the expiry index.
+const PATH_OF_KEY: u64 = 6 << 10;
+
+/// The bytes that the first change of a collection copies: one leaf, and the inner nodes above it.
+const PATH_OF_ELEMENT: u64 = 8 << 10;
+
+/// The most bytes that one key takes in the key tree. A longer record is stored apart, and is not copied with its leaf.
+const KEY_IN_TREE: u64 = 700;
+
+/// The most keys that are looked up for one transaction, which takes about 50 ms of the leader's event loop. A longer
+/// transaction is assumed to copy all data.
+const MOST_LOOKUPS: usize = 1 << 16;
+
+/// The bytes of a reply that a session may keep even without any headroom. An error in its place would save little.
+const SHORT_REPLY: u64 = 1 << 10;
+
+/// The bytes that a script holds for each of its writes, besides two copies of the encoded write.
+const PER_EFFECT: u64 = 64;
+
+/// The memory that the commands of one log entry take together.
+#[derive(Debug)]
+pub(in crate::kv) struct Tally {
+    headroom: u64,
+    /// The sum of the commands' footprints. Of their working memory, only the largest counts.
+    sum: Footprint,
+    /// Present if a checkpoint or a fork shares the data.
+    copies: Option<Copies>,
+}
+
+/// What the commands have to copy, because they change shared data. Nothing is copied twice.
+#[derive(Debug)]
+struct Copies {
+    /// The bytes that copying the rest of the key tree, and all values, would take at most.
+    tree_left: u64,
+    values_left: u64,
+    /// For the database and the hash of each changed key, the bytes of its value that are still shared.
+    shared: BTreeMap<(DbIndex, u64), u64>,
+}
+
+impl Copies {
+    fn of(store: &KvStore) -> Self {
+        let tree_left = store.bytes().min(store.len() as u64 * KEY_IN_TREE);
+        Self { tree_left, values_left: allocated(store.bytes()), shared: BTreeMap::new() }
+    }
+
+    /// Returns the bytes that a change of `key` copies. `wanted` is what the command may copy of all its values, and
+    /// shrinks by the share of this key.
+    fn change(&mut self, db: Db<'_>, place: u64, key: &[u8], wanted: &mut u64) -> u64 {
+        let (mut of_tree, mut of_path) = (0, 0);
+        let shared = self.shared.entry((db.index(), place)).or_insert_with(|| {
+            let value = db.peek(key).map(|entry| entry.value());
+            of_tree = take(&mut self.tree_left, PATH_OF_KEY);
+            of_path = value.and_then(|it| it.as_collection()).map_or(0, |_| PATH_OF_ELEMENT);
+            allocated(value.map_or(0, |it| it.size() as u64))
+        });
+        let of_path = take(shared, of_path);
+        let of_elements = take(shared, *wanted);
+        *wanted -= of_elements;
+        of_tree + take(&mut self.values_left, of_path + of_elements)
+    }
+}
+
+/// Subtracts at most `most` from `left`, and returns what it has subtracted.
+fn take(left: &mut u64, most: u64) -> u64 {
+    let taken = most.min(*left);
+    *left -= taken;
+    taken
+}
+
+/// Returns the bytes that the allocator needs for values that `maxmemory` counts as `size` bytes.
+const fn allocated(size: u64) -> u64 {
+    size.saturating_add(size / 2)
+}
+
+impl Tally {
+    /// Returns a tally for commands that change the data in place.
+    fn in_place(headroom: u64) -> Self {
+        Self { headroom, sum: Footprint::default(), copies: None }
+    }
+
+    /// Returns a tally for commands that run while a checkpoint or a fork shares the data of `store`.
+    pub(in crate::kv) fn sharing(store: &KvStore, headroom: u64) -> Self {
+        Self { copies: Some(Copies::of(store)), ..Self::in_place(headroom) }
+    }
+
+    fn peak(&self) -> u64 {
+        self.sum.peak().saturating_add(self.sum.copied)
+    }
+
+    fn has_room_for(&self, further: u64) -> bool {
+        self.sum.added <= self.headroom
+            && self.peak().saturating_add(further) <= self.headroom.saturating_add(SPARE)
+    }
+
+    /// Counts an encoded command, and returns its footprint.
+    fn count<'a>(&mut self, store: &KvStore, meter: &mut Meter<'a>, packed: &'a [u8]) -> Footprint {
+        let Some((prefix, operation, arguments)) = table::find(packed) else { return Footprint::default() };
+        meter.select(prefix.index());
+        let footprint = footprint(meter, operation, arguments);
+        self.sum.added = self.sum.added.saturating_add(footprint.added);
+        self.sum.reply = self.sum.reply.saturating_add(footprint.reply);
+        self.sum.working = self.sum.working.max(footprint.working);
+        if let (Some(copies), Run::Write(_)) = (&mut self.copies, &operation.run) {
+            let mut wanted = footprint.copied;
+            _ = (operation.keys)(arguments, &mut |key| {
+                self.sum.copied += if copies.shared.len() < MOST_LOOKUPS {
+                    copies.change(prefix.db(store), store.hasher.place(key), key, &mut wanted)
+                } else {
+                    take(&mut copies.tree_left, PATH_OF_KEY) + take(&mut copies.values_left, wanted)
+                };
+            });
+        }
+        footprint
+    }
+
+    /// Counts a command that a script is about to run on its fork `store`. Returns the bytes that the command may add,
+    /// or `None` if the script would not fit.
+    pub(in crate::kv) fn admit_call(
+        &mut self,
+        store: &KvStore,
+        packed: &[u8],
+        is_write: bool,
+    ) -> Option<u64> {
+        let footprint = self.count(store, &mut Meter::of(store.db(DbIndex::DEFAULT)), packed);
+        if is_write {
+            self.sum.copied += 2 * packed.len() as u64 + PER_EFFECT;
+        }
+        // The fork may still exist when the real state applies the effects, so the added data counts twice.
+        let fits = self.has_room_for(self.sum.added);
+        // The interpreter takes each reply, and has a limit of its own.
+        self.sum.reply = 0;
+        fits.then_some(footprint.added)
+    }
+
+    /// Takes back `bytes` that a command might have added, but did not.
+    pub(in crate::kv) fn refund(&mut self, bytes: u64) {
+        self.sum.added = self.sum.added.saturating_sub(bytes);
+    }
+
+    /// Counts `bytes` that a script has stored outside the keys, and returns whether the script still fits.
+    pub(in crate::kv) fn admit_bytes(&mut self, bytes: usize) -> bool {
+        self.sum.added = self.sum.added.saturating_add(bytes as u64);
+        self.has_room_for(0)
+    }
+}
+
+/// Returns the footprint of an operation, and records in `meter` what it may write.
+fn footprint<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'a [u8]) -> Footprint {
+    let cost = (operation.cost)(meter, arguments);
+    if let Run::Write(_) = operation.run {
+        return (operation.footprint)(
+            meter,
+            arguments,
+            Footprint::usual(arguments.len(), cost, operation.grows),
+        );
+    }
+    // A read returns at most its values, and at most two bytes for each nanosecond of its cost.
+    let (mut count, mut bytes) = (0_usize, 0_usize);
+    if cost > super::encoding::CHEAP {
+        _ = (operation.keys)(arguments, &mut |key| {
+            count = count.saturating_add(meter.elements(key));
+            bytes = bytes.saturating_add(meter.size(key).max(meter.len(key)));
+        });
+    }
+    let most = usize::try_from(cost).unwrap_or(usize::MAX);
+    Footprint::default().replying(count.min(most / 20), bytes.min(most.saturating_mul(2)))
+}
+
+/// Returns whether an encoded write may add data, although `maxmemory` never refuses it. `EXPIRE` is an example.
+pub(crate) fn may_add_unchecked(packed: &[u8]) -> bool {
+    table::find(packed).is_some_and(|(_, operation, arguments)| {
+        !operation.grows && footprint(&mut Meter::worst(), operation, arguments).added > 0
+    })
+}
+
+/// Returns the bytes that applying `packed` may take. If they do not fit into `headroom`, returns a command that only
+/// replies with an error. A reply that a session keeps counts as added data.
+///
+/// A pipeline always fits, because its commands are short and it has no single reply that could refuse them. While memory
+/// is short, a connection sends each command that [may add data](may_add_unchecked) on its own.
+pub(in crate::kv) fn weigh(
+    store: &KvStore,
+    packed: &[u8],
+    is_reply_kept: bool,
+    headroom: u64,
+) -> Result<u64, Bytes> {
+    let (mut tally, mut meter) = (Tally::in_place(headroom), Meter::of(store.db(DbIndex::DEFAULT)));
+    let (mut is_transaction, mut checked) = (false, 0);
+    match packed.split_first() {
+        // The script was checked call by call, so only its reply is new. That is its last field.
+        Some((&effects::OPCODE, all)) => {
+            fields(all).take(MOST_LOOKUPS).for_each(|effect| _ = tally.count(store, &mut meter, effect));
+            let reply = fields(all).last().filter(|_| is_reply_kept).map_or(0, <[u8]>::len);
+            checked = tally.sum.added;
+            tally.sum = Footprint { reply: reply as u64, ..Footprint::default() };
+        }
+        Some((&transaction::WRITES, all)) => {
+            (tally, is_transaction) = (weigh_transaction(store, all, headroom), true);
+        }
+        Some(_) | None => _ = tally.count(store, &mut meter, packed),
+    }
+    if is_reply_kept && tally.sum.reply > SHORT_REPLY {
+        let reply = mem::take(&mut tally.sum.reply);
+        tally.sum.added = tally.sum.added.saturating_add(reply);
+    }
+    // Only the effects of a script can carry an error into the log.
+    if tally.has_room_for(0) || !store.has_scripts {
+        return Ok(tally.peak().saturating_add(checked));
+    }
+    let error = if is_transaction { &transaction::discarded(DOES_NOT_FIT) } else { DOES_NOT_FIT };
+    Err(Effects::default().finish(alloc::format!("-{error}\r\n").as_bytes()))
+}
+
+/// Counts the commands of a transaction, given the bytes after its opcode. Stops as soon as they do not fit.
+fn weigh_transaction(store: &KvStore, packed: &[u8], headroom: u64) -> Tally {
+    let db = store.db(DbIndex::DEFAULT);
+    let (mut tally, mut meter) = if transaction::needs_checkpoint(store, packed) {
+        (Tally::sharing(store, headroom), Meter::of_transaction(db))
+    } else {
+        (Tally::in_place(headroom), Meter::of(db))
+    };
+    let Some((_, mut commands)) = transaction::parts(packed) else { return tally };
+    let mut left = packed.len();
+    for command in commands.by_ref().take(MOST_LOOKUPS) {
+        tally.count(store, &mut meter, command);
+        left -= command.len();
+        if !tally.has_room_for(0) {
+            return tally;
+        }
+    }
+    if commands.next().is_some() {
+        // Assume that the other commands are like the first.
+        let counted = (packed.len() - left) as u64;
+        let scale = |bytes: u64| bytes.saturating_mul(packed.len() as u64) / counted.max(1);
+        let most = tally.copies.as_ref().map_or(0, |it| it.tree_left + it.values_left);
+        tally.sum.copied = scale(tally.sum.copied).min(tally.sum.copied + most);
+        (tally.sum.added, tally.sum.reply) = (scale(tally.sum.added), scale(tally.sum.reply));
+    }
+    tally
+}

@@ -1,0 +1,135 @@
+//! Compares the memory that the leader expects each write to take with what the write allocates.
+//!
+//! An estimate that is too low gets a node killed, and one that is far too high refuses a write that would fit.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_core::replica::StateMachine;
+use quorate_store::kv::test_client::{Client, parse_long, words};
+use quorate_store::kv::{COMMANDS, Call, KvStore, transaction};
+
+/// The number of keys, and of the elements of each collection.
+const LEN: usize = 20_000;
+
+/// The bytes that any write may allocate beyond its estimate, for the scratch buffers of the store.
+const SLACK: u64 = 48 << 10;
+
+/// At least one large use of each write command, which `benches/full_node.py` sends to a real node too.
+///
+/// A word such as `k#` stands for the 1,000 words `k0`, `k7` and so on, and commas separate words that are repeated
+/// together. `{100}` stands for 100 letters, and `DUMP(key)` for the reply to that command.
+const WRITES: &str = include_str!("writes.txt");
+
+/// Replaces each `{N}` in `word` by N letters.
+fn padded(word: &str) -> String {
+    let Some((before, (count, after))) =
+        word.split_once('{').and_then(|(a, b)| Some((a, b.split_once('}')?)))
+    else {
+        return word.into();
+    };
+    format!("{before}{}{after}", "v".repeat(count.parse().unwrap()))
+}
+
+/// Expands the words of `line` that contain `#`, once for each of `numbers`.
+fn expand(line: &str, numbers: impl Iterator<Item = usize> + Clone) -> Vec<Bytes> {
+    let mut all = Vec::new();
+    for word in line.split(' ').map(padded) {
+        if !word.contains('#') {
+            all.push(Bytes::from(word));
+            continue;
+        }
+        for number in numbers.clone() {
+            all.extend(word.split(',').map(|part| Bytes::from(part.replace('#', &number.to_string()))));
+        }
+    }
+    all
+}
+
+/// Returns a store with the keys that `line` mentions.
+fn store_for(line: &str) -> Client {
+    let mut client = Client::at_level(KvStore::LEVEL);
+    client.store.cluster_raised(quorate_core::raft::CLUSTER_VERSION, 0);
+    // The tables of idle times and of tombstones have fixed sizes, and are allocated on their first use.
+    let used = if line.contains("k#") { LEN } else { 1 };
+    client.run(&expand("mset gone#,v", 0..used));
+    client.run(&expand("del gone#", 0..used));
+    let data = [
+        ("k#", "mset k#,{100}"),
+        ("text", "mset text {1000000} m3text {100000}"),
+        ("bits", "setbit bits 16000000 1"),
+        ("list", "rpush list m#"),
+        ("set", "sadd set m#"),
+        ("zset", "zadd zset #,m#"),
+        ("hash", "hset hash m#,{20}"),
+        ("places", "geoadd places 1.#,1.#,m#"),
+        ("sketch", "pfadd sketch m#"),
+        ("repeats", "rpush repeats m3,{20}#"),
+    ];
+    let mentions = |key: &str| line.split([' ', '(', ')', ',', '*']).skip(1).any(|word| word == key);
+    for (_, fill) in data.iter().filter(|(key, _)| mentions(key)) {
+        assert!(!client.run(&expand(fill, 0..LEN)).starts_with(b"-"), "{fill}");
+    }
+    if mentions("stream") {
+        (0..LEN / 2).for_each(|id| _ = client.say(&format!("xadd stream {id}-1 field value other {id}")));
+        client.check(&[("xgroup create stream idle 0", "+OK|"), ("xgroup create stream busy 0", "+OK|")]);
+        client.say("xreadgroup group busy worker streams stream >");
+    }
+    client
+}
+
+/// Returns the estimate for `line`, and the most that it has allocated at once, both in bytes.
+fn weigh_and_run(client: &mut Client, line: &str, has_checkpoint: bool) -> (u64, u64) {
+    let mut arguments = expand(line, (0..1000).map(|number| number * 7));
+    if let Some(key) = line.split_once("DUMP(").and_then(|(_, rest)| rest.strip_suffix(')')) {
+        let dump = client.run(&words(&format!("dump {key}")));
+        let start = dump.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+        arguments[3] = Bytes::copy_from_slice(&dump[start..dump.len() - 2]);
+    }
+    let mut call = parse_long(&arguments).expect(line).drawing(|| 1);
+    if has_checkpoint {
+        call = transaction(&[], &[call, parse_long(&words("getdel none")).unwrap()]);
+    }
+    let Call::Write(packed) = call else { panic!("{line} is no write") };
+    let (estimate, mut reply) = (client.store.weigh(&packed, false, u64::MAX).unwrap(), Vec::new());
+    let context = client.context();
+    let allocated = allocation_counter::measure(|| client.store.apply(context, &packed, &mut reply));
+    let first = reply.strip_prefix(b"*2\r\n").filter(|_| has_checkpoint).unwrap_or(&reply);
+    assert!(!first.starts_with(b"-"), "{line}: {}", first.escape_ascii());
+    (estimate, allocated.bytes_max)
+}
+
+#[test]
+fn every_write_command_has_a_case() {
+    let tested: BTreeSet<_> = WRITES.lines().filter_map(|line| line.split(' ').next()).collect();
+    // XGROUP has its flags on its subcommands.
+    let writes = COMMANDS.iter().filter(|info| info.flags.contains(&"write") || info.name == "xgroup");
+    assert_eq!(writes.map(|info| info.name).collect::<BTreeSet<_>>(), tested);
+}
+
+#[test]
+fn no_write_allocates_more_than_its_estimate_or_far_less() {
+    let mut wrong = Vec::new();
+    for line in WRITES.lines() {
+        for has_checkpoint in [false, true] {
+            let (estimate, allocated) = weigh_and_run(&mut store_for(line), line, has_checkpoint);
+            println!("{:>7} {:>7} {has_checkpoint:5} {line}", estimate >> 10, allocated >> 10);
+            if allocated > estimate + SLACK || estimate > 8 * allocated + (2 << 20) {
+                wrong.push(format!("{line}, checkpoint {has_checkpoint}: {allocated} of {estimate} bytes"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
+    let mut client = store_for("copy zset new");
+    let (size, used) = (client.store.usage().bytes.unwrap(), 17 << 20);
+    let Call::Write(copy) = parse_long(&words("copy zset new")).unwrap() else { panic!() };
+    assert!(client.store.weigh(&copy, false, size / 2).is_err());
+    (0..100).for_each(|number| _ = client.say(&format!("copy zset {number}")));
+    assert!(client.store.usage().memory_after_restart(used) >= 100 * size);
+    client.run(&expand("del #", 0..100));
+    assert_eq!(client.store.usage().memory_after_restart(used), used);
+}
