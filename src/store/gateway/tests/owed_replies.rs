@@ -221,6 +221,104 @@ fn wake(memory: &mut ClientMemory, h: &mut Harness) {
     memory.count(&mut h.connection);
 }
 
+/// Lets time pass until the connection has a reply. Returns how long that took.
+fn await_reply(memory: &mut ClientMemory, h: &mut Harness) -> u64 {
+    let began = h.now.mono;
+    while h.connection.output().is_empty() {
+        assert!(h.now.mono - began < 60_000_000, "the write waits for ever");
+        h.now.mono = h.connection.wake_at().unwrap();
+        drive(memory, h);
+    }
+    h.now.mono - began
+}
+
+/// Lets `time` pass for connections whose writes the node does not answer.
+fn pass(memory: &mut ClientMemory, pool: &mut [Harness], time: u64) {
+    for _ in 0..time / 250_000 {
+        for h in &mut *pool {
+            h.now.mono += 250_000;
+            wake(memory, h);
+        }
+    }
+}
+
+fn blames_readers(h: &Harness) -> bool {
+    crate::gateway::Health::of(&h.status, &h.process).warnings.iter().any(|it| it.contains("do not read"))
+}
+
+#[test]
+fn write_with_an_unknown_reply_size_waits_at_most_one_second() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    send(&mut memory, &mut h, "LPOP nothing\r\n");
+    assert_eq!((await_reply(&mut memory, &mut h), h.text().as_str()), (1_000_000, "$-1\r\n"));
+}
+
+#[test]
+fn guess_is_a_prediction_only_while_a_reply_to_the_same_command_is_unread() {
+    let (mut memory, _holders) = full_room();
+    let pop = |memory: &mut ClientMemory, id| {
+        let mut h = consumer(memory, id);
+        send(memory, &mut h, "GETEX job PERSIST\r\n");
+        await_reply(memory, &mut h);
+        h
+    };
+    let mut first = pop(&mut memory, 3);
+    assert!(pop(&mut memory, 4).text().starts_with("-TRYAGAIN"));
+    assert!(first.connection.take_output().len() > MIB);
+    memory.count(&mut first.connection);
+    let mut second = pop(&mut memory, 5);
+    assert!(second.connection.take_output().len() > MIB);
+    memory.forget(&mut second.connection);
+    assert!(pop(&mut memory, 6).connection.take_output().len() > MIB);
+}
+
+#[test]
+fn new_connections_that_never_read_cannot_pile_up_replies() {
+    let (mut memory, _holders) = full_room();
+    let mut pool: Vec<_> = (3..23).map(|id| consumer(&mut memory, id)).collect();
+    pool.iter_mut().for_each(|h| ask(&mut memory, h, "GETEX job PERSIST\r\n"));
+    pass(&mut memory, &mut pool, 8_000_000);
+    assert_eq!(pool.iter().filter(|h| !h.requests.is_empty()).count(), 4, "four guesses fill the room");
+    for h in &mut pool {
+        drive(&mut memory, h);
+    }
+    pass(&mut memory, &mut pool, 5_250_000);
+    assert_eq!(memory.owed().div_ceil(MIB), 6);
+    assert!(pool[4..].iter_mut().all(|h| h.text().starts_with("-TRYAGAIN") && blames_readers(h)));
+}
+
+/// The writes in progress may wait for a long script or a heavy command, and the node then extends their timeout.
+#[test]
+fn neither_guess_nor_prediction_is_refused_behind_writes_in_progress() {
+    for has_prediction in [false, true] {
+        let mut memory = ClientMemory::new(2 * MIB);
+        let mut pool: Vec<_> = (1..9).map(|id| consumer(&mut memory, id)).collect();
+        for h in pool.iter_mut().filter(|_| has_prediction) {
+            send(&mut memory, h, "GETDEL job\r\n");
+            h.connection.take_output();
+            memory.count(&mut h.connection);
+        }
+        pool.iter_mut().for_each(|h| ask(&mut memory, h, "LPOP nothing 9\r\n"));
+        pass(&mut memory, &mut pool, 20_000_000);
+        assert_eq!(pool.iter().filter(|h| !h.requests.is_empty()).count(), 2);
+        for h in &mut pool {
+            drive(&mut memory, h);
+            assert_eq!((h.text().as_str(), blames_readers(h)), ("*-1\r\n", false));
+        }
+    }
+}
+
+#[test]
+fn failing_writes_get_the_waiting_writes_refused_without_blaming_clients() {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let mut pool: Vec<_> = (1..5).map(|id| consumer(&mut memory, id)).collect();
+    pool.iter_mut().for_each(|h| ask(&mut memory, h, "LPOP jobs 9\r\n"));
+    pool[0].answer(Outcome::Undetermined);
+    pass(&mut memory, &mut pool, 5_000_000);
+    assert!(pool[3].text().starts_with("-TRYAGAIN the earlier writes") && !blames_readers(&pool[3]));
+}
+
 #[test]
 fn client_waits_only_for_its_own_replies_while_memory_is_free() {
     let (mut memory, _hung) = full_room();

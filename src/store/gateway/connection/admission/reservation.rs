@@ -10,11 +10,27 @@
 //! no unread reply. Only if memory is short too does the pop wait in a FIFO queue (called `line` in the code).
 //!
 //! Most writes reserve nothing, and so never wait. These are the writes that return no data, and all writes of a
-//! connection whose recent replies were short. A new connection has no recent replies, and guesses by the command.
+//! connection whose recent replies were short.
+//!
+//! # Guesses
+//!
+//! A new connection has no recent replies, and guesses by the command. Most guesses are far too high, so a guess waits
+//! at most a second for clients that do not read, and is never refused because of them. It still takes turns with the
+//! writes in progress, which bounds the replies that can arrive at once.
+//!
+//! If a guess was right and its client does not read either, further guesses must not pile up replies. So while any
+//! client has an unread long reply to the same command, a guess counts as a prediction.
+//!
+//! # Refusals
+//!
+//! A write that waits only for writes in progress is not refused, however long those take, for example behind a long
+//! script. It would wait as long in the node. A write is refused if the queue stands still for 5 s, either because of
+//! unread replies, or because the writes in progress fail.
 
 use crate::gateway::connection::step::Held;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
+use crate::gateway::table::CommandId;
 use crate::kv::{self, Returns};
 use crate::replica::Request;
 use crate::time::Micros;
@@ -27,8 +43,10 @@ const SHORT: usize = 16 << 10;
 const FIRST_ELEMENT: usize = 256 << 10;
 const FIRST_MANY: usize = 4 << 20;
 
-/// A waiting write is refused if no reservation has been granted for this long, which means that the clients
-/// that hold the memory are not reading.
+/// The longest time that a guess waits for clients that do not read.
+const GUESS_LASTS: Micros = 1_000_000;
+
+/// The time without a granted reservation after which unread replies or failing writes get a waiting write refused.
 const STANDSTILL: Micros = 5_000_000;
 
 /// How often a connection that waits for a reservation checks whether the wait queue has advanced.
@@ -40,6 +58,7 @@ const BLOCKED_AFTER: Micros = 50_000;
 
 const NO_MEMORY: &str = "TRYAGAIN there is no memory for the reply until earlier ones are complete and read \
     (maxmemory-clients); nothing was done";
+const NO_PROGRESS: &str = "TRYAGAIN the earlier writes of this node do not complete; nothing was done";
 
 /// Predicts the reply size of a connection's next write that returns data, from the sizes of its earlier
 /// replies.
@@ -49,6 +68,8 @@ pub(in crate::gateway::connection) struct Forecast {
     expected: Option<usize>,
     /// The number of bytes currently reserved for the replies to pending writes.
     pub(in crate::gateway::connection) reserved: usize,
+    /// Whether a reply was streamed in chunks. The default size is then a prediction, and not a guess.
+    was_in_chunks: bool,
     /// Whether the last write with a reservation was refused or has an unknown outcome, until `ClientMemory` asks.
     pub(in crate::gateway::connection) has_failed: Option<bool>,
 }
@@ -94,23 +115,62 @@ pub(in crate::gateway::connection) struct Reservations {
 #[derive(Debug)]
 pub(in crate::gateway::connection) struct Reservation {
     pub(in crate::gateway::connection) bytes: usize,
+    pub(in crate::gateway::connection) command: Option<CommandId>,
+    /// Whether `bytes` is based on no reply of this connection.
+    pub(in crate::gateway::connection) is_guess: bool,
     pub(in crate::gateway::connection) is_granted: bool,
     /// The connection's ticket number in the queue for reservations, once it has joined that queue.
     pub(in crate::gateway::connection) ticket: Option<u64>,
-    /// The total number of reservations that the node had granted at the last check. A change shows that the
-    /// wait queue is advancing.
-    grants: u64,
+    /// The progress of the queue at `moved_at`, which is the last time at which the queue was seen to advance.
+    seen: Option<Progress>,
+    obstacle: Option<Obstacle>,
     asked_at: Micros,
     moved_at: Micros,
     checked_at: Micros,
 }
 
+/// The totals by which a waiting write sees whether the queue advances.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::gateway::connection) struct Progress {
+    /// The reservations that were granted in queue order.
+    pub(in crate::gateway::connection) grants: u64,
+    /// The writes with a reservation that were refused or have an unknown outcome.
+    pub(in crate::gateway::connection) failures: u64,
+}
+
+/// A reason why a waiting write may never get its turn.
+#[derive(Debug, Clone, Copy)]
+enum Obstacle {
+    /// Unread replies have left no room for the reservation since this time.
+    UnreadSince(Micros),
+    /// A write has failed since the queue last advanced.
+    Failure,
+}
+
 impl Reservation {
-    /// Records the number of reservations that the node has granted so far. If the number has changed, the wait
-    /// queue has advanced, and the `STANDSTILL` timeout restarts.
-    pub(in crate::gateway::connection) fn follow_line(&mut self, grants: u64) {
-        if core::mem::replace(&mut self.grants, grants) != grants {
+    /// Records the `progress` of the queue, and whether the write has to wait until clients read their replies.
+    pub(in crate::gateway::connection) fn follow_line(&mut self, progress: Progress, awaits_readers: bool) {
+        if self.seen.is_none_or(|seen| seen.grants != progress.grants) {
+            self.seen = Some(progress);
             self.moved_at = self.checked_at;
+        }
+        self.obstacle = match self.obstacle {
+            Some(Obstacle::UnreadSince(_)) if awaits_readers => self.obstacle,
+            _ if awaits_readers => Some(Obstacle::UnreadSince(self.checked_at)),
+            _ => self.seen.filter(|seen| seen.failures != progress.failures).map(|_| Obstacle::Failure),
+        };
+    }
+
+    /// Returns whether the write has waited for as long as a guess may wait for clients that do not read.
+    pub(in crate::gateway::connection) fn is_overdue(&self) -> bool {
+        self.checked_at - self.asked_at >= GUESS_LASTS
+    }
+
+    fn is_stuck(&self, now: Micros) -> bool {
+        match self.obstacle {
+            Some(Obstacle::UnreadSince(since)) => now - since.max(self.moved_at) >= STANDSTILL,
+            Some(Obstacle::Failure) => now - self.moved_at >= STANDSTILL,
+            None => false,
         }
     }
 }
@@ -154,11 +214,15 @@ impl Connection {
             return Admission::Now(Some(0));
         }
         let Some(next) = &mut reservations.next else {
-            reservations.next = (self.queue.forecast.reserved < reservations.most).then_some(Reservation {
+            let forecast = &self.queue.forecast;
+            reservations.next = (forecast.reserved < reservations.most).then_some(Reservation {
                 bytes,
+                command: self.current.command,
+                is_guess: forecast.expected.is_none() && !forecast.was_in_chunks,
                 is_granted: false,
                 ticket: None,
-                grants: 0,
+                seen: None,
+                obstacle: None,
                 asked_at: now,
                 moved_at: now,
                 checked_at: now,
@@ -168,7 +232,7 @@ impl Connection {
         // Refuse the write if the client has closed its connection during the wait. A pop would remove data
         // that the client never receives.
         let is_abandoned = self.inbound.has_ended && now - next.asked_at >= CHECK_INTERVAL;
-        if is_abandoned || (!next.is_granted && now - next.moved_at >= STANDSTILL) {
+        if is_abandoned || (!next.is_granted && next.is_stuck(now)) {
             return Admission::Refused;
         }
         if !next.is_granted {
@@ -186,16 +250,19 @@ impl Connection {
     pub(in crate::gateway) fn note_reply_in_chunks(&mut self) {
         self.queue.narrow_window();
         self.queue.forecast.expected = None;
+        self.queue.forecast.was_in_chunks = true;
     }
 
     /// Refuses a write that got no memory reservation, together with the rest of its pipeline.
     #[cold]
     pub(in crate::gateway::connection) fn refuse_for_memory(&mut self, data: &NodeRequest, step: &Step<'_>) {
-        if !self.inbound.has_ended {
+        let next = self.reservations.as_deref().and_then(|it| it.next.as_ref());
+        let is_behind_unread = matches!(next.and_then(|it| it.obstacle), Some(Obstacle::UnreadSince(_)));
+        if is_behind_unread && !self.inbound.has_ended {
             step.context.process.counters.standstill_at.set(Some(step.now.mono));
         }
         self.begin_refusal();
-        self.reject(Reply::error(NO_MEMORY));
+        self.reject(Reply::error(if is_behind_unread { NO_MEMORY } else { NO_PROGRESS }));
         // Close the connection if the refused transaction has already changed subscriptions, because that
         // cannot be undone.
         if matches!(&data.continuation, Continuation::Exec(assembly) if assembly.subscribes) {

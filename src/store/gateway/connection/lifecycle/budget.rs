@@ -9,14 +9,16 @@
 //!   that, a write with a long reply waits until its own client has read its earlier replies. If the process is
 //!   short of memory, the write waits for the other clients too (`admission/reservation.rs`).
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::mem;
 
 use super::memory::LONG;
 use crate::gateway::connection::Connection;
+use crate::gateway::connection::admission::reservation::Progress;
 use crate::gateway::connection::step::Phase;
+use crate::gateway::table::CommandId;
 use crate::time::{Micros, Now};
 
 /// The number of bytes per connection that do not count towards the budget, so that an idle connection is never
@@ -36,8 +38,14 @@ pub(in crate::gateway::connection) struct Share {
     /// The bytes charged against the part of the budget for replies to writes: `owed` plus the connection's
     /// reservations, capped at half of that part.
     committed: usize,
+    /// The part of `committed` that is `owed`.
+    unread: usize,
     /// The bytes that the connection has reserved, without a cap.
     reserved: usize,
+    /// The command of the connection's last reservation.
+    command: Option<CommandId>,
+    /// The command under which the connection is listed in `ClientMemory::unread_commands`.
+    listed: Option<CommandId>,
     /// The connection's ticket number in the queue for reservations, if it is waiting.
     ticket: Option<u64>,
 }
@@ -49,6 +57,9 @@ struct Claim {
     bytes: usize,
     /// Whether the connection has neither unread replies to writes nor other reservations.
     owes_nothing: bool,
+    command: Option<CommandId>,
+    /// Whether `bytes` is a guess that has waited long enough.
+    is_overdue_guess: bool,
 }
 
 /// A shared budget for the [memory](Connection::memory) of all connections. The first 16 KiB of each connection
@@ -75,14 +86,17 @@ pub struct ClientMemory {
     /// The sums of these fields over the [`Share`] of every connection.
     owed: usize,
     committed: usize,
+    unread: usize,
     reserved: usize,
+    /// The connections with unread replies to writes, each under the command of its last reservation.
+    unread_commands: BTreeSet<(CommandId, u64)>,
     /// The sum of `owed` and `reserved` for which the process has free memory, whatever the budget says.
     affordable: usize,
     /// The FIFO queue of connections that wait for a reservation, by ticket number.
     line: BTreeMap<u64, Claim>,
-    /// The number of tickets issued so far. `grants` counts the reservations granted in queue order.
+    /// The number of tickets issued so far.
     tickets: u64,
-    grants: u64,
+    progress: Progress,
     /// Whether the last write with a reservation failed, as all writes do without a majority.
     ///
     /// The queue then still advances by a few writes per request timeout. That must not count as progress, or
@@ -103,11 +117,13 @@ impl ClientMemory {
             bound: 0,
             owed: 0,
             committed: 0,
+            unread: 0,
             reserved: 0,
+            unread_commands: BTreeSet::new(),
             affordable: 0,
             line: BTreeMap::new(),
             tickets: 0,
-            grants: 0,
+            progress: Progress { grants: 0, failures: 0 },
             is_failing: false,
             hard_limit: usize::MAX,
             searched: (0, 0),
@@ -174,10 +190,28 @@ impl ClientMemory {
         self.room().div_ceil(2)
     }
 
-    /// Returns whether a reservation of `bytes` fits into the part of the budget for replies to writes. Any
-    /// reservation fits if nothing is charged to that part, so the queue cannot get stuck.
+    /// Returns whether a reservation of `bytes` fits beside `taken` bytes into the part of the budget for replies to
+    /// writes. Any reservation fits if nothing is taken, so the queue cannot get stuck.
+    fn fits(&self, bytes: usize, taken: usize) -> bool {
+        taken == 0 || taken.saturating_add(bytes.min(self.most_of_one())) <= self.room()
+    }
+
     fn has_room_for(&self, bytes: usize) -> bool {
-        self.committed == 0 || self.committed.saturating_add(bytes.min(self.most_of_one())) <= self.room()
+        self.fits(bytes, self.committed)
+    }
+
+    /// Returns whether any client has an unread reply to `command`, which confirms a guess that such replies are long.
+    fn has_unread_reply_to(&self, command: Option<CommandId>) -> bool {
+        command.is_some_and(|it| self.unread_commands.range((it, 0)..=(it, u64::MAX)).next().is_some())
+    }
+
+    /// Returns whether `claim` is a guess that may pass a queue which unread replies hold up. Only the writes in
+    /// progress count against such a guess.
+    fn is_waived(&self, claim: &Claim) -> bool {
+        claim.is_overdue_guess
+            && self.fits(claim.bytes, self.committed - self.unread)
+            && self.line.first_key_value().is_some_and(|(_, first)| !self.fits(first.bytes, self.unread))
+            && !self.has_unread_reply_to(claim.command)
     }
 
     /// Returns whether free memory lets `claim` pass the budget and the queue.
@@ -206,8 +240,8 @@ impl ClientMemory {
     /// Synchronizes a connection's reservations with the shared budget.
     ///
     /// Charges the bytes that the connection has reserved, and removes its ticket if it has stopped waiting. A requested
-    /// reservation is granted if it is first in the queue and fits, if the process can afford it, or if the connection
-    /// is exempt. Otherwise the connection joins the queue, or keeps its position.
+    /// reservation is granted if it is first in the queue and fits, if the process can afford it, if it is an overdue
+    /// guess, or if the connection is exempt. Otherwise the connection joins the queue, or keeps its position.
     fn count_reservations(&mut self, connection: &mut Connection) {
         // Short replies need no reservation, so they could pile up without bound. While the memory for replies
         // to writes is used up, lower the output limit of a connection that has unread replies.
@@ -219,7 +253,11 @@ impl ClientMemory {
         else {
             return;
         };
-        self.is_failing = queue.forecast.has_failed.take().unwrap_or(self.is_failing);
+        if let Some(has_failed) = queue.forecast.has_failed.take() {
+            self.is_failing = has_failed;
+            self.progress.failures += u64::from(has_failed);
+        }
+        self.list_unread(share, *id);
         reservations.most = self.most_of_one().max(1);
         self.commit(share, queue.forecast.reserved);
         let ticket = reservations.next.as_ref().and_then(|it| it.ticket);
@@ -228,20 +266,31 @@ impl ClientMemory {
         }
         let Some(next) = &mut reservations.next else { return };
         if !next.is_granted {
-            let claim =
-                Claim { connection: *id, bytes: next.bytes, owes_nothing: share.owed + share.reserved == 0 };
+            let claim = Claim {
+                connection: *id,
+                bytes: next.bytes,
+                owes_nothing: share.owed + share.reserved == 0,
+                command: next.command,
+                is_overdue_guess: next.is_guess && next.is_overdue(),
+            };
             let is_first = self.line.first_key_value().is_none_or(|(first, _)| Some(*first) == ticket);
-            if modes.is_exempt || self.can_afford(&claim) || (is_first && self.has_room_for(next.bytes)) {
+            let has_room =
+                modes.is_exempt || self.can_afford(&claim) || (is_first && self.has_room_for(next.bytes));
+            if has_room || self.is_waived(&claim) {
                 (next.is_granted, next.ticket) = (true, None);
-                self.grants += u64::from((is_first || ticket.is_some()) && !self.is_failing);
+                share.command = next.command;
+                // A waived guess brings the other waiting writes no nearer to their turn.
+                self.progress.grants +=
+                    u64::from(has_room && (is_first || ticket.is_some()) && !self.is_failing);
                 share.ticket.take().into_iter().for_each(|ticket| _ = self.line.remove(&ticket));
             } else {
                 let ticket = ticket.unwrap_or(self.tickets + 1);
                 (self.tickets, next.ticket, share.ticket) =
                     (self.tickets.max(ticket), Some(ticket), Some(ticket));
                 self.line.insert(ticket, claim);
+                let is_predicted = !next.is_guess || self.has_unread_reply_to(next.command);
+                next.follow_line(self.progress, is_predicted && !self.fits(next.bytes, self.unread));
             }
-            next.follow_line(self.grants);
         }
         if next.is_granted {
             self.commit(share, queue.forecast.reserved + next.bytes);
@@ -253,6 +302,7 @@ impl ClientMemory {
         let share = &mut connection.counted;
         self.replace(share, 0, 0);
         self.commit(share, 0);
+        self.list_unread(share, connection.id);
         share.ticket.take().into_iter().for_each(|ticket| _ = self.line.remove(&ticket));
     }
 
@@ -263,9 +313,22 @@ impl ClientMemory {
         self.owed = self.owed - mem::replace(&mut share.owed, owed) + owed;
     }
 
+    /// Brings the entry of connection `id` in `unread_commands` up to date.
+    fn list_unread(&mut self, share: &mut Share, id: u64) {
+        let command = share.command.filter(|_| share.owed > 0);
+        if command != share.listed {
+            if let Some(old) = mem::replace(&mut share.listed, command) {
+                self.unread_commands.remove(&(old, id));
+            }
+            self.unread_commands.extend(command.map(|new| (new, id)));
+        }
+    }
+
     fn commit(&mut self, share: &mut Share, reserved: usize) {
         let bytes = (share.owed + reserved).min(self.most_of_one());
         self.committed = self.committed - mem::replace(&mut share.committed, bytes) + bytes;
+        let unread = share.owed.min(bytes);
+        self.unread = self.unread - mem::replace(&mut share.unread, unread) + unread;
         self.reserved = self.reserved - mem::replace(&mut share.reserved, reserved) + reserved;
     }
 
@@ -273,7 +336,9 @@ impl ClientMemory {
     /// when that connection is next [counted](Self::count).
     pub fn next_in_line(&self) -> Option<u64> {
         let first = Some(self.line.first_key_value()?.1).filter(|it| self.has_room_for(it.bytes));
-        first.or_else(|| self.line.values().find(|it| self.can_afford(it))).map(|it| it.connection)
+        first
+            .or_else(|| self.line.values().find(|it| self.can_afford(it) || self.is_waived(it)))
+            .map(|it| it.connection)
     }
 
     /// Returns the part of the budget that is left for evictable memory after the replies to writes. This is
