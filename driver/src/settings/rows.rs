@@ -209,7 +209,7 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "N",
         |to, flag, value| set(&mut to.settings.request_timeout, time(flag, &value, 1, 3_600_000)),
         |of| millis(of.request_timeout),
-        "a command that is not finished by then gets an error, which says whether it may still take effect",
+        "a command without progress for this long gets an error, which says whether it may still take effect",
     ),
     setting(
         "snapshot-log-bytes",

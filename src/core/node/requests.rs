@@ -332,7 +332,14 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let since = self.now.mono;
-        let deadline = deadline.unwrap_or_else(|| since.saturating_add(self.config.request_timeout));
+        let deadline = match deadline {
+            Some(deadline) if request.is_write() => {
+                self.requests.writes.window.fix_deadline(deadline);
+                deadline
+            }
+            Some(deadline) => deadline,
+            None => since.saturating_add(self.config.request_timeout),
+        };
         let asked = Asked { id, epoch, deadline, since, request };
         if matches!(asked.request, Request::Unblock) {
             return self.withdraw(id..=id, out);

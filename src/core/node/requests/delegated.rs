@@ -161,6 +161,7 @@ impl<S: StateMachine> Node<S> {
                 None => self.take_over((peer, link), process, forwarded, is_whole),
             }
         }
+        self.share_window();
     }
 
     /// Passes one forwarded request to this leader's replica, or refuses it. `is_whole` is false if the command

@@ -22,6 +22,7 @@ impl<S: StateMachine> Node<S> {
             _ => None,
         });
         asked.chain(waiting).for_each(|deadline| *deadline = deadline.saturating_add(time));
+        self.requests.writes.window.postpone(time);
         if self.leads() && self.version().has_parts() && !planted!("leader-hides-its-pause") {
             self.broadcast(&PeerMessage::Paused(time), out);
         }

@@ -148,7 +148,10 @@ impl<S: StateMachine> Node<S> {
         let (now, patience) = (self.now.mono, self.patience());
         let (has_leader, hopeless_since) = (self.destination().is_some(), self.hopeless_since());
         for which in 0..2 {
-            for asked in core::mem::take(self.queues()[which]).requests {
+            for mut asked in core::mem::take(self.queues()[which]).requests {
+                if asked.request.is_write() {
+                    self.requests.writes.window.renew(&mut asked);
+                }
                 let given_up = hopeless_since.map(|since| since.max(asked.since).saturating_add(patience));
                 let end = given_up.map_or(asked.deadline, |at| at.min(asked.deadline));
                 if end > now {

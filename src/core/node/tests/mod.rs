@@ -16,6 +16,7 @@
 //! | `failovers` | client requests while the leader or a connection to it fails |
 //! | `membership` | adding and removing members, and leadership transfers |
 //! | `memory` | how much log stays in memory, and memory pressure |
+//! | `overload` | more writes than the nodes may have in flight |
 //! | `priorities` | election priorities |
 //! | `promises` | detection of rolled-back and copied data directories |
 //! | `reads` | the order of a connection's reads, and read forwarding |
@@ -36,6 +37,7 @@ mod failovers;
 mod headroom;
 mod membership;
 mod memory;
+mod overload;
 mod priorities;
 mod promises;
 mod reads;
