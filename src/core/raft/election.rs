@@ -289,6 +289,8 @@ impl Raft {
             uncommitted: self.log.bytes_between(self.commit + 1, last.index),
             reads: PendingReads::default(),
             timed_round: None,
+            timed_at: 0,
+            round_trip: 0,
             first: last.index + 1,
             settled: None,
             handover: None,

@@ -178,6 +178,8 @@ impl Raft {
                     corrected_at: _,
                     prolonging: _,
                     timed_round: _,
+                    timed_at: _,
+                    round_trip: _,
                     uncommitted,
                     reads,
                     first,

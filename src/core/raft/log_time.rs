@@ -460,11 +460,16 @@ impl Raft {
 
     /// Returns the offset from log time to Unix time that the median wall clock calls for, if that differs from the
     /// present offset by more than `TOLERANCE`.
+    ///
+    /// The reading of a peer's clock ages on its way, for example behind megabytes of forwarded writes. The clock then
+    /// seems to be behind by up to a round trip, so that much more is tolerated in this direction.
     pub(super) fn better_offset(&self) -> Option<i64> {
         let (State::Leader(lead), time) = (&self.state, self.steady_time()?) else { return None };
         let wall = lead.median(self.config.id, self.now, self.membership.latest())?;
         let wanted = i64::try_from(i128::from(wall) - i128::from(time)).ok()?;
-        (wanted.abs_diff(self.offsets.latest()) > TOLERANCE).then_some(wanted)
+        let unanswered = lead.timed_round.map_or(0, |_| self.now.mono.saturating_sub(lead.timed_at));
+        let delay = if wanted < self.offsets.latest() { lead.round_trip.max(unanswered) / 1_000 } else { 0 };
+        (wanted.abs_diff(self.offsets.latest()) > TOLERANCE + delay).then_some(wanted)
     }
 
     /// Appends a `Clock` entry if the cluster's Unix time has differed from the median wall clock by more than

@@ -315,6 +315,7 @@ impl Raft {
         });
         if let Some((_, at)) = lead.timed_round.take_if(|(round, _)| *round <= confirmed) {
             self.read_time.advance(at.index, at.time);
+            lead.round_trip = self.now.mono.saturating_sub(lead.timed_at);
         }
         let mut answered = false;
         while let State::Leader(lead) = &mut self.state

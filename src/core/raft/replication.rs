@@ -133,6 +133,7 @@ impl Raft {
         lead.widen_at = None;
         if self.commit >= lead.first && lead.timed_round.is_none() {
             lead.timed_round = at.map(|at| (lead.round, at));
+            lead.timed_at = self.now.mono;
         }
     }
 

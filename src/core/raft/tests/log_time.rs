@@ -234,6 +234,26 @@ fn leader_corrects_clock_drift_only_after_it_lasts_a_second() {
 }
 
 #[test]
+fn late_replies_to_heartbeats_correct_no_clock() {
+    let mut one = steady();
+    corrections(&mut one, 40, 0);
+    acknowledge(&mut one);
+    let offset = one.raft.offsets.latest();
+    // The peer answers each heartbeat at once, but its reply takes 100 ms.
+    let mut under_way = alloc::collections::VecDeque::new();
+    for _ in 0..60 {
+        one.now += 50_000;
+        let out: Vec<Action> = one.raft.step(one.clock(), Event::Wake).into_iter().collect();
+        under_way.push_back(Message::HeartbeatReply { term: 1, round: beat(&out).0, wall: one.clock().wall });
+        if under_way.len() > 2 {
+            one.receive(2, under_way.pop_front().unwrap());
+        }
+    }
+    assert_eq!(one.raft.offsets.latest(), offset);
+    assert_eq!(corrections(&mut one, 40, -70).len(), 1, "prompt replies show a smaller error than that");
+}
+
+#[test]
 fn truncating_a_clock_correction_entry_restores_the_previous_offset() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.raft.settle_offset(1, 5);
