@@ -45,7 +45,7 @@ impl<S: Read + Write> Connection<S> {
 
     /// Completes the TLS handshake, if there is one. After `WouldBlock`, call this again when the socket is ready.
     pub fn handshake(&mut self) -> io::Result<()> {
-        self.stream.handshake().map_err(|error| {
+        self.stream.handshake_unless_abandoned().map_err(|error| {
             self.name_remote(match (error.kind(), &self.remote) {
                 (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Remote::Dialled(_)) => {
                     refusal("it did not complete the handshake; does it use TLS?")

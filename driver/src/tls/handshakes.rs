@@ -3,7 +3,8 @@
 //!
 //! A handshake costs as much as hundreds of commands, and after a failover thousands of clients connect at
 //! once. The event loop does none of this work, and never has to serve a refused connection. Clients and peers
-//! have one thread each, so that a peer never waits behind clients.
+//! have one thread each, so that a peer never waits behind clients. A caller that has given up while it waited
+//! costs no handshake, or clients that time out and call again would keep the thread from ever catching up.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -222,7 +223,7 @@ impl Pending {
                     ([0x16, 3, 1..=4], Some(tls)) => {
                         self.stream.secure(tls.open("")?);
                         self.stage = Stage::Handshake;
-                        self.stream.handshake()
+                        self.stream.handshake_unless_abandoned()
                     }
                     _ if port.requires_tls => {
                         socket.write_all(&side.tls_only())?;
@@ -231,7 +232,7 @@ impl Pending {
                     _ => Ok(()),
                 }
             }
-            Stage::Handshake => self.stream.handshake(),
+            Stage::Handshake => self.stream.handshake_unless_abandoned(),
             Stage::Refused(left) => loop {
                 match socket.read(&mut [0; 4096])? {
                     n @ 1.. if n < *left => *left -= n,

@@ -1,4 +1,4 @@
-//! Tests the streams and the member names of `quorate-tls`.
+//! Tests the streams and the member names of `quorate-tls`, and the thread for handshakes.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -6,7 +6,9 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use quorate::rng::Rng;
 use quorate_tls::members::Name;
 
-use crate::tls::{AuthClients, Files, Side, Stream, TlsFiles, TlsSettings, credentials};
+use crate::os::stderr::Stderr;
+use crate::os::wakeup::Wakeup;
+use crate::tls::{AuthClients, Files, Handshakes, Port, Side, Stream, TlsFiles, TlsSettings, credentials};
 
 /// An in-memory, non-blocking socket whose output buffer holds `room` bytes.
 #[derive(Default)]
@@ -14,12 +16,18 @@ struct Socket {
     input: VecDeque<u8>,
     output: Vec<u8>,
     room: usize,
+    /// Whether the other side has closed the connection behind `input`.
+    has_ended: bool,
 }
 
 impl Read for Socket {
     fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
         self.input.make_contiguous();
-        if self.input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { self.input.read(to) }
+        if self.input.is_empty() && !self.has_ended {
+            Err(ErrorKind::WouldBlock.into())
+        } else {
+            self.input.read(to)
+        }
     }
 }
 
@@ -40,7 +48,8 @@ fn ready<T>(result: io::Result<T>) -> Option<T> {
     result.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}")).ok()
 }
 
-fn connected(room: usize) -> [Stream<Socket>; 2] {
+/// Returns a port that trusts its own certificate, which is valid for the host `here`.
+fn port() -> Port {
     let made = rcgen::generate_simple_self_signed(["here".into()]).unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
@@ -49,12 +58,22 @@ fn connected(room: usize) -> [Stream<Socket>; 2] {
     let settings = TlsSettings { clients, auth_clients: Some(AuthClients::No), ..TlsSettings::default() };
     let files = [&settings.clients, &settings.peers].map(|paths| Files::read(paths, Side::Clients).unwrap());
     let [port, _] = credentials::ports(&settings, &files, None).unwrap();
-    let [mut client, mut server] = [port.dial, port.accept].map(|tls| {
+    port
+}
+
+/// Returns a client and a server whose handshake has not begun.
+fn strangers(room: usize) -> [Stream<Socket>; 2] {
+    let port = port();
+    [port.dial, port.accept].map(|tls| {
         let mut stream = Stream::plain(Socket { room, ..Socket::default() });
         stream.secure(tls.unwrap().open("here").unwrap());
         stream
-    });
-    while ready(client.handshake()).and(ready(server.handshake())).is_none() {
+    })
+}
+
+fn connected(room: usize) -> [Stream<Socket>; 2] {
+    let [mut client, mut server] = strangers(room);
+    while ready(client.handshake()).and(ready(server.handshake_unless_abandoned())).is_none() {
         server.socket.input.extend(client.socket.output.drain(..));
         client.socket.input.extend(server.socket.output.drain(..));
     }
@@ -95,6 +114,73 @@ fn close_notify_that_arrives_with_the_last_data_is_reported_as_eof() {
     server.socket.input.extend(client.finish().output);
     assert_eq!((server.read(&mut [0; 99]).unwrap(), server.has_more()), (4, true));
     assert_eq!(server.read(&mut [0; 99]).unwrap(), 0);
+}
+
+#[test]
+fn caller_that_has_gone_gets_no_handshake_however_its_hello_was_split() {
+    for early in [0, 3, 100] {
+        let [mut client, mut server] = strangers(1 << 20);
+        assert!(ready(client.handshake()).is_none());
+        server.socket.input.extend(client.socket.output.drain(..early));
+        assert!(ready(server.handshake_unless_abandoned()).is_none());
+        server.socket.input.extend(client.socket.output.drain(..));
+        server.socket.has_ended = true;
+        assert_eq!(server.handshake_unless_abandoned().unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        assert_eq!(server.socket.output.len(), 0);
+    }
+}
+
+#[test]
+fn request_is_read_if_the_input_ends_right_behind_it_and_the_handshake() {
+    let [mut client, mut server] = strangers(1 << 20);
+    while ready(client.handshake()).is_none() {
+        server.socket.input.extend(client.socket.output.drain(..));
+        assert!(ready(server.handshake_unless_abandoned()).is_none());
+        client.socket.input.extend(server.socket.output.drain(..));
+    }
+    client.write_all(b"PING\r\n").unwrap();
+    server.socket.input.extend(client.socket.output.drain(..));
+    server.socket.has_ended = true;
+    server.handshake_unless_abandoned().unwrap();
+    let mut request = String::new();
+    server.read_to_string(&mut request).unwrap();
+    assert_eq!(request, "PING\r\n");
+}
+
+#[test]
+fn handshake_thread_drops_a_half_closed_hello_but_admits_a_half_closed_command() {
+    let [mut client, _] = strangers(1 << 20);
+    assert!(ready(client.handshake()).is_none());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut poll = mio::Poll::new().unwrap();
+    let wakeup = Wakeup::new(&poll, mio::Token(0)).unwrap();
+    let (stderr, _) = Stderr::to(Box::new(|_| {})).unwrap();
+    let mut handshakes = Handshakes::new(Side::Clients, wakeup.into(), stderr);
+    handshakes.port = Port { requires_tls: false, ..port() };
+    for (input, is_admitted) in [(&client.socket.output[..], false), (b"PING\r\n", true)] {
+        let mut caller = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        caller.write_all(input).unwrap();
+        caller.shutdown(std::net::Shutdown::Write).unwrap();
+        let (socket, address) = listener.accept().unwrap();
+        socket.set_nonblocking(true).unwrap();
+        let mut socket = mio::net::TcpStream::from_std(socket);
+        // The thread must not get the socket before the end of its input has arrived.
+        poll.registry().register(&mut socket, mio::Token(1), mio::Interest::READABLE).unwrap();
+        let mut events = mio::Events::with_capacity(4);
+        while !events.iter().any(|event| event.is_read_closed()) {
+            poll.poll(&mut events, None).unwrap();
+        }
+        poll.registry().deregister(&mut socket).unwrap();
+        handshakes.accept(socket, address, 10).unwrap();
+        let finished = loop {
+            match handshakes.try_next() {
+                Some(finished) => break finished,
+                None => std::thread::yield_now(),
+            }
+        };
+        assert_eq!(finished.stream.is_some(), is_admitted);
+        assert!(is_admitted || caller.read(&mut [0]).unwrap() == 0, "the hello was answered");
+    }
 }
 
 #[test]

@@ -37,6 +37,29 @@ struct Layer {
     is_drained: bool,
     /// The number of plaintext bytes that have been encrypted, but not yet reported to the caller as written.
     accepted: usize,
+    /// Whether this side has begun to send its part of the handshake.
+    has_spoken: bool,
+}
+
+/// A socket that records whether anything was offered to it.
+struct Watched<'a, S> {
+    socket: &'a mut S,
+    is_used: &'a mut bool,
+}
+
+impl<S: Write> Write for Watched<'_, S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        *self.is_used = true;
+        self.socket.write_vectored(slices)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
 }
 
 impl<S: Read + Write> Stream<S> {
@@ -46,7 +69,13 @@ impl<S: Read + Write> Stream<S> {
 
     /// Switches the stream to TLS. Call [`handshake`](Self::handshake) next.
     pub fn secure(&mut self, wire: Box<dyn Wire>) {
-        self.tls = Some(Box::new(Layer { wire, unread: Vec::new(), is_drained: false, accepted: 0 }));
+        self.tls = Some(Box::new(Layer {
+            wire,
+            unread: Vec::new(),
+            is_drained: false,
+            accepted: 0,
+            has_spoken: false,
+        }));
     }
 
     /// Converts the underlying socket to another type, and keeps the TLS state.
@@ -81,6 +110,22 @@ impl<S: Read + Write> Stream<S> {
             }
             tls.receive(&mut self.socket, &mut [])?.ok_or(ErrorKind::UnexpectedEof)?;
         }
+    }
+
+    /// Like [`handshake`](Self::handshake), but does no work for a caller that has already given up. The socket must
+    /// be non-blocking.
+    ///
+    /// The answer to a `ClientHello` costs a key exchange and a signature. A caller whose input ends before that answer
+    /// can never complete the handshake, so this side reads all that has arrived before it does the work. A later end
+    /// of the input is different: a whole request may come before it.
+    pub fn handshake_unless_abandoned(&mut self) -> io::Result<()> {
+        while let Some(tls) = self.tls.as_mut().filter(|tls| !tls.has_spoken) {
+            tls.wire.flush(&mut Watched { socket: &mut self.socket, is_used: &mut tls.has_spoken })?;
+            if !tls.has_spoken {
+                tls.receive_hello(&mut self.socket)?;
+            }
+        }
+        self.handshake()
     }
 
     /// Sends `close_notify` if the socket can take it, and returns the underlying socket.
@@ -121,6 +166,23 @@ impl Layer {
                 Err(error) if error.kind() == ErrorKind::Interrupted => Ok(Some(0)),
                 Err(error) => Err(error),
             }
+        })
+    }
+
+    /// Reads until the socket would block, and passes the bytes to TLS unless the input has ended.
+    fn receive_hello(&mut self, socket: &mut (impl Read + Write)) -> io::Result<()> {
+        RECEIVED.with_borrow_mut(|received| {
+            let mut len = 0;
+            while len < received.len() {
+                match socket.read(&mut received[len..]) {
+                    Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                    Ok(n) => len += n,
+                    Err(error) if error.kind() == ErrorKind::WouldBlock && len > 0 => break,
+                    Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            self.decrypt(socket, &received[..len], &mut []).map(drop)
         })
     }
 

@@ -42,8 +42,10 @@ impl TlsTcp {
     }
 
     async fn secure(&self, tcp: TcpStream, remote: Remote) -> io::Result<TlsStream> {
-        let mut stream = TlsStream(self.tls.secure(Socket { tcp, waker: Waker::noop().clone() }, remote)?);
+        let socket = Socket { tcp, waker: Waker::noop().clone(), is_handshaking: true };
+        let mut stream = TlsStream(self.tls.secure(socket, remote)?);
         poll_fn(|cx| stream.poll(cx, Connection::handshake)).await?;
+        stream.0.stream.socket.is_handshaking = false;
         Ok(stream)
     }
 }
@@ -75,6 +77,7 @@ impl Transport for TlsTcp {
 struct Socket {
     tcp: TcpStream,
     waker: Waker,
+    is_handshaking: bool,
 }
 
 impl Socket {
@@ -91,6 +94,14 @@ impl Socket {
 
 impl Read for Socket {
     fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        // After a short `poll_read`, tokio takes the socket for empty until its next poll of the system. The handshake
+        // would then miss that its caller has already closed the connection.
+        if self.is_handshaking {
+            match self.tcp.try_read(space) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+        }
         let mut space = ReadBuf::new(space);
         self.attempt(|tcp, cx| tcp.poll_read(cx, &mut space)).map(|()| space.filled().len())
     }

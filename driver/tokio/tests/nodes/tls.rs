@@ -1,7 +1,7 @@
 //! Tests mutual TLS on both drivers.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
@@ -180,15 +180,39 @@ async fn peer_without_a_certificate_is_refused() {
     let (ours, id, port) = (Authority::new(), logged_id(), port());
     let address = port.local_addr().unwrap();
     let _node = on_mio(config(id, [(id, address)]), &port, Some(ours.tls()));
+    let mut stream =
+        rustls::StreamOwned::new(anonymous(&ours, address), TcpStream::connect(address).unwrap());
+    assert!(stream.read(&mut [0]).is_err());
+    logs(id, "it showed no certificate").await;
+}
+
+/// Returns a TLS client for `address` that trusts `authority`, and has no certificate.
+fn anonymous(authority: &Authority, address: SocketAddr) -> rustls::ClientConnection {
     let mut roots = rustls::RootCertStore::empty();
-    roots.add(ours.0.der().clone()).unwrap();
+    roots.add(authority.0.der().clone()).unwrap();
     let client =
         rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
     let client = client.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
-    let client = rustls::ClientConnection::new(Arc::new(client.with_no_client_auth()), address.ip().into());
-    let mut stream = rustls::StreamOwned::new(client.unwrap(), TcpStream::connect(address).unwrap());
-    assert!(stream.read(&mut [0]).is_err());
-    logs(id, "it showed no certificate").await;
+    rustls::ClientConnection::new(Arc::new(client.with_no_client_auth()), address.ip().into()).unwrap()
+}
+
+#[tokio::test]
+async fn caller_that_has_given_up_gets_no_handshake() {
+    let ours = Authority::new();
+    for is_on_mio in [true, false] {
+        let port = port();
+        let address = port.local_addr().unwrap();
+        let mut caller = TcpStream::connect(address).unwrap();
+        anonymous(&ours, address).write_tls(&mut caller).unwrap();
+        caller.shutdown(Shutdown::Write).unwrap();
+        let (config, tls) = (config(1, [(1, address)]), Some(ours.tls()));
+        let _mio = is_on_mio.then(|| on_mio(config.clone(), &port, tls.clone()));
+        let _tokio = (!is_on_mio).then(|| on_tokio(config, &port, tls));
+        let read = move || io::read_to_string(caller.take(1)).unwrap();
+        let answer = tokio::task::spawn_blocking(read).await.unwrap();
+        // The node may say goodbye with an alert, but must not send a record of the type `handshake`.
+        assert_ne!(answer, "\x16", "on mio: {is_on_mio}");
+    }
 }
 
 #[test]
