@@ -85,6 +85,27 @@ fn pipelines_behind_a_pause_share_the_budget_of_a_turn() {
     );
 }
 
+/// A client that sends a whole pipeline before it reads leaves megabytes of input in the connection. Running all of
+/// that at once could cost the leader an election.
+#[test]
+fn backlog_of_a_client_that_starts_reading_runs_in_short_turns() {
+    const COMMANDS: usize = 400_000;
+    let mut server = Server::of(1);
+    server.clients[0].feed(&b"PING\r\n".repeat(COMMANDS));
+    while server.turn() > 0 {}
+    let mut answered = server.clients[0].output().len() / "+PONG\r\n".len();
+    assert!(answered < COMMANDS / 2, "the output limit leaves a backlog");
+    assert_eq!(server.clients[0].connection.wake_at(), Some(0));
+    server.clients[0].step(Event::Wake);
+    assert_eq!(server.clients[0].output().len(), 0, "the wake-up itself starts nothing");
+    while server.turn() > 0 {
+        let in_turn = server.clients[0].output().len() / "+PONG\r\n".len();
+        assert!((1..26_000).contains(&in_turn), "{in_turn} commands in one turn");
+        answered += in_turn;
+    }
+    assert_eq!(answered, COMMANDS);
+}
+
 #[test]
 fn backlog_without_replies_takes_several_turns_and_delays_no_other_client() {
     let mut server = Server::of(2);
