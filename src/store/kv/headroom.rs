@@ -160,6 +160,13 @@ impl Tally {
         fits.then_some(footprint.added)
     }
 
+    /// Counts a script's request of `len` bytes, and returns whether it fits. The interpreter has a copy of the arguments,
+    /// and each call copies them twice more before it can be weighed.
+    pub(in crate::kv) fn admit_request(&mut self, len: usize) -> bool {
+        self.sum.working = self.sum.working.max(3 * len as u64);
+        self.has_room_for(0)
+    }
+
     /// Takes back `bytes` that a command might have added, but did not.
     pub(in crate::kv) fn refund(&mut self, bytes: u64) {
         self.sum.added = self.sum.added.saturating_sub(bytes);

@@ -297,10 +297,12 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             calls.draft.make_room();
         }
         let is_long = matches!(self.place, RunsOn::Step) && script.len() > MOST_BYTES_IN_STEP;
+        let is_admitted = calls.draft.admits_request(script.len());
         let ended = match Some(&script)
-            .filter(|_| !is_long)
+            .filter(|_| is_admitted && !is_long)
             .and_then(|it| scripted::words(it, calls.draft.level()))
         {
+            None if !is_admitted => Err(Abort::Limit),
             None if is_long => Err(Abort::Time),
             _ if !calls.draft.serves(&script, out) => Ok(()),
             Some((database, argv)) => eval::command(&mut self.interpreter, &mut calls, database, &argv, out),

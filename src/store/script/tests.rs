@@ -302,6 +302,7 @@ fn script_is_aborted_at_the_call_that_would_not_fit_into_memory() {
         (0, calls(5_000, |n| format!("DEL k{n}")), "-OOM"),
         (0, calls(100, |n| format!("DEL k{n}")), ":1|"),
         (0, calls(5_000, |_| "DEL k100".into()), ":0|"),
+        (0, format!("ECHO {}", "v".repeat(2 << 20)), "-OOM"),
         (0, "DEL k101 / SET new v".into(), "-OOM"),
         (1 << 20, calls(20_000, |_| "INCR counter".into()), ":20000|"),
         (2 << 20, calls(3, |n| format!("COPY text {n}")), "-OOM"),

@@ -183,7 +183,7 @@ pub(crate) struct Draft<'a> {
     longest_reply: usize,
     /// The memory that the script has taken so far, if the nodes have a limit.
     memory: Option<Tally>,
-    /// Whether a text that the script has cached or loaded does not fit into that memory.
+    /// Whether the request, or a text that the script has cached or loaded, does not fit into that memory.
     pub(crate) lacks_memory: bool,
     pub(crate) effects: &'a mut Effects,
 }
@@ -358,6 +358,12 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn sources(&self) -> &Sources {
         &self.store.sources
+    }
+
+    /// Counts the memory for a request of `len` bytes, and returns whether the script may start.
+    pub(crate) fn admits_request(&mut self, len: usize) -> bool {
+        self.lacks_memory |= self.memory.as_mut().is_some_and(|memory| !memory.admit_request(len));
+        !self.lacks_memory
     }
 
     fn count_text(&mut self, text: &[u8]) {

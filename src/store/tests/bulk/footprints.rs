@@ -78,13 +78,17 @@ fn store_for(line: &str) -> Client {
     client
 }
 
+fn dump(client: &mut Client, key: &str) -> Bytes {
+    let reply = client.run(&words(&format!("dump {key}")));
+    let start = reply.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+    Bytes::copy_from_slice(&reply[start..reply.len() - 2])
+}
+
 /// Returns the estimate for `line`, and the most that it has allocated at once, both in bytes.
 fn weigh_and_run(client: &mut Client, line: &str, has_checkpoint: bool) -> (u64, u64) {
     let mut arguments = expand(line, (0..1000).map(|number| number * 7));
     if let Some(key) = line.split_once("DUMP(").and_then(|(_, rest)| rest.strip_suffix(')')) {
-        let dump = client.run(&words(&format!("dump {key}")));
-        let start = dump.iter().position(|byte| *byte == b'\n').unwrap() + 1;
-        arguments[3] = Bytes::copy_from_slice(&dump[start..dump.len() - 2]);
+        arguments[3] = dump(client, key);
     }
     let mut call = parse_long(&arguments).expect(line).drawing(|| 1);
     if has_checkpoint {
@@ -132,4 +136,16 @@ fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
     assert!(client.store.usage().memory_after_restart(used) >= 100 * size);
     client.run(&expand("del #", 0..100));
     assert_eq!(client.store.usage().memory_after_restart(used), used);
+}
+
+/// The client's node parses a command before the leader can refuse it.
+#[test]
+fn parsing_restore_holds_little_more_than_its_payload() {
+    for key in ["zset", "hash", "list", "stream"] {
+        let payload = dump(&mut store_for(&format!("dump {key}")), key);
+        let (len, mut arguments) = (payload.len() as u64, words("restore new 0"));
+        arguments.push(payload);
+        let allocated = allocation_counter::measure(|| _ = parse_long(&arguments).unwrap()).bytes_max;
+        assert!(allocated < len + SLACK, "{key}: {allocated} bytes for a payload of {len}");
+    }
 }

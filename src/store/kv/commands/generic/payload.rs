@@ -79,7 +79,9 @@ fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let ((key, argv), mut room) = (Parser::new(args).take()?, SizeBudget(Some(MAX_WEIGHT)));
     // Ignore decoding errors here. They are reported when the command runs, because a `BUSYKEY` error takes
     // precedence.
-    _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
+    if let Some(payload) = args.get(3).and_then(|bytes| Payload::open(bytes)) {
+        payload.weigh(&mut room);
+    }
     Restore::encode((key, MAX_WEIGHT - room.0.ok_or(TOO_LARGE)?, argv), space)
 }
 

@@ -31,11 +31,13 @@ pub(super) struct Reader<'a> {
     pub(super) room: &'a mut SizeBudget,
     crc: Digest<'static, u64, Table<16>>,
     pub(super) offset: u64,
+    /// Whether only the budget's use is wanted. The reader then drops what it has read as early as it can.
+    pub(super) only_weighs: bool,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(from: Source<'a>, room: &'a mut SizeBudget) -> Self {
-        Self { from, room, crc: CRC.digest(), offset: 0 }
+        Self { from, room, crc: CRC.digest(), offset: 0, only_weighs: false }
     }
 
     /// Reads the stored checksum, and compares it with the computed checksum. A stored 0 is accepted, because
@@ -47,6 +49,15 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn text(&mut self) -> Result<Vec<u8>> {
+        self.read_text(true)
+    }
+
+    /// Reads a string that has no structure of its own, and so can be weighed without unpacking it.
+    pub(super) fn plain_text(&mut self) -> Result<Vec<u8>> {
+        self.read_text(!self.only_weighs)
+    }
+
+    fn read_text(&mut self, unpacks: bool) -> Result<Vec<u8>> {
         self.spend(SizeBudget::ELEMENT)?;
         let integer = match self.array::<1>()?[0] {
             0xc0 => i8::from_le_bytes(self.array()?).into(),
@@ -55,7 +66,8 @@ impl<'a> Reader<'a> {
             0xc3 => {
                 let (packed, len) = (self.number()?, self.number()?);
                 self.spend(len)?;
-                return unpack(&self.bytes(packed)?, len)
+                let packed = self.bytes(packed)?;
+                return if unpacks { unpack(&packed, len) } else { Some(packed) }
                     .ok_or_else(|| self.damaged("a compressed value is wrong"));
             }
             first => return self.number_after(first).and_then(|len| self.bytes(len)),

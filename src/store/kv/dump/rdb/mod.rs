@@ -159,9 +159,20 @@ impl<'a> Payload<'a> {
 
     /// Decodes the payload's value and passes it to `visit`. An empty collection is skipped.
     pub fn value(self, room: &mut SizeBudget, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
+        self.read(room, false, visit)
+    }
+
+    /// Spends as much of `room` as [`value`](Self::value) does, but never holds the whole value, which may be a hundred
+    /// times as large as its payload. Stops silently at damage, and may overlook it.
+    pub(in crate::kv) fn weigh(self, room: &mut SizeBudget) {
+        _ = self.read(room, true, &mut |_| {});
+    }
+
+    fn read(self, room: &mut SizeBudget, only_weighs: bool, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         let (source, version) = (&mut self.source(), self.version);
         let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
         let mut reader = Reader::new(source, room);
+        reader.only_weighs = only_weighs;
         let [mut code] = reader.array()?;
         if (code, dialect) == (KEY_META, Dialect::Redis) {
             reader.pass(foreign::KEY_META)?;

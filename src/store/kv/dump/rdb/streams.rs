@@ -85,11 +85,14 @@ impl Reader<'_> {
         use Part::{Many, Number, Text};
         let mut all = Stream::new();
         for _ in 0..self.number()? {
+            if self.only_weighs {
+                all = Stream::new();
+            }
             read_node(&self.text()?, &self.text()?, self.room, &mut all)
                 .ok_or_else(|| self.damaged("a stream's node is wrong"))?;
         }
         (all.added, all.last) = (self.number()?, self.id()?);
-        if all.added != all.len() as u64 && all.flaw.is_none() {
+        if all.added != all.len() as u64 && all.flaw.is_none() && !self.only_weighs {
             // Old servers sometimes stored a wrong stream length. Valkey loads such files, so a file import
             // should use the actual length. RESTORE, which runs with a limited size budget, rejects the
             // mismatch.
@@ -125,7 +128,10 @@ impl Reader<'_> {
         }
         let mut pending = BTreeMap::new();
         for _ in 0..self.number()? {
-            pending.insert(id_of(self.array()?), (u64::from_le_bytes(self.array()?), self.number()?));
+            let (id, delivery) = (id_of(self.array()?), (u64::from_le_bytes(self.array()?), self.number()?));
+            if !self.only_weighs {
+                pending.insert(id, delivery);
+            }
         }
         for _ in 0..self.number()? {
             let mut consumer = Consumer {
@@ -138,6 +144,9 @@ impl Reader<'_> {
             }
             for _ in 0..self.number()? {
                 let id = id_of(self.array()?);
+                if self.only_weighs {
+                    continue;
+                }
                 let (at, count) =
                     pending.remove(&id).ok_or_else(|| self.damaged("a consumer's entry is not pending"))?;
                 consumer.pending.push((id, at, count));

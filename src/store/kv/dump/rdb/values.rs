@@ -106,7 +106,7 @@ impl Reader<'_> {
     /// Reads a value and passes it to `visit`. An empty collection is skipped, as in Redis.
     pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         match layout {
-            Layout::String => visit(Value::String(&self.text()?)),
+            Layout::String => visit(Value::String(&self.plain_text()?)),
             Layout::Stream(code) => visit(Value::Stream(&self.stream(code)?)),
             Layout::Foreign(name, parts) => self.pass(parts).map(|()| visit(Value::Other(name)))?,
             Layout::Collection(kind, form) => {
@@ -144,14 +144,16 @@ impl Reader<'_> {
 
     fn element(&mut self, form: Form, base: Millis, all: &mut Collection) -> Result<()> {
         let before = if matches!(form, Form::DeadlinesBefore { .. }) { self.number()? } else { 0 };
-        let name = self.text()?;
-        let value = if all.kind == Kind::Hash { self.text()? } else { Vec::new() };
+        let name = self.plain_text()?;
+        let value = if all.kind == Kind::Hash { self.plain_text()? } else { Vec::new() };
         let score = if all.kind == Kind::SortedSet { self.score(form)? } else { 0.0 };
         let expires_at = match form {
             Form::DeadlinesBehind => i64::from_le_bytes(self.array()?).try_into().ok(),
             _ => (before != 0).then(|| base.saturating_add(before)),
         };
-        all.push(Element { name: &name, value: &value, score, expires_at });
+        if !self.only_weighs {
+            all.push(Element { name: &name, value: &value, score, expires_at });
+        }
         Ok(())
     }
 
@@ -169,6 +171,9 @@ impl Reader<'_> {
     }
 
     fn packed(&mut self, packing: Packing, has_deadlines: bool, all: &mut Collection) -> Result<()> {
+        if self.only_weighs {
+            *all = Collection::new(all.kind);
+        }
         packed::read(packing, &self.text()?, has_deadlines, self.room, all)
             .ok_or_else(|| self.damaged("the elements of a collection are wrong"))
     }
