@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
 """Whether a full node keeps its memory limit under every write command.
 
-One node without maxmemory is in a cgroup. It gets a large value of each type, and then short keys until it refuses them.
-Each write of the command table is then sent again and again: in scripts, in transactions, and alone. Before the node
-gets its full data back, it is killed and must start again. Fails if the kernel ends the node.
+One node without maxmemory is in a cgroup. It gets a large value of each type, and then short keys until it refuses
+them. Each write of the command table is then sent again and again: in scripts, in transactions, and alone. Before the
+node gets its full data back, it is killed and must start again. Fails if the kernel ends the node.
 """
 
-import contextlib
 import random
 import re
 import shutil
@@ -20,7 +19,7 @@ from typing import Any
 import measure
 from greedy import MIB, Client, Command, Error
 from limits import Confined, flood, own_cgroup, sample_memory
-from measure import wait
+from measure import Cluster, wait
 from servers import settle
 
 # The uses of each command, in the notation that `footprints.rs` beside that file explains.
@@ -41,7 +40,7 @@ LENGTHS: list[Command] = [
     ("XLEN", "stream"),
     ("DBSIZE",),
 ]
-# Runs the commands in ARGV, each after its length. After the first write, Redis lets a script add data to a full server.
+# Runs the commands in ARGV, each after its length. After its first write, a script may add to a full server.
 SCRIPT = """
 redis.call('DEL', 'nothing')
 local at = 1
@@ -77,10 +76,9 @@ def fill_collections(client: Client) -> None:
 class Node:
     """A full node, and a copy of its directory from which it can get its data back."""
 
-    def __init__(self, cluster: Confined) -> None:
+    def __init__(self, cluster: Cluster, samples: list[int]) -> None:
         self.cluster, self.port, self.copy = cluster, cluster.client[1], Path(cluster.dir, "copy")
-        self.samples: list[int] = [0]
-        threading.Thread(target=sample_memory, args=(cluster, self.samples), daemon=True).start()
+        self.samples = samples
         settle(cluster)
         with Client(self.port) as client:
             self.commands = {row[0].decode() for row in client.all([("COMMAND",)])[0] if "write" in row[2]}
@@ -88,8 +86,10 @@ class Node:
             self.dumps = {f"DUMP({key})": client("DUMP", key) for key in ("zset", "text", "stream")}
             self.keys = 0
             self.top_up()
-            applied = cluster.info(1)["applied_index"]
-            wait(120, "a snapshot", lambda: int(cluster.info(1)["snapshot_index"]) >= int(applied) or not client("BGSAVE"))
+            applied = int(cluster.info(1)["applied_index"])
+            while int(cluster.info(1)["snapshot_index"]) < applied:
+                client("BGSAVE")
+                time.sleep(0.2)
         cluster.kill(1)
         shutil.copytree(cluster.data_dir(1), self.copy, ignore=shutil.ignore_patterns("spare-*"))
         self.first_keys = self.keys
@@ -133,7 +133,8 @@ class Node:
     def uses(self, line: str) -> Iterator[Command]:
         """Yields the command of `line` again and again, with other keys and elements each time."""
         while True:
-            fresh = line.replace("new", f"new{random.randrange(1 << 30)}:").replace("{60000}", f"{random.random()}{{60000}}")
+            name = f"new{random.randrange(1 << 30)}:"
+            fresh = line.replace("new", name).replace("{60000}", name + "{60000}")
             yield tuple(self.dumps.get(str(it), it) for it in expand(fresh, random.sample(range(LEN), 1000)))
 
     def bear(self, line: str, mode: str, seconds: float) -> Counter[str]:
@@ -142,7 +143,7 @@ class Node:
         uses, end = self.uses(line), time.time() + seconds
         with Client(self.port) as client:
             for turn in range(10_000):
-                # Every other request is as large as a request may be. A node may refuse it, and still take the small one.
+                # Every other request has many commands. A node may refuse that, and still take a single one.
                 commands = [next(uses)]
                 size = sum(len(it) if isinstance(it, str | bytes) else 8 for it in commands[0])
                 commands += [next(uses) for _ in range(min(TOGETHER, 4 * MIB // size) - 1 if turn % 2 == 0 else 0)]
@@ -168,9 +169,10 @@ def main() -> None:
     options = measure.parsed(parser)
     random.seed(1)
     most_running = most_starting = 0
-    with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(Confined(options.cgroup or own_cgroup(), options.memory_mib * MIB, 1))
-        node = Node(cluster)
+    with Confined(options.cgroup or own_cgroup(), options.memory_mib * MIB, 1) as cluster:
+        samples = [0]
+        threading.Thread(target=sample_memory, args=(cluster, samples), daemon=True).start()
+        node = Node(cluster, samples)
         if missing := node.commands - {line.split()[0] for line in WRITES}:
             raise SystemExit(f"writes.txt lacks {sorted(missing)}")
         lines = [line for line in WRITES if re.search(options.only, line)]
@@ -182,7 +184,8 @@ def main() -> None:
                     is_last = mode == "alone" and (number % 8 == 0 or number == len(lines))
                     starting = node.restart_and_reset() if is_last or node.has_shrunk() else 0
                 except OSError as error:
-                    raise SystemExit(f"{error!r} at '{line}', {mode}, with the nodes {cluster.alive()} alive:\n{cluster.log(1)}") from None
+                    state = "alive" if cluster.alive() else "dead"
+                    raise SystemExit(f"{cluster.log(1)}\n{error!r} at '{line}', {mode}; the node is {state}") from None
                 most_running, most_starting = max(most_running, running), max(most_starting, starting)
                 print(f"{running:4} MiB {starting or '':4} {mode:12} {line:60} {dict(replies)}", flush=True)
     print(f"{len(lines)} writes: at most {most_running} MiB while running, and {most_starting} MiB at a start")

@@ -26,8 +26,8 @@ pub(crate) const LOG: usize = 32 << 20;
 /// entries, and the leader sends them again later.
 pub(crate) const UNAPPLIED: usize = 64 << 20;
 
-/// The bytes by which a write may exceed a node's headroom while it runs, so that a node without any headroom still
-/// takes small pops, transactions and scripts. They come out of the last sixteenth of the memory limit.
+/// The bytes by which a write may exceed a node's headroom while it runs, so that a node without any headroom
+/// still takes small pops, transactions and scripts. They come out of the last sixteenth of the memory limit.
 #[doc(hidden)]
 pub const SPARE: u64 = 4 << 20;
 

@@ -20,12 +20,12 @@
 //!
 //! Most writes never wait: those that return no data, such as `SET` and `DEL`, and all writes of a connection
 //! whose recent replies had at most 16 KiB. If no waiting write has been admitted for 5 s, because earlier
-//! writes fail or their clients do not read, the waiting writes get `TRYAGAIN` and have not run. `quorate health`
-//! warns of clients that do not read.
+//! writes fail or their clients do not read, the waiting writes get `TRYAGAIN` and have not run. `quorate
+//! health` warns of clients that do not read.
 //!
 //! A new connection has no recent replies. It reserves 256 KiB for a command that returns one element, and 4
-//! MiB for a command that returns many. Such a guess waits at most a second for clients that do not read, unless
-//! they have unread replies to the same command.
+//! MiB for a command that returns many. Such a guess waits at most a second for clients that do not read,
+//! unless they have unread replies to the same command.
 //!
 //! A new connection may have 32 pending commands whose replies may be long. Later it may have as many as fit
 //! into 16 MiB, up to 256, judged by its last replies. For example, if those had 1 MiB each, 16 commands of a

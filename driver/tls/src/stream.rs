@@ -112,12 +112,12 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Like [`handshake`](Self::handshake), but does no work for a caller that has already given up. The socket must
-    /// be non-blocking.
+    /// Like [`handshake`](Self::handshake), but does no work for a caller that has already given up. The socket
+    /// must be non-blocking.
     ///
-    /// The answer to a `ClientHello` costs a key exchange and a signature. A caller whose input ends before that answer
-    /// can never complete the handshake, so this side reads all that has arrived before it does the work. A later end
-    /// of the input is different: a whole request may come before it.
+    /// The answer to a `ClientHello` costs a key exchange and a signature. A caller whose input ends before
+    /// that answer can never complete the handshake, so this side reads all that has arrived before it does the
+    /// work. A later end of the input is different: a whole request may come before it.
     pub fn handshake_unless_abandoned(&mut self) -> io::Result<()> {
         while let Some(tls) = self.tls.as_mut().filter(|tls| !tls.has_spoken) {
             tls.wire.flush(&mut Watched { socket: &mut self.socket, is_used: &mut tls.has_spoken })?;

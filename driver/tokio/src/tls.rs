@@ -94,8 +94,8 @@ impl Socket {
 
 impl Read for Socket {
     fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
-        // After a short `poll_read`, tokio takes the socket for empty until its next poll of the system. The handshake
-        // would then miss that its caller has already closed the connection.
+        // After a short `poll_read`, tokio takes the socket for empty until its next poll of the system. The
+        // handshake would then miss that its caller has already closed the connection.
         if self.is_handshaking {
             match self.tcp.try_read(space) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}

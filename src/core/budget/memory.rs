@@ -96,8 +96,8 @@ impl MemoryBudget {
         self.limit.and_then(|limit| (limit / 12).max(16 << 20).try_into().ok()).unwrap_or(usize::MAX)
     }
 
-    /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present. That is half
-    /// of what the process has left, because a request is copied on its way into the log.
+    /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present.
+    /// That is half of what the process has left, because a request is copied on its way into the log.
     #[doc(hidden)]
     pub fn room_for_requests(&self) -> usize {
         let half = self.limit.map(|limit| (limit.saturating_sub(self.used) / 2).max(SPARE));
@@ -131,13 +131,18 @@ impl MemoryBudget {
         self.limit.map(|limit| (limit - margin(limit)).saturating_sub(self.used))
     }
 
+    /// Returns the bytes that the process used at the last [`measure`](Self::measure).
+    pub(crate) fn used(&self) -> u64 {
+        self.used
+    }
+
     /// Returns the memory use at which half of the critical margin is gone too.
     fn brink(&self) -> u64 {
         self.limit.map_or(u64::MAX, |limit| limit - margin(limit) / 2)
     }
 
-    /// Returns the bytes by which the process may grow before it is [exhausted](Self::is_exhausted), or `None` without
-    /// a limit.
+    /// Returns the bytes by which the process may grow before it is [exhausted](Self::is_exhausted), or `None`
+    /// without a limit.
     #[inline]
     pub(crate) fn headroom(&self) -> Option<u64> {
         self.limit.map(|_| self.brink().saturating_sub(self.used))

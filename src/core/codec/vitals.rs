@@ -49,9 +49,10 @@ pub struct Vitals {
     /// Whether the node's process has reached its memory limit.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_memory: bool,
-    /// The memory in bytes that further writes may take at the node, if it has a memory limit.
+    /// The memory in bytes that further writes may take at the node, and the size of its data, if the node has
+    /// a memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) headroom: Option<u64>,
+    pub(crate) headroom: Option<(u64, u64)>,
     /// The cluster version, according to the log entries that the node has applied.
     pub version: u16,
     /// The node's current Raft term.

@@ -33,8 +33,8 @@ pub struct Config {
     /// A random id for this node's disk. Only used if the data directory is empty.
     pub fresh_disk: DiskId,
     /// The default timeout of a request, in microseconds. The reply to a request that times out says whether it
-    /// certainly did not run, or whether its outcome is unknown. While a write waits for room behind other writes of
-    /// its node, the timeout starts again whenever one of those completes.
+    /// certainly did not run, or whether its outcome is unknown. While a write waits for room behind other
+    /// writes of its node, the timeout starts again whenever one of those completes.
     pub request_timeout: Micros,
     /// Whether a follower forwards client requests to the leader. If `false`, it refuses them.
     pub forward: bool,

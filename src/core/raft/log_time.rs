@@ -461,8 +461,8 @@ impl Raft {
     /// Returns the offset from log time to Unix time that the median wall clock calls for, if that differs from the
     /// present offset by more than `TOLERANCE`.
     ///
-    /// The reading of a peer's clock ages on its way, for example behind megabytes of forwarded writes. The clock then
-    /// seems to be behind by up to a round trip, so that much more is tolerated in this direction.
+    /// The reading of a peer's clock ages on its way, for example behind megabytes of forwarded writes. The
+    /// clock then seems to be behind by up to a round trip, so that much more is tolerated in this direction.
     pub(super) fn better_offset(&self) -> Option<i64> {
         let (State::Leader(lead), time) = (&self.state, self.steady_time()?) else { return None };
         let wall = lead.median(self.config.id, self.now, self.membership.latest())?;

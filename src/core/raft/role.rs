@@ -117,7 +117,8 @@ pub(super) struct Leading {
     /// A periodic round of heartbeats that a majority has not answered yet, with the read timestamp that
     /// becomes valid once a majority has. Used from cluster version 3 on.
     pub(super) timed_round: Option<(Round, ReadTime)>,
-    /// The time at which `timed_round` was sent. `round_trip` is how long a majority took to answer the one before.
+    /// The time at which `timed_round` was sent. `round_trip` is how long a majority took to answer the one
+    /// before.
     pub(super) timed_at: Micros,
     pub(super) round_trip: Micros,
     /// The index of the no-op entry that starts this term. Until that entry is committed, the leader's commit

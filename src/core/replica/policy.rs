@@ -232,7 +232,8 @@ impl SnapshotPolicy {
         self.is_in_the_way
     }
 
-    /// Returns whether the copies of a fork that has done `work` nanoseconds of writes might not fit into memory.
+    /// Returns whether the copies of a fork that has done `work` nanoseconds of writes might not fit into
+    /// memory.
     #[inline]
     pub(super) fn lacks_memory_for_fork(&self, work: u64) -> bool {
         self.memory_budget

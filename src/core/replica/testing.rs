@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Answer, Context, RestoreError, Restorer, StateMachine, View};
+use super::{Answer, Context, RestoreError, Restorer, StateMachine, Usage, View};
 use crate::time::Millis;
 
 /// A state machine for tests that appends every command to a list of items. The reply to a command is its
@@ -33,6 +33,8 @@ pub struct Tape {
     items: Vec<Vec<u8>>,
     /// The times of the alarms that are set and have not fired yet.
     alarms: BTreeSet<Millis>,
+    /// The bytes that all `take` commands have needed.
+    taken: u64,
 }
 
 impl Tape {
@@ -53,8 +55,15 @@ impl Tape {
         let number = |word: &str| core::str::from_utf8(item).ok()?.strip_prefix(word)?.parse::<Millis>().ok();
         self.alarms.extend(number("alarm "));
         number("rang ").map(|at| self.alarms.remove(&at));
+        self.taken = self.taken.saturating_add(bytes_taken(item));
         self.items.push(item.to_vec());
     }
+}
+
+/// Returns the bytes that the command `take N` needs, or 0 for any other command.
+fn bytes_taken(command: &[u8]) -> u64 {
+    let number = command.strip_prefix(b"take ").and_then(|it| core::str::from_utf8(it).ok());
+    number.and_then(|mebibytes| mebibytes.trim().parse().ok()).unwrap_or(0_u64) << 20
 }
 
 impl StateMachine for Tape {
@@ -62,7 +71,7 @@ impl StateMachine for Tape {
     type Restorer = TapeRestorer;
 
     fn empty(seed: u128) -> Self {
-        Self { seed, digest: seed, items: Vec::new(), alarms: BTreeSet::new() }
+        Self { seed, digest: seed, items: Vec::new(), alarms: BTreeSet::new(), taken: 0 }
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -109,9 +118,12 @@ impl StateMachine for Tape {
     }
 
     fn weigh(&self, command: &[u8], _is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
-        let number = core::str::from_utf8(command).ok().and_then(|word| word.strip_prefix("take "));
-        let bytes = number.and_then(|mebibytes| mebibytes.trim().parse().ok()).unwrap_or(0_u64) << 20;
+        let bytes = bytes_taken(command);
         if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
+    }
+
+    fn usage(&self) -> Usage {
+        Usage { bytes: Some(self.taken).filter(|bytes| *bytes > 0), ..Usage::default() }
     }
 
     fn query(&self, _context: Context, query: &[u8], out: &mut Vec<u8>) {

@@ -41,7 +41,8 @@ pub struct Usage {
     /// Whether the store is out of memory, and so refuses writes that add data.
     #[doc(hidden)]
     pub is_full: bool,
-    /// The bytes of values that the state has shared instead of copying them, including those that are gone again.
+    /// The most bytes that the state has saved by sharing values instead of copying them, even if they are gone
+    /// again.
     #[doc(hidden)]
     pub copied: u64,
     /// The bytes that the data would take if nothing were shared. Only needed if `copied` is not 0.
@@ -50,8 +51,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Returns the memory in bytes that a process which uses `used` bytes will need after it has loaded a snapshot, where
-    /// no value is shared.
+    /// Returns the memory in bytes that a process which uses `used` bytes will need after it has loaded a
+    /// snapshot, where no value is shared.
     #[doc(hidden)]
     pub fn memory_after_restart(&self, used: u64) -> u64 {
         /// The memory of a server without any data.

@@ -19,13 +19,14 @@ const SMALL_LIMIT: u64 = 128 << 20;
 const STOP_INTERVAL: Micros = 5_000;
 
 impl<S: StateMachine> Cluster<S> {
-    /// Simulates that the server `node` has reached its memory limit, and leaves `budget` bytes for its client
-    /// connections. `None` ends the memory pressure.
-    pub(in crate::sim) fn limit_memory(&mut self, node: NodeId, budget: Option<usize>) {
+    /// Gives the server `node` a small memory limit, and leaves `budget` bytes for its client connections.
+    /// `None` ends the limit. If `is_full` is set, the node has reached critical pressure, so only small writes
+    /// still fit.
+    pub(in crate::sim) fn limit_memory(&mut self, node: NodeId, budget: Option<usize>, is_full: bool) {
         let Some(process) = &mut self.machine(node).process else { return };
         let mut memory_budget = MemoryBudget::default();
         memory_budget.limit = budget.map(|_| SMALL_LIMIT);
-        memory_budget.measure(SMALL_LIMIT, 0);
+        memory_budget.measure(if is_full { SMALL_LIMIT - SMALL_LIMIT / 8 + 1 } else { 0 }, 0);
         process.node.set_allowance(memory_budget);
         process.shared.set_allowance(node, memory_budget);
         process.client_memory.set_limit(budget.unwrap_or(CLIENT_BYTES));

@@ -1,15 +1,15 @@
 //! Decides whether a write fits into the memory that the cluster's nodes have left, which is their *headroom*.
 //!
-//! Memory differs between nodes, so the state machine cannot refuse a write for it. The leader asks here before a write
-//! enters the log (`src/core/replica/redis/headroom.rs`), and a script asks before each of its calls.
+//! Memory differs between nodes, so the state machine cannot refuse a write for it. The leader asks here before
+//! a write enters the log (`src/core/replica/redis/headroom.rs`), and a script asks before each of its calls.
 //!
-//! A write takes memory in two ways. What it *adds* stays, and must fit into the headroom. Its reply, its working
-//! memory and its copies pass, and may exceed the headroom by [`SPARE`]. A node without any headroom thus still takes
-//! deletions, small transactions and small scripts.
+//! A write takes memory in two ways. What it *adds* stays, and must fit into the headroom. Its reply, its
+//! working memory and its copies pass, and may exceed the headroom by [`SPARE`]. A node without any headroom
+//! thus still takes deletions, small transactions and small scripts.
 //!
-//! Copies arise because a transaction with a checkpoint, and every script, keeps the old data until it ends. For
-//! example, deleting 50,000 of a million keys changes two thirds of the leaves of the key tree, and so takes more
-//! than 100 MiB before it frees anything. The same `DEL` on its own changes the leaves in place.
+//! Copies arise because a transaction with a checkpoint, and every script, keeps the old data until it ends.
+//! For example, deleting 50,000 of a million keys changes two thirds of the leaves of the key tree, and so
+//! takes more than 100 MiB before it frees anything. The same `DEL` on its own changes the leaves in place.
 
 use alloc::collections::BTreeMap;
 use core::mem;
@@ -17,33 +17,40 @@ use core::mem;
 use bytes::Bytes;
 
 use super::batches::transaction;
+use super::encoding::meter::{FIND, touching};
 use super::encoding::{Footprint, Meter, OperationSpec, Run, fields};
 use super::scripts::effects::{self, Effects};
-use super::store::{Db, DbIndex, KvStore};
+use super::scripts::scripted;
+use super::store::{Db, DbIndex, KvStore, PAGED_FROM};
 use super::table;
 use crate::budget::SPARE;
 
 pub(crate) const DOES_NOT_FIT: &str = "OOM the write would not fit into the memory of a node, and nothing was \
     done: to free memory, send deletions outside transactions and scripts, and pop or remove ranges in smaller steps";
 
-/// The bytes that the first change of a key copies: its leaf, and its share of the inner nodes and the expiry index.
+/// The bytes that the first change of a key copies: its leaf, and its share of the inner nodes and the expiry
+/// index.
 const PATH_OF_KEY: u64 = 6 << 10;
 
 /// The bytes that the first change of a collection copies: one leaf, and the inner nodes above it.
 const PATH_OF_ELEMENT: u64 = 8 << 10;
 
-/// The most bytes that one key takes in the key tree. A longer record is stored apart, and is not copied with its leaf.
+/// The most bytes that one key takes in the key tree. A longer record is stored apart, and is not copied with
+/// its leaf.
 const KEY_IN_TREE: u64 = 700;
 
-/// The most keys that are looked up for one transaction, which takes about 50 ms of the leader's event loop. A longer
-/// transaction is assumed to copy all data.
+/// The most keys that are looked up for one transaction, which takes about 50 ms of the leader's event loop. A
+/// longer transaction is assumed to copy all data.
 const MOST_LOOKUPS: usize = 1 << 16;
 
-/// The bytes of a reply that a session may keep even without any headroom. An error in its place would save little.
-const SHORT_REPLY: u64 = 1 << 10;
+/// The bytes of a reply that a session may keep even without any headroom. Sessions have a budget of their own.
+const SHORT_REPLY: u64 = 4 << 10;
 
 /// The bytes that a script holds for each of its writes, besides two copies of the encoded write.
 const PER_EFFECT: u64 = 64;
+
+/// The bytes that a script holds for each of its arguments, besides the argument itself.
+const PER_ARGUMENT: u64 = 96;
 
 /// The memory that the commands of one log entry take together.
 #[derive(Debug)]
@@ -53,6 +60,10 @@ pub(in crate::kv) struct Tally {
     sum: Footprint,
     /// Present if a checkpoint or a fork shares the data.
     copies: Option<Copies>,
+    /// For the database and the hash of each long string that has been patched, the bytes of its filled pages.
+    filled: BTreeMap<(DbIndex, u64), u64>,
+    /// Whether the last command has changed a key that the entry has not created itself.
+    has_changed_older_key: bool,
 }
 
 /// What the commands have to copy, because they change shared data. Nothing is copied twice.
@@ -61,8 +72,9 @@ struct Copies {
     /// The bytes that copying the rest of the key tree, and all values, would take at most.
     tree_left: u64,
     values_left: u64,
-    /// For the database and the hash of each changed key, the bytes of its value that are still shared.
-    shared: BTreeMap<(DbIndex, u64), u64>,
+    /// For the database and the hash of each changed key, the bytes of its value that are still shared, or
+    /// `None` if the entry has created the key.
+    shared: BTreeMap<(DbIndex, u64), Option<u64>>,
 }
 
 impl Copies {
@@ -71,20 +83,21 @@ impl Copies {
         Self { tree_left, values_left: allocated(store.bytes()), shared: BTreeMap::new() }
     }
 
-    /// Returns the bytes that a change of `key` copies. `wanted` is what the command may copy of all its values, and
-    /// shrinks by the share of this key.
-    fn change(&mut self, db: Db<'_>, place: u64, key: &[u8], wanted: &mut u64) -> u64 {
+    /// Returns the bytes that a change of `key` copies, and whether the key is older than the entry. `wanted`
+    /// is what the command may copy of all its values, and shrinks by the share of this key.
+    fn change(&mut self, db: Db<'_>, place: u64, key: &[u8], wanted: &mut u64) -> (u64, bool) {
         let (mut of_tree, mut of_path) = (0, 0);
         let shared = self.shared.entry((db.index(), place)).or_insert_with(|| {
             let value = db.peek(key).map(|entry| entry.value());
             of_tree = take(&mut self.tree_left, PATH_OF_KEY);
             of_path = value.and_then(|it| it.as_collection()).map_or(0, |_| PATH_OF_ELEMENT);
-            allocated(value.map_or(0, |it| it.size() as u64))
+            value.map(|it| allocated(it.size() as u64))
         });
+        let Some(shared) = shared else { return (of_tree, false) };
         let of_path = take(shared, of_path);
         let of_elements = take(shared, *wanted);
         *wanted -= of_elements;
-        of_tree + take(&mut self.values_left, of_path + of_elements)
+        (of_tree + take(&mut self.values_left, of_path + of_elements), true)
     }
 }
 
@@ -103,7 +116,13 @@ const fn allocated(size: u64) -> u64 {
 impl Tally {
     /// Returns a tally for commands that change the data in place.
     fn in_place(headroom: u64) -> Self {
-        Self { headroom, sum: Footprint::default(), copies: None }
+        Self {
+            headroom,
+            sum: Footprint::default(),
+            copies: None,
+            filled: BTreeMap::new(),
+            has_changed_older_key: false,
+        }
     }
 
     /// Returns a tally for commands that run while a checkpoint or a fork shares the data of `store`.
@@ -124,25 +143,38 @@ impl Tally {
     fn count<'a>(&mut self, store: &KvStore, meter: &mut Meter<'a>, packed: &'a [u8]) -> Footprint {
         let Some((prefix, operation, arguments)) = table::find(packed) else { return Footprint::default() };
         meter.select(prefix.index());
-        let footprint = footprint(meter, operation, arguments);
-        self.sum.added = self.sum.added.saturating_add(footprint.added);
-        self.sum.reply = self.sum.reply.saturating_add(footprint.reply);
-        self.sum.working = self.sum.working.max(footprint.working);
-        if let (Some(copies), Run::Write(_)) = (&mut self.copies, &operation.run) {
-            let mut wanted = footprint.copied;
+        let mut footprint = footprint(meter, operation, arguments);
+        if footprint.filled > 0 {
             _ = (operation.keys)(arguments, &mut |key| {
-                self.sum.copied += if copies.shared.len() < MOST_LOOKUPS {
+                let filled = self.filled.entry((prefix.index(), store.hasher.place(key))).or_default();
+                let len = (meter.len(key) + arguments.len()).next_multiple_of(PAGED_FROM) as u64;
+                let further = footprint.filled.min(len.saturating_sub(*filled));
+                *filled += further;
+                footprint.added = footprint.added.saturating_add(further);
+            });
+        }
+        self.sum = self.sum.and(footprint);
+        // A command without keys, such as FLUSHDB, changes them all.
+        self.has_changed_older_key = true;
+        if let (Some(copies), Run::Write(_)) = (&mut self.copies, &operation.run) {
+            let (mut wanted, mut keys, mut older_keys) = (footprint.copied, 0, 0);
+            _ = (operation.keys)(arguments, &mut |key| {
+                let (copied, is_older) = if copies.shared.len() < MOST_LOOKUPS {
                     copies.change(prefix.db(store), store.hasher.place(key), key, &mut wanted)
                 } else {
-                    take(&mut copies.tree_left, PATH_OF_KEY) + take(&mut copies.values_left, wanted)
+                    (take(&mut copies.tree_left, PATH_OF_KEY) + take(&mut copies.values_left, wanted), true)
                 };
+                self.sum.copied += copied;
+                keys += 1;
+                older_keys += usize::from(is_older);
             });
+            self.has_changed_older_key = keys == 0 || older_keys > 0;
         }
         footprint
     }
 
-    /// Counts a command that a script is about to run on its fork `store`. Returns the bytes that the command may add,
-    /// or `None` if the script would not fit.
+    /// Counts a command that a script is about to run on its fork `store`. Returns the bytes that the command
+    /// may add, or `None` if the script would not fit.
     pub(in crate::kv) fn admit_call(
         &mut self,
         store: &KvStore,
@@ -160,16 +192,23 @@ impl Tally {
         fits.then_some(footprint.added)
     }
 
-    /// Counts a script's request of `len` bytes, and returns whether it fits. The interpreter has a copy of the arguments,
-    /// and each call copies them twice more before it can be weighed.
-    pub(in crate::kv) fn admit_request(&mut self, len: usize) -> bool {
-        self.sum.working = self.sum.working.max(3 * len as u64);
+    /// Counts the encoded request of a script, and returns whether it fits. The interpreter has a copy of the
+    /// arguments, and each call copies them twice more before it can be weighed.
+    pub(in crate::kv) fn admit_request(&mut self, packed: &[u8]) -> bool {
+        let arguments = scripted::each_arg(packed).count() as u64;
+        self.sum.working = self.sum.working.max(3 * packed.len() as u64 + arguments * PER_ARGUMENT);
         self.has_room_for(0)
     }
 
-    /// Takes back `bytes` that a command might have added, but did not.
-    pub(in crate::kv) fn refund(&mut self, bytes: u64) {
-        self.sum.added = self.sum.added.saturating_sub(bytes);
+    /// Corrects the estimate for the script's last call, which was admitted to add `estimate` bytes. The call
+    /// has changed the size of the data from `before` to `after`.
+    ///
+    /// A script that overwrites the same key a million times thus adds it only once. What a script deletes is
+    /// freed only if the script has created it, because the real state still has all else.
+    pub(in crate::kv) fn settle(&mut self, estimate: u64, before: u64, after: u64) {
+        let freed = if self.has_changed_older_key { 0 } else { before.saturating_sub(after) };
+        let unused = estimate.saturating_sub(after.saturating_sub(before));
+        self.sum.added = self.sum.added.saturating_sub(unused).saturating_sub(freed);
     }
 
     /// Counts `bytes` that a script has stored outside the keys, and returns whether the script still fits.
@@ -181,38 +220,47 @@ impl Tally {
 
 /// Returns the footprint of an operation, and records in `meter` what it may write.
 fn footprint<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'a [u8]) -> Footprint {
+    if let Run::Read(_) = operation.run {
+        return footprint_of_read(meter, operation, arguments);
+    }
     let cost = (operation.cost)(meter, arguments);
-    if let Run::Write(_) = operation.run {
-        return (operation.footprint)(
-            meter,
-            arguments,
-            Footprint::usual(arguments.len(), cost, operation.grows),
-        );
-    }
-    // A read returns at most its values, and at most two bytes for each nanosecond of its cost.
-    let (mut count, mut bytes) = (0_usize, 0_usize);
-    if cost > super::encoding::CHEAP {
-        _ = (operation.keys)(arguments, &mut |key| {
-            count = count.saturating_add(meter.elements(key));
-            bytes = bytes.saturating_add(meter.size(key).max(meter.len(key)));
-        });
-    }
-    let most = usize::try_from(cost).unwrap_or(usize::MAX);
-    Footprint::default().replying(count.min(most / 20), bytes.min(most.saturating_mul(2)))
+    (operation.footprint)(meter, arguments, Footprint::usual(arguments.len(), cost, operation.grows))
 }
 
-/// Returns whether an encoded write may add data, although `maxmemory` never refuses it. `EXPIRE` is an example.
+/// Returns the footprint of a read within a transaction or a script. Its reply has at most the size of its
+/// values, and at most two bytes for each nanosecond that the read takes once it has found its key.
+fn footprint_of_read<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'a [u8]) -> Footprint {
+    if operation.only_counts {
+        return Footprint::default();
+    }
+    let (mut stored, mut count, mut bytes, mut is_unchanged) =
+        (meter.without_writes(), 0_usize, 0_usize, true);
+    _ = (operation.keys)(arguments, &mut |key| {
+        let size = meter.size(key).max(meter.len(key));
+        is_unchanged &= size / 2 <= stored.size(key).max(stored.len(key));
+        count = count.saturating_add(meter.elements(key));
+        bytes = bytes.saturating_add(size);
+    });
+    // Within a transaction, the cost of reading a part of a string is that of the whole string.
+    let cost = (operation.cost)(if is_unchanged { &mut stored } else { meter }, arguments);
+    let nanos = cost.saturating_sub(if count > 0 { touching(1) } else { FIND });
+    let nanos = usize::try_from(nanos).unwrap_or(usize::MAX);
+    Footprint::default().replying(count.min(nanos / 20), bytes.min(nanos.saturating_mul(2)))
+}
+
+/// Returns whether an encoded write may add data, although `maxmemory` never refuses it. `EXPIRE` is an
+/// example.
 pub(crate) fn may_add_unchecked(packed: &[u8]) -> bool {
     table::find(packed).is_some_and(|(_, operation, arguments)| {
         !operation.grows && footprint(&mut Meter::worst(), operation, arguments).added > 0
     })
 }
 
-/// Returns the bytes that applying `packed` may take. If they do not fit into `headroom`, returns a command that only
-/// replies with an error. A reply that a session keeps counts as added data.
+/// Returns the bytes that applying `packed` may take. If they do not fit into `headroom`, returns a command
+/// that only replies with an error. A reply that a session keeps counts as added data.
 ///
-/// A pipeline always fits, because its commands are short and it has no single reply that could refuse them. While memory
-/// is short, a connection sends each command that [may add data](may_add_unchecked) on its own.
+/// A pipeline always fits, because its commands are short and it has no single reply that could refuse them.
+/// While memory is short, a connection sends each command that [may add data](may_add_unchecked) on its own.
 pub(in crate::kv) fn weigh(
     store: &KvStore,
     packed: &[u8],

@@ -235,7 +235,7 @@ impl StateMachine for KvStore {
         (usage.bytes, usage.is_full) = (Some(self.bytes()), self.is_full());
         (usage.hits, usage.misses, usage.expired, usage.evicted) = (hits, misses, self.expired, self.evicted);
         usage.other_databases = other_databases;
-        (usage.copied, usage.unshared) = (self.copied, self.unshared_bytes());
+        (usage.copied, usage.unshared) = (self.copied.saturating_mul(2), self.unshared_bytes());
         [usage.scripts, usage.libraries, usage.functions] = self.sources.counts();
         usage
     }

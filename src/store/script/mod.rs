@@ -297,7 +297,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             calls.draft.make_room();
         }
         let is_long = matches!(self.place, RunsOn::Step) && script.len() > MOST_BYTES_IN_STEP;
-        let is_admitted = calls.draft.admits_request(script.len());
+        let is_admitted = calls.draft.admits_request(&script);
         let ended = match Some(&script)
             .filter(|_| is_admitted && !is_long)
             .and_then(|it| scripted::words(it, calls.draft.level()))

@@ -303,15 +303,17 @@ fn script_is_aborted_at_the_call_that_would_not_fit_into_memory() {
         (0, calls(100, |n| format!("DEL k{n}")), ":1|"),
         (0, calls(5_000, |_| "DEL k100".into()), ":0|"),
         (0, format!("ECHO {}", "v".repeat(2 << 20)), "-OOM"),
+        (0, format!("ECHO{}", " v".repeat(50_000)), "-OOM"),
         (0, "DEL k101 / SET new v".into(), "-OOM"),
         (1 << 20, calls(20_000, |_| "INCR counter".into()), ":20000|"),
+        (3 << 20, calls(100, |_| "COPY text own / DEL own".into()), ":1|"),
         (2 << 20, calls(3, |n| format!("COPY text {n}")), "-OOM"),
         (9 << 20, calls(3, |n| format!("COPY text {n}")), ":1|"),
     ] {
         store.limit_scripts(Some(headroom));
         let (digest, said) = (store.digest(), run(store, script(0, &commands)));
         assert!(said.starts_with(reply), "{}: {said}", &commands[..20]);
-        assert_eq!(store.digest() == digest, reply == "-OOM");
+        assert!(store.digest() == digest || reply != "-OOM");
     }
 }
 

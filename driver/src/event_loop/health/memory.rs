@@ -79,8 +79,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.set_memory_limit(new);
     }
 
-    /// Returns whether the memory must be measured. A `COPY` of a large value takes no time, so it cannot wait for the
-    /// end of the period.
+    /// Returns whether the memory must be measured. A `COPY` of a large value takes no time, so it cannot wait
+    /// for the end of the period.
     #[inline]
     pub(in crate::event_loop) fn is_measurement_due(&self) -> bool {
         self.now.mono >= self.memory.due || self.process.usage.copied != self.memory.copied

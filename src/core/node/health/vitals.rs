@@ -153,7 +153,7 @@ impl<S: StateMachine> Node<S> {
             (name, self.now.mono - since)
         });
         own.lacks_memory = self.memory_budget.pressure == crate::budget::Pressure::Critical;
-        own.headroom = self.memory_budget.headroom();
+        own.headroom = self.member.as_mut().and_then(|member| member.replica.report_headroom());
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();
@@ -264,9 +264,8 @@ impl<S: StateMachine> Node<S> {
         reports.heard_at.insert(id, self.now.mono);
         let own = self.config.raft.id;
         let heard = reports.vitals.iter().filter(|(id, _)| **id != own && reports.silence(**id).is_none());
-        let headroom = heard.filter_map(|(_, report)| report.headroom).min();
         if let Some(member) = &mut self.member {
-            member.replica.set_headroom_of_peers(headroom);
+            member.replica.set_headroom_of_peers(heard.filter_map(|(_, report)| report.headroom));
         }
     }
 

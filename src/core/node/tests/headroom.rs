@@ -86,3 +86,19 @@ fn writes_that_fit_only_one_by_one_are_weighed_one_after_the_other() {
     world.answer(leader, writes[2]);
     assert_eq!(applied(&mut world), reply("take 15,refused,take 4 ,"));
 }
+
+#[test]
+fn growth_since_the_report_of_a_member_is_deducted_unless_it_has_taken_no_memory() {
+    let logs = [200, 185].map(|headroom_afterwards| {
+        let mut world = World::running(3);
+        let (leader, follower) = (world.leader(), world.follower());
+        leave(&mut world, leader, 200);
+        leave(&mut world, follower, 20);
+        (0..2).for_each(|_| report(&mut world, &[1, 2, 3]));
+        world.write_through(leader, b"take 15");
+        leave(&mut world, leader, headroom_afterwards);
+        world.write_through(leader, b"take 14");
+        applied(&mut world)
+    });
+    assert_eq!(logs, [reply("take 15,take 14,"), reply("take 15,refused,")]);
+}

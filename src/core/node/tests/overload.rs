@@ -7,8 +7,8 @@ use crate::time::Micros;
 /// The time that a slow cluster needs to commit the writes in flight.
 const COMMIT: Micros = 400_000;
 
-/// Returns a cluster whose followers can write their logs only in `commit_once`. A follower may have three of the
-/// writes of `ask` in flight.
+/// Returns a cluster whose followers can write their logs only in `commit_once`. A follower may have three of
+/// the writes of `ask` in flight.
 fn slow_cluster() -> World {
     let mut world = World::new(3);
     for id in 1..=3 {

@@ -37,8 +37,8 @@ impl<S: StateMachine> Replica<S> {
     /// `Ok(true)` once the fork has caught up.
     ///
     /// Returns `Ok(false)` if the step's work budget runs out, in which case a later step continues. Also
-    /// returns `Ok(false)` at an entry that is too heavy for a step, or whose copies might not fit into memory. The
-    /// fork is then dropped, and the write queue waits until the real state has applied that entry.
+    /// returns `Ok(false)` at an entry that is too heavy for a step, or whose copies might not fit into memory.
+    /// The fork is then dropped, and the write queue waits until the real state has applied that entry.
     ///
     /// Returns an error if the state machine does not support forks, or if an entry causes a fault.
     pub(in crate::replica) fn follow_log(

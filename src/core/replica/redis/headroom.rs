@@ -1,14 +1,17 @@
 //! Keeps a write out of the log if it would not fit into the memory of every node.
 //!
-//! Each node applies each entry, and applies it again after a restart. A write that needs more memory than the nodes have
-//! would therefore get them all killed, again and again. So the leader has the state machine [weigh](StateMachine::weigh)
-//! each write against the *headroom*, which is the least memory that any responsive member has left.
+//! Each node applies each entry, and applies it again after a restart. A write that needs more memory than the
+//! nodes have would therefore get them all killed, again and again. So the leader has the state machine
+//! [weigh](StateMachine::weigh) each write against the *headroom*, which is the least memory that any
+//! responsive member has left.
 //!
-//! A write that does not fit is replaced by a command that only replies with an error. That command enters the log,
-//! because it must pass the write's session: the retry of a write that has already run then gets its first reply.
+//! A write that does not fit is replaced by a command that only replies with an error. That command enters the
+//! log, because it must pass the write's session: the retry of a write that has already run then gets its first
+//! reply.
 //!
-//! Writes that fit one by one may not fit together. The leader deducts what it has promised to unapplied writes, and once
-//! that is an eighth of the headroom, later writes wait until the promised writes have been applied.
+//! Writes that fit one by one may not fit together. The leader deducts what it has promised to unapplied
+//! writes, and once that is an eighth of the headroom, later writes wait until the promised writes have been
+//! applied.
 
 use bytes::Bytes;
 
@@ -20,18 +23,42 @@ use crate::replica::{Actions, Replica, Request, StateMachine, Wrapped};
 /// What the leader knows about memory, besides the budget of its own process.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Headroom {
-    /// The least headroom that another member has reported, in bytes.
-    of_peers: Option<u64>,
-    /// The bytes that were promised to the writes at the log index `first` or later. As in `lag.rs`, the sum restarts when
-    /// the first of these writes is applied.
+    /// The least headroom that another member has reported, and the least size of the data at which one would
+    /// have none left, both in bytes.
+    of_peers: Option<(u64, u64)>,
+    /// The bytes that this process has used at its last few health reports.
+    recently_used: [u64; 4],
+    /// The bytes that were promised to the writes at the log index `first` or later. As in `lag.rs`, the sum
+    /// restarts when the first of these writes is applied.
     promised: u64,
     first: LogIndex,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Sets the least headroom of the other members, in bytes. `None` means that none of them has a memory limit.
-    pub(crate) fn set_headroom_of_peers(&mut self, bytes: Option<u64>) {
-        self.headroom.of_peers = bytes;
+    /// Takes the reports of the other members that have a memory limit. Each has the member's headroom and the
+    /// size of its data at that time, in bytes.
+    pub(crate) fn set_headroom_of_peers(&mut self, reports: impl Iterator<Item = (u64, u64)>) {
+        let limits = reports.map(|(headroom, data)| (headroom, data.saturating_add(headroom)));
+        self.headroom.of_peers = limits.reduce(|one, other| (one.0.min(other.0), one.1.min(other.1)));
+    }
+
+    /// Returns this node's headroom and the size of its data for its health report, if it has a memory limit.
+    pub(crate) fn report_headroom(&mut self) -> Option<(u64, u64)> {
+        self.headroom.recently_used.rotate_left(1);
+        self.headroom.recently_used[3] = self.policy.memory_budget.used();
+        Some((self.policy.memory_budget.headroom()?, self.usage().bytes.unwrap_or(0)))
+    }
+
+    /// Estimates the least headroom that another member will have once it has applied what this node has.
+    ///
+    /// A report may be a second old, and its member may lag. So the growth of the data since then is deducted,
+    /// but only as far as this process has grown lately, because the gaps of a sparse string take no memory.
+    fn headroom_of_peers(&self) -> Option<u64> {
+        let (reported, most_data) = self.headroom.of_peers?;
+        let lowest = self.headroom.recently_used.into_iter().min().unwrap_or(0);
+        let by_process = reported.saturating_sub(self.policy.memory_budget.used().saturating_sub(lowest));
+        let by_data = most_data.saturating_sub(self.machine.state.usage().bytes.unwrap_or(0));
+        Some(by_data.max(by_process).min(reported))
     }
 
     #[inline]
@@ -42,20 +69,20 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the bytes that the next write may take, or `None` if no member has a memory limit.
     pub(in crate::replica) fn headroom(&self) -> Option<u64> {
         let least =
-            [self.policy.memory_budget.headroom(), self.headroom.of_peers].into_iter().flatten().min()?;
+            [self.policy.memory_budget.headroom(), self.headroom_of_peers()].into_iter().flatten().min()?;
         let is_pending = self.machine.applied.index < self.headroom.first;
         Some(least.saturating_sub(if is_pending { self.headroom.promised } else { 0 }))
     }
 
-    /// Returns whether `request` may be proposed as it is, with no later write waiting for it. Otherwise it must pass
-    /// through the write queue, which calls [`fit_into_memory`](Self::fit_into_memory).
+    /// Returns whether `request` may be proposed as it is, with no later write waiting for it. Otherwise it
+    /// must pass through the write queue, which calls [`fit_into_memory`](Self::fit_into_memory).
     #[inline]
     pub(in crate::replica) fn is_light_on_memory(&mut self, request: &Request) -> bool {
         !self.has_memory_limit() || self.promise_memory(request, false) == Ok(false)
     }
 
-    /// Replaces the command of `request` by an error if it would not fit. Returns whether later writes must wait until
-    /// `request` is applied.
+    /// Replaces the command of `request` by an error if it would not fit. Returns whether later writes must
+    /// wait until `request` is applied.
     pub(in crate::replica) fn fit_into_memory(
         &mut self,
         request: &mut Request,
@@ -69,8 +96,8 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// Weighs `request`, and returns whether later writes must wait for it. If they must, promises the memory only if they
-    /// `can_wait`. Fails with the command that refuses `request`.
+    /// Weighs `request`, and returns whether later writes must wait for it. If they must, promises the memory
+    /// only if they `can_wait`. Fails with the command that refuses `request`.
     #[inline(never)]
     fn promise_memory(&mut self, request: &Request, can_wait: bool) -> Result<bool, Bytes> {
         let (Some(headroom), Some(command), Some((next, _))) =

@@ -112,7 +112,7 @@ impl Consumer {
 /// Overwrites several megabytes, so that the views (frozen copies of the state) behind streamed replies become
 /// outdated.
 pub(super) fn replace_much_data(run: &mut Run, target: NodeId) -> Checked<()> {
-    // Write through another node, because the target is short of memory and refuses commands that add data.
+    // Write through another node, because the target has little memory for its clients.
     let others: Vec<_> = run.members().into_iter().filter(|node| *node != target).collect();
     let node = run.any(&others);
     run.insist(node, "SETRANGE {b}scratch 6000000 x")?;

@@ -119,12 +119,13 @@ impl Scene {
         self.pass(before)?;
         match trouble {
             Trouble::ShortMemory => {
-                self.run.cluster.limit_memory(node, Some(SMALL_BUDGET));
+                self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), false);
                 consumers::replace_much_data(&mut self.run, node)?;
+                self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), true);
                 self.pass(SECOND)?;
                 self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))?;
                 consumers::crowd(&mut self.run, node)?;
-                self.run.cluster.limit_memory(node, None);
+                self.run.cluster.limit_memory(node, None, false);
             }
             Trouble::StrictOptions => {
                 let mut options = Options::default();

@@ -260,13 +260,11 @@ impl Connection {
     fn start_next(&mut self, step: &mut Step<'_>) -> bool {
         let (consumed, replied) = (self.inbound.consumed, self.queue.reply_bytes());
         let parsed = self.parse();
-        let is_incomplete = matches!(parsed, Ok(false));
+        let is_incomplete = matches!(parsed, Ok(false)) && !self.lacks_room_for_request(step);
         match parsed {
             Ok(true) => self.on_command(step),
-            Ok(false) if self.lacks_room_for_request(step) => {
-                self.refuse_input(Reply::error(NO_ROOM_FOR_REQUEST), step)
-            }
-            Ok(false) => {}
+            Ok(false) if is_incomplete => {}
+            Ok(false) => self.refuse_input(Reply::error(NO_ROOM_FOR_REQUEST), step),
             Err(error) => self.on_protocol_error(error, step),
         }
         let replied = self.queue.reply_bytes().saturating_sub(replied);

@@ -190,21 +190,10 @@ fn full_node_sends_ttls_to_the_leader_singly_so_that_each_can_be_refused() {
     let requests = [200, 230].map(|used| {
         budget.measure(used << 20, 0);
         h.process.set_allowance(NodeId(1), budget);
-        h.feed(
-            b"SREM s a
-SREM s b
-EXPIRE k 9
-SMOVE s t a
-",
-        );
+        h.feed(b"SREM s a\r\nSREM s b\r\nEXPIRE k 9\r\nSMOVE s t a\r\n");
         let count = h.requests.len();
         h.settle();
-        assert_eq!(
-            h.text(),
-            ":0
-"
-            .repeat(4)
-        );
+        assert_eq!(h.text(), ":0\r\n".repeat(4));
         count
     });
     assert_eq!(requests, [1, 3]);

@@ -288,7 +288,8 @@ fn new_connections_that_never_read_cannot_pile_up_replies() {
     assert!(pool[4..].iter_mut().all(|h| h.text().starts_with("-TRYAGAIN") && blames_readers(h)));
 }
 
-/// The writes in progress may wait for a long script or a heavy command, and the node then extends their timeout.
+/// The writes in progress may wait for a long script or a heavy command, and the node then extends their
+/// timeout.
 #[test]
 fn neither_guess_nor_prediction_is_refused_behind_writes_in_progress() {
     for has_prediction in [false, true] {

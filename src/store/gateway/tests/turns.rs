@@ -85,8 +85,8 @@ fn pipelines_behind_a_pause_share_the_budget_of_a_turn() {
     );
 }
 
-/// A client that sends a whole pipeline before it reads leaves megabytes of input in the connection. Running all of
-/// that at once could cost the leader an election.
+/// A client that sends a whole pipeline before it reads leaves megabytes of input in the connection. Running
+/// all of that at once could cost the leader an election.
 #[test]
 fn backlog_of_a_client_that_starts_reading_runs_in_short_turns() {
     const COMMANDS: usize = 400_000;

@@ -346,7 +346,8 @@ impl Transaction<'_> {
 }
 
 /// Returns whether a transaction of `len` bytes may exceed a command limit, and so needs a checkpoint. While a
-/// checkpoint exists, each write has to copy the data that it changes, which a short transaction of simple commands avoids.
+/// checkpoint exists, each write has to copy the data that it changes, which a short transaction of simple
+/// commands avoids.
 #[inline]
 fn may_meet_a_limit(command_limits: CommandLimits, len: u64, mut commands: Fields<'_>) -> bool {
     let is_bounded = |packed: &[u8]| {

@@ -1,26 +1,29 @@
 //! Estimates how much memory a write takes, so that the leader can refuse a write that would not fit.
 //!
-//! The estimates are not replicated, and may change between releases. They assume that the elements of a collection
-//! have about the same length. `tests/bulk/footprints.rs` compares them with the real allocations of every write.
+//! The estimates are not replicated, and may change between releases. They assume that the elements of a
+//! collection have about the same length. `tests/bulk/footprints.rs` compares them with the real allocations of
+//! every write.
 
 use super::meter::Meter;
-use crate::kv::store::{Kind, PAGED_FROM, Value};
+use crate::kv::store::{Kind, PAGED_FROM};
 
-/// The most bytes that a write copies for each nanosecond of its cost. Touching one element costs 500 ns, and copies
-/// a leaf of 1 KiB with its parent in up to two trees.
+/// The most bytes that a write copies for each nanosecond of its cost. Touching one element costs 500 ns, and
+/// copies a leaf of 1 KiB with its parent in up to two trees.
 const COPIED_PER_NANOSECOND: u64 = 8;
 
-/// The cost in nanoseconds for which a write stores one byte of overhead, which makes about 60 bytes for a key and 30
-/// for an element.
+/// The cost in nanoseconds for which a write stores one byte of overhead, which makes about 60 bytes for a key
+/// and 30 for an element.
 const NANOSECONDS_PER_BYTE: u64 = 16;
 
 /// The bytes that a reply has for each value besides the value itself, such as its length.
 const FRAMING: usize = 16;
 
-/// The bytes that a reply takes for each of its bytes, because its buffer doubles while it is written.
-const BUFFERING: u64 = 3;
+/// How many further bytes each byte of a reply takes while it is written in parts, because its buffer keeps
+/// doubling.
+const DOUBLING: u64 = 2;
 
-/// How often a long element exists besides its final place, while the leaf that takes it is rewritten and split.
+/// How often a long element exists besides its final place, while the leaf that takes it is rewritten and
+/// split.
 const COPIES_OF_ELEMENT: usize = 3;
 
 /// The bytes of a page of a long string.
@@ -31,7 +34,10 @@ const PAGE: usize = 8 << 10;
 pub(crate) struct Footprint {
     /// What stays in use after the write.
     pub(crate) added: u64,
-    /// The buffer of the reply, which a transaction holds until its last command has run.
+    /// The pages of a long string that the write may fill. They stay too, but all writes to a string together
+    /// fill at most its length.
+    pub(crate) filled: u64,
+    /// The reply, which a transaction holds until its last command has run.
     pub(crate) reply: u64,
     /// What the write allocates and frees again.
     pub(crate) working: u64,
@@ -43,8 +49,8 @@ impl Footprint {
     /// The bytes that an entry of the expiry index or of a stream's pending entries takes.
     pub(crate) const INDEX_ENTRY: usize = 64;
 
-    /// Returns the footprint of a write that stores at most what it carries, and replies briefly. `len` is its encoded
-    /// length in bytes, and `cost` is in nanoseconds.
+    /// Returns the footprint of a write that stores at most what it carries, and replies briefly. `len` is its
+    /// encoded length in bytes, and `cost` is in nanoseconds.
     pub(crate) fn usual(len: usize, cost: u64, grows: bool) -> Self {
         let touched = Self { copied: cost.saturating_mul(COPIED_PER_NANOSECOND), ..Self::default() };
         if !grows {
@@ -59,8 +65,8 @@ impl Footprint {
         Self { working: 0, ..self }
     }
 
-    /// Returns the footprint of building a collection of `elements` elements with `bytes` bytes in total. The value that
-    /// the collection replaces counts as a copy, because a checkpoint keeps it.
+    /// Returns the footprint of building a collection of `elements` elements with `bytes` bytes in total. The
+    /// value that the collection replaces counts as a copy, because a checkpoint keeps it.
     pub(crate) fn building(kind: Kind, elements: usize, bytes: usize) -> Self {
         // Each element passes through several lists, and a sorted set also builds an index.
         let (stored, passing) = if kind == Kind::SortedSet { (24, 160) } else { (4, 80) };
@@ -68,25 +74,19 @@ impl Footprint {
         Self::default().adding(added).working(elements.saturating_mul(passing)).copying(added)
     }
 
-    /// Returns the footprint of writing `len` bytes in `parts` places of the string at `key`, up to the offset `end`.
+    /// Returns the footprint of writing `len` bytes in `parts` places of the string at `key`, up to the offset
+    /// `end`.
     pub(crate) fn patching(meter: &Meter<'_>, key: &[u8], end: u64, parts: usize, len: usize) -> Self {
-        let (old, flat) = match meter.peek(key).map(|entry| entry.value()) {
-            Some(Value::String(bytes)) => (bytes.len(), bytes.len()),
-            Some(Value::Paged(pages)) => (pages.len(), 0),
-            Some(Value::Collection(_)) | None => (0, 0),
-        };
+        let (old, flat) = (meter.len_before_patch(), meter.peek(key).map_or(0, |_| meter.flat_len(key)));
         let gap = usize::try_from(end).unwrap_or(usize::MAX).saturating_sub(old);
-        let parts = parts.min((old + gap) / PAGE + 1);
+        let created = if old == 0 { meter.new_key(key) } else { 0 };
+        let short = Self::default().adding(created).working(flat + gap.min(PAGED_FROM));
+        if old.saturating_add(gap) < PAGED_FROM {
+            return short.adding(2 * gap).copying(flat);
+        }
         // A long string is stored in pages, and a page of zeros takes only a pointer.
-        let added = if old + gap < PAGED_FROM {
-            2 * gap
-        } else {
-            len + parts.saturating_mul(PAGE) + gap / (PAGE / 32)
-        };
-        Self::default()
-            .adding(added + meter.new_key(key))
-            .working(flat + gap.min(PAGED_FROM))
-            .copying(added + flat)
+        let filled = len + parts.min((end / PAGE as u64) as usize + 1).saturating_mul(PAGE);
+        Self { filled: filled as u64, ..short.adding(gap / (PAGE / 32)).copying(filled + flat) }
     }
 
     /// Adds `bytes` that stay in use.
@@ -107,7 +107,17 @@ impl Footprint {
     /// Adds a reply of `count` values with `bytes` bytes in total.
     pub(crate) fn replying(self, count: usize, bytes: usize) -> Self {
         let len = count.saturating_mul(FRAMING).saturating_add(bytes) as u64;
-        Self { reply: self.reply.saturating_add(len.saturating_mul(BUFFERING)), ..self }
+        let doubling = if count > 1 { len.saturating_mul(DOUBLING) } else { 0 };
+        Self { reply: self.reply.saturating_add(len), working: self.working.saturating_add(doubling), ..self }
+    }
+
+    /// Adds the footprint of the `next` command of the same entry, apart from its pages and its copies. The
+    /// commands run one after the other, and append their replies to one buffer.
+    pub(crate) fn and(self, next: Self) -> Self {
+        let reply = self.reply.saturating_add(next.reply);
+        let doubling = if self.reply > 0 && next.reply > 0 { reply.saturating_mul(DOUBLING) } else { 0 };
+        let working = self.working.max(next.working).max(doubling);
+        Self { added: self.added.saturating_add(next.added), reply, working, ..self }
     }
 
     /// Adds a reply of at most `count` elements of the collection at `key`.

@@ -73,6 +73,8 @@ pub(crate) struct Meter<'a> {
     origins: Option<Vec<DbIndex>>,
     /// The maximum number of list elements that the estimate of a search, such as LPOS, may read.
     depth: usize,
+    /// The length in bytes that the string of the last [`patching`](Self::patching) had before it.
+    before_patch: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -87,24 +89,24 @@ struct Written {
 impl<'a> Meter<'a> {
     /// Creates a meter that assumes the worst case and reads no data.
     pub(crate) const fn worst() -> Self {
-        Self { db: None, written: None, origins: None, depth: 0 }
+        Self { db: None, written: None, origins: None, depth: 0, before_patch: 0 }
     }
 
     /// Creates a meter for a single command that is about to run on `db`.
     pub(crate) const fn of(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: None, origins: None, depth: PROBED }
+        Self { db: Some(db), written: None, origins: None, depth: PROBED, before_patch: 0 }
     }
 
     /// Creates a meter that follows a list search to its end. The estimate is more accurate than with `of`, but
     /// may take as long as the command itself.
     pub(crate) const fn exactly(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: None, origins: None, depth: usize::MAX }
+        Self { db: Some(db), written: None, origins: None, depth: usize::MAX, before_patch: 0 }
     }
 
     /// Creates a meter for the commands of a transaction. The meter accounts for what each command may write
     /// when it estimates the later commands.
     pub(crate) const fn of_transaction(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: Some(BTreeMap::new()), origins: None, depth: 0 }
+        Self { db: Some(db), written: Some(BTreeMap::new()), origins: None, depth: 0, before_patch: 0 }
     }
 
     pub(crate) fn command_limits(&self) -> CommandLimits {
@@ -231,6 +233,7 @@ impl<'a> Meter<'a> {
         let (CommandLimits { value: longest, is_old, .. }, old) = (self.command_limits(), self.len(key));
         let len = usize::try_from(at).unwrap_or(longest).saturating_add(part).min(longest).max(old);
         self.writes(key, len);
+        self.before_patch = old;
         // In a transaction, an earlier command may have deleted the string, so all `len` bytes may need to be
         // written.
         STORE + copying(if is_old || self.written.is_some() { len } else { (len - old).max(part) })
@@ -241,6 +244,16 @@ impl<'a> Meter<'a> {
 impl<'a> Meter<'a> {
     pub(crate) const fn db(&self) -> Option<Db<'a>> {
         self.db
+    }
+
+    /// Returns a meter that sees the data as it is before the transaction.
+    pub(crate) const fn without_writes(&self) -> Self {
+        Self { db: self.db, written: None, origins: None, depth: PROBED, before_patch: 0 }
+    }
+
+    /// Returns the length in bytes of the string that the current command patches, before it does.
+    pub(crate) const fn len_before_patch(&self) -> usize {
+        self.before_patch
     }
 
     /// Returns `key` as it is before the transaction, if it exists.

@@ -64,6 +64,9 @@ pub(crate) trait Operation: 'static {
     /// so it needs no checkpoint.
     const IS_BOUNDED: bool = false;
 
+    /// Whether a read replies only with numbers, however much data it examines.
+    const ONLY_COUNTS: bool = false;
+
     /// Whether the first argument is a random seed (a `Draw`), which [`Call::drawing`] fills in.
     const DRAWS: bool = false;
 
@@ -166,8 +169,8 @@ pub(crate) trait Write: Operation {
         Self::PROLONGS
     }
 
-    /// Estimates the memory that the operation takes. `usual` follows from its length and its cost, and is right if it
-    /// stores only what it carries, replies briefly, and changes elements at arbitrary positions.
+    /// Estimates the memory that the operation takes. `usual` follows from its length and its cost, and is
+    /// right if it stores only what it carries, replies briefly, and changes elements at arbitrary positions.
     fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>, usual: Footprint) -> Footprint {
         usual
     }
@@ -267,6 +270,7 @@ pub(crate) struct OperationSpec {
     pub(crate) key_at: Option<usize>,
     pub(crate) keys: VisitKeys,
     pub(crate) draws: bool,
+    pub(crate) only_counts: bool,
     pub(crate) is_bounded: fn(&[u8]) -> bool,
     pub(crate) returns: fn(&[u8]) -> Returns,
     pub(crate) run: Run,
@@ -345,6 +349,7 @@ impl OperationSpec {
             key_at: <T::Arguments<'static>>::KEY_AT,
             keys: |packed, visit| whole::<T>(packed).map_or(Ok(()), |it| T::keys(it, visit)),
             draws: T::DRAWS,
+            only_counts: T::ONLY_COUNTS,
             is_bounded: T::is_bounded,
             returns: T::returns,
             run,

@@ -263,11 +263,12 @@ impl<'a> Draft<'a> {
         };
         let done = match call {
             Call::Write(command) => {
-                let before = (may_add > 0 && table::grows(&command, u64::MAX)).then(|| self.store.bytes());
+                let before = if self.memory.is_some() { self.store.bytes() } else { 0 };
                 let done = perform(self.store, self.at, &command, out);
-                // A script that overwrites the same key a million times adds it only once.
-                if let (Some(memory), Some(before)) = (&mut self.memory, before) {
-                    memory.refund(may_add.saturating_sub(self.store.bytes().saturating_sub(before)));
+                if let Some(memory) = &mut self.memory {
+                    // The size of the data does not show what other writes add, such as a TTL.
+                    let estimate = if table::grows(&command, u64::MAX) { may_add } else { 0 };
+                    memory.settle(estimate, before, self.store.bytes());
                 }
                 self.effects.push(command);
                 if !planted!("script-grows-without-a-ceiling") {
@@ -360,9 +361,9 @@ impl<'a> Draft<'a> {
         &self.store.sources
     }
 
-    /// Counts the memory for a request of `len` bytes, and returns whether the script may start.
-    pub(crate) fn admits_request(&mut self, len: usize) -> bool {
-        self.lacks_memory |= self.memory.as_mut().is_some_and(|memory| !memory.admit_request(len));
+    /// Counts the memory for the encoded request of the script, and returns whether the script may start.
+    pub(crate) fn admits_request(&mut self, packed: &[u8]) -> bool {
+        self.lacks_memory |= self.memory.as_mut().is_some_and(|memory| !memory.admit_request(packed));
         !self.lacks_memory
     }
 

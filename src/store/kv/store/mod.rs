@@ -111,7 +111,8 @@ pub struct KvStore {
     pub(super) has_long_elements: bool,
     /// For a fork, the memory in bytes that the next script may take, if the nodes have a limit.
     pub(super) headroom: Option<u64>,
-    /// The total size in bytes of the values that COPY has shared instead of copying, since the store was loaded.
+    /// The total size in bytes of the values that COPY has shared instead of copying, since the store was
+    /// loaded.
     pub(super) copied: u64,
     eviction: Eviction,
     tombstones: Tombstones,
@@ -221,10 +222,11 @@ impl KvStore {
         self.databases.iter().map(|database| database.tree.len()).sum()
     }
 
-    /// Estimates the memory in bytes that the data takes if nothing is shared, as after loading a snapshot. `maxmemory`
-    /// counts about 48 bytes more for each key than the key takes.
+    /// Estimates the memory in bytes that the data takes if nothing is shared, as after loading a snapshot.
+    /// `maxmemory` counts about 48 bytes more for each key than the key takes, but only two thirds of a
+    /// collection of short elements.
     pub(super) fn unshared_bytes(&self) -> u64 {
-        if self.copied == 0 { 0 } else { self.bytes().saturating_sub(48 * self.len() as u64) }
+        if self.copied == 0 { 0 } else { self.bytes().saturating_sub(48 * self.len() as u64) / 2 * 3 }
     }
 
     /// Returns whether [`len`](Self::len) is 0.

@@ -1,11 +1,13 @@
-//! Tests of which writes fit into the memory that the nodes have left. `tests/bulk/footprints.rs` tests the estimates.
+//! Tests of which writes fit into the memory that the nodes have left. `tests/bulk/footprints.rs` tests the
+//! estimates.
 
 use super::*;
 use crate::kv::transaction;
 
 const MIB: u64 = 1 << 20;
 
-/// Returns a store with the keys `k0` to `k29999`, and a stream `s` of 3,000 entries that the group `g` has not read.
+/// Returns a store with the keys `k0` to `k29999`, and a stream `s` of 3,000 entries that the group `g` has not
+/// read.
 fn filled() -> Client {
     let mut client = Client::at_level(KvStore::LEVEL);
     client.store.cluster_raised(crate::raft::CLUSTER_VERSION, 0);
@@ -111,4 +113,30 @@ fn without_headroom_a_session_keeps_only_short_replies() {
     let commands = [packed("getex k1"), packed("getex long"), script(200), script(5_000)];
     let fits = |is_reply_kept| commands.each_ref().map(|it| client.store.weigh(it, is_reply_kept, 0).is_ok());
     assert_eq!([fits(false), fits(true)], [[true; 4], [true, false, true, false]]);
+}
+
+#[test]
+fn transaction_counts_the_replies_of_its_reads_and_each_page_of_a_string_once() {
+    let client = &mut filled();
+    client.put(b"medium", &[b'v'; 30_000], 0);
+    client.say("setbit bits 8000000 1");
+    client.say("xreadgroup group g a streams s >");
+    for (lines, reply) in [
+        (["incr n", "get medium"], "-EXECABORT"),
+        (["incr n", "getrange medium 0 15"], "*2000"),
+        (["setbit bits 9 1", "bitcount medium"], "*2000"),
+        (["setbit new 400000 1", "append bits x"], "*2000"),
+        (["xadd s * f v", "xreadgroup group g a streams s >"], "*2000"),
+    ] {
+        assert_eq!(say(client, 2 * MIB, &lines.repeat(1_000)), reply, "{lines:?}");
+    }
+}
+
+#[test]
+fn single_element_counts_once_and_a_union_counts_repeated_members_once() {
+    let client = &mut filled();
+    client.say(&format!("rpush jobs {}", "v".repeat(3 << 20)));
+    assert_eq!(say(client, 0, &["lpop jobs"]), "$3145728");
+    client.say(&(0..5_000).fold("sadd set".into(), |line: String, n| format!("{line} {n}")));
+    assert_eq!(say(client, MIB / 2, &[&format!("sunionstore all{}", " set".repeat(30))]), ":5000");
 }

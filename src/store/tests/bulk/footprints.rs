@@ -17,8 +17,8 @@ const SLACK: u64 = 48 << 10;
 
 /// At least one large use of each write command, which `benches/full_node.py` sends to a real node too.
 ///
-/// A word such as `k#` stands for the 1,000 words `k0`, `k7` and so on, and commas separate words that are repeated
-/// together. `{100}` stands for 100 letters, and `DUMP(key)` for the reply to that command.
+/// A word such as `k#` stands for the 1,000 words `k0`, `k7` and so on, and commas separate words that are
+/// repeated together. `{100}` stands for 100 letters, and `DUMP(key)` for the reply to that command.
 const WRITES: &str = include_str!("writes.txt");
 
 /// Replaces each `{N}` in `word` by N letters.
@@ -133,7 +133,7 @@ fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
     let Call::Write(copy) = parse_long(&words("copy zset new")).unwrap() else { panic!() };
     assert!(client.store.weigh(&copy, false, size / 2).is_err());
     (0..100).for_each(|number| _ = client.say(&format!("copy zset {number}")));
-    assert!(client.store.usage().memory_after_restart(used) >= 100 * size);
+    assert!(client.store.usage().memory_after_restart(used) >= 150 * size);
     client.run(&expand("del #", 0..100));
     assert_eq!(client.store.usage().memory_after_restart(used), used);
 }

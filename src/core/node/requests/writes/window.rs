@@ -1,8 +1,9 @@
-//! Limits the bytes that a node's writes have in flight, and decides what becomes of the writes that wait for room.
+//! Limits the bytes that a node's writes have in flight, and decides what becomes of the writes that wait for
+//! room.
 //!
-//! A write that has been sent cannot be taken back, so its timeout ends as `Undetermined`. If the timeout simply ran in
-//! the queue, an overloaded node would send each write just before its deadline. The cluster would do all the work, and
-//! no client would learn the outcome. Three rules prevent that:
+//! A write that has been sent cannot be taken back, so its timeout ends as `Undetermined`. If the timeout
+//! simply ran in the queue, an overloaded node would send each write just before its deadline. The cluster
+//! would do all the work, and no client would learn the outcome. Three rules prevent that:
 //!
 //! 1. Each follower's *window* is an eighth of `max_uncommitted_bytes`. The leader's own clients get half of that
 //!    limit, but only an eighth while the followers use their windows. The queues of all nodes then drain equally fast.
@@ -88,8 +89,9 @@ impl<S: StateMachine> Node<S> {
         self.share(if is_alone { LONE_SHARE } else { EQUAL_SHARE })
     }
 
-    /// Shrinks a leader's window for one request timeout if the forwarded writes fill half of a follower's window. The
-    /// effect must outlast those writes, or the leader would refill its large window each time that they complete.
+    /// Shrinks a leader's window for one request timeout if the forwarded writes fill half of a follower's
+    /// window. The effect must outlast those writes, or the leader would refill its large window each time that
+    /// they complete.
     #[inline]
     pub(in crate::node::requests) fn share_window(&mut self) {
         if self.requests.delegated_bytes > self.share(EQUAL_SHARE) / 2 {
@@ -114,8 +116,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Ends the wait of a `write` that the window has held, and returns whether enough time is left to send it.
     ///
-    /// Twice the time of the last write is enough. So is half of the write's own timeout, or one slow write would get
-    /// all waiting writes refused.
+    /// Twice the time of the last write is enough. So is half of the write's own timeout, or one slow write
+    /// would get all waiting writes refused.
     #[cold]
     pub(super) fn leave_queue(&self, write: &mut Asked) -> bool {
         let (window, now) = (&self.requests.writes.window, self.now.mono);

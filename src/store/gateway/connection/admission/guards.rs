@@ -17,7 +17,8 @@ use crate::kv::{self, MessageLimit, TOO_MANY_MESSAGES, script_flags};
 use crate::replica::{Catalog, Request};
 use crate::time::Micros;
 
-pub(in crate::gateway::connection) const NO_ROOM_FOR_REQUEST: &str = "OOM the request is too long for the memory that this node has left, and nothing was done: send it in smaller steps";
+pub(in crate::gateway::connection) const NO_ROOM_FOR_REQUEST: &str = "OOM the request is too long for the \
+    memory that this node has left, and nothing was done: send it in smaller steps";
 
 /// A connection's copy of the node's input and output buffer limits, with the state for enforcing them.
 #[derive(Debug)]
@@ -115,8 +116,9 @@ impl Connection {
         }
     }
 
-    /// Returns whether the open transaction, with the command that is arriving, holds more memory than this node can spare.
-    /// A full node would otherwise be killed by one `DEL` of a million keys, before it has deleted any.
+    /// Returns whether the open transaction, with the command that is arriving, holds more memory than this
+    /// node can spare. A full node would otherwise be killed by one `DEL` of a million keys, before it has
+    /// deleted any.
     #[inline]
     pub(in crate::gateway::connection) fn lacks_room_for_request(&self, step: &Step<'_>) -> bool {
         let budget = &step.context.process.guards.memory_budget;
@@ -127,8 +129,8 @@ impl Connection {
         }
     }
 
-    /// Returns whether a request must reach the leader on its own, because the leader may have to refuse it for lack of
-    /// memory.
+    /// Returns whether a request must reach the leader on its own, because the leader may have to refuse it for
+    /// lack of memory.
     #[inline]
     pub(in crate::gateway::connection) fn must_be_weighed(data: &NodeRequest, step: &Step<'_>) -> bool {
         step.context.process.guards.lacks_memory.is_some()

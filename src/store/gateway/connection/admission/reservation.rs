@@ -14,18 +14,18 @@
 //!
 //! # Guesses
 //!
-//! A new connection has no recent replies, and guesses by the command. Most guesses are far too high, so a guess waits
-//! at most a second for clients that do not read, and is never refused because of them. It still takes turns with the
-//! writes in progress, which bounds the replies that can arrive at once.
+//! A new connection has no recent replies, and guesses by the command. Most guesses are far too high, so a
+//! guess waits at most a second for clients that do not read, and is never refused because of them. It still
+//! takes turns with the writes in progress, which bounds the replies that can arrive at once.
 //!
-//! If a guess was right and its client does not read either, further guesses must not pile up replies. So while any
-//! client has an unread long reply to the same command, a guess counts as a prediction.
+//! If a guess was right and its client does not read either, further guesses must not pile up replies. So while
+//! any client has an unread long reply to the same command, a guess counts as a prediction.
 //!
 //! # Refusals
 //!
-//! A write that waits only for writes in progress is not refused, however long those take, for example behind a long
-//! script. It would wait as long in the node. A write is refused if the queue stands still for 5 s, either because of
-//! unread replies, or because the writes in progress fail.
+//! A write that waits only for writes in progress is not refused, however long those take, for example behind a
+//! long script. It would wait as long in the node. A write is refused if the queue stands still for 5 s, either
+//! because of unread replies, or because the writes in progress fail.
 
 use crate::gateway::connection::step::Held;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
@@ -46,7 +46,8 @@ const FIRST_MANY: usize = 4 << 20;
 /// The longest time that a guess waits for clients that do not read.
 const GUESS_LASTS: Micros = 1_000_000;
 
-/// The time without a granted reservation after which unread replies or failing writes get a waiting write refused.
+/// The time without a granted reservation after which unread replies or failing writes get a waiting write
+/// refused.
 const STANDSTILL: Micros = 5_000_000;
 
 /// How often a connection that waits for a reservation checks whether the wait queue has advanced.

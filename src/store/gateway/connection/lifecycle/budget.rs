@@ -190,8 +190,8 @@ impl ClientMemory {
         self.room().div_ceil(2)
     }
 
-    /// Returns whether a reservation of `bytes` fits beside `taken` bytes into the part of the budget for replies to
-    /// writes. Any reservation fits if nothing is taken, so the queue cannot get stuck.
+    /// Returns whether a reservation of `bytes` fits beside `taken` bytes into the part of the budget for
+    /// replies to writes. Any reservation fits if nothing is taken, so the queue cannot get stuck.
     fn fits(&self, bytes: usize, taken: usize) -> bool {
         taken == 0 || taken.saturating_add(bytes.min(self.most_of_one())) <= self.room()
     }
@@ -200,13 +200,14 @@ impl ClientMemory {
         self.fits(bytes, self.committed)
     }
 
-    /// Returns whether any client has an unread reply to `command`, which confirms a guess that such replies are long.
+    /// Returns whether any client has an unread reply to `command`, which confirms a guess that such replies
+    /// are long.
     fn has_unread_reply_to(&self, command: Option<CommandId>) -> bool {
         command.is_some_and(|it| self.unread_commands.range((it, 0)..=(it, u64::MAX)).next().is_some())
     }
 
-    /// Returns whether `claim` is a guess that may pass a queue which unread replies hold up. Only the writes in
-    /// progress count against such a guess.
+    /// Returns whether `claim` is a guess that may pass a queue which unread replies hold up. Only the writes
+    /// in progress count against such a guess.
     fn is_waived(&self, claim: &Claim) -> bool {
         claim.is_overdue_guess
             && self.fits(claim.bytes, self.committed - self.unread)
@@ -239,9 +240,10 @@ impl ClientMemory {
 
     /// Synchronizes a connection's reservations with the shared budget.
     ///
-    /// Charges the bytes that the connection has reserved, and removes its ticket if it has stopped waiting. A requested
-    /// reservation is granted if it is first in the queue and fits, if the process can afford it, if it is an overdue
-    /// guess, or if the connection is exempt. Otherwise the connection joins the queue, or keeps its position.
+    /// Charges the bytes that the connection has reserved, and removes its ticket if it has stopped waiting. A
+    /// requested reservation is granted if it is first in the queue and fits, if the process can afford it, if
+    /// it is an overdue guess, or if the connection is exempt. Otherwise the connection joins the queue, or
+    /// keeps its position.
     fn count_reservations(&mut self, connection: &mut Connection) {
         // Short replies need no reservation, so they could pile up without bound. While the memory for replies
         // to writes is used up, lower the output limit of a connection that has unread replies.

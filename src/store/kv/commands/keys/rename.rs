@@ -184,7 +184,7 @@ pub(super) fn cost_of_copy<'a>(meter: &mut Meter<'a>, Key(from): Key<'a>, Key(to
 
 /// A copy counts in full, although a large value shares its memory at first. A snapshot contains it twice.
 fn footprint_of_copy(meter: &Meter<'_>, from: &[u8], to: &[u8]) -> Footprint {
-    let bytes = meter.size(from).max(meter.len(from));
+    let bytes = (meter.size(from).saturating_mul(3) / 2).max(meter.len(from));
     Footprint::default().adding(bytes + to.len() + Footprint::INDEX_ENTRY).copying(meter.flat_len(from))
 }
 

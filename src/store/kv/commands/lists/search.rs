@@ -149,6 +149,7 @@ impl Operation for Position {
     const OPCODE: u8 = 0xaf;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LPOS";
+    const ONLY_COUNTS: bool = true;
     /// The key, the element, RANK, a pair of whether COUNT was given and its value (1 by default), and MAXLEN.
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
 

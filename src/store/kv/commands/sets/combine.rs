@@ -235,6 +235,19 @@ fn union<'d>(sets: &[SetRef<'d>]) -> Vec<(u64, &'d [u8])> {
     all
 }
 
+/// Estimates how many members of the sets at `keys` repeat a member of the largest set. Sets are ordered by
+/// hash, so the first members of each are a fair sample.
+fn repeated_members(meter: &Meter<'_>, keys: Keys<'_>) -> usize {
+    const SAMPLE: usize = 32;
+    let sets = keys.take(1024).filter_map(|Key(key)| meter.db()?.peek_set(key));
+    let Some(largest) = sets.clone().max_by_key(|set| set.len()).filter(|set| set.len() > 1024) else {
+        return 0;
+    };
+    let repeats =
+        |set: SetRef<'_>| set.iter().take(SAMPLE).filter(|it| largest.contains(it)).count() * set.len();
+    (sets.map(repeats).sum::<usize>() / SAMPLE).saturating_sub(largest.len())
+}
+
 /// Returns a sort key that consists of the member's hash, followed by the member. Most comparisons then need
 /// only the hashes, which avoids a cache miss on the member's bytes. A hash collision costs time but does not
 /// affect the result.
@@ -307,7 +320,14 @@ impl Write for Store {
 
     fn footprint(meter: &Meter<'_>, (operator, _, keys): Self::Arguments<'_>, _: Footprint) -> Footprint {
         let members = operator.result(keys.map(|Key(key)| meter.elements(key)));
-        Footprint::building(Kind::Set, members, operator.result(keys.map(|Key(key)| meter.size(key))))
+        let bytes = operator.result(keys.map(|Key(key)| meter.size(key)));
+        if !matches!(operator, Operator::Union) {
+            return Footprint::building(Kind::Set, members, bytes);
+        }
+        let distinct = members.saturating_sub(repeated_members(meter, keys));
+        let result =
+            Footprint::building(Kind::Set, distinct, bytes.div_ceil(members.max(1)).saturating_mul(distinct));
+        result.working((members - distinct).saturating_mul(size_of::<(u64, &[u8])>()))
     }
 }
 
@@ -317,6 +337,7 @@ impl Operation for SInterCard {
     const OPCODE: u8 = 0xbb;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SINTERCARD";
+    const ONLY_COUNTS: bool = true;
     /// The value of LIMIT (0 for no limit), and the keys of the sets.
     type Arguments<'a> = (u64, Keys<'a>);
 

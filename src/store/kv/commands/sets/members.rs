@@ -217,6 +217,7 @@ impl Operation for SMIsMember {
     const OPCODE: u8 = 0xb6;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SMISMEMBER";
+    const ONLY_COUNTS: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Members<'a>);
 

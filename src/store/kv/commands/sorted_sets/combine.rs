@@ -289,6 +289,7 @@ impl Operation for InterCard {
     const OPCODE: u8 = 0xd9;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZINTERCARD";
+    const ONLY_COUNTS: bool = true;
     /// The value of LIMIT (0 for no limit), and the input keys.
     type Arguments<'a> = (u64, Keys<'a>);
 

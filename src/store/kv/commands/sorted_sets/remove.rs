@@ -153,8 +153,8 @@ fn check_removal(
     check_run(command_limits, set, ranks.end..set.len())
 }
 
-/// Returns the footprint of removing `count` consecutive members. If they are more than half of the set, the index is
-/// built again from the others.
+/// Returns the footprint of removing `count` consecutive members. If they are more than half of the set, the
+/// index is built again from the others.
 pub(super) fn footprint_of_removal(
     meter: &Meter<'_>,
     key: &[u8],

@@ -202,7 +202,8 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Returns an upper bound on the entries that are read from the stream at `key`, given its ID argument `arg`.
+    /// Returns an upper bound on the entries that are read from the stream at `key`, given its ID argument
+    /// `arg`.
     fn most_entries(self, meter: &Meter<'_>, key: &[u8], arg: &[u8]) -> usize {
         let stored =
             |stream: StreamRef<'_>| match self.within(meter.command_limits()).source(stream, key, arg) {

@@ -114,7 +114,8 @@ pub(super) fn showing(meter: &Meter<'_>, key: &[u8], count: usize) -> u64 {
     walking(count.saturating_mul(3)).saturating_add(copying(bytes.min(MAX_REPLY)))
 }
 
-/// Adds to `footprint` a reply with `count` entries of the stream at `key`, or only their IDs if `is_just_id` is set.
+/// Adds to `footprint` a reply with `count` entries of the stream at `key`, or only their IDs if `is_just_id`
+/// is set.
 pub(super) fn delivering(
     footprint: Footprint,
     meter: &Meter<'_>,
@@ -127,7 +128,8 @@ pub(super) fn delivering(
     footprint.replying(count.saturating_mul(2), bytes.saturating_add(bytes.min(count.saturating_mul(64))))
 }
 
-/// How often the name of a new group or consumer exists at once, in the rows of the stream's index and their buffers.
+/// How often the name of a new group or consumer exists at once, in the rows of the stream's index and their
+/// buffers.
 pub(super) const ROWS_OF_NAME: usize = 7;
 
 /// Returns the bytes that a read or a claim adds to the stream at `key` by creating its consumer.

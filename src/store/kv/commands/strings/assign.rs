@@ -470,6 +470,7 @@ impl Operation for Digest {
     const OPCODE: u8 = 0x8a;
     const LEVEL: u64 = 2;
     const NAME: &'static str = "DIGEST";
+    const ONLY_COUNTS: bool = true;
     type Arguments<'a> = Key<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {

@@ -348,6 +348,7 @@ impl Operation for BitFieldRo {
     const OPCODE: u8 = 0x97;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITFIELD_RO";
+    const ONLY_COUNTS: bool = true;
     const IS_ALWAYS_CHECKED: bool = true;
     type Arguments<'a> = (Key<'a>, Steps<'a>);
 

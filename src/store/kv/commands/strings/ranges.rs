@@ -54,6 +54,7 @@ struct StrLen;
 impl Operation for StrLen {
     const OPCODE: u8 = 0x82;
     const NAME: &'static str = "STRLEN";
+    const ONLY_COUNTS: bool = true;
     const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
@@ -132,7 +133,7 @@ impl Write for Append {
     }
 
     fn footprint(meter: &Meter<'_>, (Key(key), Blob(tail)): Self::Arguments<'_>, _: Footprint) -> Footprint {
-        let end = meter.peek(key).map_or(0, |entry| entry.payload_len()) + tail.len();
+        let end = meter.len_before_patch() + tail.len();
         Footprint::patching(meter, key, end as u64, 1, tail.len())
     }
 }

@@ -162,8 +162,8 @@ impl<'a> Payload<'a> {
         self.read(room, false, visit)
     }
 
-    /// Spends as much of `room` as [`value`](Self::value) does, but never holds the whole value, which may be a hundred
-    /// times as large as its payload. Stops silently at damage, and may overlook it.
+    /// Spends as much of `room` as [`value`](Self::value) does, but never holds the whole value, which may be a
+    /// hundred times as large as its payload. Stops silently at damage, and may overlook it.
     pub(in crate::kv) fn weigh(self, room: &mut SizeBudget) {
         _ = self.read(room, true, &mut |_| {});
     }

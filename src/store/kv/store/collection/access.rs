@@ -108,6 +108,11 @@ impl<'a> Db<'a> {
         typed(self.peek(key), Kind::List).ok().map(ListRef)
     }
 
+    /// Like `peek_list`, for a set.
+    pub(crate) fn peek_set(self, key: &[u8]) -> Option<SetRef<'a>> {
+        Some(SetRef(typed(self.peek(key), Kind::Set).ok()?, &self.store.hasher))
+    }
+
     /// Like [`stream`](Self::stream), but does not count a hit or a miss.
     pub(crate) fn peek_stream(self, key: &[u8]) -> Result<StreamRef<'a>, CommandError> {
         typed(self.peek(key), Kind::Stream).map(StreamRef)

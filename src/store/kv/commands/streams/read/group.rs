@@ -1,4 +1,5 @@
-//! Implements XREADGROUP, which delivers entries to a consumer and keeps them pending until it acknowledges them.
+//! Implements XREADGROUP, which delivers entries to a consumer and keeps them pending until it acknowledges
+//! them.
 
 use alloc::vec::Vec;
 
@@ -115,6 +116,9 @@ impl Write for ReadGroup {
 
     fn footprint(meter: &Meter<'_>, argv: Self::Arguments<'_>, usual: Footprint) -> Footprint {
         let Ok(request) = Request::parse(argv, true) else { return usual };
+        // Entries that a transaction adds are delivered once, and not by each of its reads. They count as
+        // added.
+        let meter = &meter.without_writes();
         request.streams().fold(usual.copying(0), |sum, (key, arg)| {
             let count = request.most_entries(meter, key, arg);
             // New pending entries go to the end of their index, but others are changed wherever they are.
