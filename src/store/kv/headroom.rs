@@ -22,7 +22,7 @@ use super::encoding::{Footprint, Meter, OperationSpec, Run, fields};
 use super::scripts::effects::{self, Effects};
 use super::scripts::scripted;
 use super::store::{Db, DbIndex, KvStore, PAGED_FROM};
-use super::table;
+use super::{Returns, table};
 use crate::budget::SPARE;
 
 pub(crate) const DOES_NOT_FIT: &str = "OOM the write would not fit into the memory of a node, and nothing was \
@@ -223,7 +223,11 @@ fn footprint<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'
     if let Run::Read(_) = operation.run {
         return footprint_of_read(meter, operation, arguments);
     }
-    let cost = (operation.cost)(meter, arguments);
+    // A write that hands out data builds nothing that a later command could copy. XREADGROUP would record its
+    // entries again at each call.
+    let hands_out = !operation.grows && (operation.returns)(arguments) != Returns::Status;
+    let mut stored = meter.without_writes();
+    let cost = (operation.cost)(if hands_out { &mut stored } else { &mut *meter }, arguments);
     (operation.footprint)(meter, arguments, Footprint::usual(arguments.len(), cost, operation.grows))
 }
 

@@ -305,7 +305,7 @@ fn script_is_aborted_at_the_call_that_would_not_fit_into_memory() {
         (0, format!("ECHO {}", "v".repeat(2 << 20)), "-OOM"),
         (0, format!("ECHO{}", " v".repeat(50_000)), "-OOM"),
         (0, "DEL k101 / SET new v".into(), "-OOM"),
-        (1 << 20, calls(20_000, |_| "INCR counter".into()), ":20000|"),
+        (1 << 18, calls(8_000, |_| "INCR counter".into()), ":8000|"),
         (3 << 20, calls(100, |_| "COPY text own / DEL own".into()), ":1|"),
         (2 << 20, calls(3, |n| format!("COPY text {n}")), "-OOM"),
         (9 << 20, calls(3, |n| format!("COPY text {n}")), ":1|"),

@@ -17,6 +17,10 @@ use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, Sort
 /// early.
 const PROBED: usize = 1024;
 
+/// The most elements or bytes that are recorded for one key. Some commands double them each time, and sums of costs
+/// must not overflow. Any limit on work is far lower.
+const MOST_WRITTEN: usize = if usize::BITS < 64 { usize::MAX } else { usize::MAX >> 24 };
+
 /// The cost of looking up a key, in nanoseconds.
 pub(crate) const FIND: u64 = 500;
 
@@ -192,8 +196,8 @@ impl<'a> Meter<'a> {
     pub(crate) fn adds(&mut self, key: &'a [u8], elements: usize, bytes: usize) {
         if let Some(written) = &mut self.written {
             let written = written.entry(key).or_default();
-            written.elements = written.elements.saturating_add(elements);
-            written.bytes = written.bytes.saturating_add(bytes);
+            written.elements = written.elements.saturating_add(elements).min(MOST_WRITTEN);
+            written.bytes = written.bytes.saturating_add(bytes).min(MOST_WRITTEN);
         }
     }
 

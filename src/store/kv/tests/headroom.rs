@@ -127,6 +127,7 @@ fn transaction_counts_the_replies_of_its_reads_and_each_page_of_a_string_once() 
         (["setbit bits 9 1", "bitcount medium"], "*2000"),
         (["setbit new 400000 1", "append bits x"], "*2000"),
         (["xadd s * f v", "xreadgroup group g a streams s >"], "*2000"),
+        (["xgroup setid s g $", "xreadgroup group g a streams s >"], "*2000"),
     ] {
         assert_eq!(say(client, 2 * MIB, &lines.repeat(1_000)), reply, "{lines:?}");
     }
