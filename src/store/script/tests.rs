@@ -298,7 +298,10 @@ fn script_is_aborted_at_the_call_that_would_not_fit_into_memory() {
     let calls = |count, call: fn(usize) -> String| (0..count).map(call).collect::<Vec<_>>().join(" / ");
     run(store, script(0, &calls(30_000, |n| format!("SET k{n} {:0100}", 0))));
     run(store, script(0, &format!("SET text {}", "v".repeat(1_000_000))));
+    run(store, script(0, &format!("SADD set {}", calls(100, |n| format!("{n:01000}")).replace(" /", ""))));
     for (headroom, commands, reply) in [
+        (3 << 20, calls(100, |_| "SUNIONSTORE own set / DEL own".into()), "-OOM"),
+        (3 << 20, calls(100, |_| "SUNIONSTORE own set".into()), "-OOM"),
         (0, calls(5_000, |n| format!("DEL k{n}")), "-OOM"),
         (0, calls(100, |n| format!("DEL k{n}")), ":1|"),
         (0, calls(5_000, |_| "DEL k100".into()), ":0|"),

@@ -194,10 +194,13 @@ impl<'a> Meter<'a> {
     /// Records that a command of a transaction may add `elements` elements, with `bytes` bytes in total, to
     /// `key`.
     pub(crate) fn adds(&mut self, key: &'a [u8], elements: usize, bytes: usize) {
+        let is_old = self.command_limits().is_old;
         if let Some(written) = &mut self.written {
+            // Below feature level 2 these sums decide whether a transaction runs, so they must stay as released.
+            let most = if is_old { usize::MAX } else { MOST_WRITTEN };
             let written = written.entry(key).or_default();
-            written.elements = written.elements.saturating_add(elements).min(MOST_WRITTEN);
-            written.bytes = written.bytes.saturating_add(bytes).min(MOST_WRITTEN);
+            written.elements = written.elements.saturating_add(elements).min(most);
+            written.bytes = written.bytes.saturating_add(bytes).min(most);
         }
     }
 

@@ -264,8 +264,10 @@ impl<'a> Draft<'a> {
         let done = match call {
             Call::Write(command) => {
                 let before = if self.memory.is_some() { self.store.bytes() } else { 0 };
+                let garbage = self.store.garbage.count();
                 let done = perform(self.store, self.at, &command, out);
-                if let Some(memory) = &mut self.memory {
+                // A large value that the call has replaced or deleted is freed only after the entry, on every node.
+                if let Some(memory) = self.memory.as_mut().filter(|_| self.store.garbage.count() == garbage) {
                     // The size of the data does not show what other writes add, such as a TTL.
                     let estimate = if table::grows(&command, u64::MAX) { may_add } else { 0 };
                     memory.settle(estimate, before, self.store.bytes());

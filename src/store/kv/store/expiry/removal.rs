@@ -162,6 +162,11 @@ impl Garbage {
         }
     }
 
+    /// Returns the number of removed parts that wait to be freed.
+    pub(crate) fn count(&self) -> usize {
+        self.databases.len() + self.records.len() + self.nodes.len()
+    }
+
     /// Takes all collected garbage, for the caller to drop. Returns `None` if there is none.
     pub(crate) fn take(&mut self) -> Option<Box<dyn Any + Send>> {
         if self.databases.is_empty() && self.records.is_empty() && self.nodes.is_empty() {
