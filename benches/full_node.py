@@ -6,6 +6,7 @@ them. Each write of the command table is then sent again and again: in scripts, 
 node gets its full data back, it is killed and must start again. Fails if the kernel ends the node.
 """
 
+import contextlib
 import random
 import re
 import shutil
@@ -141,7 +142,8 @@ class Node:
         """Returns how often the command ran, and how often it got each error."""
         replies: Counter[str] = Counter()
         uses, end = self.uses(line), time.time() + seconds
-        with Client(self.port) as client:
+        with contextlib.ExitStack() as stack:
+            client = stack.enter_context(Client(self.port))
             for turn in range(10_000):
                 # Every other request has many commands. A node may refuse that, and still take a single one.
                 commands = [next(uses)]
@@ -153,8 +155,16 @@ class Node:
                     commands = [("EVAL", SCRIPT, 0, *(word for it in commands for word in (len(it), *it)))]
                 elif mode == "transaction":
                     commands = [("MULTI",), *commands, ("GETDEL", "nothing"), ("EXEC",)]
-                reply = client.all(commands)[-1]
-                replies[reply.split()[0] if isinstance(reply, Error) else "ran"] += 1
+                try:
+                    reply = client.all(commands)[-1]
+                    replies[reply.split()[0] if isinstance(reply, Error) else "ran"] += 1
+                except (ConnectionResetError, BrokenPipeError):
+                    # A node closes the connection of a request that is too long for its free memory. If the kernel
+                    # has ended the node instead, the new connection fails.
+                    replies["closed"] += 1
+                    stack.close()
+                    client = stack.enter_context(Client(self.port))
+                    client("PING")
                 if turn > (1000 if line.startswith("once") else 0) and time.time() > end:
                     break
         return replies
