@@ -13,7 +13,7 @@ use quorate::raft::Version;
 use quorate::replica::defrag::{Pass, Walk};
 use quorate::replica::{
     Answer, Context, Durable, Export, Import, MemoryLimit, RawReader, RestoreError, Restorer, SharedDatabase,
-    StateError, StateMachine, StateSize, Usage,
+    StateError, StateMachine, StateSize, Usage, View,
 };
 use quorate::time::Millis;
 
@@ -191,6 +191,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn view(&self) -> S::View {
         self.state.view()
+    }
+
+    fn sample(&self) -> Box<dyn View> {
+        self.state.sample()
     }
 
     fn feature_level() -> u64 {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::apply::{Effect, Machine};
 use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
-use super::{Journaled, Recheck, StateMachine, View};
+use super::{Journaled, Recheck, StateMachine};
 use crate::raft::{
     ConfigError, Configuration, Entries, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta, Stamp,
     Version,
@@ -45,7 +45,7 @@ impl<S: StateMachine> Replayed<S> {
                 self.recheck.add_reply(index, hash_of::<S>(entry, &effect, &self.replay.replies));
             }
             if self.recheck.awaited_state() == Some(index) {
-                self.recheck.add_state(index, self.replay.state().view().fingerprint().unwrap_or_default());
+                self.recheck.add_state(index, self.replay.state().sample().fingerprint().unwrap_or_default());
             }
         }
         Ok(())

@@ -28,6 +28,17 @@ impl Sample {
     }
 }
 
+/// A state that is costly to copy is hashed at once, and gives the result as its sample.
+impl View for Fingerprint {
+    fn read(&mut self, _: usize, _: &mut alloc::vec::Vec<u8>) -> bool {
+        false
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        Some(*self)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     /// The index at which the next view is due.
@@ -106,7 +117,7 @@ impl<S: StateMachine> Replica<S> {
             self.samples.is_being_taken = true;
             self.start_loan(Some(Kind::VIEW), Input::Sample(None), 0, out);
         } else {
-            self.samples.keep(applied, Some(Box::new(self.machine.state.view())), 0);
+            self.samples.keep(applied, Some(self.machine.state.sample()), 0);
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) fn head(bytes: &[u8], at: usize) -> Option<Head> {
 }
 
 /// Returns the offset after the item that begins at `at`, or `None` if the item is malformed.
-fn end_of(bytes: &[u8], at: usize, depth: usize) -> Option<usize> {
+pub(super) fn end_of(bytes: &[u8], at: usize, depth: usize) -> Option<usize> {
     let Head { major, argument, mut end } = head(bytes, at).filter(|_| depth < MAX_DEPTH)?;
     let items = match (major, argument) {
         (BYTES | TEXT, Some(len)) => {

@@ -53,6 +53,18 @@ impl Problem {
         self
     }
 
+    /// Adds `offset` to the position in the list that is `depth` steps into the path, because only a slice of that list was
+    /// decoded.
+    #[cold]
+    pub(super) fn shifted(mut self, depth: usize, offset: u64) -> Self {
+        if let Some(step) = self.0.steps.iter_mut().nth_back(depth)
+            && let Ok(position) = step.trim_matches(['[', ']']).parse::<u64>()
+        {
+            *step = format!("[{}]", position + offset);
+        }
+        self
+    }
+
     /// Returns the text in a form that fits into a [`Reason`]. A long text keeps the beginning of its reason and the
     /// end of its path, because one of them names the field.
     pub(super) fn into_reason(mut self) -> Reason {

@@ -28,7 +28,8 @@ use super::problem::Problem;
 const MAX_DEPTH: u16 = 256;
 
 pub(super) const TOO_DEEP: &str = "it has more than 256 levels of nesting";
-const LOST_SOME: &str = "a Some(None), Some(()) or Some(null) would come back as None; use an enum";
+pub(super) const LOST_SOME: &str =
+    "a Some(None), Some(()) or Some(null) would come back as None; use an enum";
 pub(super) const CHANGED: &str =
     "a value would come back as another; check `untagged`, `flatten` and `skip_serializing_if`";
 
@@ -41,6 +42,19 @@ pub(super) struct Shape {
 }
 
 impl Shape {
+    /// Returns the shape of this value and another together.
+    pub(super) const fn with(self, other: &Self) -> Self {
+        Self {
+            sum: self.sum.wrapping_add(other.sum),
+            nulls_in_some: self.nulls_in_some + other.nulls_in_some,
+            skipped_fields: self.skipped_fields + other.skipped_fields,
+        }
+    }
+
+    pub(super) const fn hash(&self) -> u64 {
+        self.sum
+    }
+
     /// Returns whether a round trip could change a value of this shape by accident. `has_guessed` says that the type
     /// has `flatten`, `tag` or `untagged`.
     pub(super) fn can_be_lost(&self, has_guessed: bool) -> bool {

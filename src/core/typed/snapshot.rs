@@ -29,7 +29,7 @@ pub enum Rules {
 }
 
 impl Rules {
-    fn reader<T: Serialize + DeserializeOwned>(self) -> cbor::Read<T> {
+    pub(super) fn reader<T: Serialize + DeserializeOwned>(self) -> cbor::Read<T> {
         match self {
             Self::Strict => cbor::read_exactly,
             Self::Plain => cbor::read_plainly,
@@ -64,6 +64,12 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         Self { value: Some(value), rules, bytes: Vec::new(), offset: 0, error: None }
     }
 
+    /// Returns a writer that yields no bytes, because the state has this `problem`.
+    pub(super) fn failed(problem: &Problem) -> Self {
+        let error = Some(format!("the state does not survive serialization: {problem}"));
+        Self { value: None, rules: Rules::Strict, bytes: Vec::new(), offset: 0, error }
+    }
+
     fn encode(&mut self, value: T) -> Result<(), Problem> {
         if self.rules == Rules::Lenient {
             shape::of(&value).and_then(|_| cbor::write(&value, &mut self.bytes))?;
@@ -82,11 +88,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> View for Writer<T> {
                 let checksum = xxh3_128(&self.bytes);
                 self.bytes.extend_from_slice(&checksum.to_le_bytes());
             }
-            Some(Err(problem)) => {
-                self.error =
-                    Some(format!("the state does not survive serialization: {}", problem.unwrapped()));
-                self.bytes = Vec::new();
-            }
+            Some(Err(problem)) => *self = Self::failed(&problem.unwrapped()),
         }
         let rest = &self.bytes[self.offset..];
         let chunk = &rest[..target.max(1).min(rest.len())];
@@ -120,11 +122,18 @@ impl<T> Drop for Writer<T> {
 ///
 /// The bytes are damaged, or they are the state of another program or build.
 pub fn restore<T: Serialize + DeserializeOwned>(bytes: &[u8], rules: Rules) -> Result<T, RestoreError> {
+    rules.reader()(verified(bytes)?).map(|it| it.value).map_err(incompatible)
+}
+
+/// Returns `bytes` without their checksum, if that is right.
+pub(super) fn verified(bytes: &[u8]) -> Result<&[u8], RestoreError> {
     let (body, checksum) = bytes.split_last_chunk().ok_or(RestoreError::Length)?;
     if xxh3_128(body) != u128::from_le_bytes(*checksum) {
         return Err(RestoreError::Malformed("the checksum is wrong"));
     }
-    rules.reader()(body)
-        .map(|it| it.value)
-        .map_err(|problem| RestoreError::Incompatible(problem.unwrapped().into_reason()))
+    Ok(body)
+}
+
+pub(super) fn incompatible(problem: Problem) -> RestoreError {
+    RestoreError::Incompatible(problem.unwrapped().into_reason())
 }

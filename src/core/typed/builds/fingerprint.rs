@@ -25,10 +25,20 @@ const WORK_OF_VALUE: u64 = 50;
 /// Returns the fingerprint of `state`. All states that cannot be serialized agree.
 pub(in crate::typed) fn fingerprint<T: Serialize>(state: &T) -> Fingerprint {
     let mut hasher = Hasher::default();
-    match walk(state, &mut hasher) {
-        Ok(()) => hasher.result,
-        Err(_) => Fingerprint { work: hasher.result.work, ..Fingerprint::default() },
-    }
+    let is_whole = walk(state, &mut hasher).is_ok();
+    hasher.finish(is_whole)
+}
+
+/// Returns the fingerprint that the tuple of two values would have.
+pub(in crate::typed) fn fingerprint_of_pair<A: Serialize, B: Serialize>(
+    first: &A,
+    second: &B,
+) -> Fingerprint {
+    let mut hasher = Hasher::default();
+    hasher.open(Container::Tuple, RustType { name: "(_, _)", size: 0, address: 0 });
+    let is_whole = walk(first, &mut hasher).and_then(|()| walk(second, &mut hasher)).is_ok();
+    hasher.close();
+    hasher.finish(is_whole)
 }
 
 /// The hashes of one value.
@@ -72,6 +82,10 @@ struct Hasher {
 }
 
 impl Hasher {
+    fn finish(self, is_whole: bool) -> Fingerprint {
+        if is_whole { self.result } else { Fingerprint { work: self.result.work, ..Fingerprint::default() } }
+    }
+
     fn add(&mut self, value: Hashes) {
         self.result.work += WORK_OF_VALUE;
         let Some(open) = self.open.last_mut() else {

@@ -20,7 +20,7 @@ mod walk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(super) use self::fingerprint::fingerprint;
+pub(super) use self::fingerprint::{fingerprint, fingerprint_of_pair};
 use super::cbor::decode_at;
 use crate::replica::{Outline, Program};
 

@@ -10,7 +10,7 @@ mod read;
 mod write;
 
 pub(super) use self::read::parse;
-pub(super) use self::write::{Written, append};
+pub(super) use self::write::{Written, append, append_head};
 
 type Name = &'static str;
 

@@ -28,6 +28,12 @@ pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Wr
     written
 }
 
+/// Appends the head of an item of the type `major` to `out`.
+pub(in crate::typed) fn append_head(major: u8, number: u64, out: &mut Vec<u8>) {
+    // Writing to memory cannot fail.
+    let _ = Quick { out, depth: 0, written: Written::Plainly }.head(major, number);
+}
+
 type Result<T = ()> = core::result::Result<T, fmt::Error>;
 
 struct Quick<'a> {

@@ -1,0 +1,341 @@
+//! Writes the snapshot of a model one batch at a time, and checks each batch as a part.
+//!
+//! Serde cannot pause a serialization. To go on with a clone, the writer serializes it again and passes over the elements
+//! that it has written. Each such round adds an eighth to the snapshot, so an element is passed over about eight times,
+//! which costs less than encoding it once.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use super::estimate::{Survey, costly_clone};
+use super::skeleton::Skeleton;
+use super::split::{Collection, Item, Sink, split};
+use super::{LONG, Name};
+use crate::replica::{Fingerprint, StateError, View};
+use crate::typed::problem::Problem;
+use crate::typed::quick::append_head;
+use crate::typed::shape::{self, Shape};
+use crate::typed::snapshot::{self, Rules};
+use crate::typed::watch::Parsed;
+use crate::typed::{SNAPSHOT_FORMAT, builds, cbor, fields};
+
+/// Produces the same bytes as a [`snapshot::Writer`] of the format's number and the model.
+pub(in crate::typed) struct Writer<M>(Stage<M>);
+
+enum Stage<M> {
+    /// The first `read` chooses among the other two.
+    Cloned(Option<M>),
+    InParts(Box<InParts<M>>),
+    Whole(snapshot::Writer<(u32, M)>),
+}
+
+impl<M: Clone + Serialize + DeserializeOwned> Writer<M> {
+    /// Takes the smaller copy of `model`: its clone or its encoding.
+    pub(in crate::typed) fn new(model: &M) -> Self {
+        let encoded =
+            costly_clone(model).and_then(|cloned| InParts::encoded(model, cloned.saturating_mul(2)));
+        Self(encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts))
+    }
+}
+
+impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        loop {
+            self.0 = match &mut self.0 {
+                Stage::Cloned(model) => {
+                    let Some(model) = model.take() else { return false };
+                    match Survey::total(&model).and_then(|_| InParts::planned(&model)) {
+                        Some(parts) => Stage::InParts(Box::new(InParts { model: Some(model), ..parts })),
+                        None => Stage::Whole(snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict)),
+                    }
+                }
+                Stage::InParts(parts) => match parts.read(target, out) {
+                    Ok(is_more) => return is_more,
+                    Err(problem) => Stage::Whole(snapshot::Writer::failed(&problem)),
+                },
+                Stage::Whole(writer) => return writer.read(target, out),
+            };
+        }
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        if let Stage::Whole(writer) = &mut self.0 { writer.take_error() } else { None }
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        let Stage::Cloned(Some(model)) = &self.0 else { return None };
+        Some(builds::fingerprint_of_pair(&SNAPSHOT_FORMAT, model))
+    }
+}
+
+/// A model's skeleton, with what is needed to check it and to fill its holes.
+struct Plan {
+    skeleton: Skeleton,
+    /// The path and the number of elements of each hole.
+    holes: Vec<(Vec<Name>, u64)>,
+    /// The shape of the values in the skeleton. `None` if one of them cannot be encoded.
+    shape: Option<Shape>,
+    /// The paths of the fields that `skip_serializing_if` has left out.
+    skipped: Vec<Vec<Name>>,
+}
+
+impl Plan {
+    fn of<M: Serialize + DeserializeOwned>(model: &M) -> Option<Self> {
+        let (skeleton, shape) = (Skeleton::new(), Some(Shape::default()));
+        let mut plan = Self { skeleton, holes: Vec::new(), shape, skipped: Vec::new() };
+        split(model, &mut plan).map(|()| plan)
+    }
+
+    /// Returns `Some` if the skeleton comes back as it is.
+    fn check<M: Serialize + DeserializeOwned>(&self) -> Option<()> {
+        let Parsed { value, has_guessed, .. } =
+            cbor::read_exactly::<(u32, M)>(&self.skeleton.part(0, 0, &[])).ok()?;
+        let decoded = Self::of(&value.1)?;
+        let is_same = self.shape.as_ref()?.survives_as(&decoded.shape?, has_guessed)
+            && self.skipped.iter().all(|path| decoded.skipped.contains(path));
+        is_same.then_some(())
+    }
+}
+
+impl Sink for Plan {
+    fn structure(&mut self, len: usize) {
+        append_head(fields::MAP, len as u64, &mut self.skeleton.bytes);
+    }
+
+    fn field(&mut self, name: Name) {
+        append_head(fields::TEXT, name.len() as u64, &mut self.skeleton.bytes);
+        self.skeleton.bytes.extend_from_slice(name.as_bytes());
+    }
+
+    fn skipped_field(&mut self, parent: &[Name], name: Name) {
+        self.skipped.push([parent, &[name]].concat());
+    }
+
+    fn other(&mut self, value: &dyn Item) {
+        let shapes = self.shape.take().zip(value.write(&mut self.skeleton.bytes).ok());
+        self.shape = shapes.map(|(all, own)| all.with(&own));
+    }
+
+    fn collection(&mut self, collection: Collection<'_>) -> bool {
+        self.skeleton.add_hole(collection.major);
+        self.holes.push((collection.path.into(), collection.len));
+        false
+    }
+}
+
+/// Consecutive elements of one hole.
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    shape: Shape,
+    /// For each element, a hash of its key and its shape, by which an error can name the element.
+    marks: Vec<u16>,
+}
+
+/// Encodes elements of the hole at `path`.
+struct Encoder<'a> {
+    path: &'a [Name],
+    /// The position of the next element, and of the first that is wanted.
+    position: u64,
+    first: u64,
+    batch_len: usize,
+    /// The number of bytes after which the encoder stops.
+    budget: u64,
+    batches: VecDeque<Batch>,
+    problem: Option<Problem>,
+}
+
+impl<'a> Encoder<'a> {
+    fn new(path: &'a [Name], first: u64, batch_len: usize, budget: u64) -> Self {
+        Self { path, position: 0, first, batch_len, budget, batches: VecDeque::new(), problem: None }
+    }
+
+    fn run<M: Serialize + DeserializeOwned>(mut self, model: &M) -> Result<VecDeque<Batch>, Problem> {
+        split(model, &mut self);
+        self.problem.map_or(Ok(self.batches), Err)
+    }
+
+    fn add(&mut self, key: Option<&dyn Item>, value: &dyn Item) -> Result<(), Problem> {
+        if self.batches.back().is_none_or(|it| it.bytes.len() >= self.batch_len) {
+            if let Some(full) = self.batches.back_mut() {
+                full.bytes.shrink_to_fit();
+                full.marks.shrink_to_fit();
+            }
+            let bytes = Vec::with_capacity(self.batch_len + self.batch_len / 16);
+            self.batches.push_back(Batch { bytes, ..Batch::default() });
+        }
+        let batch = self.batches.back_mut().expect("it has just been added");
+        let start = batch.bytes.len();
+        let key_shape =
+            key.map(|it| it.write(&mut batch.bytes)).transpose().map_err(|it| it.in_element("a key"))?;
+        let key = start..batch.bytes.len();
+        let shape = value
+            .write(&mut batch.bytes)
+            .map_err(|problem| in_member(problem, &batch.bytes[key.clone()], self.position))?
+            .with(&key_shape.unwrap_or_default());
+        batch.marks.push((xxh3_64(&batch.bytes[key]) ^ shape.hash()) as u16);
+        batch.shape = mem::take(&mut batch.shape).with(&shape);
+        self.budget = self.budget.saturating_sub((batch.bytes.len() - start) as u64);
+        Ok(())
+    }
+}
+
+impl Sink for Encoder<'_> {
+    fn collection(&mut self, collection: Collection<'_>) -> bool {
+        collection.path == self.path
+    }
+
+    fn element(&mut self, key: Option<&dyn Item>, value: &dyn Item) -> bool {
+        if self.position >= self.first {
+            self.problem = self.add(key, value).err().map(|it| in_hole(it, self.path));
+        }
+        self.position += 1;
+        self.budget > 0 && self.problem.is_none()
+    }
+}
+
+/// Adds an encoded `key` to the front of the path of `problem`, or the `position` if there is no key.
+fn in_member(problem: Problem, key: &[u8], position: u64) -> Problem {
+    if key.is_empty() { problem.in_element(position) } else { fields::under_key(problem, key) }
+}
+
+fn in_hole(problem: Problem, path: &[Name]) -> Problem {
+    path.iter().rfold(problem, |problem, name| problem.in_field(name))
+}
+
+struct InParts<M> {
+    plan: Plan,
+    /// The clone from which the remaining batches are encoded.
+    model: Option<M>,
+    /// The next batches, of one hole or of several.
+    batches: VecDeque<Batch>,
+    /// The number of the current hole, and of its elements that are written. `None` before its head.
+    hole: usize,
+    position: Option<u64>,
+    /// The bytes that are checked, and the number of them that `read` has returned.
+    ready: Vec<u8>,
+    offset: usize,
+    len: u64,
+    checksum: Xxh3,
+}
+
+impl<M: Serialize + DeserializeOwned> InParts<M> {
+    /// Returns `None` if anything is wrong with the skeleton. The check of the whole state then says what.
+    fn planned(model: &M) -> Option<Self> {
+        let plan = Plan::of(model)?;
+        plan.check::<M>()?;
+        let (batches, hole, position, ready, offset, len, checksum) = Default::default();
+        Some(Self { plan, model: None, batches, hole, position, ready, offset, len, checksum })
+    }
+
+    /// Encodes all batches at once. Gives up after `budget` bytes, because the first elements may have been the smallest.
+    fn encoded(model: &M, mut budget: u64) -> Option<Box<Self>> {
+        let mut parts = Box::new(Self::planned(model)?);
+        for (path, len) in &parts.plan.holes {
+            let batches = Encoder::new(path, 0, parts.plan.skeleton.batch_len(), budget).run(model).ok()?;
+            budget = budget.checked_sub(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
+            (batches.iter().map(|it| it.marks.len() as u64).sum::<u64>() == *len).then_some(())?;
+            parts.batches.extend(batches);
+        }
+        Some(parts)
+    }
+
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> Result<bool, Problem> {
+        while self.offset == self.ready.len() {
+            let Some(bytes) = self.next_bytes()? else { return Ok(false) };
+            self.checksum.update(&bytes);
+            self.len += bytes.len() as u64;
+            (self.ready, self.offset) = (bytes, 0);
+            if self.hole > self.plan.holes.len() {
+                self.ready.extend(self.checksum.digest128().to_le_bytes());
+            }
+        }
+        let rest = &self.ready[self.offset..];
+        let chunk = &rest[..target.clamp(1, rest.len())];
+        out.extend_from_slice(chunk);
+        self.offset += chunk.len();
+        Ok(true)
+    }
+
+    /// Returns the next batch, or the skeleton up to the content of the next hole.
+    fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, Problem> {
+        let Plan { skeleton, holes, .. } = &self.plan;
+        let Some((path, len)) = holes.get(self.hole) else {
+            self.model = None;
+            self.hole += 1;
+            return Ok((self.hole == holes.len() + 1).then(|| skeleton.before(holes.len()).into()));
+        };
+        let Some(position) = self.position else {
+            let mut bytes = skeleton.before(self.hole).to_vec();
+            append_head(skeleton.holes[self.hole].major, *len, &mut bytes);
+            self.position = Some(0);
+            return Ok(Some(bytes));
+        };
+        if position == *len {
+            (self.hole, self.position) = (self.hole + 1, None);
+            return Ok(Some(Vec::new()));
+        }
+        if let Some(model) = self.model.as_ref().filter(|_| self.batches.is_empty()) {
+            self.batches =
+                Encoder::new(path, position, skeleton.batch_len(), LONG.max(self.len / 8)).run(model)?;
+        }
+        let batch = self.batches.pop_front().filter(|it| position + it.marks.len() as u64 <= *len);
+        let batch = batch
+            .ok_or_else(|| in_hole(Problem::new("a collection has changed while it was saved"), path))?;
+        self.check(&batch, position)?;
+        self.position = Some(position + batch.marks.len() as u64);
+        Ok(Some(batch.bytes))
+    }
+
+    /// Checks that `batch` comes back as it is. It begins at the position `first` of the current hole.
+    fn check(&self, batch: &Batch, first: u64) -> Result<(), Problem> {
+        let (skeleton, path) = (&self.plan.skeleton, &self.plan.holes[self.hole].0);
+        let is_map = skeleton.holes[self.hole].major == fields::MAP;
+        let part = skeleton.part(self.hole, batch.marks.len() as u64, &batch.bytes);
+        let Parsed { value, has_guessed, .. } = cbor::read_exactly::<(u32, M)>(&part)
+            .map_err(|problem| problem.unwrapped().shifted(path.len(), if is_map { 0 } else { first }))?;
+        if !batch.shape.can_be_lost(has_guessed) {
+            return Ok(());
+        }
+        let decoded = Encoder::new(path, 0, skeleton.batch_len(), u64::MAX).run(&value.1)?;
+        let shape = decoded.iter().fold(Shape::default(), |all, it| all.with(&it.shape));
+        if batch.shape.survives_as(&shape, has_guessed) {
+            return Ok(());
+        }
+        let why =
+            if shape.nulls_in_some < batch.shape.nulls_in_some { shape::LOST_SOME } else { shape::CHANGED };
+        let problem = match batch.first_missing(decoded.iter().flat_map(|it| &it.marks).copied().collect()) {
+            Some(at) => {
+                in_member(Problem::new(why), batch.key(at, is_map).unwrap_or_default(), first + at as u64)
+            }
+            None => Problem::new(why),
+        };
+        Err(in_hole(problem, path))
+    }
+}
+
+impl Batch {
+    /// Returns the position of the first element whose mark is not among the `decoded` marks.
+    #[cold]
+    fn first_missing(&self, decoded: Vec<u16>) -> Option<usize> {
+        let mut counts = alloc::vec![0u32; 1 << 16];
+        decoded.into_iter().for_each(|mark| counts[usize::from(mark)] += 1);
+        self.marks.iter().position(|mark| {
+            let count = &mut counts[usize::from(*mark)];
+            count.checked_sub(1).map(|left| *count = left).is_none()
+        })
+    }
+
+    /// Returns the encoded key of the element at `position`.
+    fn key(&self, position: usize, is_map: bool) -> Option<&[u8]> {
+        let after = |at| fields::end_of(&self.bytes, at, 0);
+        let start = (0..2 * position).try_fold(is_map.then_some(0)?, |at, _| after(at))?;
+        Some(&self.bytes[start..after(start)?])
+    }
+}

@@ -1,0 +1,253 @@
+//! Takes a model apart: passes its structs, its holes with their elements, and all other values to a [`Sink`].
+//!
+//! A hole must lie within the memory of the model. A collection that `Serialize` builds for the occasion could have another
+//! order at the next call, and a snapshot that goes on where the last call has stopped would then lose elements.
+
+use alloc::vec::Vec;
+use core::any::type_name;
+use core::ops::Range;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde::ser::{self, Impossible, Serializer};
+
+use super::estimate::{self, Size};
+use super::probe::{self, Form};
+use super::{Name, types};
+use crate::typed::problem::Problem;
+use crate::typed::shape::{self, Shape};
+use crate::typed::{cbor, fields};
+
+/// A value that is not taken apart.
+pub(super) trait Item {
+    fn size(&self) -> Size;
+
+    /// Appends the encoding to `out`, and returns the shape.
+    fn write(&self, out: &mut Vec<u8>) -> Result<Shape, Problem>;
+}
+
+impl<T: Serialize> Item for T {
+    fn size(&self) -> Size {
+        estimate::size_of(self)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) -> Result<Shape, Problem> {
+        let shape = shape::of(self)?;
+        cbor::write(self, out).map(|()| shape)
+    }
+}
+
+pub(super) struct Collection<'a> {
+    pub(super) path: &'a [Name],
+    pub(super) type_name: Name,
+    /// CBOR's major type for a list or a map.
+    pub(super) major: u8,
+    pub(super) len: u64,
+}
+
+pub(super) trait Sink {
+    /// A struct with `len` fields begins.
+    fn structure(&mut self, _len: usize) {}
+
+    /// Names the next value.
+    fn field(&mut self, _name: Name) {}
+
+    fn skipped_field(&mut self, _parent: &[Name], _name: Name) {}
+
+    fn other(&mut self, _value: &dyn Item) {}
+
+    /// Returns whether the sink wants the elements.
+    fn collection(&mut self, collection: Collection<'_>) -> bool;
+
+    /// Returns whether the sink wants the next element.
+    fn element(&mut self, _key: Option<&dyn Item>, _value: &dyn Item) -> bool {
+        false
+    }
+}
+
+/// Passes `model` to `sink`. Returns `None` if its `Serialize` does not mirror its `Deserialize`.
+pub(super) fn split<M: Serialize + DeserializeOwned>(model: &M, sink: &mut dyn Sink) -> Option<()> {
+    let mut walk = Walk { sink, find: probe::find::<M>, path: Vec::new(), has_left_hole: false };
+    walk.value(model, 0..usize::MAX).ok()
+}
+
+type Done = Result<(), core::fmt::Error>;
+
+struct Walk<'a> {
+    sink: &'a mut dyn Sink,
+    find: fn(&[&str]) -> Option<(Form, Name)>,
+    path: Vec<Name>,
+    /// Whether the error that is on its way has only cut a hole short.
+    has_left_hole: bool,
+}
+
+impl<'a> Walk<'a> {
+    /// Handles the value at the current path, whose parent has the memory `within`.
+    fn value<T: Serialize + ?Sized>(&mut self, value: &T, within: Range<usize>) -> Done {
+        match (self.find)(&self.path) {
+            Some((form, declared)) if declared == type_name::<T>() => self
+                .enter(value, form, within)
+                .or_else(|error| if core::mem::take(&mut self.has_left_hole) { Ok(()) } else { Err(error) }),
+            _ => {
+                self.sink.other(&value);
+                Ok(())
+            }
+        }
+    }
+
+    fn enter<T: Serialize + ?Sized>(&mut self, value: &T, form: Form, within: Range<usize>) -> Done {
+        let start = core::ptr::from_ref(value).addr();
+        if !within.contains(&start) {
+            return Err(core::fmt::Error);
+        }
+        value.serialize(At {
+            walk: self,
+            form,
+            type_name: type_name::<T>(),
+            memory: start..start + size_of_val(value),
+        })
+    }
+
+    /// Only an error ends the loop over a collection. That loop is a library's, so no user's code sees the error.
+    fn go_on_if(&mut self, wants_more: bool) -> Done {
+        self.has_left_hole = !wants_more;
+        wants_more.then_some(()).ok_or(core::fmt::Error)
+    }
+}
+
+/// The serializer for a struct, a hole, or a newtype around one of them.
+struct At<'w, 'a> {
+    walk: &'w mut Walk<'a>,
+    form: Form,
+    type_name: Name,
+    memory: Range<usize>,
+}
+
+impl At<'_, '_> {
+    fn open(self, major: u8, len: Option<usize>) -> Result<Self, core::fmt::Error> {
+        let is_hole = self.form == Form::Collection && types::is_collection(types::pointee(self.type_name));
+        let len = len.filter(|_| is_hole).ok_or(core::fmt::Error)? as u64;
+        let collection = Collection { path: &self.walk.path, type_name: self.type_name, major, len };
+        let wants_elements = self.walk.sink.collection(collection);
+        self.walk.go_on_if(wants_elements).map(|()| self)
+    }
+}
+
+macro_rules! refuse {
+    ($($method:ident$(<$generic:ident>)?($($type:ty),*) -> $result:ty;)*) => {$(
+        fn $method$(<$generic: Serialize + ?Sized>)?(self, $(_: $type),*) -> Result<$result, Self::Error> {
+            Err(core::fmt::Error)
+        }
+    )*};
+}
+
+type Never = Impossible<(), core::fmt::Error>;
+
+impl Serializer for At<'_, '_> {
+    type Ok = ();
+    type Error = core::fmt::Error;
+    type SerializeSeq = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeTuple = Never;
+    type SerializeTupleStruct = Never;
+    type SerializeTupleVariant = Never;
+    type SerializeStructVariant = Never;
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Done {
+        self.walk.enter(value, self.form, self.memory)
+    }
+
+    fn serialize_struct(self, _: Name, len: usize) -> Result<Self, Self::Error> {
+        self.walk.sink.structure(len);
+        (self.form == Form::Struct).then_some(self).ok_or(core::fmt::Error)
+    }
+
+    fn serialize_seq(self, len: Option<usize>) -> Result<Self, Self::Error> {
+        self.open(fields::LIST, len)
+    }
+
+    fn serialize_map(self, len: Option<usize>) -> Result<Self, Self::Error> {
+        self.open(fields::MAP, len)
+    }
+
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+
+    refuse! {
+        serialize_bool(bool) -> (); serialize_char(char) -> (); serialize_str(&str) -> (); serialize_bytes(&[u8]) -> ();
+        serialize_i8(i8) -> (); serialize_i16(i16) -> (); serialize_i32(i32) -> (); serialize_i64(i64) -> ();
+        serialize_u8(u8) -> (); serialize_u16(u16) -> (); serialize_u32(u32) -> (); serialize_u64(u64) -> ();
+        serialize_f32(f32) -> (); serialize_f64(f64) -> ();
+        serialize_none() -> (); serialize_some<T>(&T) -> (); serialize_unit() -> (); serialize_unit_struct(Name) -> ();
+        serialize_unit_variant(Name, u32, Name) -> (); serialize_newtype_variant<T>(Name, u32, Name, &T) -> ();
+        serialize_tuple(usize) -> Never; serialize_tuple_struct(Name, usize) -> Never;
+        serialize_tuple_variant(Name, u32, Name, usize) -> Never;
+        serialize_struct_variant(Name, u32, Name, usize) -> Never;
+    }
+}
+
+impl ser::SerializeStruct for At<'_, '_> {
+    type Ok = ();
+    type Error = core::fmt::Error;
+
+    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Done {
+        self.walk.sink.field(name);
+        self.walk.path.push(name);
+        // A struct without content, such as a marker, has no address of its own.
+        let done = if size_of_val(value) == 0 {
+            self.walk.sink.other(&value);
+            Ok(())
+        } else {
+            self.walk.value(value, self.memory.clone())
+        };
+        self.walk.path.pop();
+        done
+    }
+
+    fn skip_field(&mut self, name: Name) -> Done {
+        self.walk.sink.skipped_field(&self.walk.path, name);
+        Ok(())
+    }
+
+    fn end(self) -> Done {
+        Ok(())
+    }
+}
+
+impl ser::SerializeSeq for At<'_, '_> {
+    type Ok = ();
+    type Error = core::fmt::Error;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
+        let wants_more = self.walk.sink.element(None, &value);
+        self.walk.go_on_if(wants_more)
+    }
+
+    fn end(self) -> Done {
+        Ok(())
+    }
+}
+
+impl ser::SerializeMap for At<'_, '_> {
+    type Ok = ();
+    type Error = core::fmt::Error;
+
+    fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(&mut self, key: &K, value: &V) -> Done {
+        let wants_more = self.walk.sink.element(Some(&key), &value);
+        self.walk.go_on_if(wants_more)
+    }
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Done {
+        Err(core::fmt::Error)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, _: &T) -> Done {
+        Err(core::fmt::Error)
+    }
+
+    fn end(self) -> Done {
+        Ok(())
+    }
+}

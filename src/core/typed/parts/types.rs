@@ -1,0 +1,53 @@
+//! Recognizes types by their names.
+
+use super::Name;
+
+/// The collections whose clone copies each element. Like those below, they accept any subset of their elements when they
+/// are decoded, and keep their order while they are unchanged.
+const PLAIN: [Name; 5] =
+    ["alloc::vec::", "alloc::collections::", "std::collections::", "hashbrown::", "indexmap::"];
+
+/// The collections whose clone shares the elements.
+const PERSISTENT: [Name; 3] = ["imbl::", "im::", "rpds::"];
+
+/// The other types whose clone copies what they serialize.
+const OWNING: [Name; 4] = ["alloc::string::", "str>", "serde_bytes::", "serde_json::"];
+
+const SHARED_POINTER: Name = "alloc::sync::Arc<";
+const BOX: Name = "alloc::boxed::Box<";
+
+fn is_among(name: &str, prefixes: &[Name]) -> bool {
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns the name of the type to which `name` points, or `name` itself if it is no `Box` or `Arc`.
+pub(super) fn pointee(name: &str) -> &str {
+    [SHARED_POINTER, BOX].iter().find_map(|it| name.strip_prefix(it)?.strip_suffix('>')).unwrap_or(name)
+}
+
+pub(super) fn is_collection(name: &str) -> bool {
+    is_among(name, &PLAIN) || is_among(name, &PERSISTENT)
+}
+
+pub(super) fn is_shared_pointer(name: &str) -> bool {
+    name.starts_with(SHARED_POINTER)
+}
+
+/// Returns whether a clone of this string or collection is known to copy its content.
+pub(super) fn is_owning(name: &str) -> bool {
+    let name = name.strip_prefix(BOX).unwrap_or(name);
+    is_among(name, &PLAIN) || is_among(name, &OWNING)
+}
+
+/// Returns whether `visitor` is that of `#[derive(Deserialize)]`. With `#[serde(remote)]`, by which a type wraps the derived
+/// code in its own, the visitor belongs to a plain method instead.
+pub(super) fn is_derived(visitor: &str) -> bool {
+    visitor.contains("::_::<impl ")
+        && visitor.contains("Deserialize")
+        && visitor.contains(">::deserialize::__Visitor")
+}
+
+/// Returns whether `name` is the wrapper that serde derives for `#[serde(with)]`.
+pub(super) fn is_adapter(name: &str) -> bool {
+    name.contains("::__SerializeWith")
+}
