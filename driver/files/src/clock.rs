@@ -47,3 +47,9 @@ pub fn micros(duration: Duration) -> Micros {
 pub fn suspended() -> Micros {
     sys::suspended()
 }
+
+/// Returns a number that changes every few milliseconds and is very cheap to read, if the system has one.
+#[doc(hidden)]
+pub fn pulse() -> Option<u64> {
+    sys::pulse()
+}

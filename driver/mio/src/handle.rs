@@ -44,8 +44,26 @@ thread_local! {
     static SERVES_A_NODE: Cell<bool> = const { Cell::new(false) };
 }
 
+#[inline]
 pub(crate) fn forbid_blocking_calls() {
     SERVES_A_NODE.set(true);
+}
+
+/// Runs `read`, which the node's writes may be waiting for.
+#[inline]
+pub(crate) fn without_blocking_calls<T>(read: impl FnOnce() -> T) -> T {
+    struct Allow;
+
+    impl Drop for Allow {
+        #[inline]
+        fn drop(&mut self) {
+            SERVES_A_NODE.set(false);
+        }
+    }
+
+    forbid_blocking_calls();
+    let _afterwards = Allow;
+    read()
 }
 
 fn wait<T>(call: impl Future<Output = T>) -> T {
@@ -53,10 +71,11 @@ fn wait<T>(call: impl Future<Output = T>) -> T {
     pollster::block_on(call)
 }
 
-fn check_thread() {
+#[inline]
+pub(crate) fn check_thread() {
     assert!(
         !SERVES_A_NODE.get(),
-        "a blocking call within `apply`, `query` or `inspect` would wait for itself; make it from another thread"
+        "a blocking call within `apply`, `query`, `inspect` or a read would wait for itself; make it from another thread"
     );
 }
 
@@ -68,7 +87,8 @@ fn check_thread() {
 ///
 /// # Panics
 ///
-/// A call panics if it is made from within a node's `apply`, `query` or `inspect`.
+/// A call panics if it is made from within a node's `apply`, `query` or `inspect`, or within a read of a
+/// [`ModelReader`](crate::ModelReader).
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct Handle<S: StateMachine>(AsyncHandle<S>);
 

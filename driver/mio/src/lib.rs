@@ -15,6 +15,7 @@
 //! | --- | --- |
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
 //! | await calls on any executor, or have many in flight | [`Handle::as_async`] |
+//! | read at the speed of memory | [`Handle::reader`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
@@ -32,12 +33,13 @@
 //! # The source
 //!
 //! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the logic of the
-//! handle. Here, `event_loop` is the node's thread, `sockets` and `tcp` have its connections, and `handle` makes calls
-//! block.
+//! handle. Here, `event_loop` is the node's thread, `sockets` and `tcp` have its connections, and `handle` and `reader`
+//! make calls block.
 #![forbid(unsafe_code)]
 
 mod event_loop;
 mod handle;
+mod reader;
 mod sockets;
 mod tcp;
 
@@ -65,4 +67,5 @@ pub use quorate_handle::{
     Applied, Config, Failure, History, HistoryError, Loss, MemoryDisk, Recovery, RecoveryReport, Retention,
     StartError, Storage, Until, Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };
+pub use reader::{AsyncModelReader, ModelReader};
 pub use tcp::Tcp;

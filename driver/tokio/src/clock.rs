@@ -18,10 +18,13 @@ use tokio::time::Instant;
 const NOISE: Micros = 100_000;
 
 /// Times the user's code by tokio's clock, so that it takes no time while that is paused.
-pub(crate) const SUPERVISOR: Supervisor = quorate_files::SUPERVISOR.stopwatch(|| {
+pub(crate) const SUPERVISOR: Supervisor = quorate_files::SUPERVISOR.stopwatch(nanos);
+
+/// Reads tokio's clock, in nanoseconds.
+pub(crate) fn nanos() -> u64 {
     static ORIGIN: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
     ORIGIN.elapsed().as_nanos() as u64
-});
+}
 
 /// Returns whether tokio's clock stands still while the system's clock advances.
 pub(crate) fn is_paused() -> bool {

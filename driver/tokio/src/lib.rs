@@ -15,6 +15,7 @@
 //! | you want to | use |
 //! | --- | --- |
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
+//! | read at the speed of memory | [`Handle::reader`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
@@ -68,6 +69,9 @@ mod transport;
 /// # }
 /// ```
 pub type Handle<S> = quorate_handle::Handle<S, Tokio>;
+
+/// Reads a node's model within the caller's task. [`quorate_handle::ModelReader`] documents its calls.
+pub type ModelReader<M> = quorate_handle::ModelReader<M, Tokio>;
 
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;

@@ -1,6 +1,7 @@
 //! Where a handle and the user's slow code meet tokio.
 
 use quorate_core::raft::RoleChange;
+use quorate_core::time::Micros;
 use quorate_handle::driver::{Driver, Work};
 use tokio::sync::watch;
 
@@ -39,5 +40,18 @@ impl Driver for Tokio {
             return None;
         }
         Some(Self::in_context(work))
+    }
+
+    fn clock() -> Micros {
+        crate::clock::nanos() / 1_000
+    }
+
+    fn is_time_paused() -> bool {
+        crate::clock::is_paused()
+    }
+
+    /// Unlike a task that wakes itself, this makes the runtime poll its sockets first.
+    fn yield_now() -> impl Future<Output = ()> + Send {
+        tokio::task::yield_now()
     }
 }

@@ -71,6 +71,11 @@ impl<T> Clerk<T> {
         }
     }
 
+    /// Returns whether a new read has no undetermined or abandoned write to wait for.
+    pub(crate) fn may_read(&mut self) -> bool {
+        self.is_settled(self.doubts.awaited)
+    }
+
     /// Returns whether all writes up to the ordinal `awaited` are settled.
     pub(super) fn is_settled(&mut self, awaited: u64) -> bool {
         if awaited > self.doubts.settled {

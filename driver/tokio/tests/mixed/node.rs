@@ -1,7 +1,8 @@
 //! One node for `test_kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
 //!
-//! Each line of the input is a number to write, or `all` to print every written number with its index. The released
-//! build compiles this file too, without the line that names the other driver.
+//! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, or `all` to print
+//! every written number with its index. The released build compiles this file too, without the lines that name the other
+//! driver or a reader.
 
 use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
 
@@ -27,9 +28,16 @@ macro_rules! serve {
     ($node:expr) => {{
         let node = $node.clone();
         for line in std::io::stdin().lines() {
-            let (node, number) = (node.clone(), line?.parse::<u64>());
+            let (node, line) = (node.clone(), line?);
             tokio::spawn(async move {
-                let Ok(number) = number else {
+                if let Some(least) = line.strip_prefix("read ") {
+                    let print = |len| println!("read {len} {least}");
+                    return drop(tokio::join!(
+                        async { node.reader().read_with(|it| it.0.len()).await.map(print) },
+                        async { node.read(()).await.map(print) },
+                    ));
+                }
+                let Ok(number) = line.parse::<u64>() else {
                     let all = node.inspect(|it: &Typed<Numbers>| it.0.clone()).await;
                     return println!("all {:?}", all.unwrap_or_default());
                 };

@@ -1,6 +1,7 @@
 """Kills the nodes of a mixed cluster under writes: test_kills.py NEW_NODE RELEASED_NODE KILLS
 
-One node runs on mio, one on tokio, and one is the released build. No write may be lost or doubled.
+One node runs on mio, one on tokio, and one is the released build. No write may be lost or doubled, and no read
+may miss an acknowledged write, not even at a node that was paused.
 """
 
 import contextlib
@@ -8,6 +9,7 @@ import itertools
 import json
 import queue
 import random
+import signal
 import socket
 import subprocess
 import sys
@@ -17,6 +19,8 @@ import time
 
 numbers = itertools.count()
 done, refused, states = {}, set(), queue.Queue()
+# For each read, by how many writes it was ahead of those that were acknowledged at its beginning.
+leads = []
 
 
 class Node:
@@ -43,6 +47,9 @@ class Node:
     def take(self, kind, rest):
         if kind == "all":
             return states.put(json.loads(rest))
+        if kind == "read":
+            seen, least = map(int, rest.split())
+            return leads.append(seen - least)
         if kind == "done":
             number, position = map(int, rest.split())
             done[number] = position
@@ -55,6 +62,16 @@ class Node:
             self.open += 16
             self.say("\n".join(str(next(numbers)) for _ in range(16)))
         self.open -= 1
+
+    def check_read(self):
+        self.say(f"read {max(done.copy().values(), default=-1) + 1}")
+
+    def pause(self, seconds):
+        """A leader wakes up with a read waiting, and may not know yet that it is deposed."""
+        self.process.send_signal(signal.SIGSTOP)
+        time.sleep(seconds)
+        self.check_read()
+        self.process.send_signal(signal.SIGCONT)
 
     def kill(self):
         self.process.kill()
@@ -74,7 +91,10 @@ def run(nodes, commands, kills):
     rng, killed = random.Random(1), 0
     while killed < kills:
         assert all(node.serves.wait(60) for node in nodes), f"a node does not serve after {killed} kills"
-        time.sleep(rng.random() * 0.2)
+        rng.choice(nodes).pause(rng.choice([0, 0, 0.8]))
+        for node in nodes * 5:
+            node.check_read()
+            time.sleep(rng.random() * 0.015)
         victims = rng.sample(range(3), rng.choice([1, 1, 1, 1, 2, 3]))
         for at in victims:
             nodes[at].kill()
@@ -98,6 +118,8 @@ def run(nodes, commands, kills):
     assert len(set(state)) == len(state), "a write has run twice"
     assert all(state[position] == number for number, position in done.items()), "a write is lost"
     assert refused.isdisjoint(state), "a refused write has run"
+    assert min(leads) >= 0, "a read has missed an acknowledged write"
+    print(f"{len(leads)} reads: none is stale")
     print(f"{killed} kills, {len(done)} acknowledged writes, {len(state)} in the state: none lost or doubled")
 
 

@@ -248,3 +248,92 @@ async fn database_is_synced_and_dropped_at_a_shutdown() {
         assert_eq!(Arc::strong_count(&synced), 1);
     }
 }
+
+#[tokio::test]
+async fn reader_sees_each_acknowledged_write_until_its_node_stops() {
+    let site = Site::of(3);
+    let nodes = [1, 2, 3].map(|id| site.start(id));
+    let (readers, key) = (nodes.each_ref().map(Node::reader), String::from("k"));
+    let length = |store: &Store| store.values[&key].len();
+    for written in 1..=30 {
+        nodes[written % 3].write(append("a")).await.unwrap();
+        assert_eq!(readers[written % 3].read_local_with(Freshness::Any, length).await, Ok(written));
+        let reader = &readers[written / 3 % 3];
+        if written % 2 == 0 {
+            assert_eq!(reader.read_with(length).await, Ok(written));
+        } else {
+            let reply = reader.read_local(key.clone(), Freshness::MaxAge(std::time::Duration::ZERO)).await;
+            assert_eq!(reply, Ok(Reply::Value(Some("a".repeat(written)))));
+        }
+    }
+    nodes[0].shutdown().await.unwrap();
+    for reader in [readers[0].clone(), nodes[0].reader()] {
+        let results = [reader.read_with(length).await, reader.read_local_with(Freshness::Any, length).await];
+        assert_eq!(results, [const { Err(CallError::Refused(Refused::Stopping)) }; 2]);
+    }
+}
+
+#[tokio::test]
+async fn panic_of_a_reader_fails_only_that_read() {
+    let site = Site::of(1);
+    let node = site.start(1);
+    for length in 1..=2 {
+        let reader = node.reader();
+        assert_eq!(reader.read("panic".into()).await, Err(CallError::Panicked("the query has a bug".into())));
+        let read = tokio::spawn(async move { reader.read_with(|it| it.values["no"].len()).await });
+        assert!(read.await.unwrap_err().is_panic());
+        assert_eq!(node.write(append("a")).await, Ok(Reply::Length(length)));
+    }
+}
+
+#[tokio::test]
+async fn write_waits_for_a_reader_that_blocks_while_the_node_goes_on() {
+    let site = Site::of(1);
+    let node = site.start(1);
+    node.write(append("a")).await.unwrap();
+    let ((release, released), (begin, begun)) = (mpsc::channel(), tokio::sync::oneshot::channel());
+    let (reader, runtime) = (node.reader(), tokio::runtime::Handle::current());
+    let read = tokio::task::spawn_blocking(move || {
+        runtime.block_on(reader.read_with(|store| {
+            begin.send(()).unwrap();
+            released.recv().unwrap();
+            store.values["k"].clone()
+        }))
+    });
+    begun.await.unwrap();
+    let meanwhile = async {
+        while node.status().await.unwrap().raft.is_some_and(|it| it.commit == it.applied) {}
+        release.send(()).unwrap();
+    };
+    assert_eq!(tokio::join!(node.write(append("b")), meanwhile).0, Ok(Reply::Length(2)));
+    assert_eq!(read.await.unwrap(), Ok("a".into()));
+}
+
+/// This runtime has one thread, which the loop would keep for ever.
+#[tokio::test]
+async fn loop_of_local_reads_lets_other_tasks_run() {
+    let site = Site::of(1);
+    let node = site.start(1);
+    let reader = node.reader();
+    reader.read_with(|_| ()).await.unwrap();
+    tokio::spawn(async move { node.write(append("a")).await });
+    while reader.read_local_with(Freshness::Any, |store| store.values.is_empty()).await.unwrap() {}
+}
+
+#[tokio::test]
+async fn state_that_is_saved_in_parts_reaches_a_restart_a_backup_and_a_new_member() {
+    let (site, other) = (Site::of(1), Site::of(1));
+    let first = site.start(1);
+    for number in 0..40 {
+        first.write(Command::Append(number.to_string(), number.to_string().repeat(40_000))).await.unwrap();
+    }
+    let expected = first.inspect(|store| store.values.clone()).await.unwrap();
+    restore(Cursor::new(first.backup(Vec::new()).await.unwrap()), &other.files(1), 1, other.address(1))
+        .unwrap();
+    first.shutdown().await.unwrap();
+    let nodes = [site.start(1), site.start(2), other.start(1)];
+    nodes[0].add_learner(2, site.address(2)).await.unwrap();
+    for node in nodes.each_ref() {
+        assert_eq!(node.reader().read_with(|store| store.values == expected).await, Ok(true));
+    }
+}

@@ -287,3 +287,16 @@ async fn read_waits_for_a_write_whose_future_was_dropped() {
     }
     assert_eq!(value(&nodes[0]).await, "a");
 }
+
+#[tokio::test(start_paused = true)]
+async fn reader_measures_the_age_of_its_state_by_the_clock_of_the_runtime() {
+    let (_site, nodes) = Site::of(3);
+    let (reader, recent) = (nodes[0].reader(), quorate_tokio::Freshness::MaxAge(Duration::from_secs(600)));
+    assert_eq!(reader.read_local_with(recent, |_| ()).await, Ok(()));
+    for node in &nodes[1..] {
+        node.shutdown().await.unwrap();
+    }
+    assert_eq!(reader.read_local_with(recent, |_| ()).await, Ok(()));
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(reader.read_local_with(recent, |_| ()).await, Err(CallError::Refused(Refused::TimedOut)));
+}

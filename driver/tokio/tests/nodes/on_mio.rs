@@ -53,3 +53,18 @@ fn blocking_watch_has_a_timeout_and_is_an_iterator() {
     assert_eq!((node.transfer_leadership(Some(node.id())), node.shutdown()), (Ok(()), Ok(())));
     assert_eq!(Vec::from_iter(watch.map(|it| it.is_ok())), [true, false]);
 }
+
+#[test]
+fn write_within_a_blocking_read_panics_instead_of_waiting_for_itself() {
+    let tcp = Tcp::bind("127.0.0.1:0").unwrap();
+    let config = config(1, [(1, tcp.local_addr().unwrap())]);
+    let node = quorate_mio::spawn::<Typed<Store>>(config, MemoryDisk::default(), tcp).unwrap();
+    let reader = node.reader();
+    let nested = std::panic::AssertUnwindSafe(|| reader.read_with(|_| node.write(append("b"))));
+    assert!(std::panic::catch_unwind(nested).is_err());
+    assert_eq!(node.write(append("a")), Ok(Reply::Length(1)));
+    assert_eq!(
+        reader.read_local("k".into(), quorate_mio::Freshness::Any),
+        Ok(Reply::Value(Some("a".into())))
+    );
+}

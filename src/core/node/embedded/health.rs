@@ -97,7 +97,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             not_ready: self.why_not_ready(),
             needed: diagnosis.why_needed(),
             lag: node.replica().map_or(0, |it| it.status().commit.saturating_sub(self.applied())),
-            age: self.local.confirmed_at.map(since),
+            age: self.local.confirmed_at().map(since),
             last_contact: self.contact_at.map(since),
             failed_snapshots: node.counters.snapshots_failed,
             has_diverged: node.differences().next().is_some(),
@@ -110,7 +110,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         match self.stage {
             Stage::Serving => self.node.why_not_ready().or_else(|| {
                 self.local
-                    .confirmed_at
+                    .confirmed_at()
                     .is_none_or(is_stale)
                     .then(|| "it has not caught up with the leader".into())
             }),

@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Action, Embedded, Stage, refusal};
+use super::{Action, Confirmation, Embedded, Stage, refusal, sharing};
 use crate::clerk::CallError;
 use crate::raft::LogIndex;
 use crate::replica::{Outcome, Refused, Request, StateMachine, panic_in};
@@ -47,27 +47,41 @@ pub enum Freshness {
     MinIndex(LogIndex),
 }
 
+/// What happens once the state is fresh enough.
+enum Purpose {
+    Query(Bytes),
+    /// The caller reads the state itself. The gate has first turned it away this long ago.
+    Admission(Micros),
+}
+
+impl Purpose {
+    const fn bytes(&self) -> usize {
+        if let Self::Query(query) = self { query.len() } else { 0 }
+    }
+}
+
 struct Read<T> {
     tag: T,
-    query: Bytes,
+    purpose: Purpose,
     deadline: Micros,
     /// The time or the index that the read waits for.
     need: u64,
 }
 
 pub(super) struct LocalReads<T> {
-    /// The beginning of the last barrier that has passed.
-    pub(super) confirmed_at: Option<Micros>,
+    /// The last barrier that has passed.
+    pub(super) confirmation: Option<Confirmation>,
     /// The number and the beginning of the barrier in progress.
     barrier: Option<(u64, Micros)>,
     barrier_at: Micros,
     pauses_until: Micros,
-    arrived: Vec<(T, Bytes, Freshness)>,
-    /// The reads by their numbers, which is also the order of their deadlines. Each is in one of the next three sets.
+    arrived: Vec<(T, Purpose, Freshness)>,
+    /// The reads by their numbers, which is also the order of their deadlines. Each is in one of the next four sets.
     waiting: BTreeMap<u64, Read<T>>,
     by_time: BTreeSet<(Micros, u64)>,
     by_index: BTreeSet<(LogIndex, u64)>,
     ready: BTreeSet<u64>,
+    at_gate: BTreeSet<u64>,
     bytes: usize,
     sent: BTreeMap<u64, T>,
     /// A recent time since which reads have waited for each other, and the number that were sent since.
@@ -76,10 +90,10 @@ pub(super) struct LocalReads<T> {
 
 impl<T> LocalReads<T> {
     pub(super) fn new() -> Self {
-        let (confirmed_at, barrier, barrier_at, pauses_until) = Default::default();
-        let (arrived, waiting, by_time, by_index, ready, bytes, sent) = Default::default();
+        let (confirmation, barrier, barrier_at, pauses_until) = Default::default();
+        let (arrived, waiting, by_time, by_index, ready, at_gate, bytes, sent) = Default::default();
         Self {
-            confirmed_at,
+            confirmation,
             barrier,
             barrier_at,
             pauses_until,
@@ -88,6 +102,7 @@ impl<T> LocalReads<T> {
             by_time,
             by_index,
             ready,
+            at_gate,
             bytes,
             sent,
             backlog: (0, 0),
@@ -97,9 +112,17 @@ impl<T> LocalReads<T> {
     fn remove(&mut self, number: u64) -> Option<Read<T>> {
         let read = self.waiting.remove(&number)?;
         let key = (read.need, number);
-        let _ = self.ready.remove(&number) || self.by_time.remove(&key) || self.by_index.remove(&key);
-        self.bytes -= read.query.len();
+        let _ = self.ready.remove(&number)
+            || self.at_gate.remove(&number)
+            || self.by_time.remove(&key)
+            || self.by_index.remove(&key);
+        self.bytes -= read.purpose.bytes();
         Some(read)
+    }
+
+    /// Returns the time from which the state's age counts.
+    pub(super) fn confirmed_at(&self) -> Option<Micros> {
+        self.confirmation.map(|it| it.at)
     }
 
     pub(super) fn has_calls(&self) -> bool {
@@ -111,10 +134,24 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Starts a call that runs `query` on this node's state, as soon as that has the given `freshness`. It ends with an
     /// [`Action::Done`] that returns `tag`. At most 65,536 such reads with 64 MiB wait.
     pub fn read_local(&mut self, tag: T, query: Bytes, freshness: Freshness) {
+        self.begin_local(tag, Purpose::Query(query), freshness);
+    }
+
+    /// Starts a call that ends with [`Outcome::Applied`] once the [gate](Self::share) is open on a state with the given
+    /// `freshness`. `waited` is the time since the gate has first turned this reader away.
+    #[doc(hidden)]
+    pub fn admit(&mut self, tag: T, freshness: Freshness, waited: Micros) {
+        if waited >= self.call_timeout {
+            return self.early.push(refusal(tag, Refused::TimedOut));
+        }
+        self.begin_local(tag, Purpose::Admission(waited), freshness);
+    }
+
+    fn begin_local(&mut self, tag: T, purpose: Purpose, freshness: Freshness) {
         if self.stage != Stage::Serving {
             return self.early.push(refusal(tag, Refused::Stopping));
         }
-        self.local.arrived.push((tag, query, freshness));
+        self.local.arrived.push((tag, purpose, freshness));
         self.is_stirred = true;
     }
 
@@ -148,7 +185,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn admit_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
         let (now, deadline) = (self.now.mono, self.now.mono.saturating_add(self.call_timeout));
         let applied = self.node.replica().map(|it| it.applied().index);
-        for (tag, query, freshness) in core::mem::take(&mut self.local.arrived) {
+        let confirmed_at = self.local.confirmed_at();
+        for (tag, purpose, freshness) in core::mem::take(&mut self.local.arrived) {
             let (number, local) = (self.next_number(), &mut self.local);
             let (queue, reached, need) = match freshness {
                 Freshness::Any => (&mut local.by_index, applied, 0),
@@ -156,10 +194,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 Freshness::MaxAge(age) => {
                     let age = Micros::try_from(age.as_micros()).unwrap_or(Micros::MAX);
                     // Renew the confirmation at half of the age, so that steady readers never wait.
-                    let latest = local.barrier.map(|it| it.1).or(local.confirmed_at).unwrap_or(0);
+                    let latest = local.barrier.map(|it| it.1).or(confirmed_at).unwrap_or(0);
                     local.barrier_at = local.barrier_at.min(latest.saturating_add(age / 2));
                     // A barrier of an earlier step can have the same time, but has begun before this call.
-                    (&mut local.by_time, local.confirmed_at, now.saturating_add(1).saturating_sub(age))
+                    (&mut local.by_time, confirmed_at, now.saturating_add(1).saturating_sub(age))
                 }
             };
             let share = if Some(need) <= reached { 1 } else { 2 };
@@ -168,16 +206,22 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 continue;
             }
             queue.insert((need, number));
-            local.bytes += query.len();
-            local.waiting.insert(number, Read { tag, query, deadline, need });
+            local.bytes += purpose.bytes();
+            local.waiting.insert(number, Read { tag, purpose, deadline, need });
         }
     }
 
     fn release_local_reads(&mut self, out: &mut Vec<Action<S, T>>) {
         let (applied, local) = (self.node.replica().map(|it| it.applied().index), &mut self.local);
-        for (queue, reached) in [(&mut local.by_time, local.confirmed_at), (&mut local.by_index, applied)] {
-            while queue.first().is_some_and(|it| Some(it.0) <= reached) {
-                local.ready.extend(queue.pop_first().map(|it| it.1));
+        let confirmed_at = local.confirmed_at();
+        for (queue, reached) in [(&mut local.by_time, confirmed_at), (&mut local.by_index, applied)] {
+            while queue.first().is_some_and(|it| Some(it.0) <= reached)
+                && let Some((_, number)) = queue.pop_first()
+            {
+                match local.waiting[&number].purpose {
+                    Purpose::Query(_) => local.ready.insert(number),
+                    Purpose::Admission(_) => local.at_gate.insert(number),
+                };
             }
         }
         while let Some((&number, _)) =
@@ -187,6 +231,22 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
         if local.sent.is_empty() {
             self.send_wave(out);
+        }
+        self.admit_readers(out);
+    }
+
+    /// Tells the readers at the gate that it is open, and keeps it open for those that have waited long.
+    fn admit_readers(&mut self, out: &mut Vec<Action<S, T>>) {
+        let Some(member) = self.node.member.as_mut().filter(|it| it.replica.is_gate_open()) else { return };
+        let (applied, mut longest) = (member.replica.applied().index, 0);
+        while let Some(Read { tag, purpose: Purpose::Admission(waited), .. }) =
+            self.local.at_gate.first().copied().and_then(|it| self.local.remove(it))
+        {
+            longest = longest.max(waited);
+            out.push(Action::Done { tag, result: Ok(Outcome::Applied(applied)) });
+        }
+        if let Some(recess) = sharing::recess(longest) {
+            member.replica.call_recess(self.now.mono.saturating_add(recess));
         }
     }
 
@@ -215,11 +275,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
             () => (since, count + wave),
         };
         for _ in 0..wave {
-            let Some(read) = self.local.ready.first().copied().and_then(|it| self.local.remove(it)) else {
+            let Some(Read { tag, purpose: Purpose::Query(query), deadline, .. }) =
+                self.local.ready.first().copied().and_then(|it| self.local.remove(it))
+            else {
                 break;
             };
-            let number = self.ask_node(Request::ReadLocal(read.query), read.deadline);
-            self.local.sent.insert(number, read.tag);
+            let number = self.ask_node(Request::ReadLocal(query), deadline);
+            self.local.sent.insert(number, tag);
         }
     }
 
@@ -233,11 +295,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let (now, local) = (self.now.mono, &mut self.local);
         if let Some((_, mut began)) = local.barrier.take_if(|it| it.0 == number) {
             planted!("age-counts-from-the-answer" => began = now);
-            if local.confirmed_at.is_none() && matches!(outcome, Outcome::Applied(_)) {
+            if local.confirmation.is_none() && matches!(outcome, Outcome::Applied(_)) {
                 self.pulse.hasten();
             }
             match outcome {
-                Outcome::Applied(_) => (local.confirmed_at, local.pauses_until) = (Some(began), began + 1),
+                Outcome::Applied(index) => {
+                    local.confirmation = Some(Confirmation { index, at: began });
+                    local.pauses_until = began + 1;
+                }
                 _ => (local.barrier_at, local.pauses_until) = (0, now.saturating_add(PAUSE)),
             }
             return None;

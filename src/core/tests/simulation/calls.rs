@@ -112,11 +112,14 @@ impl World {
             Op::Recent(_) => encode_checked(&Query::Count(0)).map(Call::Read),
             Op::Panic => encode_checked(&Query::Panic).map(Call::Read),
         };
-        let (ask, age) = match (op, call.expect("it can be encoded")) {
-            (Op::Recent(age), Call::Read(query)) => {
-                (Ask::ReadLocal(query, Freshness::MaxAge(Duration::from_micros(age))), age)
-            }
-            (_, call) => (Ask::Call(call), 0),
+        let age = if let Op::Recent(age) = op { age } else { 0 };
+        let recent = Freshness::MaxAge(Duration::from_micros(age));
+        let ask = match (op, call.expect("it can be encoded")) {
+            (Op::Read(cost), _) if self.has_readers => Ask::Reader(Query::Count(cost), None),
+            (Op::Find(write), _) if self.has_readers => Ask::Reader(Query::Find(write), None),
+            (Op::Recent(_), _) if self.has_readers => Ask::Reader(Query::Count(0), Some(recent)),
+            (Op::Recent(_), Call::Read(query)) => Ask::ReadLocal(query, recent),
+            (_, call) => Ask::Call(call),
         };
         let cluster = self.hosts[host].settings.cluster;
         let oldest = self.now.saturating_sub(age * 1_000_000 / (1_000_000 - self.calls.lag));

@@ -23,6 +23,7 @@
 //! | `cases.rs` | overload, slow code, slow names and unknown outcomes, each with its planted bugs |
 //! | `batches.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
+//! | `readers.rs` | reads on the callers' threads |
 //! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
 //! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
@@ -46,6 +47,7 @@ mod members;
 mod neighbours;
 mod program;
 mod random;
+mod readers;
 mod space;
 mod starts;
 mod watchers;

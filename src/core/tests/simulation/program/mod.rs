@@ -7,6 +7,7 @@ mod model;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
 
 use quorate_core::replica::{Context, StateMachine, Supervisor};
 use quorate_core::time::{Micros, Millis};
@@ -29,12 +30,19 @@ pub enum Build {
 /// The position of each write that has run, counted from 1, by the write's id.
 pub type Writes = BTreeMap<usize, usize>;
 
+/// A reference to a model, as the function that answers its queries.
+pub type SharedState = Arc<dyn Fn(Query) -> Reply + Send + Sync>;
+
 /// The state of any build.
 pub trait State: StateMachine {
     fn writes(&self) -> Writes;
 
     fn fees(&self) -> u64 {
         0
+    }
+
+    fn share(&mut self) -> SharedState {
+        panic!("only a model has readers")
     }
 }
 
@@ -108,6 +116,8 @@ std::thread_local! {
     /// The time that the user's code has taken at all nodes together.
     static SPENT: Cell<Micros> = const { Cell::new(0) };
     pub static CLONE_COST: Cell<Micros> = const { Cell::new(0) };
+    /// Whether a model forgets its last digits 100 ms after its last write.
+    pub static EXPIRES: Cell<bool> = const { Cell::new(false) };
     /// The build whose code runs. A type for each build would compile the whole node again.
     pub static RUNNING: Cell<Build> = const { Cell::new(Build::Model) };
     /// The number of hash sets so far.
@@ -123,6 +133,7 @@ pub const SUPERVISOR: Supervisor =
 pub fn reset() {
     SPENT.set(0);
     CLONE_COST.set(0);
+    EXPIRES.set(false);
     SETS.set(0);
 }
 

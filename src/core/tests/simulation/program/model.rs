@@ -4,12 +4,17 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
+use quorate_core::time::Millis;
 use quorate_core::{Context, Model, Typed};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Build, CLONE_COST, Command, Progress, Query, RUNNING, Reply, SETS, State, Writes, spend};
+use super::{
+    Build, CLONE_COST, Command, EXPIRES, Progress, Query, RUNNING, Reply, SETS, SharedState, State, Writes,
+    spend,
+};
 
 /// Gives each hash set its own order, which is the same in each run of a seed.
 #[derive(Clone)]
@@ -88,6 +93,14 @@ where
     fn query(&self, _: Context, query: Query) -> Reply {
         query.answer(self.writes.len(), |id| self.writes.contains_key(&id))
     }
+
+    fn next_deadline(&self) -> Option<Millis> {
+        (EXPIRES.get() && !self.last_digits.is_empty()).then_some(self.progress.unix_ms + 100)
+    }
+
+    fn expire(&mut self, _: Context) {
+        self.last_digits.clear();
+    }
 }
 
 impl<C, const LEVEL: u64> State for Typed<Ledger<C, LEVEL>>
@@ -100,5 +113,10 @@ where
 
     fn fees(&self) -> u64 {
         self.fees
+    }
+
+    fn share(&mut self) -> SharedState {
+        let ledger = Self::share(self);
+        Arc::new(move |query| query.answer(ledger.writes.len(), |id| ledger.writes.contains_key(&id)))
     }
 }

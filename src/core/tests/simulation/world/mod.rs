@@ -8,6 +8,7 @@
 //! | `mod.rs` | starts and ends processes, advances the time, and checks each step |
 //! | `host.rs` | one machine and its settings |
 //! | `process.rs`, `threads.rs` | a node of any build, and its driver |
+//! | `readers.rs` | the program's threads that read its model themselves |
 //! | `network.rs` | addresses and connections |
 //! | `agenda.rs` | the queue of future events |
 
@@ -15,6 +16,7 @@ mod agenda;
 mod host;
 mod network;
 mod process;
+mod readers;
 mod threads;
 
 use bytes::Bytes;
@@ -47,6 +49,8 @@ pub struct World {
     /// Whether each start of a node gets the same random number, which is a mistake of its driver.
     pub repeats_random: bool,
     pub max_sessions: Option<usize>,
+    /// Whether reads run on their callers' threads.
+    pub has_readers: bool,
     /// The history of each cluster.
     clusters: Vec<Safety>,
 }
@@ -65,6 +69,7 @@ impl World {
             may_differ: false,
             repeats_random: false,
             max_sessions: None,
+            has_readers: false,
             clusters: Vec::new(),
         }
     }
@@ -260,8 +265,11 @@ impl World {
             } else if let Some(host) = times.iter().position(|it| it[0].min(it[1]) <= self.now) {
                 program::RUNNING.set(self.hosts[host].settings.build);
                 if times[host][0] <= self.now {
-                    let Host { process, drive, .. } = &mut self.hosts[host];
-                    process.as_mut().expect("the node runs").work(self.now, drive, &mut self.rng);
+                    let Host { process, drive, clock, .. } = &mut self.hosts[host];
+                    let (process, reading) = (process.as_mut().expect("the node runs"), clock.read(self.now));
+                    if let Some(output) = process.work(self.now, reading, drive, &mut self.rng) {
+                        self.perform(host, output, false);
+                    }
                 } else {
                     self.step(host);
                 }

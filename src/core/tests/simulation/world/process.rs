@@ -14,8 +14,9 @@ use quorate_core::storage::DiskOp;
 use quorate_core::time::{Micros, Now};
 use quorate_core::typed::{OnDisk, Typed};
 
+use super::readers::Readers;
 use super::threads::{Drive, Threads};
-use crate::program::{Build, Command, Ledger, NextCommand, SUPERVISOR, State, Table, Writes, timed};
+use crate::program::{Build, Command, Ledger, NextCommand, Query, SUPERVISOR, State, Table, Writes, timed};
 
 /// The time that a step takes without the user's code.
 const STEP: Micros = 50;
@@ -24,6 +25,8 @@ const STEP: Micros = 50;
 pub enum Ask {
     Call(Call),
     ReadLocal(Bytes, Freshness),
+    /// A read on its caller's thread. Without a freshness, it is linearizable.
+    Reader(Query, Option<Freshness>),
     AddLearner(NodeId, String),
     Leave,
     SetPriority(NodeId, u8),
@@ -74,7 +77,7 @@ pub trait Process {
 
     /// Returns when another thread of the process has `work`, in the world's time.
     fn next_work(&self) -> Option<Micros>;
-    fn work(&mut self, now: Micros, drive: &mut Drive, rng: &mut Rng);
+    fn work(&mut self, now: Micros, reading: Now, drive: &mut Drive, rng: &mut Rng) -> Option<Output>;
     /// Returns the disk operations in progress.
     fn operations(&self) -> Vec<&DiskOp>;
 
@@ -103,12 +106,18 @@ pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dy
 fn running<S: State>(machine: Result<Embedded<S, usize>, ConfigError>) -> Box<dyn Process> {
     // Faults make the disk hang, which is no mistake of this driver.
     let monitor = Monitor::new().timeout(Micros::MAX);
-    Box::new(Running { machine: machine.expect("valid settings"), threads: Threads::new(), monitor })
+    Box::new(Running {
+        machine: machine.expect("valid settings"),
+        threads: Threads::new(),
+        readers: Readers::new(),
+        monitor,
+    })
 }
 
 struct Running<S: State> {
     machine: Embedded<S, usize>,
     threads: Threads<S>,
+    readers: Readers,
     monitor: Monitor,
 }
 
@@ -117,7 +126,7 @@ impl<S: State> Running<S> {
         let mut out = Vec::new();
         for action in actions {
             match action {
-                Action::Done { tag, result } => out.push(Output::Done(tag, result)),
+                Action::Done { tag, result } => out.extend(self.readers.take_result(now, tag, result, rng)),
                 Action::Node(node::Action::Log(batch)) => self.threads.write(now, batch),
                 Action::Node(node::Action::Job(job)) => self.threads.begin_job(now, job),
                 Action::Node(node::Action::Discard(_)) | Action::Listen => {}
@@ -160,6 +169,7 @@ impl<S: State> Process for Running<S> {
         match ask {
             Ask::Call(call) => self.machine.call(tag, call),
             Ask::ReadLocal(query, freshness) => self.machine.read_local(tag, query, freshness),
+            Ask::Reader(query, freshness) => self.readers.begin(&mut self.machine, tag, query, freshness),
             Ask::AddLearner(id, address) => self.machine.add_learner(tag, id, address),
             Ask::SetPriority(id, priority) => self.machine.set_priority(tag, id, priority),
             Ask::Leave => self.machine.leave(tag),
@@ -200,7 +210,9 @@ impl<S: State> Process for Running<S> {
         if let Err(violation) = self.monitor.before_embedded_step(reading, &self.machine) {
             panic!("{violation}");
         }
+        self.readers.before_step(now);
         let (actions, time) = timed(|| self.machine.step(reading));
+        self.readers.after_step(&self.machine);
         self.monitor.after_step(&actions);
         let end = now + STEP + time;
         (end, self.perform(end, actions, rng))
@@ -209,17 +221,23 @@ impl<S: State> Process for Running<S> {
     fn abort(&mut self, rng: &mut Rng) -> Vec<Output> {
         let mut actions = Vec::new();
         self.machine.abort(&mut actions);
-        self.perform(0, actions, rng)
+        let mut out = self.perform(0, actions, rng);
+        out.extend(self.readers.abort());
+        out
     }
 
     fn next_work(&self) -> Option<Micros> {
-        self.threads.next_at()
+        self.threads.next_at().into_iter().chain(self.readers.next_at()).min()
     }
 
-    fn work(&mut self, now: Micros, drive: &mut Drive, rng: &mut Rng) {
+    fn work(&mut self, now: Micros, reading: Now, drive: &mut Drive, rng: &mut Rng) -> Option<Output> {
+        if self.readers.next_at().is_some_and(|at| at <= now) {
+            return self.readers.work(&mut self.machine, now, reading.mono);
+        }
         if let Some(event) = self.threads.work(now, drive, rng) {
             self.machine.report(event);
         }
+        None
     }
 
     fn operations(&self) -> Vec<&DiskOp> {

@@ -1,0 +1,180 @@
+//! `ModelReader`, whose reads run on the caller's thread. The core's `node/embedded/sharing.rs` explains their steps.
+
+use std::any::Any;
+use std::cell::Cell;
+use std::fmt;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use quorate_core::clerk::CallError;
+use quorate_core::node::embedded::Freshness;
+use quorate_core::raft::LogIndex;
+use quorate_core::replica::{self, Outcome};
+use quorate_core::{Context, Model, Typed};
+use quorate_files::clock::{micros, pulse};
+
+use super::Handle;
+use crate::driver::Driver;
+use crate::gate::Gate;
+use crate::mailbox::Request;
+use crate::reply::Reply;
+
+/// The most local reads that a thread makes without giving way to other tasks.
+const READS_IN_A_ROW: u32 = 128;
+
+thread_local! {
+    static READS: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Methods for a model that several threads may read at once.
+impl<M: Model + Sync, D: Driver> Handle<Typed<M>, D> {
+    /// Returns a handle whose reads run on the caller's thread, without encoding. Keep it, and clone it as needed.
+    pub fn reader(&self) -> ModelReader<M, D> {
+        let gate = self.0.node.gate.get_or_init(|| {
+            let gate: Arc<dyn replica::Gate<Typed<M>>> = Arc::new(Gate::<M>::new());
+            let for_node = Arc::clone(&gate);
+            self.0.node.mailbox.tell(|machine| machine.share(for_node));
+            gate
+        });
+        let gate = Arc::clone(gate) as Arc<dyn Any + Send + Sync>;
+        ModelReader { handle: self.clone(), gate: gate.downcast().expect("only this method sets it") }
+    }
+}
+
+/// Reads a node's model on the caller's thread, by a closure or a query. Any number of threads read at once, also while the
+/// node takes a snapshot. Like a [`Handle`], a reader keeps its node running, and clones are cheap.
+///
+/// **The node applies no write while a read runs**, as with a `RwLock`, so keep reads short. Its heartbeats go on. As with
+/// any blocking code, a long read in an async task also holds up that task's runtime, and so a tokio node on it. Give such
+/// a read to [`Handle::inspect`], which moves slow closures to another thread.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct ModelReader<M: Model, D> {
+    handle: Handle<Typed<M>, D>,
+    gate: Arc<Gate<M>>,
+}
+
+impl<M: Model, D> Clone for ModelReader<M, D> {
+    fn clone(&self) -> Self {
+        Self { handle: self.handle.clone(), gate: Arc::clone(&self.gate) }
+    }
+}
+
+impl<M: Model, D> fmt::Debug for ModelReader<M, D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ModelReader").field(&self.handle).finish()
+    }
+}
+
+impl<M: Model + Sync, D: Driver> ModelReader<M, D> {
+    /// Calls `look` with a model that has every write that any node acknowledged before this call. Concurrent reads share
+    /// one round trip to a majority. Like [`Handle::read`], this shows the final outcome of an undetermined write.
+    ///
+    /// If `look` panics, the panic is propagated to the caller, and the node keeps running.
+    ///
+    /// # Errors
+    ///
+    /// No majority was reached within the call timeout, or as for [`read_local_with`](Self::read_local_with).
+    pub async fn read_with<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, CallError> {
+        let index = self.pass_barrier().await?;
+        self.enter(Freshness::MinIndex(index), |model, _| look(model)).await
+    }
+
+    /// Calls `look` with this node's model, as soon as that has the given `freshness`. While it has, the read needs neither
+    /// another node nor this node's thread.
+    ///
+    /// If `look` panics, the panic is propagated to the caller, and the node keeps running.
+    ///
+    /// # Errors
+    ///
+    /// [`Refused::TimedOut`](replica::Refused::TimedOut) if the model stays too stale or too busy for the call timeout,
+    /// [`Refused::Busy`](replica::Refused::Busy) if 32,768 reads wait, and
+    /// [`Refused::Stopping`](replica::Refused::Stopping) if the node has stopped.
+    pub async fn read_local_with<T>(
+        &self,
+        freshness: Freshness,
+        look: impl FnOnce(&M) -> T,
+    ) -> Result<T, CallError> {
+        self.enter_in_turn(freshness, |model, _| look(model)).await
+    }
+
+    /// Like [`read_with`](Self::read_with), but runs a query.
+    ///
+    /// # Errors
+    ///
+    /// As for `read_with`, or the query has [panicked](CallError::Panicked).
+    pub async fn read(&self, query: M::Query) -> Result<M::Reply, CallError> {
+        let index = self.pass_barrier().await?;
+        self.enter(Freshness::MinIndex(index), self.answer(query)).await?
+    }
+
+    /// Like [`read_local_with`](Self::read_local_with), but runs a query.
+    ///
+    /// # Errors
+    ///
+    /// As for `read_local_with`, or the query has [panicked](CallError::Panicked).
+    pub async fn read_local(&self, query: M::Query, freshness: Freshness) -> Result<M::Reply, CallError> {
+        self.enter_in_turn(freshness, self.answer(query)).await?
+    }
+
+    /// Returns the closure that answers `query`.
+    #[inline]
+    fn answer(&self, query: M::Query) -> impl FnOnce(&M, Context) -> Result<M::Reply, CallError> + use<M, D> {
+        let wall_clock = self.handle.0.node.wall_clock;
+        move |model, context| {
+            let since_1970 = wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            let context = Context { now_ms: context.unix_ms.max(micros(since_1970) / 1000), ..context };
+            panic::catch_unwind(AssertUnwindSafe(|| model.query(context, query)))
+                .map_err(|cause| CallError::Panicked(quorate_files::panic_message(&*cause)))
+        }
+    }
+
+    async fn pass_barrier(&self) -> Result<LogIndex, CallError> {
+        index_in(self.handle.send(Request::Barrier).await?)
+    }
+
+    /// Like `enter`, but gives way to other tasks now and then. A loop of reads that never wait would otherwise keep its
+    /// runtime from running the node.
+    #[inline]
+    async fn enter_in_turn<T>(
+        &self,
+        freshness: Freshness,
+        look: impl FnOnce(&M, Context) -> T,
+    ) -> Result<T, CallError> {
+        let (before, reads) = (pulse(), READS.replace(READS.get().wrapping_add(1)));
+        let result = self.enter(freshness, look).await;
+        // The pulse changes every few milliseconds, so slow reads give way each time.
+        if reads % READS_IN_A_ROW == READS_IN_A_ROW - 1 || (pulse() != before && !D::is_time_paused()) {
+            D::yield_now().await;
+        }
+        result
+    }
+
+    #[inline]
+    async fn enter<T>(
+        &self,
+        mut freshness: Freshness,
+        mut look: impl FnOnce(&M, Context) -> T,
+    ) -> Result<T, CallError> {
+        let (age, mut turned_away_at) = (&self.handle.0.node.age, None);
+        loop {
+            if let Some(least) = freshness.least_index(|| age.get()) {
+                match self.gate.enter(least, look) {
+                    Ok(result) => return Ok(result),
+                    Err(unused) => look = unused,
+                }
+            }
+            let now = age.read_clocks();
+            let waited = crate::age::between(*turned_away_at.get_or_insert(now), now);
+            let admission = self.handle.ask(move |machine, caller| machine.admit(caller, freshness, waited));
+            freshness = Freshness::MinIndex(index_in(admission.await?)?);
+        }
+    }
+}
+
+fn index_in(reply: Reply) -> Result<LogIndex, CallError> {
+    match reply.into_result()? {
+        Outcome::Applied(index) => Ok(index),
+        _ => Err(CallError::TimedOut),
+    }
+}
