@@ -19,6 +19,9 @@ use quorate_handle::host::Host;
 use crate::sockets::Sockets;
 use crate::{Config, Handle, Mio, StartError, Storage, Tcp};
 
+/// The sleep in which callers that were just answered can call again. Linux adds about 50 µs.
+const NAP: Duration = Duration::from_micros(10);
+
 /// Starts a node on a thread of its own, and returns a handle to it.
 ///
 /// `S` is the state machine, usually `Typed<YourModel>`. `storage` is the node's [`Files`](crate::Files), and `tcp` its
@@ -139,6 +142,11 @@ impl EventLoop {
     }
 
     fn turn<S: StateMachine>(&mut self, host: &mut Host<S>) {
+        // The node gives up on its callers after two steps, which would pass before any of their threads has woken up.
+        // Other systems round such a short sleep up to a millisecond or more.
+        if cfg!(target_os = "linux") && host.machine.is_gathering_writes() {
+            thread::sleep(NAP);
+        }
         let left = host.machine.deadline().map(|at| at.saturating_sub(self.clocks.elapsed.mono()));
         self.bell.is_asleep.store(true, SeqCst);
         let timeout = if self.bell.has_rung.load(SeqCst) { Some(0) } else { left };
