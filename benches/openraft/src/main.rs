@@ -29,7 +29,9 @@
 //!   little later. A short measurement may end before the first snapshot.
 //! * With SQLite, both insert a batch of rows and their position in one unsynced transaction, on a blocking thread.
 //!   Quorate also stores its sessions there, and syncs the database after each 8 MiB of log. openraft never does.
-//! * A read of openraft is only its `ensure_linearizable`. Quorate also runs a query, and encodes it and its reply.
+//! * A read of openraft is only its `ensure_linearizable`. Quorate also reads the state, through a `ModelReader`.
+//! * Quorate gathers concurrent calls by itself. *Gathered* openraft gets the same from `with_openraft/gathered.rs`.
+//! * With `--at all`, Quorate's followers forward the calls. openraft cannot, so its callers stay at the leader.
 //! * Quorate has its default settings. `with_openraft::config` gives the reasons for openraft's.
 //! * Quorate pipelines its appends. openraft can too, with `--appends pipelined`. The default is one request at
 //!   a time, because the larger batches make openraft faster on two cores. Try both on another machine.
@@ -96,8 +98,8 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure_row(options: &Options, mode: Mode, callers: usize) -> Result<Row> {
-    let mut row =
-        Row { mode, callers, quorate: Vec::new(), openraft: Vec::new(), plain: Vec::new(), mio: Vec::new() };
+    let [quorate, openraft, gathered, plain, mio] = Default::default();
+    let mut row = Row { mode, callers, quorate, openraft, gathered, plain, mio };
     let mut order = options.libraries.clone();
     for _ in 0..options.rounds {
         for &library in &order {
@@ -106,6 +108,7 @@ fn measure_row(options: &Options, mode: Mode, callers: usize) -> Result<Row> {
                 (Library::Quorate, _) => (&mut row.quorate, measure::<with_quorate::Nodes<Tokio>>),
                 (Library::Mio, Mode::Files) => (&mut row.mio, measure::<with_quorate::Nodes<Mio>>),
                 (Library::Openraft, _) => (&mut row.openraft, measure::<with_openraft::Nodes>),
+                (Library::Gathered, _) => (&mut row.gathered, measure::<with_openraft::Gathered>),
                 (Library::Plain, Mode::Sqlite) => (&mut row.plain, measure::<sqlite::Plain>),
                 (Library::Plain | Library::Mio, _) => continue,
             };

@@ -39,11 +39,11 @@ pub trait Cluster: Sized + Send + Sync + 'static {
     /// Starts the nodes, and waits for a leader. Files go into the empty `directory`.
     async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self>;
 
-    /// Sends a command to the leader, and returns its reply.
-    fn write(&self, command: Command) -> impl Future<Output = Result<u64>> + Send;
+    /// Sends a command for the caller with this number, and returns its reply.
+    fn write(&self, caller: usize, command: Command) -> impl Future<Output = Result<u64>> + Send;
 
-    /// Makes a linearizable read at the leader.
-    fn read(&self) -> impl Future<Output = Result<()>> + Send {
+    /// Makes a linearizable read.
+    fn read(&self, _caller: usize) -> impl Future<Output = Result<()>> + Send {
         async { Err("this mode has no reads".into()) }
     }
 
@@ -94,8 +94,16 @@ async fn load<C: Cluster>(cluster: &Arc<C>, callers: usize, options: &Options, r
     for number in 0..callers {
         let pace = gap.map(|gap| (Instant::now() + gap * number as u32, gap * callers as u32));
         let (keys, phase, value) = (Arc::clone(&keys), Arc::clone(&phase), "v".repeat(options.value_bytes));
-        let caller =
-            Caller { keys, next: number * KEYS / callers, value, work: options.work, reply, pace, phase };
+        let caller = Caller {
+            number,
+            keys,
+            next: number * KEYS / callers,
+            value,
+            work: options.work,
+            reply,
+            pace,
+            phase,
+        };
         tasks.spawn(caller.run(Arc::clone(cluster)));
     }
 
@@ -138,6 +146,7 @@ struct Counts {
 
 /// A task that makes one call after the other, with consecutive keys, until the measurement ends.
 struct Caller {
+    number: usize,
     keys: Arc<[String]>,
     next: usize,
     value: String,
@@ -162,13 +171,13 @@ impl Caller {
                 (began, *due) = (Some(*due), *due + *interval);
             }
             if let Some(command) = self.next_command() {
-                let reply = cluster.write(command).await?;
+                let reply = cluster.write(self.number, command).await?;
                 if reply != self.reply {
                     return Err(format!("a write was answered with {reply} instead of {}", self.reply).into());
                 }
                 counts.acknowledged += 1;
             } else {
-                cluster.read().await?;
+                cluster.read(self.number).await?;
             }
             match self.phase.load(Relaxed) {
                 WARMING_UP => continue,

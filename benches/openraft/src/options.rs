@@ -14,7 +14,8 @@ Compares quorate-tokio with openraft, and prints a Markdown table.
   --seconds S         the length of a measurement, after a warm-up of 0.3 s (default: 2)
   --mode MODE         `memory`, `files` or `sqlite` (default: the first two)
   --callers N,N,...   the numbers of concurrent callers (default: 1,64,256)
-  --only LIBRARY      only `quorate`, `mio` or `openraft`, for profiling (default: all)
+  --only LIBRARY      only `quorate`, `mio`, `openraft` or `gathered`, for profiling (default: all)
+  --at NODES          Quorate's callers use the `leader`, or `all` nodes in turn (default: leader)
   --dir PATH          an existing directory for the data, on a real disk (default: the temporary directory)
   --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)
   --work WORK         `put`, `empty` (a command that does nothing), `read` or `mixed` (half reads) (default: put)
@@ -61,6 +62,8 @@ pub enum Library {
     /// Quorate with a thread for each node. It needs sockets, so only the mode `files` measures this.
     Mio,
     Openraft,
+    /// openraft behind code that gathers concurrent calls.
+    Gathered,
     /// One SQLite database without replication. Only the mode `sqlite` measures this.
     Plain,
 }
@@ -86,6 +89,7 @@ pub struct Options {
     pub directory: PathBuf,
     pub appends: Appends,
     pub work: Work,
+    pub spreads_callers: bool,
     pub value_bytes: usize,
     pub round_trip: Duration,
     pub rate: Option<usize>,
@@ -99,10 +103,17 @@ impl Options {
             duration: Duration::from_secs(2),
             modes: vec![Mode::Memory, Mode::Files],
             callers: vec![1, 64, 256],
-            libraries: vec![Library::Quorate, Library::Openraft, Library::Mio, Library::Plain],
+            libraries: vec![
+                Library::Quorate,
+                Library::Gathered,
+                Library::Mio,
+                Library::Openraft,
+                Library::Plain,
+            ],
             directory: std::env::temp_dir(),
             appends: Appends::Sequential,
             work: Work::Put,
+            spreads_callers: false,
             value_bytes: 100,
             round_trip: Duration::ZERO,
             rate: None,
@@ -130,6 +141,9 @@ impl Options {
             ("--only", "quorate") => self.libraries = vec![Library::Quorate],
             ("--only", "openraft") => self.libraries = vec![Library::Openraft],
             ("--only", "mio") => self.libraries = vec![Library::Mio],
+            ("--only", "gathered") => self.libraries = vec![Library::Gathered],
+            ("--at", "leader") => self.spreads_callers = false,
+            ("--at", "all") => self.spreads_callers = true,
             ("--work", "put") => self.work = Work::Put,
             ("--work", "empty") => self.work = Work::Empty,
             ("--work", "read") => self.work = Work::Read,

@@ -8,8 +8,9 @@ use crate::options::Mode;
 pub const HEADER: &str = "\
 | mode | callers | Quorate, writes/s | openraft, writes/s | Quorate ÷ openraft \
 | Quorate, CPU µs/write | openraft, CPU µs/write | plain SQLite, writes/s | Quorate ÷ plain \
-| on mio ÷ openraft | Quorate, p99 ms | openraft, p99 ms |
-| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |";
+| on mio ÷ openraft | Quorate, p99 ms | openraft, p99 ms | on mio, writes/s | gathered openraft, writes/s \
+| on mio ÷ gathered openraft | ÷ gathered openraft |
+| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |";
 
 /// The samples of both libraries for one mode and one number of callers. `Display` prints their medians as one
 /// table row.
@@ -19,6 +20,7 @@ pub struct Row {
     pub callers: usize,
     pub quorate: Vec<Sample>,
     pub openraft: Vec<Sample>,
+    pub gathered: Vec<Sample>,
     pub plain: Vec<Sample>,
     pub mio: Vec<Sample>,
 }
@@ -42,6 +44,10 @@ impl fmt::Display for Row {
             ratio(&self.mio, &self.openraft),
             cell(tails[0], 2),
             cell(tails[1], 2),
+            cell(median(self.mio.iter().map(|it| it.writes_per_second)), 0),
+            cell(median(self.gathered.iter().map(|it| it.writes_per_second)), 0),
+            ratio(&self.mio, &self.gathered),
+            ratio(&self.quorate, &self.gathered),
         ];
         write!(f, "| {} | {} | {} |", self.mode, self.callers, cells.join(" | "))
     }

@@ -56,14 +56,14 @@ impl Cluster for Plain {
         Ok(plain)
     }
 
-    async fn write(&self, command: Command) -> Result<u64> {
+    async fn write(&self, _: usize, command: Command) -> Result<u64> {
         let (caller, reply) = oneshot::channel();
         self.0.send((command, caller))?;
         Ok(reply.await?? as u64)
     }
 
     async fn applied(&self) -> Result<u64> {
-        self.write(Command::Sql { sql: COUNT.into(), params: Vec::new() }).await
+        self.write(0, Command::Sql { sql: COUNT.into(), params: Vec::new() }).await
     }
 
     async fn stop(&self) -> Result<()> {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_databases::sqlite::Sqlite;
-use quorate_handle::{Handle, driver::Driver};
+use quorate_handle::{Handle, ModelReader, driver::Driver};
 use quorate_mio::Mio;
 use quorate_tokio::quorate_core::replica::StateMachine;
 use quorate_tokio::{
@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 
 use crate::Result;
 use crate::measure::{Cluster, NODES};
-use crate::options::{Mode, Options};
+use crate::options::{Mode, Options, Work};
 use crate::sqlite::{COUNT, CREATE, number, sql_of, statement};
 use crate::store::{Command, Store};
 
@@ -38,6 +38,10 @@ impl Model for Store {
 pub struct Nodes<D> {
     all: Vec<Node<D>>,
     leader: Node<D>,
+    /// The nodes among which the callers are spread.
+    called: Vec<Node<D>>,
+    /// Their readers, if the callers read.
+    readers: Vec<ModelReader<Store, D>>,
 }
 
 /// A driver that can start the three nodes.
@@ -72,15 +76,18 @@ impl<D: Start> Cluster for Nodes<D> {
         let leader = find_leader(&all).await;
         // Wait until the leader is ready: a read returns only after it has committed an entry of its own term.
         leader.read(()).await?;
-        Ok(Self { all, leader })
+        let called = if options.spreads_callers { all.clone() } else { vec![leader.clone()] };
+        let has_reads = matches!(options.work, Work::Read | Work::Mixed);
+        let readers = called.iter().filter(|_| has_reads).map(Node::reader).collect();
+        Ok(Self { all, leader, called, readers })
     }
 
-    async fn write(&self, command: Command) -> Result<u64> {
-        Ok(self.leader.write(command).await?)
+    async fn write(&self, caller: usize, command: Command) -> Result<u64> {
+        Ok(self.called[caller % self.called.len()].write(command).await?)
     }
 
-    async fn read(&self) -> Result<()> {
-        Ok(self.leader.read(()).await.map(drop)?)
+    async fn read(&self, caller: usize) -> Result<()> {
+        Ok(self.readers[caller % self.readers.len()].read_with(Store::applied).await.map(drop)?)
     }
 
     async fn applied(&self) -> Result<u64> {
@@ -115,7 +122,7 @@ impl Cluster for Databases {
         Ok(Self { all, leader })
     }
 
-    async fn write(&self, command: Command) -> Result<u64> {
+    async fn write(&self, _: usize, command: Command) -> Result<u64> {
         number(self.leader.write(statement(sql_of(command))).await?)
     }
 

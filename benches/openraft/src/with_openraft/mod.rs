@@ -5,11 +5,13 @@
 //! | --- | --- |
 //! | `machine` | the store as a state machine, and its snapshots |
 //! | `log`, `log_file` | the entries in memory; the thread that writes and fsyncs them |
+//! | `gathered` | batches in front of the leader |
 //! | `direct` | the network for the `memory` mode |
 //! | `tcp`, `frames` | the network for the `files` mode; the encoding of its messages and of the log's records |
 
 mod direct;
 mod frames;
+mod gathered;
 mod log;
 mod log_file;
 mod machine;
@@ -23,6 +25,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::{BasicNode, Config, SnapshotPolicy};
 use quorate_databases::sqlite::Sqlite;
 
+pub use self::gathered::Gathered;
 use self::log::Log;
 use self::log_file::LogFile;
 use self::machine::Machine;
@@ -51,6 +54,15 @@ type Started = (Vec<Raft>, BTreeMap<u64, BasicNode>);
 /// The three openraft nodes. The first node is the leader.
 pub struct Nodes(Vec<Raft>, Mode);
 
+impl Nodes {
+    /// Returns `command` in the form that the state of this mode takes.
+    fn for_state(&self, command: Command) -> Command {
+        let Mode::Sqlite = self.1 else { return command };
+        let (sql, params) = sql_of(command);
+        Command::Sql { sql, params }
+    }
+}
+
 impl Cluster for Nodes {
     async fn start(options: &Options, mode: Mode, directory: &Path) -> Result<Self> {
         let (nodes, members) = match mode {
@@ -69,15 +81,11 @@ impl Cluster for Nodes {
         Ok(Self(nodes, mode))
     }
 
-    async fn write(&self, mut command: Command) -> Result<u64> {
-        if let Mode::Sqlite = self.1 {
-            let (sql, params) = sql_of(command);
-            command = Command::Sql { sql, params };
-        }
-        Ok(self.0[0].client_write(command).await?.data)
+    async fn write(&self, _: usize, command: Command) -> Result<u64> {
+        Ok(self.0[0].client_write(self.for_state(command)).await?.data)
     }
 
-    async fn read(&self) -> Result<()> {
+    async fn read(&self, _: usize) -> Result<()> {
         Ok(self.0[0].ensure_linearizable(openraft::ReadPolicy::ReadIndex).await.map(drop)?)
     }
 

@@ -1,0 +1,135 @@
+//! Measures a large state, with a process for each node so that the memory is the node's own.
+//!
+//! The leader saves a snapshot while 256 callers overwrite random keys. Then one node restarts, and a new node joins. In
+//! the end all nodes must have the same state.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{self, Child, ChildStdout, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
+
+use quorate_mio::{Config, Files};
+use tokio::runtime::Runtime;
+
+use crate::Result;
+use crate::map::{Map, fill, overwrite};
+use crate::nodes::{Node, Spawn, leadership, peak_mib, reset_peak};
+
+/// Runs the node `id`, which obeys the lines of its input. The last of the `addresses` is that of no founder.
+pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &[&str]) -> Result<()> {
+    let mut config = Config::new(id, (1..).zip(&addresses[..addresses.len() - 1]));
+    // A call waits for the restart, and for the copy of the state.
+    config.call_timeout = Duration::from_secs(600);
+    let port = TcpListener::bind(addresses[id as usize - 1])?;
+    let node = D::spawn::<Map>(runtime, config, Files::open(directory.as_ref())?, port)?;
+    for line in io::stdin().lines() {
+        let numbers = obey(runtime, &node, &Vec::from_iter(line?.split(' ')))?;
+        println!("{}", Vec::from_iter(numbers.iter().map(u64::to_string)).join(" "));
+    }
+    Ok(runtime.block_on(node.shutdown())?)
+}
+
+fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Result<Vec<u64>> {
+    Ok(match *words {
+        ["leadership"] => leadership(runtime, node).map(<[u64; 2]>::from)?.into(),
+        ["fill", len, is_persistent] => {
+            fill(runtime, node, len.parse()?, is_persistent.parse()?)?;
+            Vec::new()
+        }
+        ["snapshot", len] => {
+            let (resting, mut saving) = (reset_peak(), Duration::ZERO);
+            let (rate, longest) = overwrite(runtime, node, (256, len.parse()?), || {
+                thread::sleep(Duration::from_millis(100));
+                let began = Instant::now();
+                runtime.block_on(node.snapshot())?;
+                saving = began.elapsed();
+                Ok(())
+            })?;
+            vec![resting, peak_mib(), saving.as_millis() as u64, longest.as_millis() as u64, rate as u64]
+        }
+        ["add", id, address] => {
+            runtime.block_on(node.add_learner(id.parse::<u64>()?, address))?;
+            Vec::new()
+        }
+        ["peak"] => vec![peak_mib()],
+        ["hash"] => vec![runtime.block_on(node.inspect(|map| map.content_hash()))?],
+        _ => return Err("unknown order".into()),
+    })
+}
+
+/// A process that runs `serve`.
+struct Process(Child, Lines<BufReader<ChildStdout>>);
+
+impl Process {
+    fn start<D: Spawn>(id: usize, root: &Path, addresses: &[String]) -> Result<Self> {
+        let mut command = process::Command::new(env::current_exe()?);
+        command.args([D::NAME, "node", &id.to_string()]).arg(root.join(id.to_string())).args(addresses);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let lines = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
+        Ok(Self(child, lines))
+    }
+
+    fn ask<const N: usize>(&mut self, order: &str) -> Result<[u64; N]> {
+        writeln!(self.0.stdin.as_ref().ok_or("no pipe")?, "{order}")?;
+        let line = self.1.next().ok_or("a node has ended")??;
+        let numbers =
+            line.split_whitespace().map(str::parse).collect::<std::result::Result<Vec<u64>, _>>()?;
+        Ok(numbers.try_into().map_err(|_| format!("`{line}` is no answer to `{order}`"))?)
+    }
+
+    /// Closes the input, at which the node shuts down.
+    fn stop(&mut self) -> Result<()> {
+        self.0.wait()?.success().then_some(()).ok_or("a node has failed".into())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // A process that has ended needs neither.
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+pub fn run<D: Spawn>(is_persistent: bool, len: u64, count: usize) -> Result<()> {
+    let ports = (0..=count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
+    let addresses =
+        ports.into_iter().map(|it| Ok(it.local_addr()?.to_string())).collect::<Result<Vec<_>>>()?;
+    let root = tempfile::tempdir()?;
+    let start = |id| Process::start::<D>(id, root.path(), &addresses);
+    let mut nodes = (1..=count).map(start).collect::<Result<Vec<_>>>()?;
+    let [term, leader] = nodes[0].ask("leadership")?;
+    let leader = leader as usize - 1;
+    let [] = nodes[leader].ask(&format!("fill {len} {is_persistent}"))?;
+
+    let [resting, peak, saving, longest, rate] = nodes[leader].ask(&format!("snapshot {len}"))?;
+    let ratio = |peak: u64| peak as f64 / resting as f64;
+    println!("at rest: {resting} MiB, or {} bytes for each entry", (resting << 20) / len);
+    println!(
+        "snapshot: {saving} ms, peak {:.2} times that; {rate} writes a second, longest call {longest} ms",
+        ratio(peak)
+    );
+
+    let follower = (leader + 1) % count;
+    nodes[follower].stop()?;
+    let began = Instant::now();
+    nodes[follower] = start(follower + 1)?;
+    let [_, _] = nodes[follower].ask("leadership")?;
+    let (time, [peak]) = (began.elapsed().as_millis(), nodes[follower].ask("peak")?);
+    println!("restart: {time} ms, peak {:.2} times that", ratio(peak));
+
+    let (began, mut new) = (Instant::now(), start(count + 1)?);
+    let [] = nodes[leader].ask(&format!("add {} {}", count + 1, addresses[count]))?;
+    let [last_term, _] = new.ask("leadership")?;
+    let (time, [peak]) = (began.elapsed().as_millis(), new.ask("peak")?);
+    println!("new node: {time} ms, peak {:.2} times that", ratio(peak));
+
+    // A sole voter elects itself when it restarts.
+    println!("new terms: {}", last_term - term - u64::from(count == 1));
+    let expected: [u64; 1] = new.ask("hash")?;
+    for node in &mut nodes {
+        (node.ask("hash")? == expected).then_some(()).ok_or("the states differ")?;
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Starts nodes on either driver, and reads the memory of the process.
+
+use std::fs;
+use std::net::TcpListener;
+
+use quorate_handle::Handle;
+use quorate_handle::driver::Driver;
+use quorate_mio::{Config, Files, Mio, Model, Typed};
+use quorate_tokio::Tokio;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::Result;
+
+pub type Node<M, D> = Handle<Typed<M>, D>;
+
+pub trait Spawn: Driver + Sized {
+    /// The driver's name on the command line.
+    const NAME: &str;
+
+    fn spawn<M: Model>(
+        runtime: &Runtime,
+        config: Config,
+        files: Files,
+        port: TcpListener,
+    ) -> Result<Node<M, Self>>;
+}
+
+impl Spawn for Mio {
+    const NAME: &str = "mio";
+
+    fn spawn<M: Model>(
+        _: &Runtime,
+        config: Config,
+        files: Files,
+        port: TcpListener,
+    ) -> Result<Node<M, Self>> {
+        Ok(quorate_mio::spawn(config, files, port.into())?.as_async().clone())
+    }
+}
+
+impl Spawn for Tokio {
+    const NAME: &str = "tokio";
+
+    fn spawn<M: Model>(
+        runtime: &Runtime,
+        config: Config,
+        files: Files,
+        port: TcpListener,
+    ) -> Result<Node<M, Self>> {
+        let _entered = runtime.enter();
+        port.set_nonblocking(true)?;
+        let tcp = quorate_tokio::Tcp::from(tokio::net::TcpListener::from_std(port)?);
+        Ok(quorate_tokio::spawn(config, files, tcp)?)
+    }
+}
+
+/// Returns the current term, and the id of the leader, as `node` sees them after a barrier.
+pub fn leadership<M: Model, D: Driver>(runtime: &Runtime, node: &Node<M, D>) -> Result<(u64, u64)> {
+    runtime.block_on(node.inspect(|_| ()))?;
+    let raft = runtime.block_on(node.status())?.raft.ok_or("no member")?;
+    Ok((raft.term, raft.leader.ok_or("no leader")?.0))
+}
+
+/// Starts three nodes in this process, and calls `work` with their leader. Prints the number of elections meanwhile.
+pub fn with_leader<M: Model, D: Spawn>(
+    runtime: &Runtime,
+    work: impl FnOnce(&Node<M, D>) -> Result<()>,
+) -> Result<()> {
+    let (root, bind) = (TempDir::new()?, || TcpListener::bind("127.0.0.1:0"));
+    let (ports, mut nodes) = ([bind()?, bind()?, bind()?], Vec::new());
+    let addresses = ports.iter().map(TcpListener::local_addr).collect::<std::io::Result<Vec<_>>>()?;
+    for (id, port) in (1u64..).zip(ports) {
+        let files = Files::open(&root.path().join(id.to_string()))?;
+        nodes.push(D::spawn(runtime, Config::new(id, (1..).zip(&addresses)), files, port)?);
+    }
+    let (term, leader) = leadership(runtime, &nodes[0])?;
+    work(&nodes[leader as usize - 1])?;
+    println!("new terms: {}", leadership(runtime, &nodes[0])?.0 - term);
+    Ok(nodes.iter().try_for_each(|node| runtime.block_on(node.shutdown()))?)
+}
+
+fn kib(field: &str) -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    status
+        .split_whitespace()
+        .skip_while(|word| *word != field)
+        .nth(1)
+        .and_then(|it| it.parse().ok())
+        .unwrap_or(0)
+}
+
+pub fn peak_mib() -> u64 {
+    kib("VmHWM:") >> 10
+}
+
+/// Returns the memory in use, from which the next peak counts.
+pub fn reset_peak() -> u64 {
+    // Other systems have no such file, and report no memory.
+    let _ = fs::write("/proc/self/clear_refs", "5");
+    kib("VmRSS:") >> 10
+}
