@@ -38,6 +38,13 @@ fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Res
             fill(runtime, node, len.parse()?, is_persistent.parse()?)?;
             Vec::new()
         }
+        ["rest"] => {
+            leadership(runtime, node)?;
+            while runtime.block_on(node.status())?.saves.under_way {
+                thread::sleep(Duration::from_millis(10));
+            }
+            Vec::new()
+        }
         ["snapshot", len] => {
             let (resting, mut saving) = (reset_peak(), Duration::ZERO);
             let (rate, longest) = overwrite(runtime, node, (256, len.parse()?), || {
@@ -102,6 +109,9 @@ pub fn run<D: Spawn>(is_persistent: bool, len: u64, count: usize) -> Result<()> 
     let [term, leader] = nodes[0].ask("leadership")?;
     let leader = leader as usize - 1;
     let [] = nodes[leader].ask(&format!("fill {len} {is_persistent}"))?;
+    for node in &mut nodes {
+        let [] = node.ask("rest")?;
+    }
 
     let [resting, peak, saving, longest, rate] = nodes[leader].ask(&format!("snapshot {len}"))?;
     let ratio = |peak: u64| peak as f64 / resting as f64;

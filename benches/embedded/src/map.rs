@@ -26,7 +26,7 @@ pub struct Map {
 #[derive(Serialize, Deserialize)]
 pub enum Command {
     Put(String, String),
-    /// Adds these keys without a long log, so that no snapshot comes before the measurement.
+    /// Adds these keys without a long log, which would add to the memory at rest.
     Fill {
         keys: Range<u64>,
         is_persistent: bool,

@@ -24,7 +24,8 @@ use crate::reply::Reply;
 const READS_IN_A_ROW: u32 = 128;
 
 thread_local! {
-    static READS: Cell<u32> = const { Cell::new(0) };
+    /// The number of local reads that this thread has made, and the pulse at the last of them.
+    static READS: Cell<(u32, Option<u64>)> = const { Cell::new((0, None)) };
 }
 
 /// Methods for a model that several threads may read at once.
@@ -141,13 +142,13 @@ impl<M: Model + Sync, D: Driver> ModelReader<M, D> {
         freshness: Freshness,
         look: impl FnOnce(&M, Context) -> T,
     ) -> Result<T, CallError> {
-        let (before, reads) = (pulse(), READS.replace(READS.get().wrapping_add(1)));
-        let result = self.enter(freshness, look).await;
+        let ((reads, last), now) = (READS.get(), pulse());
+        READS.set((reads.wrapping_add(1), now));
         // The pulse changes every few milliseconds, so slow reads give way each time.
-        if reads % READS_IN_A_ROW == READS_IN_A_ROW - 1 || (pulse() != before && !D::is_time_paused()) {
+        if reads % READS_IN_A_ROW == READS_IN_A_ROW - 1 || (now != last && !D::is_time_paused()) {
             D::yield_now().await;
         }
-        result
+        self.enter(freshness, look).await
     }
 
     #[inline]
