@@ -33,7 +33,7 @@ macro_rules! serve {
                 if let Some(least) = line.strip_prefix("read ") {
                     let print = |len| println!("read {len} {least}");
                     return drop(tokio::join!(
-                        async { node.reader().read_with(|it| it.0.len()).await.map(print) },
+                        async { node.reader().read_with(|it: &Numbers| it.0.len()).await.map(print) },
                         async { node.read(()).await.map(print) },
                     ));
                 }
