@@ -11,12 +11,12 @@ use core::mem;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_128};
 
 use super::estimate::{Survey, costly_clone};
 use super::skeleton::Skeleton;
 use super::split::{Collection, Item, Sink, split};
-use super::{LONG, Name};
+use super::{LONG, Name, types};
 use crate::replica::{Fingerprint, StateError, View};
 use crate::typed::problem::Problem;
 use crate::typed::quick::append_head;
@@ -24,6 +24,8 @@ use crate::typed::shape::{self, Shape};
 use crate::typed::snapshot::{self, Rules};
 use crate::typed::watch::Parsed;
 use crate::typed::{SNAPSHOT_FORMAT, builds, cbor, fields};
+
+const MERGED: &str = "two keys would come back as one; check what their `Deserialize` changes or skips";
 
 /// Produces the same bytes as a [`snapshot::Writer`] of the format's number and the model.
 pub(in crate::typed) struct Writer<M>(Stage<M>);
@@ -79,6 +81,8 @@ struct Plan {
     skeleton: Skeleton,
     /// The path and the number of elements of each hole.
     holes: Vec<(Vec<Name>, u64)>,
+    /// Whether each hole is a map or a set.
+    has_keys: Vec<bool>,
     /// The shape of the values in the skeleton. `None` if one of them cannot be encoded.
     shape: Option<Shape>,
     /// The paths of the fields that `skip_serializing_if` has left out.
@@ -88,18 +92,32 @@ struct Plan {
 impl Plan {
     fn of<M: Serialize + DeserializeOwned>(model: &M) -> Option<Self> {
         let (skeleton, shape) = (Skeleton::new(), Some(Shape::default()));
-        let mut plan = Self { skeleton, holes: Vec::new(), shape, skipped: Vec::new() };
+        let mut plan = Self { skeleton, holes: Vec::new(), has_keys: Vec::new(), shape, skipped: Vec::new() };
         split(model, &mut plan).map(|()| plan)
     }
 
-    /// Returns `Some` if the skeleton comes back as it is.
-    fn check<M: Serialize + DeserializeOwned>(&self) -> Option<()> {
+    /// Returns `Some` if the skeleton of `model` comes back as it is, and if each hole can be checked in its parts.
+    fn check<M: Serialize + DeserializeOwned>(&self, model: &M) -> Option<()> {
         let Parsed { value, has_guessed, .. } =
             cbor::read_exactly::<(u32, M)>(&self.skeleton.part(0, 0, &[])).ok()?;
         let decoded = Self::of(&value.1)?;
         let is_same = self.shape.as_ref()?.survives_as(&decoded.shape?, has_guessed)
             && self.skipped.iter().all(|path| decoded.skipped.contains(path));
-        is_same.then_some(())
+        let is_checkable = |(number, (path, len)): (usize, &(Vec<Name>, u64))| {
+            *len == 0
+                || decoded.holes.iter().any(|it| it.0 == *path)
+                || self.shows(number, model) == Some(true)
+        };
+        (is_same && self.holes.iter().enumerate().all(is_checkable)).then_some(())
+    }
+
+    /// Returns whether a part with one element in the hole `number` still has that hole when it is encoded again.
+    /// `skip_serializing_if` may leave out a whole struct because another of its collections is empty.
+    fn shows<M: Serialize + DeserializeOwned>(&self, number: usize, model: &M) -> Option<bool> {
+        let path = &self.holes[number].0;
+        let first = Encoder::new(path, 0, 1, 1).run(model).ok()?.pop_front()?;
+        let part = cbor::read_exactly::<(u32, M)>(&self.skeleton.part(number, 1, &first.bytes)).ok()?;
+        Some(Self::of(&part.value.1)?.holes.iter().any(|it| it.0 == *path))
     }
 }
 
@@ -125,6 +143,7 @@ impl Sink for Plan {
     fn collection(&mut self, collection: Collection<'_>) -> bool {
         self.skeleton.add_hole(collection.major);
         self.holes.push((collection.path.into(), collection.len));
+        self.has_keys.push(collection.major == fields::MAP || types::is_set(collection.type_name));
         false
     }
 }
@@ -218,6 +237,9 @@ struct InParts<M> {
     /// The number of the current hole, and of its elements that are written. `None` before its head.
     hole: usize,
     position: Option<u64>,
+    /// The hashes of the current hole's keys as they have come back, for the batches in which a value can be lost. Two keys
+    /// that become equal may be in different batches.
+    keys: Vec<u128>,
     /// The bytes that are checked, and the number of them that `read` has returned.
     ready: Vec<u8>,
     offset: usize,
@@ -229,9 +251,9 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
     /// Returns `None` if anything is wrong with the skeleton. The check of the whole state then says what.
     fn planned(model: &M) -> Option<Self> {
         let plan = Plan::of(model)?;
-        plan.check::<M>()?;
-        let (batches, hole, position, ready, offset, len, checksum) = Default::default();
-        Some(Self { plan, model: None, batches, hole, position, ready, offset, len, checksum })
+        plan.check(model)?;
+        let (batches, hole, position, keys, ready, offset, len, checksum) = Default::default();
+        Some(Self { plan, model: None, batches, hole, position, keys, ready, offset, len, checksum })
     }
 
     /// Encodes all batches at once. Gives up after `budget` bytes, because the first elements may have been the smallest.
@@ -278,6 +300,11 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
             return Ok(Some(bytes));
         };
         if position == *len {
+            let mut keys = mem::take(&mut self.keys);
+            keys.sort_unstable();
+            if keys.windows(2).any(|pair| pair[0] == pair[1]) {
+                return Err(in_hole(Problem::new(MERGED), path));
+            }
             (self.hole, self.position) = (self.hole + 1, None);
             return Ok(Some(Vec::new()));
         }
@@ -294,7 +321,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
     }
 
     /// Checks that `batch` comes back as it is. It begins at the position `first` of the current hole.
-    fn check(&self, batch: &Batch, first: u64) -> Result<(), Problem> {
+    fn check(&mut self, batch: &Batch, first: u64) -> Result<(), Problem> {
         let (skeleton, path) = (&self.plan.skeleton, &self.plan.holes[self.hole].0);
         let is_map = skeleton.holes[self.hole].major == fields::MAP;
         let part = skeleton.part(self.hole, batch.marks.len() as u64, &batch.bytes);
@@ -306,13 +333,17 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
         let decoded = Encoder::new(path, 0, skeleton.batch_len(), u64::MAX).run(&value.1)?;
         let shape = decoded.iter().fold(Shape::default(), |all, it| all.with(&it.shape));
         if batch.shape.survives_as(&shape, has_guessed) {
+            if self.plan.has_keys[self.hole] {
+                self.keys.extend(decoded.iter().flat_map(|it| it.keys(is_map)).map(xxh3_128));
+            }
             return Ok(());
         }
         let why =
             if shape.nulls_in_some < batch.shape.nulls_in_some { shape::LOST_SOME } else { shape::CHANGED };
         let problem = match batch.first_missing(decoded.iter().flat_map(|it| &it.marks).copied().collect()) {
             Some(at) => {
-                in_member(Problem::new(why), batch.key(at, is_map).unwrap_or_default(), first + at as u64)
+                let key = batch.keys(is_map).nth(at).filter(|_| is_map);
+                in_member(Problem::new(why), key.unwrap_or_default(), first + at as u64)
             }
             None => Problem::new(why),
         };
@@ -332,10 +363,14 @@ impl Batch {
         })
     }
 
-    /// Returns the encoded key of the element at `position`.
-    fn key(&self, position: usize, is_map: bool) -> Option<&[u8]> {
-        let after = |at| fields::end_of(&self.bytes, at, 0);
-        let start = (0..2 * position).try_fold(is_map.then_some(0)?, |at, _| after(at))?;
-        Some(&self.bytes[start..after(start)?])
+    /// Returns the encoded keys of a map, or the elements of any other collection.
+    fn keys(&self, is_map: bool) -> impl Iterator<Item = &[u8]> {
+        let mut end = 0;
+        let items = core::iter::from_fn(move || {
+            let start = end;
+            end = fields::end_of(&self.bytes, start, 0)?;
+            Some(&self.bytes[start..end])
+        });
+        items.step_by(if is_map { 2 } else { 1 })
     }
 }

@@ -9,7 +9,7 @@ use core::ops::Range;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::ser::{self, Impossible, Serializer};
+use serde::ser::{self, Serializer};
 
 use super::estimate::{self, Size};
 use super::probe::{self, Form};
@@ -67,51 +67,58 @@ pub(super) trait Sink {
 
 /// Passes `model` to `sink`. Returns `None` if its `Serialize` does not mirror its `Deserialize`.
 pub(super) fn split<M: Serialize + DeserializeOwned>(model: &M, sink: &mut dyn Sink) -> Option<()> {
-    let mut walk = Walk { sink, find: probe::find::<M>, path: Vec::new(), has_left_hole: false };
-    walk.value(model, 0..usize::MAX).ok()
+    let mut walk =
+        Walk { sink, find: probe::find::<M>, path: Vec::new(), has_left_hole: false, has_failed: false };
+    walk.value(model, 0..usize::MAX);
+    (!walk.has_failed).then_some(())
 }
 
 type Done = Result<(), core::fmt::Error>;
 
+/// A user's `Serialize` may unwrap what a serializer returns. So a failure is only noted here, and the serializer takes
+/// the rest of the value without looking at it.
 struct Walk<'a> {
     sink: &'a mut dyn Sink,
     find: fn(&[&str]) -> Option<(Form, Name)>,
     path: Vec<Name>,
     /// Whether the error that is on its way has only cut a hole short.
     has_left_hole: bool,
+    has_failed: bool,
 }
 
-impl<'a> Walk<'a> {
+impl Walk<'_> {
     /// Handles the value at the current path, whose parent has the memory `within`.
-    fn value<T: Serialize + ?Sized>(&mut self, value: &T, within: Range<usize>) -> Done {
+    fn value<T: Serialize + ?Sized>(&mut self, value: &T, within: Range<usize>) {
         match (self.find)(&self.path) {
-            Some((form, declared)) if declared == type_name::<T>() => self
-                .enter(value, form, within)
-                .or_else(|error| if core::mem::take(&mut self.has_left_hole) { Ok(()) } else { Err(error) }),
-            _ => {
-                self.sink.other(&value);
-                Ok(())
-            }
+            Some((form, declared)) if declared == type_name::<T>() => self.enter(value, form, within),
+            _ => self.sink.other(&value),
         }
     }
 
-    fn enter<T: Serialize + ?Sized>(&mut self, value: &T, form: Form, within: Range<usize>) -> Done {
+    fn enter<T: Serialize + ?Sized>(&mut self, value: &T, form: Form, within: Range<usize>) {
         let start = core::ptr::from_ref(value).addr();
-        if !within.contains(&start) {
-            return Err(core::fmt::Error);
+        self.has_failed |= !within.contains(&start);
+        if !self.has_failed {
+            let memory = start..start + size_of_val(value);
+            let result = value.serialize(At { walk: self, form, type_name: type_name::<T>(), memory });
+            self.has_failed |= result.is_err() && !core::mem::take(&mut self.has_left_hole);
         }
-        value.serialize(At {
-            walk: self,
-            form,
-            type_name: type_name::<T>(),
-            memory: start..start + size_of_val(value),
-        })
     }
 
-    /// Only an error ends the loop over a collection. That loop is a library's, so no user's code sees the error.
+    /// Only an error ends the loop over a collection. That loop is a library's, and `enter` takes the error right after it.
     fn go_on_if(&mut self, wants_more: bool) -> Done {
         self.has_left_hole = !wants_more;
         wants_more.then_some(()).ok_or(core::fmt::Error)
+    }
+
+    fn element(&mut self, key: Option<&dyn Item>, value: &dyn Item) -> Done {
+        let wants_more = self.has_failed || self.sink.element(key, value);
+        self.go_on_if(wants_more)
+    }
+
+    const fn fail(&mut self) -> Done {
+        self.has_failed = true;
+        Ok(())
     }
 }
 
@@ -126,22 +133,50 @@ struct At<'w, 'a> {
 impl At<'_, '_> {
     fn open(self, major: u8, len: Option<usize>) -> Result<Self, core::fmt::Error> {
         let is_hole = self.form == Form::Collection && types::is_collection(types::pointee(self.type_name));
-        let len = len.filter(|_| is_hole).ok_or(core::fmt::Error)? as u64;
-        let collection = Collection { path: &self.walk.path, type_name: self.type_name, major, len };
+        let Some(len) = len.filter(|_| is_hole) else { return self.walk.fail().map(|()| self) };
+        let collection =
+            Collection { path: &self.walk.path, type_name: self.type_name, major, len: len as u64 };
         let wants_elements = self.walk.sink.collection(collection);
         self.walk.go_on_if(wants_elements).map(|()| self)
     }
 }
 
-macro_rules! refuse {
-    ($($method:ident$(<$generic:ident>)?($($type:ty),*) -> $result:ty;)*) => {$(
-        fn $method$(<$generic: Serialize + ?Sized>)?(self, $(_: $type),*) -> Result<$result, Self::Error> {
-            Err(core::fmt::Error)
+/// Defines methods for values that are neither structs nor collections. Those after `=>` begin a compound value.
+macro_rules! unexpected {
+    ($($method:ident$(<$generic:ident>)?($($type:ty),*);)* => $($compound:ident($($argument:ty),*);)*) => {
+        $(fn $method$(<$generic: Serialize + ?Sized>)?(self, $(_: $type),*) -> Done {
+            self.walk.fail()
+        })*
+        $(fn $compound(self, $(_: $argument),*) -> Result<Self, Self::Error> {
+            self.walk.fail().map(|()| self)
+        })*
+    };
+}
+
+/// Implements the traits for the content of such compound values.
+macro_rules! ignored {
+    ($($name:ident::$method:ident($($key:ty)?);)*) => {$(
+        impl ser::$name for At<'_, '_> {
+            type Ok = ();
+            type Error = core::fmt::Error;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $key,)? _: &T) -> Done {
+                Ok(())
+            }
+
+            fn end(self) -> Done {
+                Ok(())
+            }
         }
     )*};
 }
 
-type Never = Impossible<(), core::fmt::Error>;
+ignored! {
+    SerializeTuple::serialize_element();
+    SerializeTupleStruct::serialize_field();
+    SerializeTupleVariant::serialize_field();
+    SerializeStructVariant::serialize_field(Name);
+}
 
 impl Serializer for At<'_, '_> {
     type Ok = ();
@@ -149,18 +184,20 @@ impl Serializer for At<'_, '_> {
     type SerializeSeq = Self;
     type SerializeMap = Self;
     type SerializeStruct = Self;
-    type SerializeTuple = Never;
-    type SerializeTupleStruct = Never;
-    type SerializeTupleVariant = Never;
-    type SerializeStructVariant = Never;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeStructVariant = Self;
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Done {
-        self.walk.enter(value, self.form, self.memory)
+        self.walk.enter(value, self.form, self.memory);
+        Ok(())
     }
 
     fn serialize_struct(self, _: Name, len: usize) -> Result<Self, Self::Error> {
         self.walk.sink.structure(len);
-        (self.form == Form::Struct).then_some(self).ok_or(core::fmt::Error)
+        self.walk.has_failed |= self.form != Form::Struct;
+        Ok(self)
     }
 
     fn serialize_seq(self, len: Option<usize>) -> Result<Self, Self::Error> {
@@ -175,16 +212,16 @@ impl Serializer for At<'_, '_> {
         false
     }
 
-    refuse! {
-        serialize_bool(bool) -> (); serialize_char(char) -> (); serialize_str(&str) -> (); serialize_bytes(&[u8]) -> ();
-        serialize_i8(i8) -> (); serialize_i16(i16) -> (); serialize_i32(i32) -> (); serialize_i64(i64) -> ();
-        serialize_u8(u8) -> (); serialize_u16(u16) -> (); serialize_u32(u32) -> (); serialize_u64(u64) -> ();
-        serialize_f32(f32) -> (); serialize_f64(f64) -> ();
-        serialize_none() -> (); serialize_some<T>(&T) -> (); serialize_unit() -> (); serialize_unit_struct(Name) -> ();
-        serialize_unit_variant(Name, u32, Name) -> (); serialize_newtype_variant<T>(Name, u32, Name, &T) -> ();
-        serialize_tuple(usize) -> Never; serialize_tuple_struct(Name, usize) -> Never;
-        serialize_tuple_variant(Name, u32, Name, usize) -> Never;
-        serialize_struct_variant(Name, u32, Name, usize) -> Never;
+    unexpected! {
+        serialize_bool(bool); serialize_char(char); serialize_str(&str); serialize_bytes(&[u8]);
+        serialize_i8(i8); serialize_i16(i16); serialize_i32(i32); serialize_i64(i64); serialize_i128(i128);
+        serialize_u8(u8); serialize_u16(u16); serialize_u32(u32); serialize_u64(u64); serialize_u128(u128);
+        serialize_f32(f32); serialize_f64(f64);
+        serialize_none(); serialize_some<T>(&T); serialize_unit(); serialize_unit_struct(Name);
+        serialize_unit_variant(Name, u32, Name); serialize_newtype_variant<T>(Name, u32, Name, &T);
+        =>
+        serialize_tuple(usize); serialize_tuple_struct(Name, usize);
+        serialize_tuple_variant(Name, u32, Name, usize); serialize_struct_variant(Name, u32, Name, usize);
     }
 }
 
@@ -193,17 +230,19 @@ impl ser::SerializeStruct for At<'_, '_> {
     type Error = core::fmt::Error;
 
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Done {
+        if self.walk.has_failed {
+            return Ok(());
+        }
         self.walk.sink.field(name);
         self.walk.path.push(name);
         // A struct without content, such as a marker, has no address of its own.
-        let done = if size_of_val(value) == 0 {
+        if size_of_val(value) == 0 {
             self.walk.sink.other(&value);
-            Ok(())
         } else {
-            self.walk.value(value, self.memory.clone())
-        };
+            self.walk.value(value, self.memory.clone());
+        }
         self.walk.path.pop();
-        done
+        Ok(())
     }
 
     fn skip_field(&mut self, name: Name) -> Done {
@@ -221,8 +260,7 @@ impl ser::SerializeSeq for At<'_, '_> {
     type Error = core::fmt::Error;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {
-        let wants_more = self.walk.sink.element(None, &value);
-        self.walk.go_on_if(wants_more)
+        self.walk.element(None, &value)
     }
 
     fn end(self) -> Done {
@@ -235,16 +273,15 @@ impl ser::SerializeMap for At<'_, '_> {
     type Error = core::fmt::Error;
 
     fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(&mut self, key: &K, value: &V) -> Done {
-        let wants_more = self.walk.sink.element(Some(&key), &value);
-        self.walk.go_on_if(wants_more)
+        self.walk.element(Some(&key), &value)
     }
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Done {
-        Err(core::fmt::Error)
+        self.walk.fail()
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, _: &T) -> Done {
-        Err(core::fmt::Error)
+        self.walk.fail()
     }
 
     fn end(self) -> Done {

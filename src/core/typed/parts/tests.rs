@@ -371,3 +371,73 @@ fn loading_refuses_what_the_check_of_the_whole_state_refuses() {
     bytes[LONG as usize] ^= 1;
     assert!(matches!(load::<Plain<New>>(bytes, Rules::Strict), Err(RestoreError::Malformed(_))));
 }
+
+#[test]
+fn struct_that_is_left_out_of_a_part_is_no_false_alarm() {
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    struct Detail {
+        text: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+    struct Orders {
+        status: BTreeMap<String, u8>,
+        detail: BTreeMap<String, Detail>,
+    }
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    struct Shop {
+        #[serde(default, skip_serializing_if = "has_no_status")]
+        orders: Orders,
+    }
+    fn has_no_status(orders: &Orders) -> bool {
+        orders.status.is_empty()
+    }
+    let orders = Orders { status: map(|_| 1), detail: map(|it| Detail { text: text(it), note: None }) };
+    assert_round_trip(&Shop { orders });
+}
+
+#[test]
+fn keys_that_become_equal_are_refused_across_batches() {
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(from = "String")]
+    struct Lower(String);
+    impl From<String> for Lower {
+        fn from(name: String) -> Self {
+            Self(name.to_lowercase())
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Tagged {
+        User { name: String },
+    }
+    let user = |it| (Lower(alloc::format!("k{it:04}")), Tagged::User { name: text(it) });
+    let mut users = BTreeMap::from_iter((0..MANY).map(user));
+    let set = |users: &BTreeMap<_, _>| store(alloc::collections::BTreeSet::from_iter(users.clone()));
+    assert!(save(&store(users.clone())).is_ok() && save(&set(&users)).is_ok());
+    assert!(save(&store(alloc::vec![user(1); MANY])).is_ok(), "a list may have equal elements");
+    users.insert(Lower("K1234".into()), user(1_234).1);
+    for result in [save(&store(users.clone())), save(&set(&users)), save(&store(Arc::new(users)))] {
+        assert!(result.is_err_and(|it| it.contains("come back as one") && it.ends_with("at `values`")));
+    }
+}
+
+#[test]
+fn serialize_of_the_user_never_sees_an_error() {
+    #[derive(Clone, PartialEq, Deserialize)]
+    struct Wrapped<const IS_NEWTYPE: bool>(Vec<String>);
+    impl<const IS_NEWTYPE: bool> Serialize for Wrapped<IS_NEWTYPE> {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let result = if IS_NEWTYPE {
+                serializer.serialize_newtype_struct("Wrapped", &self.0)
+            } else {
+                serializer.collect_seq(&self.0)
+            };
+            Ok(result.expect("a list of strings can be serialized"))
+        }
+    }
+    let list = Vec::from_iter((0..MANY).map(text));
+    assert_round_trip(&Wrapped::<true>(list.clone()));
+    assert_round_trip(&Wrapped::<false>(list));
+}

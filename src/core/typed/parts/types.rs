@@ -29,6 +29,11 @@ pub(super) fn is_collection(name: &str) -> bool {
     is_among(name, &PLAIN) || is_among(name, &PERSISTENT)
 }
 
+/// Returns whether the collection `name` keeps only one of several equal elements.
+pub(super) fn is_set(name: &str) -> bool {
+    pointee(name).split('<').next().is_some_and(|it| it.ends_with("Set"))
+}
+
 pub(super) fn is_shared_pointer(name: &str) -> bool {
     name.starts_with(SHARED_POINTER)
 }
