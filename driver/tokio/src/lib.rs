@@ -47,6 +47,7 @@
 //! | `task` | the task that steps the node; start reading here |
 //! | `links`, `transport`, `tls` | the streams to the peers, and how they are opened |
 //! | `clock`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
+//! | `watchdog` | wakes the node while another task blocks its worker |
 //! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
 
@@ -58,6 +59,7 @@ mod task;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
+mod watchdog;
 
 /// A handle to a node that runs on tokio. [`quorate_handle::Handle`] documents its calls and their limits.
 ///

@@ -21,6 +21,7 @@ use tracing::Instrument;
 
 use crate::clock::{Clock, SUPERVISOR};
 use crate::links::Links;
+use crate::watchdog::Watchdog;
 use crate::{Config, Handle, StartError, Storage, Tokio, Transport};
 
 /// The longest sleep of the task, in microseconds. Tokio's timers stand still while the machine is suspended.
@@ -85,13 +86,15 @@ fn start<S: StateMachine>(
 ) -> Result<Handle<S>, StartError> {
     let config = config.check_address(|address| transport.check_own_address(address))?;
     let (mut clock, waker) = (Clock::start(config.wall_clock), Arc::new(TaskWaker::default()));
+    let watchdog = Watchdog::start(config.node.raft.heartbeat_interval, Arc::clone(&waker).into())
+        .map_err(StartError::System)?;
     let (role, roles) = watch::channel(RoleChange { role: Role::Follower, term: 0, leader: None });
     let create = |config| create(config, clock.now());
     let (mut host, handle) = Host::start(config, storage, create, Arc::clone(&waker).into(), Tokio(roles))?;
     host.on_role(move |new| _ = role.send_replace(new));
     let (links, timer) =
         (Links::new(transport, Arc::clone(&waker).into()), Box::pin(sleep_until(clock.instant(0))));
-    let task = Task { clock, timer, armed: 0, has_yielded: false, links };
+    let task = Task { clock, timer, armed: 0, has_yielded: false, links, watchdog };
     tokio::spawn(task.run(host, waker).instrument(tracing::info_span!("quorate", node = handle.id().0)));
     Ok(handle)
 }
@@ -118,6 +121,7 @@ struct Task<T: Transport> {
     armed: Micros,
     has_yielded: bool,
     links: Links<T>,
+    watchdog: Watchdog,
 }
 
 impl<T: Transport> Task<T> {
@@ -143,6 +147,7 @@ impl<T: Transport> Task<T> {
 
     /// Returns `Ready` if the node has work left.
     fn turn<S: StateMachine>(&mut self, host: &mut Host<S>, cx: &mut Context<'_>) -> Poll<()> {
+        self.watchdog.note_turn();
         // The runtime polls its sockets before it fires timers, which is the order that the node needs after a stall.
         let has_fired = self.timer.as_mut().poll(cx).is_ready();
         if mem::take(&mut self.has_yielded) || has_fired {

@@ -46,9 +46,10 @@ impl<M: Model + Sync, D: Driver> Handle<Typed<M>, D> {
 /// Reads a node's model on the caller's thread, by a closure or a query. Any number of threads read at once, also while the
 /// node takes a snapshot. Like a [`Handle`], a reader keeps its node running, and clones are cheap.
 ///
-/// **The node applies no write while a read runs**, as with a `RwLock`, so keep reads short. Its heartbeats go on. As with
-/// any blocking code, a long read in an async task also holds up that task's runtime, and so a tokio node on it. Give such
-/// a read to [`Handle::inspect`], which moves slow closures to another thread.
+/// **The node applies no write while a read runs**, as with a `RwLock`, so keep reads short, and never wait within one for
+/// a call to the same node. Heartbeats go on. If a write waits for ten election timeouts, a leader hands its leadership
+/// over. On tokio the node needs a free worker meanwhile, so on a runtime with one thread give a long read to
+/// [`Handle::inspect`], which moves slow closures to another thread.
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct ModelReader<M: Model, D> {
     handle: Handle<Typed<M>, D>,
