@@ -193,8 +193,8 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.view()
     }
 
-    fn sample(&self) -> Box<dyn View> {
-        self.state.sample()
+    fn view_to_compare(&self) -> Box<dyn View> {
+        self.state.view_to_compare()
     }
 
     fn feature_level() -> u64 {
@@ -221,8 +221,13 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.limit_memory(limit);
     }
 
-    fn weigh(&self, command: &[u8], is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
-        self.state.weigh(command, is_reply_kept, headroom)
+    fn weigh_against_headroom(
+        &self,
+        command: &[u8],
+        is_reply_kept: bool,
+        headroom: u64,
+    ) -> Result<u64, Bytes> {
+        self.state.weigh_against_headroom(command, is_reply_kept, headroom)
     }
 
     fn limit_scripts(&mut self, headroom: Option<u64>) {
@@ -340,8 +345,8 @@ impl<S: Durable> Durable for Timed<S> {
         self.state.raw_reader()
     }
 
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
-        self.state.shared()
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.state.shared_database()
     }
 
     fn take_error(&mut self) -> Option<StateError> {

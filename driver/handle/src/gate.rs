@@ -59,7 +59,7 @@ impl<M> Gate<M> {
 impl<M: Model + Sync> replica::Gate<Typed<M>> for Gate<M> {
     fn open(&self, state: &mut Typed<M>, context: Context) {
         let (occupied, vacancy) = mpsc::channel();
-        self.replace(Some((Shown { model: state.share(), context, _occupied: occupied }, vacancy)));
+        self.replace(Some((Shown { model: Typed::share(state), context, _occupied: occupied }, vacancy)));
     }
 
     fn claim(&self) -> Option<Eviction> {

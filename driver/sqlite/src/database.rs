@@ -367,7 +367,7 @@ impl<A: App> Durable for Sqlite<A> {
         Ok(())
     }
 
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
         Some(self.shared.clone())
     }
 }

@@ -45,7 +45,10 @@ impl<S: StateMachine> Replayed<S> {
                 self.recheck.add_reply(index, hash_of::<S>(entry, &effect, &self.replay.replies));
             }
             if self.recheck.awaited_state() == Some(index) {
-                self.recheck.add_state(index, self.replay.state().sample().fingerprint().unwrap_or_default());
+                self.recheck.add_state(
+                    index,
+                    self.replay.state().view_to_compare().fingerprint().unwrap_or_default(),
+                );
             }
         }
         Ok(())

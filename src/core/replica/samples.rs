@@ -117,7 +117,7 @@ impl<S: StateMachine> Replica<S> {
             self.samples.is_being_taken = true;
             self.start_loan(Some(Kind::VIEW), Input::Sample(None), 0, out);
         } else {
-            self.samples.keep(applied, Some(self.machine.state.sample()), 0);
+            self.samples.keep(applied, Some(self.machine.state.view_to_compare()), 0);
         }
     }
 

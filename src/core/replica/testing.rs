@@ -117,7 +117,12 @@ impl StateMachine for Tape {
         toil.and_then(|work| work.parse().ok()).unwrap_or_default()
     }
 
-    fn weigh(&self, command: &[u8], _is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
+    fn weigh_against_headroom(
+        &self,
+        command: &[u8],
+        _is_reply_kept: bool,
+        headroom: u64,
+    ) -> Result<u64, Bytes> {
         let bytes = bytes_taken(command);
         if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
     }

@@ -370,7 +370,7 @@ impl Durable for Journal {
         Ok(())
     }
 
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
         self.files.lock().is_shared.then(|| Arc::new(self.files.clone()) as _)
     }
 

@@ -308,7 +308,7 @@ impl<D: Database> Durable for OnDisk<D> {
 
     fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
         let Some(mut reader) = D::reader(self)? else { return Ok(None) };
-        let shared = self.shared();
+        let shared = self.shared_database();
         Ok(Some(Box::new(move |context, query, out| {
             if let (Some(shared), [CLOSURE, ..]) = (&shared, query) {
                 return shared.run(context, query);
@@ -320,8 +320,8 @@ impl<D: Database> Durable for OnDisk<D> {
         })))
     }
 
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
-        self.database.as_ref()?.shared()
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.database.as_ref()?.shared_database()
     }
 
     fn take_error(&mut self) -> Option<StateError> {

@@ -244,7 +244,12 @@ impl StateMachine for KvStore {
         self.set_limit(limit);
     }
 
-    fn weigh(&self, command: &[u8], is_reply_kept: bool, headroom: u64) -> Result<u64, Bytes> {
+    fn weigh_against_headroom(
+        &self,
+        command: &[u8],
+        is_reply_kept: bool,
+        headroom: u64,
+    ) -> Result<u64, Bytes> {
         headroom::weigh(self, command, is_reply_kept, headroom)
     }
 

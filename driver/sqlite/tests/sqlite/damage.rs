@@ -44,7 +44,7 @@ fn after_a_kill(node: &Node) -> TempDir {
 }
 
 fn scrub(db: &Sqlite<Plain>) -> Option<Damaged> {
-    let shared = db.shared().unwrap();
+    let shared = db.shared_database().unwrap();
     std::iter::successors(Some(0), |from| shared.scrub(*from)).for_each(drop);
     shared.check().damage
 }

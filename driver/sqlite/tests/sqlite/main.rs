@@ -129,7 +129,7 @@ impl Node {
     }
 
     fn fingerprint(&mut self) -> Fingerprint {
-        self.between_batches(|db| db.shared().unwrap().freeze().unwrap().fingerprint().unwrap())
+        self.between_batches(|db| db.shared_database().unwrap().freeze().unwrap().fingerprint().unwrap())
     }
 
     fn export(&mut self) -> Export {

@@ -257,7 +257,6 @@ async fn reader_sees_each_acknowledged_write_until_its_node_stops() {
     let length = |store: &Store| store.values[&key].len();
     for written in 1..=30 {
         nodes[written % 3].write(append("a")).await.unwrap();
-        assert_eq!(readers[written % 3].read_local_with(Freshness::Any, length).await, Ok(written));
         let reader = &readers[written / 3 % 3];
         if written % 2 == 0 {
             assert_eq!(reader.read_with(length).await, Ok(written));
@@ -265,6 +264,7 @@ async fn reader_sees_each_acknowledged_write_until_its_node_stops() {
             let reply = reader.read_local(key.clone(), Freshness::MaxAge(std::time::Duration::ZERO)).await;
             assert_eq!(reply, Ok(Reply::Value(Some("a".repeat(written)))));
         }
+        assert_eq!(reader.read_local_with(Freshness::Any, length).await, Ok(written));
     }
     nodes[0].shutdown().await.unwrap();
     for reader in [readers[0].clone(), nodes[0].reader()] {

@@ -68,3 +68,24 @@ fn write_within_a_blocking_read_panics_instead_of_waiting_for_itself() {
         Ok(Reply::Value(Some("a".into())))
     );
 }
+
+/// Released programs rely on both.
+#[test]
+fn handles_are_unwind_safe_and_hide_no_method_of_a_model() {
+    trait Own {
+        fn share(&self, parts: usize) -> usize {
+            parts
+        }
+        fn sample(&self, parts: usize) -> usize {
+            parts
+        }
+        fn weigh(&self, parts: usize) -> usize {
+            parts
+        }
+    }
+    impl Own for Store {}
+    fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<(quorate_mio::Handle<Typed<Store>>, crate::store::Node)>();
+    let state = Typed::<Store>::empty(0);
+    assert_eq!([state.share(1), state.sample(2), state.weigh(3)], [1, 2, 3]);
+}

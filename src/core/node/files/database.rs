@@ -63,7 +63,7 @@ impl<S: StateMachine + Durable> Node<S> {
         config.replica().validate()?;
         let mut node = Self::blank(config, now);
         node.disk.copies = Some(Box::default());
-        node.checkups = state.shared().map(Checkups::of);
+        node.checkups = state.shared_database().map(Checkups::of);
         out.push(Action::Job(Job::new(Work::ReadRecords(Handed::new(state), Ok(())))));
         Ok(node)
     }

@@ -60,7 +60,8 @@ const SEARCHED_BYTES: usize = 256 << 10;
 /// Describes the first difference between two states of any size, if they have one. The outer `None` means that they cannot
 /// be compared, because they have neither a fingerprint nor a digest.
 pub fn difference_of_states<S: StateMachine>(one: &S, other: &S) -> Option<Option<String>> {
-    let Some((ours, theirs)) = one.sample().fingerprint().zip(other.sample().fingerprint()) else {
+    let Some((ours, theirs)) = one.view_to_compare().fingerprint().zip(other.view_to_compare().fingerprint())
+    else {
         let (ours, theirs) = (one.digest(), other.digest());
         return (ours != 0 || theirs != 0)
             .then(|| (ours != theirs).then(|| format!("digest() is {ours:x} and {theirs:x}")));

@@ -152,7 +152,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         next_deadline() -> Option<Millis>;
         work(command: &[u8]) -> u64;
         view() -> S::View;
-        sample() -> Box<dyn crate::replica::View>;
+        view_to_compare() -> Box<dyn crate::replica::View>;
         digest() -> u128;
         size() -> StateSize;
         usage() -> Usage;

@@ -212,7 +212,7 @@ impl<S: StateMachine> Batch<S> {
                 Some((len < self.room).then(|| Exported::of(&self.machine, self.casts)).ok_or(len));
         }
         if self.sample_at == Some(self.machine.applied.index) {
-            self.results.sample = self.database().shared().and_then(|it| it.freeze());
+            self.results.sample = self.database().shared_database().and_then(|it| it.freeze());
         }
         while self.results.readers.len() < self.readers
             && let Some(reader) = self.database().raw_reader()?

@@ -182,7 +182,7 @@ pub trait Durable {
 
     /// Returns the side of the database that any thread may use. This must return at once.
     #[doc(hidden)]
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
         None
     }
 

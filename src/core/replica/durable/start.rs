@@ -91,7 +91,7 @@ impl<S: StateMachine> Handed<S> {
             },
             Err(error) => Content::Damaged(*error.downcast()?),
         };
-        if database.shared().is_some() && !planted!("queries-wait-for-a-batch") {
+        if database.shared_database().is_some() && !planted!("queries-wait-for-a-batch") {
             for _ in self.live_readers.len()..QUERY_LANES {
                 self.live_readers.extend(database.raw_reader()?);
             }

@@ -2,7 +2,7 @@
 //!
 //! Each node applies each entry, and applies it again after a restart. A write that needs more memory than the
 //! nodes have would therefore get them all killed, again and again. So the leader has the state machine
-//! [weigh](StateMachine::weigh) each write against the *headroom*, which is the least memory that any
+//! [weigh](StateMachine::weigh_against_headroom) each write against the *headroom*, which is the least memory that any
 //! responsive member has left.
 //!
 //! A write that does not fit is replaced by a command that only replies with an error. That command enters the
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
             Request::Wrapped(Wrapped(data)) => matches!(Envelope::decode(data), Some(Envelope::Once { .. })),
             bare => matches!(bare, Request::Once { .. }),
         };
-        let bytes = self.machine.state.weigh(command, is_reply_kept, headroom)?;
+        let bytes = self.machine.state.weigh_against_headroom(command, is_reply_kept, headroom)?;
         let it = &mut self.headroom;
         if self.machine.applied.index >= it.first {
             (it.first, it.promised) = (next.index, 0);

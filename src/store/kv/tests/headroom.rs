@@ -22,7 +22,7 @@ fn say(client: &mut Client, headroom: u64, lines: &[&str]) -> String {
     let calls: Vec<_> = lines.iter().map(|line| parse(&words(line)).unwrap()).collect();
     let call = if let [only] = &calls[..] { only.clone() } else { transaction(&[], &calls) };
     let Call::Write(packed) = call else { panic!("{lines:?} is no write") };
-    let logged = client.store.weigh(&packed, false, headroom).err().unwrap_or(packed);
+    let logged = client.store.weigh_against_headroom(&packed, false, headroom).err().unwrap_or(packed);
     let (digest, mut reply) = (client.store.digest(), Vec::new());
     client.store.apply(client.context(), &logged, &mut reply);
     assert!(!reply.starts_with(b"-") || client.store.digest() == digest, "a refusal has changed the data");
@@ -111,7 +111,9 @@ fn without_headroom_a_session_keeps_only_short_replies() {
     client.put(b"long", &[b'v'; 5_000], 0);
     let script = |len| crate::kv::Effects::default().finish(&alloc::vec![b'v'; len]);
     let commands = [packed("getex k1"), packed("getex long"), script(200), script(5_000)];
-    let fits = |is_reply_kept| commands.each_ref().map(|it| client.store.weigh(it, is_reply_kept, 0).is_ok());
+    let fits = |is_reply_kept| {
+        commands.each_ref().map(|it| client.store.weigh_against_headroom(it, is_reply_kept, 0).is_ok())
+    };
     assert_eq!([fits(false), fits(true)], [[true; 4], [true, false, true, false]]);
 }
 

@@ -95,7 +95,8 @@ fn weigh_and_run(client: &mut Client, line: &str, has_checkpoint: bool) -> (u64,
         call = transaction(&[], &[call, parse_long(&words("getdel none")).unwrap()]);
     }
     let Call::Write(packed) = call else { panic!("{line} is no write") };
-    let (estimate, mut reply) = (client.store.weigh(&packed, false, u64::MAX).unwrap(), Vec::new());
+    let (estimate, mut reply) =
+        (client.store.weigh_against_headroom(&packed, false, u64::MAX).unwrap(), Vec::new());
     let context = client.context();
     let allocated = allocation_counter::measure(|| client.store.apply(context, &packed, &mut reply));
     let first = reply.strip_prefix(b"*2\r\n").filter(|_| has_checkpoint).unwrap_or(&reply);
@@ -131,7 +132,7 @@ fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
     let mut client = store_for("copy zset new");
     let (size, used) = (client.store.usage().bytes.unwrap(), 17 << 20);
     let Call::Write(copy) = parse_long(&words("copy zset new")).unwrap() else { panic!() };
-    assert!(client.store.weigh(&copy, false, size / 2).is_err());
+    assert!(client.store.weigh_against_headroom(&copy, false, size / 2).is_err());
     (0..100).for_each(|number| _ = client.say(&format!("copy zset {number}")));
     assert!(client.store.usage().memory_after_restart(used) >= 150 * size);
     client.run(&expand("del #", 0..100));

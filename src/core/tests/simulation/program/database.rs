@@ -89,8 +89,8 @@ impl Durable for Table {
         self.journal.import(step)
     }
 
-    fn shared(&self) -> Option<Arc<dyn SharedDatabase>> {
-        self.journal.shared()
+    fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
+        self.journal.shared_database()
     }
 }
 
