@@ -61,6 +61,7 @@ RELEASES = [
 ]
 # A crate comes after those that it uses.
 CRATES = {
+    "quorate_macros": Published("src/macros", CORE, []),
     "quorate_core": Published("src/core", CORE, []),
     "quorate_store": Published("src/store", STORE, ["quorate_core"]),
     "quorate_files": Published("driver/files", TOKIO, ["quorate_core"]),

@@ -13,6 +13,8 @@ pub(crate) struct Notices {
     pub(crate) end: Option<Result<(), Failure>>,
     /// Whether the port and the data directory are free again.
     pub(crate) is_released: bool,
+    /// The number of ports for clients that are still open.
+    pub(crate) doors: usize,
     /// Whether the node has ended because it is no member any more.
     pub(crate) is_removed: bool,
 }
@@ -23,7 +25,10 @@ pub(crate) struct Board(Mutex<(Notices, Vec<oneshot::Sender<()>>)>);
 
 impl Board {
     pub(crate) const fn new(role: RoleChange) -> Self {
-        Self(Mutex::new((Notices { role, end: None, is_released: false, is_removed: false }, Vec::new())))
+        Self(Mutex::new((
+            Notices { role, end: None, is_released: false, doors: 0, is_removed: false },
+            Vec::new(),
+        )))
     }
 
     pub(crate) fn role(&self) -> RoleChange {

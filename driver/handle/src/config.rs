@@ -7,6 +7,7 @@ use quorate_core::node::{self, embedded};
 use quorate_core::raft::NodeId;
 use quorate_files::clock::micros;
 
+use crate::connection::Security;
 use crate::random::random;
 use crate::{Retention, StartError};
 
@@ -61,6 +62,9 @@ pub struct Config {
     is_learner: bool,
     /// A lasting warning for the node's health.
     pub(crate) flaw: Option<String>,
+    /// These two are for `start`, which opens the port.
+    listen_at: Option<String>,
+    security: Security,
 }
 
 impl Config {
@@ -104,6 +108,20 @@ impl Config {
         self
     }
 
+    /// Makes `start` use mutual TLS for all connections between nodes. Needs the feature `tls`.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn tls(self, tls: crate::Tls) -> Self {
+        Self { security: Security::Peers(tls), ..self }
+    }
+
+    /// Makes `start` listen at `address`, such as `0.0.0.0:7200`. By default it listens at the node's own address among the
+    /// peers, which fails if that belongs to a proxy or to the host of a container.
+    #[must_use]
+    pub fn listen_at(self, address: impl ToString) -> Self {
+        Self { listen_at: Some(address.to_string()), ..self }
+    }
+
     /// Returns the default settings for the node `id` of a cluster without a name. Prefer [`cluster`](Self::cluster), which
     /// also tells two clusters apart when an address changes hands. Node ids start at 1.
     ///
@@ -125,6 +143,8 @@ impl Config {
             name: None,
             is_learner: false,
             flaw: None,
+            listen_at: None,
+            security: Security::Plain,
             call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             history: None,
@@ -158,15 +178,42 @@ impl Config {
     /// warns, because the address in its settings need not be the one that the members dial.
     #[doc(hidden)]
     pub fn check_address(self, check: impl FnOnce(&str) -> io::Result<()>) -> Result<Self, StartError> {
-        let as_founder = self.node.founders.get(&self.node.raft.id).map(|it| &it.peer);
-        let address = self.joining.as_ref().map(|it| &it.0).or(as_founder);
-        let Some(flaw) = address.and_then(|it| check(it).err()) else { return Ok(self) };
+        let Some(flaw) = self.own_address().and_then(|it| check(it).err()) else { return Ok(self) };
         if self.name.is_some() {
             return Err(StartError::Config(flaw.to_string()));
         }
         let flaw = format!("node {} cannot be dialled at its own address: {flaw}", self.node.raft.id);
         tracing::warn!("{flaw}");
         Ok(Self { flaw: Some(flaw), ..self })
+    }
+
+    fn own_address(&self) -> Option<&String> {
+        let as_founder = self.node.founders.get(&self.node.raft.id).map(|it| &it.peer);
+        self.joining.as_ref().map(|it| &it.0).or(as_founder)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
+    /// Takes out the address and the security of the port that `start` opens.
+    #[doc(hidden)]
+    pub fn take_port(&mut self) -> Result<(String, Security), StartError> {
+        let id = self.node.raft.id;
+        let missing = || {
+            StartError::Config(format!("the list of peers lacks node {id} itself; add it with its address"))
+        };
+        let address = self.listen_at.take().or_else(|| self.own_address().cloned()).ok_or_else(missing)?;
+        Ok((address, std::mem::take(&mut self.security)))
+    }
+
+    /// Fails for settings that `spawn` would ignore, which for TLS would leave the node open to anybody.
+    pub(crate) fn refuse_port_settings(&self) -> Result<(), StartError> {
+        if self.listen_at.is_none() && matches!(self.security, Security::Plain) {
+            return Ok(());
+        }
+        let why = "`tls` and `listen_at` are settings for `start`; with `spawn`, use `Tcp::bind` and `with_tls` instead";
+        Err(StartError::Config(why.into()))
     }
 
     /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.

@@ -1,16 +1,17 @@
-//! A connection between nodes with optional TLS, and the log lines that say why a connection was refused.
+//! A connection with optional TLS, and the log lines that say why a connection was refused.
 //!
 //! The node's own warnings about connections are not enough for TLS. They come once a minute, so an earlier
 //! "connection refused" would hide a bad certificate. And in TLS 1.3, a dialler learns only at its first read that its
 //! certificate was refused, when the node already counts the link as open.
 
+use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::IpAddr;
-use std::{fmt, mem};
 
 use quorate_files::Clock;
 use quorate_tls::refusals::{RateLimit, is_refusal, refusal};
 use quorate_tls::stream::Stream;
+use quorate_tls::wire::{Wire, host};
 
 /// The other end of a connection.
 #[derive(Debug)]
@@ -30,6 +31,75 @@ impl fmt::Display for Remote {
     }
 }
 
+/// How the connections of a port or a client are secured.
+#[derive(Debug, Clone, Default)]
+pub enum Security {
+    #[default]
+    Plain,
+    /// Both sides show a certificate.
+    #[cfg(feature = "tls")]
+    Peers(crate::Tls),
+    /// Only this side shows a certificate.
+    #[cfg(feature = "tls")]
+    Door(crate::Tls),
+    /// Only the other side shows a certificate.
+    #[cfg(feature = "tls")]
+    Client(std::sync::Arc<dyn quorate_tls::wire::Tls>),
+}
+
+impl Security {
+    /// Returns the security of the same port if it serves clients, which have no certificates.
+    pub fn for_door(self) -> Self {
+        match self {
+            #[cfg(feature = "tls")]
+            Self::Peers(tls) => Self::Door(tls),
+            other => other,
+        }
+    }
+
+    /// Fails unless the nodes that dial `address` would accept this node.
+    pub fn check_address(&self, address: &str) -> io::Result<()> {
+        _ = address;
+        match self {
+            #[cfg(feature = "tls")]
+            Self::Peers(tls) => tls.check_address(address),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns a connection whose handshake is still to be done.
+    pub fn open<S: Read + Write>(&self, socket: S, remote: Remote) -> io::Result<Connection<S>> {
+        let host = if let Remote::Dialled(address) = &remote { host(address) } else { "" };
+        _ = host;
+        let wire: Option<io::Result<Box<dyn Wire>>> = match self {
+            Self::Plain => None,
+            #[cfg(feature = "tls")]
+            Self::Peers(tls) if matches!(remote, Remote::Dialled(_)) => {
+                Some(tls.loaded(|it| it.dial.open(host)))
+            }
+            #[cfg(feature = "tls")]
+            Self::Peers(tls) => Some(tls.loaded(|it| it.accept.open(host))),
+            #[cfg(feature = "tls")]
+            Self::Door(tls) => Some(tls.loaded(|it| it.accept_anyone.open(host))),
+            #[cfg(feature = "tls")]
+            Self::Client(tls) => Some(tls.open(host)),
+        };
+        let mut stream = Stream::plain(socket);
+        if let Some(wire) = wire {
+            stream.secure(wire?);
+        }
+        Ok(Connection { stream, remote })
+    }
+}
+
+/// What a dialler is told if the other side leaves during the handshake, as a node also does when it crashes.
+const UNFINISHED: &str = "it did not complete the handshake; does it use TLS?";
+
+/// Returns whether the next connection would probably end with the same `error`.
+pub(crate) fn is_lasting(error: &io::Error) -> bool {
+    is_refusal(error) && !error.to_string().ends_with(UNFINISHED)
+}
+
 /// A non-blocking socket with optional TLS. No bytes wait unseen within TLS: a read would block only if nothing is left
 /// to decrypt, and bytes count as written only when the socket has them.
 #[derive(Debug)]
@@ -39,16 +109,12 @@ pub struct Connection<S> {
 }
 
 impl<S: Read + Write> Connection<S> {
-    pub fn plain(socket: S, remote: Remote) -> Self {
-        Self { stream: Stream::plain(socket), remote }
-    }
-
     /// Completes the TLS handshake, if there is one. After `WouldBlock`, call this again when the socket is ready.
     pub fn handshake(&mut self) -> io::Result<()> {
         self.stream.handshake_unless_abandoned().map_err(|error| {
             self.name_remote(match (error.kind(), &self.remote) {
                 (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Remote::Dialled(_)) => {
-                    refusal("it did not complete the handshake; does it use TLS?")
+                    refusal(UNFINISHED)
                 }
                 _ => error,
             })
@@ -74,19 +140,27 @@ impl<S: Read + Write> Connection<S> {
 }
 
 /// Notices TLS in the first bytes of a link, which the node would take for the length of a frame.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct FirstBytes {
-    are_checked: bool,
+    /// What to tell the user, until the bytes are checked.
+    advice: Option<&'static str>,
 }
 
+/// That advice for a node's own port.
+pub const NODE_LACKS_TLS: &str = "a peer uses TLS, and this node does not: call with_tls at every node";
+
 impl FirstBytes {
+    pub const fn new(advice: &'static str) -> Self {
+        Self { advice: Some(advice) }
+    }
+
     /// Takes the bytes of each read, and returns their number.
     pub fn check(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // These bytes begin an alert or a handshake. As a length, they exceed any first frame of a peer.
-        if !mem::replace(&mut self.are_checked, true) && matches!(bytes, [0x15 | 0x16, 3, 1..=4, ..]) {
-            return Err(refusal("a peer uses TLS, and this node does not: call with_tls at every node"));
+        // These bytes begin an alert or a handshake. As a length, they exceed any first frame.
+        match self.advice.take().filter(|_| matches!(bytes, [0x15 | 0x16, 3, 1..=4, ..])) {
+            Some(advice) => Err(refusal(advice)),
+            None => Ok(bytes.len()),
         }
-        Ok(bytes.len())
     }
 }
 

@@ -15,13 +15,28 @@ pub enum StartError {
     System(io::Error),
     /// Another node of this process runs on a clone of the same `Files`. Wait for its `shutdown` first.
     InUse(io::Error),
+    /// `start` could not open the port or the data directory. The message says which.
+    Open(io::Error),
+}
+
+impl StartError {
+    #[doc(hidden)]
+    pub fn of_port(address: &str, error: &io::Error) -> Self {
+        let advice = match error.kind() {
+            io::ErrorKind::AddrInUse => "stop the program that has this port, or choose another",
+            _ => {
+                "it must be a `host:port` of this machine; otherwise give such an address to `Config::listen_at`"
+            }
+        };
+        Self::Open(io::Error::new(error.kind(), format!("cannot listen at {address:?}: {error}; {advice}")))
+    }
 }
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Config(why) => write!(f, "the node was not started: {why}"),
-            Self::InUse(error) => write!(f, "the node was not started: {error}"),
+            Self::InUse(error) | Self::Open(error) => write!(f, "the node was not started: {error}"),
             Self::System(error) => {
                 write!(f, "the node was not started: the system refused a resource: {error}")
             }

@@ -1,9 +1,14 @@
 //! The result of a call on its way from the node to the caller.
 
+use std::pin::Pin;
+
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::CallError;
 use quorate_core::replica::Outcome;
 use quorate_core::typed::{self, TypedMachine};
+
+/// The future of a call that `#[calls]` has generated.
+pub type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send + 'a>>;
 
 /// The longest reply that is copied. It takes no more space than any other result.
 const SHORT: usize = 32;

@@ -6,18 +6,57 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use quorate_core::node::LinkId;
-use quorate_core::replica::StateMachine;
+use quorate_core::remote::Endpoint;
 pub use socket2::SockRef;
 
-use crate::driver::Machine;
+use crate::connection::is_lasting;
 use crate::lock;
 
 /// The most slices in one vectored write.
 const MAX_SLICES: usize = 32;
 
+/// The links that need attention in the next turn, so that a turn costs nothing for thousands of idle clients.
+#[derive(Debug, Default)]
+pub struct Agenda {
+    reads: Vec<LinkId>,
+    writes: Vec<LinkId>,
+}
+
+impl Agenda {
+    /// Notes that the socket of `link` may have input, or room for output.
+    pub fn note_ready(&mut self, link: LinkId) {
+        self.reads.push(link);
+        self.writes.push(link);
+    }
+
+    pub fn note_output(&mut self, link: LinkId) {
+        if self.writes.last() != Some(&link) {
+            self.writes.push(link);
+        }
+    }
+
+    /// Calls `read` for each link that may have input. The link stays on the agenda if that returns `true`.
+    pub fn read(&mut self, mut read: impl FnMut(LinkId) -> bool) {
+        self.reads.sort_unstable();
+        self.reads.dedup();
+        self.reads.retain(|link| read(*link));
+    }
+
+    pub fn write(&mut self, write: impl FnMut(LinkId)) {
+        self.writes.sort_unstable();
+        self.writes.dedup();
+        self.writes.drain(..).for_each(write);
+    }
+}
+
+/// Reports that `link` has ended with `error`.
+pub fn fail(machine: &mut impl Endpoint, link: LinkId, error: &io::Error) {
+    if is_lasting(error) { machine.refused(link, error) } else { machine.closed(link, error) }
+}
+
 /// Reads from a socket for as long as the machine takes its bytes. Returns whether the socket may have more.
-pub fn read<S: StateMachine>(
-    machine: &mut Machine<S>,
+pub fn read(
+    machine: &mut impl Endpoint,
     link: LinkId,
     mut read: impl FnMut(&mut [u8]) -> io::Result<usize>,
 ) -> bool {
@@ -26,15 +65,15 @@ pub fn read<S: StateMachine>(
             Ok(len) => machine.received(link, len),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => machine.closed(link, error),
+            Err(error) => fail(machine, link, &error),
         }
     }
     true
 }
 
 /// Writes to a socket for as long as it takes the machine's bytes. Returns whether the socket may take more.
-pub fn write<S: StateMachine>(
-    machine: &mut Machine<S>,
+pub fn write(
+    machine: &mut impl Endpoint,
     link: LinkId,
     mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>,
 ) -> bool {
@@ -49,7 +88,7 @@ pub fn write<S: StateMachine>(
             Ok(len) => machine.written(link, len),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => machine.closed(link, error),
+            Err(error) => fail(machine, link, &error),
         }
     }
     true

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf, absolute};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
@@ -13,14 +13,14 @@ use quorate_tls::own::{self, Renewal};
 use quorate_tls::pem::{File, Unusable};
 use quorate_tls::wire::host;
 
-use crate::connection::{Connection, Remote};
 use crate::lock;
 
-const AUTHORITY: &str = "the TLS authority";
+pub(crate) const AUTHORITY: &str = "the TLS authority";
 const CERTIFICATE: &str = "the TLS certificate";
 const KEY: &str = "the TLS key";
 
-/// The certificates for mutual TLS 1.3 between nodes. Pass them to `Tcp::with_tls`. Needs the feature `tls`.
+/// The certificates for mutual TLS 1.3 between nodes. Pass them to [`Config::tls`](crate::Config::tls) or `Tcp::with_tls`.
+/// Needs the feature `tls`. A port for clients shows the same certificate, and asks for none.
 ///
 /// **Whoever has a certificate from the authority can act as any member**, so give each cluster an authority of its
 /// own. A node that dials also checks that the certificate is valid for the host in the address. Certificates are
@@ -118,16 +118,9 @@ impl Tls {
         Ok(())
     }
 
-    /// Returns a connection whose handshake is still to be done.
-    #[doc(hidden)]
-    pub fn secure<S: Read + Write>(&self, socket: S, remote: Remote) -> io::Result<Connection<S>> {
-        let wire = match &remote {
-            Remote::Dialled(address) => lock(&self.0).loaded.dial.open(host(address)),
-            Remote::Accepted(_) => lock(&self.0).loaded.accept.open(""),
-        };
-        let mut connection = Connection::plain(socket, remote);
-        connection.stream.secure(wire?);
-        Ok(connection)
+    /// Calls `look` with the current certificates.
+    pub(crate) fn loaded<T>(&self, look: impl FnOnce(&ForPeers) -> T) -> T {
+        look(&lock(&self.0).loaded)
     }
 }
 

@@ -1,26 +1,37 @@
 //! The thread of a node: waits for sockets, wake-ups and the node's deadline, and then runs one turn.
 
-use std::io::{self, ErrorKind};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::task::{Wake, Waker};
-use std::thread;
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::time::SystemTime;
+use std::{io, thread};
 
-use mio::{Events, Poll, Token};
 use quorate_core::node::embedded::{self, Embedded};
 use quorate_core::raft::ConfigError;
 use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::Now;
 use quorate_files::{Clock, SUPERVISOR, clock::micros};
+use quorate_handle::connection::NODE_LACKS_TLS;
 use quorate_handle::driver::{Machine, STACK_BYTES};
 use quorate_handle::host::Host;
 
+use crate::poller::{self, Poller};
 use crate::sockets::Sockets;
-use crate::{Config, Handle, Mio, StartError, Storage, Tcp};
+use crate::{Config, Files, Handle, Mio, Model, Node, StartError, Storage, Tcp};
 
-/// The sleep in which callers that were just answered can call again. Linux adds about 50 µs.
-const NAP: Duration = Duration::from_micros(10);
+/// Starts a node of the model `M` on a thread of its own, with its files in `directory`, and returns a handle to it.
+///
+/// The node listens at its own address among the peers of `config`, and uses TLS if that has `Config::tls`. The
+/// directory is created if it is missing. [`spawn`] says how the node starts and ends, and also takes other states, disks
+/// and ports.
+///
+/// # Errors
+///
+/// The port or the directory cannot be opened, or as for [`spawn`].
+pub fn start<M: Model>(mut config: Config, directory: impl AsRef<Path>) -> Result<Node<M>, StartError> {
+    let (address, security) = config.take_port()?;
+    let tcp = Tcp::bind(&address).map_err(|error| StartError::of_port(&address, &error))?;
+    let files = Files::open(directory.as_ref()).map_err(|error| StartError::Open(io::Error::other(error)))?;
+    spawn(config, files, Tcp { security, ..tcp })
+}
 
 /// Starts a node on a thread of its own, and returns a handle to it.
 ///
@@ -39,7 +50,7 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
-    start(config, storage.into(), tcp, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, storage.into(), tcp, |config, now| Embedded::new(config, SUPERVISOR, now))
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -57,10 +68,10 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     storage: impl Into<Storage>,
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
-    start(config, storage.into(), tcp, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    run(config, storage.into(), tcp, |config, now| Embedded::open(config, state, SUPERVISOR, now))
 }
 
-fn start<S: StateMachine>(
+fn run<S: StateMachine>(
     config: Config,
     storage: Storage,
     tcp: Tcp,
@@ -68,7 +79,7 @@ fn start<S: StateMachine>(
 ) -> Result<Handle<S>, StartError> {
     let config = config.check_address(|address| tcp.security.check_address(address))?;
     let mut event_loop = EventLoop::new(tcp, config.wall_clock).map_err(StartError::System)?;
-    let (now, waker) = (event_loop.clocks.now(), Waker::from(Arc::clone(&event_loop.bell)));
+    let (now, waker) = (event_loop.clocks.now(), event_loop.poller.waker());
     let (mut host, handle) = Host::start(config, storage, |config| create(config, now), waker, Mio(()))?;
     let span = tracing::info_span!("quorate", node = handle.id().0);
     let run = move || {
@@ -86,26 +97,6 @@ fn start<S: StateMachine>(
     Ok(handle.into())
 }
 
-/// Wakes the loop from other threads. Only a loop that sleeps costs a system call.
-struct Bell {
-    waker: mio::Waker,
-    has_rung: AtomicBool,
-    is_asleep: AtomicBool,
-}
-
-impl Wake for Bell {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        if !self.has_rung.swap(true, SeqCst) && self.is_asleep.load(SeqCst) {
-            // This fails only when the loop has ended.
-            let _ = self.waker.wake();
-        }
-    }
-}
-
 struct Clocks {
     elapsed: Clock,
     wall: fn() -> SystemTime,
@@ -119,45 +110,26 @@ impl Clocks {
 }
 
 struct EventLoop {
-    poll: Poll,
-    events: Events,
-    bell: Arc<Bell>,
+    poller: Poller,
     clocks: Clocks,
     sockets: Sockets,
 }
 
 impl EventLoop {
     fn new(tcp: Tcp, wall: fn() -> SystemTime) -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let waker = mio::Waker::new(poll.registry(), Token(usize::MAX))?;
-        let bell = Arc::new(Bell { waker, has_rung: false.into(), is_asleep: false.into() });
-        let sockets = Sockets::new(tcp, poll.registry().try_clone()?, Arc::clone(&bell).into())?;
-        Ok(Self {
-            poll,
-            events: Events::with_capacity(512),
-            bell,
-            clocks: Clocks { elapsed: Clock::start(), wall },
-            sockets,
-        })
+        let poller = Poller::new()?;
+        let sockets = poller.sockets(tcp.security.clone(), NODE_LACKS_TLS)?.with_port(tcp)?;
+        Ok(Self { poller, clocks: Clocks { elapsed: Clock::start(), wall }, sockets })
     }
 
     fn turn<S: StateMachine>(&mut self, host: &mut Host<S>) {
-        // The node gives up on its callers after two steps, which would pass before any of their threads has woken up.
-        // Other systems round such a short sleep up to a millisecond or more.
-        if cfg!(target_os = "linux") && host.machine.is_gathering_writes() {
-            thread::sleep(NAP);
+        if host.machine.is_gathering_writes() {
+            poller::nap();
         }
         let left = host.machine.deadline().map(|at| at.saturating_sub(self.clocks.elapsed.mono()));
-        self.bell.is_asleep.store(true, SeqCst);
-        let timeout = if self.bell.has_rung.load(SeqCst) { Some(0) } else { left };
-        match self.poll.poll(&mut self.events, timeout.map(Duration::from_micros)) {
-            // A process that was stopped comes here, and must see its sockets before its timers run.
-            Err(error) if error.kind() == ErrorKind::Interrupted => return,
-            result => result.expect("the poll of the node's sockets works"),
+        if !self.poller.wait(left, &mut self.sockets) {
+            return;
         }
-        self.bell.is_asleep.store(false, SeqCst);
-        self.bell.has_rung.swap(false, SeqCst);
-        self.events.iter().for_each(|event| self.sockets.note_ready(event.token()));
         self.sockets.read(&mut host.machine);
         host.machine.wake();
         host.step(|| self.clocks.now(), &mut self.sockets);

@@ -13,10 +13,14 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::node::Status;
 use quorate_core::raft::{Change, LogIndex, NodeId, RoleChange};
 use quorate_core::replica::{Outcome, SessionId, StateMachine};
-use quorate_core::typed::{Lender, OnDisk, TypedMachine};
+use quorate_core::typed::calls::{Caller, Pick, Writer, picked};
+use quorate_core::typed::{Lender, Model, OnDisk, Typed, TypedMachine};
 use quorate_handle::driver::{Driver, Work};
 
 use crate::{Applied, AsyncWatch, Failure, Freshness, Health, WatchError};
+
+/// A handle to a node of the model `M`, as [`start`](crate::start) returns it.
+pub type Node<M> = Handle<Typed<M>>;
 
 /// A handle whose calls are futures. Any executor can await them, because the node has its own thread and timers.
 pub type AsyncHandle<S> = quorate_handle::Handle<S, Mio>;
@@ -66,9 +70,24 @@ pub(crate) fn without_blocking_calls<T>(read: impl FnOnce() -> T) -> T {
     read()
 }
 
-fn wait<T>(call: impl Future<Output = T>) -> T {
+pub(crate) fn wait<T>(call: impl Future<Output = T>) -> T {
     check_thread();
     pollster::block_on(call)
+}
+
+/// Like `wait`, but drops `call` after `timeout`.
+pub(crate) fn wait_at_most<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
+    check_thread();
+    let (began, (bell, rung)) = (Instant::now(), channel());
+    let (waker, mut call) = (Waker::from(Arc::new(Bell(bell))), pin!(call));
+    let mut is_late = false;
+    loop {
+        match call.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(result) => return Some(result),
+            Poll::Pending if is_late => return None,
+            Poll::Pending => is_late = rung.recv_timeout(timeout.saturating_sub(began.elapsed())).is_err(),
+        }
+    }
 }
 
 #[inline]
@@ -133,6 +152,25 @@ impl<S: TypedMachine> Handle<S> {
         fn read_local(query: S::Query, freshness: Freshness) -> Result<S::Reply, CallError>;
         /// Runs a command exactly once for a remote client, which may retry it through any node.
         fn write_once(session: SessionId, seq: u64, command: S::Command) -> Result<S::Reply, CallError>;
+    }
+}
+
+impl<M: Model> Caller<M> for &Node<M> {
+    type Output<T: 'static> = Result<T, CallError>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
+        picked(self.read(query), pick)
+    }
+}
+
+impl<M: Model> Writer<M> for &Node<M> {
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> Result<T, CallError> {
+        picked(if until_known { self.write_until_known(command) } else { self.write(command) }, pick)
     }
 }
 
@@ -247,19 +285,7 @@ impl<S: TypedMachine> Watch<S> {
         &mut self,
         timeout: Duration,
     ) -> Result<Option<Applied<S::Command, S::Reply>>, WatchError> {
-        check_thread();
-        let (began, (bell, rung)) = (Instant::now(), channel());
-        let (waker, mut next) = (Waker::from(Arc::new(Bell(bell))), pin!(self.0.recv()));
-        let mut is_late = false;
-        loop {
-            match next.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(change) => return change.map(Some),
-                Poll::Pending if is_late => return Ok(None),
-                Poll::Pending => {
-                    is_late = rung.recv_timeout(timeout.saturating_sub(began.elapsed())).is_err()
-                }
-            }
-        }
+        wait_at_most(timeout, self.0.recv()).transpose()
     }
 
     /// Returns the index of the last change that was received, or else that of the state with which the watch began.

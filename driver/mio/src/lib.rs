@@ -1,7 +1,7 @@
 //! Replicated state without an async runtime: a complete Raft node on a thread of its own, with typed commands, a
 //! durable log and TCP.
 //!
-//! You implement a [`Model`]: your state, and the commands and queries on it. [`spawn`] runs one node of a cluster that
+//! You write your state's methods under [`#[calls]`](calls), or implement [`Model`] yourself. [`start`] runs one node of a cluster that
 //! replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced on a majority of the
 //! nodes before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are linearizable.
 //!
@@ -15,6 +15,7 @@
 //! | --- | --- |
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
 //! | await calls on any executor, or have many in flight | [`Handle::as_async`] |
+//! | call the cluster from other processes | [`serve`] with an [`Access`], and [`connect`] |
 //! | read at the speed of memory | [`Handle::reader`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
@@ -24,7 +25,7 @@
 //! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
-//! | encrypt and authenticate the connections | `Tcp::with_tls`, with the feature `tls` |
+//! | encrypt and authenticate the connections | `Config::tls`, with the feature `tls` |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no threads |
 //!
 //! The node logs through [`tracing`]. Nodes of this crate and of `quorate-tokio` can share a cluster, and can take over
@@ -33,18 +34,20 @@
 //! # The source
 //!
 //! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the logic of the
-//! handle. Here, `event_loop` is the node's thread, `sockets` and `tcp` have its connections, and `handle` and `reader`
-//! make calls block.
+//! handle. Here, `event_loop` is the node's thread, and `remote/` has those of doors and clients. They wait in a `poller`,
+//! and `sockets` and `tcp` have their connections. `handle` and `reader` make calls block.
 #![forbid(unsafe_code)]
 
 mod event_loop;
 mod handle;
+mod poller;
 mod reader;
+mod remote;
 mod sockets;
 mod tcp;
 
-pub use event_loop::{spawn, spawn_on_disk};
-pub use handle::{AsyncHandle, Handle, Mio, Watch};
+pub use event_loop::{spawn, spawn_on_disk, start};
+pub use handle::{AsyncHandle, Handle, Mio, Node, Watch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
@@ -53,8 +56,12 @@ pub use quorate_core::clerk::CallError;
 pub use quorate_core::node::embedded::{Freshness, Health};
 #[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
+#[doc(inline)]
+pub use quorate_core::remote::Access;
 #[doc(no_inline)]
 pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
+#[doc(no_inline)]
+pub use quorate_core::typed::calls::{Interface, UntilKnown, Watching};
 #[doc(no_inline)]
 pub use quorate_core::typed::{Database, OnDisk};
 #[doc(no_inline)]
@@ -64,8 +71,12 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Config, Failure, History, HistoryError, Loss, MemoryDisk, Recovery, RecoveryReport, Retention,
-    StartError, Storage, Until, Watch as AsyncWatch, WatchError, found_from, recover, restore,
+    Applied, ClientConfig, Config, Failure, History, HistoryError, Loss, MemoryDisk,
+    QueryWatch as AsyncQueryWatch, Recovery, RecoveryReport, Retention, StartError, Storage, Until,
+    Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };
+#[doc(inline)]
+pub use quorate_macros::calls_in_mio as calls;
 pub use reader::{AsyncModelReader, ModelReader};
+pub use remote::{AsyncClient, Client, QueryWatch, connect, serve};
 pub use tcp::Tcp;

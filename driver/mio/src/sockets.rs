@@ -1,4 +1,4 @@
-//! The sockets between a node and its peers. Each attempt to connect has a thread, because resolving a name blocks.
+//! The sockets of a node, a door or a client. Each attempt to connect has a thread, because resolving a name blocks.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -11,12 +11,12 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
-use quorate_core::replica::StateMachine;
-use quorate_handle::connection::{Connection, FirstBytes, Refusals, Remote};
-use quorate_handle::driver::{self, Machine};
-use quorate_handle::streams::{self, Rotation};
+use quorate_core::remote::Endpoint;
+use quorate_handle::connection::{Connection, FirstBytes, Refusals, Remote, Security};
+use quorate_handle::driver;
+use quorate_handle::streams::{self, Agenda, Rotation};
 
-use crate::tcp::{self, Security, Tcp};
+use crate::tcp::{self, Tcp};
 
 /// The token of a socket is the id of its link, and those count from 1.
 const LISTENER: Token = Token(0);
@@ -25,15 +25,19 @@ type Dialled = (LinkId, io::Result<TcpStream>);
 
 pub(crate) struct Sockets {
     registry: Registry,
-    listener: TcpListener,
+    /// A client has none.
+    listener: Option<TcpListener>,
     _port: Option<streams::Port>,
     security: Security,
+    /// What to tell the user if the other side uses TLS, and this side does not.
+    lacks_tls: &'static str,
     refusals: Refusals,
     is_listening: bool,
     may_accept: bool,
     /// Whether the last `accept` has failed. Each turn tries again, and only the first failure is logged.
     is_failing: bool,
     open: BTreeMap<LinkId, Socket>,
+    agenda: Agenda,
     /// The address of each attempt that is on its thread, and that the node still wants.
     dialling: BTreeMap<LinkId, String>,
     dialled: (Sender<Dialled>, Receiver<Dialled>),
@@ -47,25 +51,19 @@ struct Socket {
     /// Whether the TLS handshake, if any, has ended.
     is_connected: bool,
     first_bytes: FirstBytes,
-    may_read: bool,
     may_write: bool,
 }
 
 impl Socket {
     /// Returns whether the socket may have more.
-    fn read<S: StateMachine>(
-        &mut self,
-        link: LinkId,
-        machine: &mut Machine<S>,
-        refusals: &mut Refusals,
-    ) -> bool {
+    fn read(&mut self, link: LinkId, machine: &mut impl Endpoint, refusals: &mut Refusals) -> bool {
         if !self.is_connected {
             match self.connection.handshake() {
                 Ok(()) => machine.connected(link),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
                     refusals.log(&error);
-                    machine.closed(link, error);
+                    streams::fail(machine, link, &error);
                     return false;
                 }
             }
@@ -79,42 +77,47 @@ impl Socket {
 }
 
 impl Sockets {
-    pub(crate) fn new(
-        Tcp { listener, security, is_own }: Tcp,
-        registry: Registry,
-        waker: Waker,
-    ) -> io::Result<Self> {
-        listener.set_nonblocking(true)?;
-        let port = is_own.then(|| streams::Port::of(&(&listener).into())).transpose()?;
-        let mut listener = TcpListener::from_std(listener);
-        registry.register(&mut listener, LISTENER, Interest::READABLE)?;
-        let (is_listening, may_accept, is_failing, open, rotation) = Default::default();
-        Ok(Self {
+    /// Returns sockets that only dial.
+    pub(crate) fn new(security: Security, lacks_tls: &'static str, registry: Registry, waker: Waker) -> Self {
+        let (is_listening, may_accept, is_failing, open, agenda, rotation) = Default::default();
+        Self {
             registry,
-            listener,
-            _port: port,
+            listener: None,
+            _port: None,
             security,
+            lacks_tls,
             refusals: Refusals::default(),
             is_listening,
             may_accept,
             is_failing,
             open,
+            agenda,
             dialling: BTreeMap::new(),
             dialled: channel(),
             rotation,
             waker,
-        })
+        }
+    }
+
+    /// Adds the listener of `tcp`, whose security the caller has given to `new`.
+    pub(crate) fn with_port(self, Tcp { listener, is_own, .. }: Tcp) -> io::Result<Self> {
+        listener.set_nonblocking(true)?;
+        let port = is_own.then(|| streams::Port::of(&(&listener).into())).transpose()?;
+        let mut listener = TcpListener::from_std(listener);
+        self.registry.register(&mut listener, LISTENER, Interest::READABLE)?;
+        Ok(Self { listener: Some(listener), _port: port, ..self })
     }
 
     pub(crate) fn note_ready(&mut self, token: Token) {
         self.may_accept |= token == LISTENER;
         if let Some(socket) = self.open.get_mut(&(token.0 as LinkId)) {
-            (socket.may_read, socket.may_write) = (true, true);
+            socket.may_write = true;
+            self.agenda.note_ready(token.0 as LinkId);
         }
     }
 
     /// Passes the new connections and the bytes that have arrived to `machine`.
-    pub(crate) fn read<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
+    pub(crate) fn read(&mut self, machine: &mut impl Endpoint) {
         if self.is_listening && self.may_accept {
             self.accept(machine);
         }
@@ -123,20 +126,23 @@ impl Sockets {
                 self.add(link, stream, Remote::Dialled(address), machine);
             }
         }
-        for (&link, socket) in self.open.iter_mut().filter(|(_, it)| it.may_read) {
-            socket.may_read = socket.read(link, machine, &mut self.refusals);
-        }
+        self.agenda.read(|link| {
+            self.open.get_mut(&link).is_some_and(|it| it.read(link, machine, &mut self.refusals))
+        });
     }
 
-    pub(crate) fn write<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
-        for (&link, socket) in self.open.iter_mut().filter(|(_, it)| it.may_write) {
-            socket.may_write = streams::write(machine, link, |slices| socket.connection.write(slices));
-        }
+    pub(crate) fn write(&mut self, machine: &mut impl Endpoint) {
+        self.agenda.write(|link| {
+            if let Some(socket) = self.open.get_mut(&link).filter(|it| it.may_write) {
+                socket.may_write = streams::write(machine, link, |slices| socket.connection.write(slices));
+            }
+        });
     }
 
     /// Accepts one connection in each turn, so that a flood of them cannot delay heartbeats.
-    fn accept<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
-        match self.listener.accept() {
+    fn accept(&mut self, machine: &mut impl Endpoint) {
+        let Some(listener) = &self.listener else { return };
+        match listener.accept() {
             Ok((stream, from)) => {
                 self.is_failing = false;
                 self.waker.wake_by_ref();
@@ -150,12 +156,12 @@ impl Sockets {
         }
     }
 
-    fn add<S: StateMachine>(
+    fn add(
         &mut self,
         link: LinkId,
         stream: io::Result<TcpStream>,
         remote: Remote,
-        machine: &mut Machine<S>,
+        machine: &mut impl Endpoint,
     ) {
         let register = |mut stream: TcpStream| {
             // The node batches its messages itself, so Nagle's algorithm would only delay commits.
@@ -165,10 +171,10 @@ impl Sockets {
                 Token(link as usize),
                 Interest::READABLE | Interest::WRITABLE,
             )?;
-            let (connection, first_bytes) = (self.security.open(stream, remote)?, FirstBytes::default());
-            let socket =
-                Socket { connection, is_connected: false, first_bytes, may_read: true, may_write: true };
-            self.open.insert(link, socket);
+            let connection = self.security.open(tcp::Stream(stream), remote)?;
+            let first_bytes = FirstBytes::new(self.lacks_tls);
+            self.open.insert(link, Socket { connection, is_connected: false, first_bytes, may_write: true });
+            self.agenda.note_ready(link);
             Ok(())
         };
         if let Err(error) = stream.and_then(register) {
@@ -192,6 +198,10 @@ impl driver::Sockets for Sockets {
         if let Err(error) = builder.spawn(move || report(tcp::dial(&address, &rotation))) {
             report_failure(Err(error));
         }
+    }
+
+    fn flush(&mut self, link: LinkId) {
+        self.agenda.note_output(link);
     }
 
     fn close(&mut self, link: LinkId) {

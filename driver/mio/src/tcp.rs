@@ -4,13 +4,13 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use quorate_handle::connection::{Connection, Remote};
+use quorate_handle::connection::Security;
 use quorate_handle::streams::{self, Rotation, SockRef};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The port at which the other nodes reach a node. Without `with_tls` it neither encrypts nor authenticates, so anyone
+/// The port at which the other nodes reach a node, or at which it [serves](crate::serve) clients. Without `with_tls` it neither encrypts nor authenticates, so anyone
 /// who can connect can read and change the state.
 ///
 /// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
@@ -32,11 +32,12 @@ impl Tcp {
         Ok(Self { is_own: true, ..TcpListener::bind(address)?.into() })
     }
 
-    /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
+    /// Uses TLS for all connections, and refuses those without it. Other nodes must show a certificate, and clients need
+    /// none. Needs the feature `tls`.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(self, tls: crate::Tls) -> Self {
-        Self { security: Security::Tls(tls), ..self }
+        Self { security: Security::Peers(tls), ..self }
     }
 
     /// Returns the address that the listener is bound to, which tells the port after binding to port 0.
@@ -52,34 +53,6 @@ impl Tcp {
 impl From<TcpListener> for Tcp {
     fn from(listener: TcpListener) -> Self {
         Self { listener, security: Security::Plain, is_own: false }
-    }
-}
-
-#[derive(Debug)]
-pub(crate) enum Security {
-    Plain,
-    #[cfg(feature = "tls")]
-    Tls(crate::Tls),
-}
-
-impl Security {
-    /// Fails unless the nodes that dial `address` would accept this node.
-    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    pub(crate) fn check_address(&self, address: &str) -> io::Result<()> {
-        match self {
-            Self::Plain => Ok(()),
-            #[cfg(feature = "tls")]
-            Self::Tls(tls) => tls.check_address(address),
-        }
-    }
-
-    pub(crate) fn open(&self, socket: mio::net::TcpStream, remote: Remote) -> io::Result<Connection<Stream>> {
-        let socket = Stream(socket);
-        match self {
-            Self::Plain => Ok(Connection::plain(socket, remote)),
-            #[cfg(feature = "tls")]
-            Self::Tls(tls) => tls.secure(socket, remote),
-        }
     }
 }
 

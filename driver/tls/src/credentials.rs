@@ -46,6 +46,8 @@ pub struct ForClients {
 /// The mutual TLS between the members of a cluster.
 pub struct ForPeers {
     pub accept: Arc<dyn Tls>,
+    /// Like `accept`, but never asks for a certificate.
+    pub accept_anyone: Arc<dyn Tls>,
     pub dial: Arc<dyn Tls>,
     pub certificate: OwnCertificate,
 }
@@ -97,6 +99,7 @@ pub fn for_peers(
     Ok(ForPeers {
         certificate: describe_own(file, &own, as_others_see_it().err()),
         accept: server(own.clone(), Arc::new(members), PEER_VERSIONS)?,
+        accept_anyone: server(own.clone(), WebPkiClientVerifier::no_client_auth(), PEER_VERSIONS)?,
         dial: client(Some(own), roots, Vec::new(), PEER_VERSIONS)?,
     })
 }

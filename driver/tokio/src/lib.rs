@@ -1,7 +1,7 @@
 //! Replicated state on tokio: a complete Raft node with typed commands, a built-in durable log and a TCP
 //! transport.
 //!
-//! You implement a [`Model`]: your state, and the commands and queries on it. [`spawn`] runs one node of a
+//! You write your state's methods under [`#[calls]`](calls), or implement [`Model`] yourself. [`start`] runs one node of a
 //! cluster that replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced
 //! on a majority of the nodes before it is answered, and runs exactly once even if the leader fails meanwhile.
 //! Reads are linearizable.
@@ -15,17 +15,18 @@
 //! | you want to | use |
 //! | --- | --- |
 //! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
+//! | call the cluster from other processes | [`serve`] with an [`Access`], and [`connect`] |
 //! | read at the speed of memory | [`Handle::reader`] |
 //! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
-//! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
+//! | let clients of your own protocol retry safely | [`Handle::open_session`], [`Handle::write_once`] |
 //! | do something only on the leader | [`Handle::role`] |
 //! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
 //! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
-//! | encrypt and authenticate the connections | `Tcp::with_tls`, with the feature `tls` |
+//! | encrypt and authenticate the connections | `Config::tls`, with the feature `tls` |
 //! | connect nodes by QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
 //! | test your program without sockets and files | [`memory`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
@@ -45,8 +46,9 @@
 //! | files | purpose |
 //! | --- | --- |
 //! | `task` | the task that steps the node; start reading here |
+//! | `remote` | the tasks of doors and of remote clients |
 //! | `links`, `transport`, `tls` | the streams to the peers, and how they are opened |
-//! | `clock`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
+//! | `clock`, `timer`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
 //! | `watchdog` | wakes the node while another task blocks its worker |
 //! | `memory` | an in-memory network and disks for tests |
 #![forbid(unsafe_code)]
@@ -54,8 +56,10 @@
 mod clock;
 mod links;
 pub mod memory;
+mod remote;
 mod runtime;
 mod task;
+mod timer;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
@@ -72,6 +76,9 @@ mod watchdog;
 /// ```
 pub type Handle<S> = quorate_handle::Handle<S, Tokio>;
 
+/// A handle to a node of the model `M`, as [`start`] returns it.
+pub type Node<M> = Handle<Typed<M>>;
+
 /// Reads a node's model within the caller's task. [`quorate_handle::ModelReader`] documents its calls.
 pub type ModelReader<M> = quorate_handle::ModelReader<M, Tokio>;
 
@@ -83,8 +90,12 @@ pub use quorate_core::clerk::CallError;
 pub use quorate_core::node::embedded::{Freshness, Health};
 #[doc(no_inline)]
 pub use quorate_core::raft::{NodeId, Role, RoleChange};
+#[doc(inline)]
+pub use quorate_core::remote::Access;
 #[doc(no_inline)]
 pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
+#[doc(no_inline)]
+pub use quorate_core::typed::calls::{Interface, UntilKnown, Watching};
 #[doc(no_inline)]
 pub use quorate_core::typed::{Database, OnDisk};
 #[doc(no_inline)]
@@ -94,11 +105,14 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Config, Failure, History, HistoryError, Loss, Recovery, RecoveryReport, Retention, StartError,
-    Storage, Until, Watch, WatchError, found_from, recover, restore,
+    Applied, Client, ClientConfig, Config, Failure, History, HistoryError, Loss, QueryWatch, Recovery,
+    RecoveryReport, Retention, StartError, Storage, Until, Watch, WatchError, found_from, recover, restore,
 };
+#[doc(inline)]
+pub use quorate_macros::calls_in_tokio as calls;
+pub use remote::{connect, connect_over, serve};
 pub use runtime::Tokio;
-pub use task::{spawn, spawn_on_disk};
+pub use task::{spawn, spawn_on_disk, start};
 #[cfg(feature = "tls")]
 pub use tls::TlsTcp;
 pub use transport::{Tcp, Transport};

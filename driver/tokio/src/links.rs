@@ -1,22 +1,22 @@
-//! The streams between a node and its peers.
+//! The streams of a node, a door or a client.
 //!
-//! The node's own task reads and writes the open streams, so frames never pass through a channel. That is cheap,
-//! because a cluster has few connections, and polling an idle stream needs no system call. Only attempts to connect and
-//! handshakes have tasks of their own, because they can spend a long time in the transport's code.
+//! The machine's own task reads and writes the open streams, so frames never pass through a channel. Each stream has a
+//! waker that names it, so that a turn polls only those that are ready. Only attempts to connect and handshakes have tasks
+//! of their own, because they can spend a long time in the transport's code.
 
 use std::collections::BTreeMap;
-use std::io::{self, IoSlice};
+use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
-use quorate_core::replica::StateMachine;
+use quorate_core::remote::Endpoint;
 use quorate_handle::connection::{FirstBytes, Refusals};
-use quorate_handle::driver::{Machine, Sockets};
-use quorate_handle::streams;
+use quorate_handle::driver::Sockets;
+use quorate_handle::streams::{self, Agenda};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -32,13 +32,41 @@ pub(crate) struct Links<T: Transport> {
     connecting: JoinSet<(LinkId, io::Result<T::Stream>)>,
     attempts: BTreeMap<LinkId, AbortHandle>,
     open: BTreeMap<LinkId, Link<T::Stream>>,
+    agenda: Agenda,
+    woken: Arc<Woken>,
     refusals: Refusals,
-    /// Asks for another turn, in which a new future is polled for the first time.
-    waker: Waker,
+    /// What to tell the user if the other side uses TLS, and this side does not.
+    lacks_tls: &'static str,
+}
+
+/// The links whose streams have become ready, and the waker that asks for another turn.
+struct Woken {
+    links: Mutex<Vec<LinkId>>,
+    task: Waker,
+}
+
+impl Woken {
+    fn links(&self) -> MutexGuard<'_, Vec<LinkId>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct LinkWaker(LinkId, Arc<Woken>);
+
+impl Wake for LinkWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.1.links().push(self.0);
+        self.1.task.wake_by_ref();
+    }
 }
 
 struct Link<T> {
     stream: T,
+    waker: Waker,
     first_bytes: FirstBytes,
     /// The number of bytes that the stream has taken but not flushed. Some streams, such as TLS, have a buffer.
     unflushed: Option<usize>,
@@ -46,7 +74,8 @@ struct Link<T> {
 
 impl<T: AsyncWrite + Unpin + 'static> Link<T> {
     /// Bytes count as written only when they are flushed, because the node may close the link right afterwards.
-    fn poll_write(&mut self, cx: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write(&mut self, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        let cx = &mut Context::from_waker(&self.waker);
         if let Some(tcp) = (&self.stream as &dyn std::any::Any).downcast_ref() {
             return crate::transport::poll_send(tcp, cx, slices);
         }
@@ -59,24 +88,29 @@ impl<T: AsyncWrite + Unpin + 'static> Link<T> {
 
 fn or_would_block<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
     match poll {
-        Poll::Ready(result) => result.map_err(io::Error::other),
-        Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+        // These kinds would make the caller try again, although the stream has failed.
+        Poll::Ready(Err(error)) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+            Err(io::Error::other(error))
+        }
+        Poll::Ready(result) => result,
+        Poll::Pending => Err(ErrorKind::WouldBlock.into()),
     }
 }
 
 impl<T: Transport> Links<T> {
-    pub(crate) fn new(transport: T, waker: Waker) -> Self {
-        let (accepting, connecting, attempts, open, refusals) = Default::default();
-        Self { transport: Arc::new(transport), accepting, connecting, attempts, open, refusals, waker }
+    pub(crate) fn new(transport: T, lacks_tls: &'static str, task: Waker) -> Self {
+        let (accepting, connecting, attempts, open, agenda, refusals) = Default::default();
+        let (transport, woken) = (Arc::new(transport), Arc::new(Woken { links: Mutex::default(), task }));
+        Self { transport, accepting, connecting, attempts, open, agenda, woken, refusals, lacks_tls }
     }
 
     fn begin(&mut self, link: LinkId, attempt: impl Future<Output = io::Result<T::Stream>> + Send + 'static) {
         self.attempts.insert(link, self.connecting.spawn(async move { (link, attempt.await) }));
-        self.waker.wake_by_ref();
+        self.woken.task.wake_by_ref();
     }
 
     /// Passes the new connections and the bytes that have arrived to `machine`.
-    pub(crate) fn read<S: StateMachine>(&mut self, cx: &mut Context<'_>, machine: &mut Machine<S>) {
+    pub(crate) fn read(&mut self, cx: &mut Context<'_>, machine: &mut impl Endpoint) {
         if let Some(Poll::Ready(incoming)) = self.accepting.as_mut().map(|it| it.as_mut().poll(cx)) {
             self.listen();
             if let Some(link) = machine.accept() {
@@ -89,34 +123,41 @@ impl<T: Transport> Links<T> {
         {
             match joined {
                 Ok((link, Ok(stream))) => {
-                    self.open
-                        .insert(link, Link { stream, first_bytes: FirstBytes::default(), unflushed: None });
+                    let waker = Arc::new(LinkWaker(link, Arc::clone(&self.woken))).into();
+                    let first_bytes = FirstBytes::new(self.lacks_tls);
+                    self.open.insert(link, Link { stream, waker, first_bytes, unflushed: None });
+                    self.agenda.note_ready(link);
                     machine.connected(link);
                 }
                 Ok((link, Err(error))) => {
                     self.refusals.log(&error);
-                    machine.closed(link, error);
+                    streams::fail(machine, link, &error);
                 }
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 Err(_) => {}
             }
         }
-        for (&id, link) in &mut self.open {
+        self.woken.links().drain(..).for_each(|link| self.agenda.note_ready(link));
+        self.agenda.read(|id| {
+            let Some(link) = self.open.get_mut(&id) else { return false };
             streams::read(machine, id, |space| {
                 let mut space = ReadBuf::new(space);
-                let poll = Pin::new(&mut link.stream).poll_read(cx, &mut space);
+                let poll =
+                    Pin::new(&mut link.stream).poll_read(&mut Context::from_waker(&link.waker), &mut space);
                 or_would_block(poll.map(|read| {
                     let read = read.and_then(|()| link.first_bytes.check(space.filled()));
                     read.inspect_err(|error| self.refusals.log(error))
                 }))
-            });
-        }
+            })
+        });
     }
 
-    pub(crate) fn write<S: StateMachine>(&mut self, cx: &mut Context<'_>, machine: &mut Machine<S>) {
-        for (&id, link) in &mut self.open {
-            streams::write(machine, id, |slices| or_would_block(link.poll_write(cx, slices)));
-        }
+    pub(crate) fn write(&mut self, machine: &mut impl Endpoint) {
+        self.agenda.write(|id| {
+            if let Some(link) = self.open.get_mut(&id) {
+                streams::write(machine, id, |slices| or_would_block(link.poll_write(slices)));
+            }
+        });
     }
 
     /// Drops all streams and attempts, and then the transport, whose port is free afterwards.
@@ -137,12 +178,16 @@ impl<T: Transport> Sockets for Links<T> {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }));
-        self.waker.wake_by_ref();
+        self.woken.task.wake_by_ref();
     }
 
     fn connect(&mut self, link: LinkId, peer: NodeId, address: String) {
         let transport = Arc::clone(&self.transport);
         self.begin(link, async move { transport.dial(peer, &address).await });
+    }
+
+    fn flush(&mut self, link: LinkId) {
+        self.agenda.note_output(link);
     }
 
     fn close(&mut self, link: LinkId) {

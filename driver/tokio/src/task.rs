@@ -2,10 +2,10 @@
 //! input, and writes the streams.
 
 use std::future::poll_fn;
-use std::mem;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, Wake, Waker};
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::{io, mem};
 
 #[cfg(doc)]
 use quorate_core::node::Node;
@@ -13,19 +13,52 @@ use quorate_core::node::embedded::{self, Embedded};
 use quorate_core::raft::{ConfigError, Role, RoleChange};
 use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::{Micros, Now};
+use quorate_handle::connection::{NODE_LACKS_TLS, Security};
 use quorate_handle::driver::Machine;
 use quorate_handle::host::Host;
 use tokio::sync::watch;
-use tokio::time::{Sleep, sleep_until};
 use tracing::Instrument;
 
 use crate::clock::{Clock, SUPERVISOR};
 use crate::links::Links;
+use crate::timer::{TaskWaker, Timer};
 use crate::watchdog::Watchdog;
-use crate::{Config, Handle, StartError, Storage, Tokio, Transport};
+use crate::{Config, Files, Handle, Model, StartError, Storage, Tcp, Tokio, Transport};
 
 /// The longest sleep of the task, in microseconds. Tokio's timers stand still while the machine is suspended.
 const MAX_SLEEP: Micros = 500_000;
+
+/// Starts a node of the model `M` as a task, with its files in `directory`, and returns a handle to it.
+///
+/// The node listens at its own address among the peers of `config`, and uses TLS if that has `Config::tls`. The
+/// directory is created if it is missing. [`spawn`] says how the node starts and ends, and also takes other states, disks
+/// and transports.
+///
+/// # Errors
+///
+/// The port or the directory cannot be opened, or as for [`spawn`].
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime with timers and I/O enabled.
+pub async fn start<M: Model>(
+    mut config: Config,
+    directory: impl AsRef<Path>,
+) -> Result<crate::Node<M>, StartError> {
+    let (address, security) = config.take_port()?;
+    let tcp = Tcp::bind(&address).await.map_err(|error| StartError::of_port(&address, &error))?;
+    let files = Files::open(directory.as_ref()).map_err(|error| StartError::Open(io::Error::other(error)))?;
+    match security {
+        #[cfg(feature = "tls")]
+        Security::Peers(tls) => spawn(config, files, tcp.with_tls(tls)),
+        Security::Plain => spawn(config, files, tcp),
+        #[allow(
+            unreachable_patterns,
+            reason = "another crate may have turned on the feature of quorate-handle"
+        )]
+        _ => Err(StartError::Config("TLS needs the feature `tls` of quorate-tokio".into())),
+    }
+}
 
 /// Starts a node as a task on the current tokio runtime, and returns a handle to it.
 ///
@@ -49,7 +82,7 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    start(config, storage.into(), transport, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, storage.into(), transport, |config, now| Embedded::new(config, SUPERVISOR, now))
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -74,11 +107,11 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    start(config, storage.into(), transport, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    run(config, storage.into(), transport, |config, now| Embedded::open(config, state, SUPERVISOR, now))
 }
 
 /// Starts the task of the node that `create` returns.
-fn start<S: StateMachine>(
+fn run<S: StateMachine>(
     config: Config,
     storage: Storage,
     transport: impl Transport,
@@ -92,33 +125,15 @@ fn start<S: StateMachine>(
     let create = |config| create(config, clock.now());
     let (mut host, handle) = Host::start(config, storage, create, Arc::clone(&waker).into(), Tokio(roles))?;
     host.on_role(move |new| _ = role.send_replace(new));
-    let (links, timer) =
-        (Links::new(transport, Arc::clone(&waker).into()), Box::pin(sleep_until(clock.instant(0))));
-    let task = Task { clock, timer, armed: 0, has_yielded: false, links, watchdog };
+    let links = Links::new(transport, NODE_LACKS_TLS, Arc::clone(&waker).into());
+    let task = Task { timer: Timer::new(&clock), clock, has_yielded: false, links, watchdog };
     tokio::spawn(task.run(host, waker).instrument(tracing::info_span!("quorate", node = handle.id().0)));
     Ok(handle)
 }
 
-/// Wakes the node's task, once that exists. An earlier wake-up is not needed, because the first turn collects all
-/// input.
-#[derive(Debug, Default)]
-struct TaskWaker(OnceLock<Waker>);
-
-impl Wake for TaskWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.0.get().inspect(|waker| waker.wake_by_ref());
-    }
-}
-
 struct Task<T: Transport> {
     clock: Clock,
-    timer: Pin<Box<Sleep>>,
-    /// The time for which `timer` is set.
-    armed: Micros,
+    timer: Timer,
     has_yielded: bool,
     links: Links<T>,
     watchdog: Watchdog,
@@ -126,7 +141,7 @@ struct Task<T: Transport> {
 
 impl<T: Transport> Task<T> {
     async fn run<S: StateMachine>(mut self, mut host: Host<S>, waker: Arc<TaskWaker>) {
-        let _ = waker.0.set(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+        waker.attach().await;
         while poll_fn(|cx| {
             host.turn(|host| self.turn(host, cx)).map_or(Poll::Ready(false), |it| it.map(|()| true))
         })
@@ -149,24 +164,15 @@ impl<T: Transport> Task<T> {
     fn turn<S: StateMachine>(&mut self, host: &mut Host<S>, cx: &mut Context<'_>) -> Poll<()> {
         self.watchdog.note_turn();
         // The runtime polls its sockets before it fires timers, which is the order that the node needs after a stall.
-        let has_fired = self.timer.as_mut().poll(cx).is_ready();
+        let has_fired = self.timer.check(cx);
         if mem::take(&mut self.has_yielded) || has_fired {
             host.machine.wake();
         }
         self.links.read(cx, &mut host.machine);
         let now = host.step(|| self.clock.now(), &mut self.links).mono;
-        self.links.write(cx, &mut host.machine);
+        self.links.write(&mut host.machine);
 
         let due = host.machine.deadline().unwrap_or(Micros::MAX).min(now + MAX_SLEEP);
-        if due <= now {
-            return Poll::Ready(());
-        }
-        // A timer that fires too early only costs an idle turn, so it is not moved back.
-        if has_fired || due < self.armed {
-            self.armed = due;
-            self.timer.as_mut().reset(self.clock.instant(due));
-            return self.timer.as_mut().poll(cx);
-        }
-        Poll::Pending
+        self.timer.set(&self.clock, now, due, cx)
     }
 }

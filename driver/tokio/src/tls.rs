@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use quorate_core::raft::NodeId;
 use quorate_handle::Tls;
-use quorate_handle::connection::{Connection, Remote};
+use quorate_handle::connection::{Connection, Remote, Security};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -18,16 +18,14 @@ use crate::transport::{Tcp, Transport};
 ///
 /// Its streams are made for a node: each write must begin with the bytes that the previous write has not taken.
 #[derive(Debug)]
-pub struct TlsTcp {
-    tcp: Tcp,
-    tls: Tls,
-}
+pub struct TlsTcp(Secured<Tcp>);
 
 impl Tcp {
-    /// Uses mutual TLS for all connections, and refuses peers without it. Needs the feature `tls`.
+    /// Uses TLS for all connections, and refuses those without it. Other nodes must show a certificate, and the clients of a
+    /// [port for clients](crate::serve) need none. Needs the feature `tls`.
     #[must_use]
     pub fn with_tls(self, tls: Tls) -> TlsTcp {
-        TlsTcp { tcp: self, tls }
+        TlsTcp(Secured { inner: self, security: Security::Peers(tls) })
     }
 }
 
@@ -38,15 +36,7 @@ impl TlsTcp {
     ///
     /// Returns the operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.tcp.local_addr()
-    }
-
-    async fn secure(&self, tcp: TcpStream, remote: Remote) -> io::Result<TlsStream> {
-        let socket = Socket { tcp, waker: Waker::noop().clone(), is_handshaking: true };
-        let mut stream = TlsStream(self.tls.secure(socket, remote)?);
-        poll_fn(|cx| stream.poll(cx, Connection::handshake)).await?;
-        stream.0.stream.socket.is_handshaking = false;
-        Ok(stream)
+        self.0.inner.local_addr()
     }
 }
 
@@ -55,20 +45,58 @@ impl Transport for TlsTcp {
     type Incoming = TcpStream;
 
     async fn dial(&self, peer: NodeId, address: &str) -> io::Result<TlsStream> {
-        self.secure(self.tcp.dial(peer, address).await?, Remote::Dialled(address.into())).await
+        self.0.dial(peer, address).await
     }
 
     fn check_own_address(&self, address: &str) -> io::Result<()> {
-        self.tls.check_address(address)
+        self.0.security.check_address(address)
+    }
+
+    fn admit_clients(&mut self) {
+        self.0.security = self.0.security.clone().for_door();
     }
 
     async fn accept(&self) -> io::Result<TcpStream> {
-        self.tcp.accept().await
+        self.0.accept().await
+    }
+
+    async fn handshake(&self, incoming: TcpStream) -> io::Result<TlsStream> {
+        self.0.handshake(incoming).await
+    }
+}
+
+/// TLS on the TCP of a node or a client.
+#[derive(Debug)]
+pub(crate) struct Secured<T> {
+    pub(crate) inner: T,
+    pub(crate) security: Security,
+}
+
+impl<T: Sync> Secured<T> {
+    async fn secure(&self, tcp: TcpStream, remote: Remote) -> io::Result<TlsStream> {
+        let socket = Socket { tcp, waker: Waker::noop().clone(), is_handshaking: true };
+        let mut stream = TlsStream(self.security.open(socket, remote)?);
+        poll_fn(|cx| stream.poll(cx, Connection::handshake)).await?;
+        stream.0.stream.socket.is_handshaking = false;
+        Ok(stream)
+    }
+}
+
+impl<T: Transport<Stream = TcpStream, Incoming = TcpStream>> Transport for Secured<T> {
+    type Stream = TlsStream;
+    type Incoming = TcpStream;
+
+    async fn dial(&self, peer: NodeId, address: &str) -> io::Result<TlsStream> {
+        self.secure(self.inner.dial(peer, address).await?, Remote::Dialled(address.into())).await
+    }
+
+    async fn accept(&self) -> io::Result<TcpStream> {
+        self.inner.accept().await
     }
 
     async fn handshake(&self, incoming: TcpStream) -> io::Result<TlsStream> {
         let remote = Remote::Accepted(incoming.peer_addr()?.ip());
-        self.secure(self.tcp.handshake(incoming).await?, remote).await
+        self.secure(self.inner.handshake(incoming).await?, remote).await
     }
 }
 

@@ -30,7 +30,7 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Connects to `peer`. `address` is the string from the [`Config`](crate::Config) or from
     /// [`add_learner`](crate::Handle::add_learner), and the transport is free to interpret it. `peer` is 0 for a
-    /// [seed](crate::Config::joining).
+    /// [seed](crate::Config::joining), and for the addresses of a [client](crate::connect_over).
     ///
     /// The node calls this again after an error, and also if a second passes without a result. It drops the future when
     /// another attempt has succeeded, or after 20 seconds.
@@ -54,6 +54,10 @@ pub trait Transport: Send + Sync + 'static {
         _ = address;
         Ok(())
     }
+
+    /// Tells the transport that it is a [port for clients](crate::serve), which show a token and have no certificate of a
+    /// member. This is called before the first `accept`.
+    fn admit_clients(&mut self) {}
 }
 
 /// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates, unless you call
@@ -100,14 +104,7 @@ impl Transport for Tcp {
     type Incoming = TcpStream;
 
     async fn dial(&self, _: NodeId, address: &str) -> io::Result<TcpStream> {
-        let addresses = if let Ok(numeric) = address.parse() {
-            vec![numeric]
-        } else {
-            let name = address.to_owned();
-            let resolve = move || std::net::ToSocketAddrs::to_socket_addrs(&name);
-            self.rotation.order(address, on_thread::<crate::Tokio, _>("quorate-dial", resolve).await?)
-        };
-        self.handshake(TcpStream::connect(&addresses[..]).await?).await
+        dial(address, &self.rotation).await
     }
 
     async fn accept(&self) -> io::Result<TcpStream> {
@@ -118,11 +115,25 @@ impl Transport for Tcp {
     }
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TcpStream> {
-        // Disable Nagle's algorithm. The node already batches its messages, and any added delay would increase
-        // the commit latency.
-        stream.set_nodelay(true)?;
-        Ok(stream)
+        without_delay(stream)
     }
+}
+
+/// Disables Nagle's algorithm. Messages are batched already, and any added delay would increase the commit latency.
+fn without_delay(stream: TcpStream) -> io::Result<TcpStream> {
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+pub(crate) async fn dial(address: &str, rotation: &Rotation) -> io::Result<TcpStream> {
+    let addresses = if let Ok(numeric) = address.parse() {
+        vec![numeric]
+    } else {
+        let name = address.to_owned();
+        let resolve = move || std::net::ToSocketAddrs::to_socket_addrs(&name);
+        rotation.order(address, on_thread::<crate::Tokio, _>("quorate-dial", resolve).await?)
+    };
+    without_delay(TcpStream::connect(&addresses[..]).await?)
 }
 
 /// Like `poll_write_vectored`, but raises no SIGPIPE.

@@ -46,10 +46,11 @@ impl Call {
     /// Returns whether the call has a command for the state machine.
     #[doc(hidden)]
     pub const fn is_command(&self) -> bool {
-        matches!(
-            self,
-            Self::Write(_) | Self::WriteUntilKnown(_) | Self::Other(Request::Write(_) | Request::Once { .. })
-        )
+        match self {
+            Self::Write(_) | Self::WriteUntilKnown(_) => true,
+            Self::Read(_) => false,
+            Self::Other(request) => matches!(request.bare(), Request::Write(_) | Request::Once { .. }),
+        }
     }
 
     /// Returns whether the call is a linearizable read or a barrier.
@@ -72,11 +73,12 @@ impl Call {
     /// Returns whether the call is idempotent, so that it is safe to send again after a lost answer.
     pub(super) fn is_repeatable(&self) -> bool {
         match self {
-            Self::Write(_)
-            | Self::WriteUntilKnown(_)
-            | Self::Other(Request::Once { .. } | Request::CloseSession { .. }) => true,
-            Self::Other(Request::OpenSession { nonce }) => !nonce.is_empty(),
-            Self::Read(_) | Self::Other(_) => !self.has_effect(),
+            Self::Write(_) | Self::WriteUntilKnown(_) | Self::Read(_) => true,
+            Self::Other(request) => match request.bare() {
+                Request::Once { .. } | Request::CloseSession { .. } => true,
+                Request::OpenSession { nonce } => !nonce.is_empty(),
+                _ => !self.has_effect(),
+            },
         }
     }
 }
@@ -122,6 +124,14 @@ pub enum CallError {
     UnreadableCommand(String),
     /// Not all nodes have taken the leader's state. The call can be repeated. Holds what was done, and the reason.
     NotAligned(String),
+    /// A remote client's call did not run: the node's [`Access`](crate::remote::Access) does not know the token, or does not
+    /// allow the call. Holds the reason.
+    Denied(String),
+    /// A remote client's call did not run: no address has given it a connection. Holds each address with its last failure.
+    Unreachable(String),
+    /// A remote client's call did not run: the nodes that answer belong to a cluster with another name, or to another
+    /// cluster than before. Holds an address and the reason.
+    OtherCluster(String),
 }
 
 impl CallError {
@@ -136,6 +146,9 @@ impl CallError {
             | Self::NotSaved(_)
             | Self::UnreadableCommand(_)
             | Self::NotAligned(_)
+            | Self::Denied(_)
+            | Self::Unreachable(_)
+            | Self::OtherCluster(_)
             | Self::Panicked(_) => false,
             Self::Session(SessionError::TooMany | SessionError::BeyondWindow | SessionError::RepliesFull) => {
                 false
@@ -162,6 +175,8 @@ impl fmt::Display for CallError {
                 "not done: {why}; call again when all nodes run the same build, or give the command a feature level"
             ),
             Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
+            Self::Denied(why) | Self::OtherCluster(why) => write!(f, "not done: {why}"),
+            Self::Unreachable(why) => write!(f, "not done: no node can be reached: {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
                 f.write_str("not done: no answer came in time; are more than half of the voters up?")

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
 use crate::raft::NodeId;
-use crate::replica::{Outcome, Refused, SessionError, panic_in};
+use crate::replica::{Outcome, Refused, Request, SessionError, panic_in};
 use crate::time::Micros;
 
 /// The backoff before the third attempt, in microseconds. The backoff doubles with each further attempt, up to
@@ -33,6 +33,10 @@ impl<T> Clerk<T> {
             (Some(call), _, outcome) | (_, Some(call), outcome) => (call, outcome),
             (None, None, outcome) => return self.end_batch(id, outcome, out),
         };
+        // A closed clerk retries nothing, except to find a node at which it can close its session.
+        let is_seeking = pending.is_own_close()
+            && outcome.is_none()
+            && (pending.attempts as usize) < self.config.nodes.len();
         let may_help = match outcome {
             None => {
                 self.avoid(pending.node);
@@ -82,13 +86,26 @@ impl<T> Clerk<T> {
             attempts => (FIRST_BACKOFF << (attempts - 2).min(16)).min(MAX_BACKOFF),
         };
         pending.due = self.now.saturating_add(backoff);
-        if !may_help || self.is_closed || pending.due >= pending.deadline {
+        if !may_help || (self.is_closed && !is_seeking) || pending.due >= pending.deadline {
             self.fail(pending, out);
         } else if backoff == 0 {
             self.send(pending, out);
         } else {
             self.wake_by(pending.due);
             self.backing_off.push(pending);
+        }
+    }
+
+    /// Ends a call with `error`, unless an earlier attempt may have run, and a node with a newer build could tell.
+    pub(super) fn reject(&mut self, id: AttemptId, error: CallError, out: &mut Vec<Action<T>>) {
+        let Some(pending) = self.sent.get_mut(id) else { return };
+        let may_pass = matches!(error, CallError::UnreadableCommand(_) | CallError::NotUpgraded { .. });
+        pending.error = error;
+        if may_pass && pending.is_in_doubt {
+            self.end_attempt(id, None, out);
+        } else if let Some(pending) = self.sent.remove(id) {
+            self.avoid(pending.node);
+            self.fail(pending, out);
         }
     }
 
@@ -122,7 +139,10 @@ impl<T> Clerk<T> {
             // The request is not a write in the clerk's session. Either it belongs to a session that the caller
             // manages, or the clerk failed to open its own session. The error is final.
             pending.error = CallError::Session(why);
-            pending.is_in_doubt &= !pending.error.may_have_run();
+            // The error says that an earlier attempt may have run. But a remote client's clerk would take it for the
+            // outcome of its own single attempt, and repeat the write in a new session.
+            let is_remote = matches!(pending.call, Call::Other(Request::Signed(_)));
+            pending.is_in_doubt &= is_remote || !pending.error.may_have_run();
             return false;
         };
         match why {

@@ -260,3 +260,19 @@ fn session_that_a_fence_may_have_closed_gets_no_further_write() {
     ));
     assert_eq!(read(&mut clerk), [Request::Read("r".into())]);
 }
+
+/// A door passes the result on as the outcome of one attempt. `Expired` would make its client repeat the write.
+#[test]
+fn write_of_a_remote_client_stays_in_doubt_when_its_session_has_expired() {
+    let once = Request::Once { session: 9, seq: 1, ack: 1, command: "w".into() };
+    let remote = crate::replica::Owner::identified(b"ann", 0).sign(once.clone());
+    for (request, error) in
+        [(once, CallError::Session(SessionError::Expired)), (remote, CallError::Undetermined)]
+    {
+        let mut clerk = clerk();
+        assert!(Call::Other(request.clone()).is_command());
+        clerk.step(0, Event::Call { tag: 1, call: Call::Other(request) });
+        assert!(matches!(clerk.step(0, Event::Lost { attempt: 1 })[..], [Action::Send { attempt: 2, .. }]));
+        assert_eq!(answer(&mut clerk, 2, Outcome::Session(SessionError::Expired)), [failed(1, error)]);
+    }
+}

@@ -237,7 +237,8 @@ fn reply(outcome: &Outcome) -> &[u8] {
     }
 }
 
-const fn session_code(error: SessionError) -> u64 {
+/// The protocol of remote clients has the same codes for errors of sessions and for refusals.
+pub(crate) const fn session_code(error: SessionError) -> u64 {
     match error {
         SessionError::Expired => 0,
         SessionError::Stale => 1,
@@ -248,7 +249,7 @@ const fn session_code(error: SessionError) -> u64 {
     }
 }
 
-const fn session_error(code: u64) -> Option<SessionError> {
+pub(crate) const fn session_error(code: u64) -> Option<SessionError> {
     Some(match code {
         0 => SessionError::Expired,
         1 => SessionError::Stale,
@@ -260,7 +261,7 @@ const fn session_error(code: u64) -> Option<SessionError> {
     })
 }
 
-const fn refused_code(refused: Refused) -> u64 {
+pub(crate) const fn refused_code(refused: Refused) -> u64 {
     match refused {
         // `NotLeader` never gets here: `Answered::pack` encodes it as kind 5, together with the leader's id.
         Refused::NotLeader(_) | Refused::NoLeader => 0,
@@ -280,7 +281,7 @@ const fn refused_code(refused: Refused) -> u64 {
     }
 }
 
-const fn refused(code: u64) -> Option<Refused> {
+pub(crate) const fn refused(code: u64) -> Option<Refused> {
     Some(match code {
         0 => Refused::NoLeader,
         1 => Refused::Busy,

@@ -74,7 +74,7 @@ impl Frame {
 }
 
 /// Returns the frame header (length and checksum) for a payload that consists of `first` followed by `rest`.
-fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
+pub(crate) fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
     let checksum = checksum::of_chunks(first, rest, 0);
     let length = rest.iter().map(Bytes::len).fold(first.len(), usize::saturating_add);
     let mut header = [0; FRAME_HEADER];
@@ -130,6 +130,32 @@ impl Decoder {
     /// error.
     pub fn new(max_frame: usize) -> Self {
         Self { input: Input::new(CHUNK), max_frame, failed: None }
+    }
+
+    /// Like [`new`](Self::new), but allocates `chunk` bytes at a time.
+    pub(crate) fn with_chunk(max_frame: usize, chunk: usize) -> Self {
+        Self { input: Input::new(chunk), max_frame, failed: None }
+    }
+
+    /// Sets the longest payload of the frames that have not been returned yet.
+    pub(crate) const fn set_limit(&mut self, max_frame: usize) {
+        self.max_frame = max_frame;
+    }
+
+    /// Frees the buffer if it is empty.
+    pub(crate) fn release(&mut self) {
+        self.input.release();
+    }
+
+    /// Returns the whole length of the next frame, if its header has arrived and is within the limit.
+    pub(crate) fn announced(&self) -> Option<usize> {
+        let (length, _) = self.header().filter(|it| it.0 <= self.max_frame)?;
+        Some(FRAME_HEADER.saturating_add(length))
+    }
+
+    /// Returns whether [`next_frame`](Self::next_frame) needs no further input to give a frame or an error.
+    pub(crate) fn has_frame(&self) -> bool {
+        self.header().is_some() && self.announced().is_none_or(|whole| whole <= self.unfinished())
     }
 
     /// Returns a buffer of at least `min` bytes. Read from the socket into it, then call

@@ -473,4 +473,13 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("second-finding-of-damage-halts", Node, "two queries meet one damaged page, and the node halts instead of repairing itself", "embedded"),
     bug("damaged-database-leads", Replica, "no follower gets a copy, because the leader cannot make one", "embedded"),
     bug("damaged-database-costs-the-majority", Node, "a node gives up its vote for a repair while the majority needs it", "embedded"),
+    bug("door-writes-in-its-own-session", Node, "a remote write runs twice when its client changes the node", "remote"),
+    bug("door-passes-an-unknown-command", Node, "a command that no node can read halts a cluster with a released leader", "remote"),
+    bug("remote-sessions-have-no-owner", Node, "one user's abandoned sessions keep another user from writing", "remote"),
+    bug("client-takes-any-cluster", Clerk, "a write is acknowledged with the reply to another client of a new cluster", "remote"),
+    bug("door-ignores-a-denial", Node, "a denied command runs", "remote"),
+    bug("door-ignores-the-level", Node, "a remote command runs before the cluster has its feature level", "remote"),
+    bug("door-has-no-limits", Node, "clients that never read fill the memory of their node", "remote"),
+    bug("door-keeps-stalled-clients", Node, "clients that never read hold up those with long replies", "remote"),
+    bug("watch-misses-a-change-during-its-read", Node, "a remote watch hears of a change seconds late", "remote"),
 ];

@@ -243,7 +243,7 @@ impl Request {
     /// Returns the inner request of a `Signed` request, and any other request unchanged.
     #[inline]
     #[doc(hidden)]
-    pub fn bare(&self) -> &Self {
+    pub const fn bare(&self) -> &Self {
         if let Self::Signed(signed) = self { &signed.request } else { self }
     }
 

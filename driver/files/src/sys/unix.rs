@@ -25,6 +25,12 @@ pub const DEVICE_FAILED: i32 = Errno::IO.raw_os_error();
 /// The error codes for a process and a system without free file descriptors.
 pub const NO_DESCRIPTORS: [i32; 2] = [Errno::MFILE.raw_os_error(), Errno::NFILE.raw_os_error()];
 
+/// Returns how many files and sockets this process may have open.
+pub fn max_open_files() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX)
+}
+
 /// The advice for a user whose process may not use its data directory.
 pub const HOW_TO_GET_ACCESS: &str = "give it and its files to this process's user with chown -R";
 

@@ -26,6 +26,10 @@ pub const UNSUPPORTED: i32 = 50;
 pub const DEVICE_FAILED: i32 = 1117;
 /// `ERROR_TOO_MANY_OPEN_FILES` and `ERROR_NO_SYSTEM_RESOURCES`
 pub const NO_DESCRIPTORS: [i32; 2] = [4, 1450];
+
+pub const fn max_open_files() -> usize {
+    usize::MAX
+}
 const ERROR_INVALID_FUNCTION: i32 = 1;
 const ERROR_ACCESS_DENIED: i32 = 5;
 

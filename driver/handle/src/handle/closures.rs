@@ -55,7 +55,9 @@ impl<B: Lender, D: Driver> Handle<OnDisk<B>, D> {
         });
         let kept = self.0.node.database.as_ref().expect("a lender has a shared side").keep(closure);
         let query = Bytes::copy_from_slice((*kept).as_ref());
-        self.ask(move |machine, caller| machine.read_local(caller, query, freshness)).await?.into_result()?;
+        self.order(move |machine, caller| machine.read_local(caller, query, freshness))
+            .await?
+            .into_result()?;
         drop(kept);
         let result = result.await.or(Err(CallError::Refused(Refused::TimedOut)))?;
         Ok(result.unwrap_or_else(|cause| panic::resume_unwind(cause)))

@@ -103,7 +103,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
         self.0.node.board.wait_for(|it| it.end.clone()).await
     }
 
-    /// Stops the node, and waits until its port and its data directory are released.
+    /// Stops the node, and waits until its ports and its data directory are released.
     ///
     /// New calls are rejected, and calls in progress get two election timeouts to finish. A leader then transfers its
     /// leadership, so the cluster does not have to wait for an election. A `Model` is saved as a snapshot, so that the next
@@ -116,6 +116,6 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// The node had already halted or panicked. The port and the directory are released in that case too.
     pub async fn shutdown(&self) -> Result<(), Failure> {
         self.0.node.mailbox.tell(Machine::stop);
-        self.0.node.board.wait_for(|it| it.end.clone().filter(|_| it.is_released)).await
+        self.0.node.board.wait_for(|it| it.end.clone().filter(|_| it.is_released && it.doors == 0)).await
     }
 }

@@ -26,7 +26,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// This is the last voter, the others would have no majority, or no leader was reached within the timeout. A cluster
     /// of release 0.1.7 needs an [`upgrade`](Self::upgrade) first. The node goes on serving after an error.
     pub async fn leave(&self) -> Result<(), CallError> {
-        let result = self.ask(|machine, caller| machine.leave(caller)).await.and_then(|it| it.into_result());
+        let result =
+            self.order(|machine, caller| machine.leave(caller)).await.and_then(|it| it.into_result());
         let board = &self.0.node.board;
         if result.is_err() && !board.wait_for(|it| Some(it.is_removed)).await {
             return result.map(drop);
@@ -45,7 +46,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// The id is already a member, or the new node does not answer the leader at `address` within the timeout.
     pub async fn add_learner(&self, id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError> {
         let (id, address) = (id.into(), address.to_string());
-        self.ask(move |machine, caller| machine.add_learner(caller, id, address))
+        self.order(move |machine, caller| machine.add_learner(caller, id, address))
             .await?
             .into_result()
             .map(drop)
@@ -99,7 +100,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// The node is not a member, or the cluster needs an [`upgrade`](Self::upgrade) from a release before 0.1.5.
     pub async fn set_priority(&self, id: impl Into<NodeId>, priority: u8) -> Result<(), CallError> {
         let id = id.into();
-        self.ask(move |machine, caller| machine.set_priority(caller, id, priority))
+        self.order(move |machine, caller| machine.set_priority(caller, id, priority))
             .await?
             .into_result()
             .map(drop)

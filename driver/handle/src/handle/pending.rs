@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::replica::{Refused, StateMachine};
 
-use crate::driver::{Caller, Machine};
+use crate::driver::{Caller, Channel, Machine};
 use crate::mailbox::{Form, Mailbox, Request};
 use crate::reply::Reply;
 
@@ -28,7 +28,7 @@ pub(super) struct Pending<'a, S: StateMachine> {
 
 impl<'a, S: StateMachine> Pending<'a, S> {
     pub(super) fn begin(mailbox: &'a Mailbox<S>, call: Call) -> Self {
-        Self::offer(mailbox, call.is_command(), |caller| Request::Call(Box::new(call), caller), &[])
+        Self::offer(mailbox, call.is_command(), |it| Request::Call(Box::new(call), Caller::Handle(it)), &[])
     }
 
     /// Begins a call whose bytes `encode` writes. Under overload, the call is refused without that work.
@@ -62,7 +62,7 @@ impl<'a, S: StateMachine> Pending<'a, S> {
     fn offer(
         mailbox: &'a Mailbox<S>,
         is_write: bool,
-        request: impl FnOnce(Caller) -> Request<S>,
+        request: impl FnOnce(Channel) -> Request<S>,
         payload: &[u8],
     ) -> Self {
         let (caller, result) = crate::channel();
@@ -95,11 +95,11 @@ impl<S: StateMachine> Drop for Pending<'_, S> {
 
 /// Returns a refusal after yielding once. A caller that retries at once would otherwise keep its executor from running
 /// the node.
-pub(super) const fn refuse(why: Refused) -> Refusal {
+pub(crate) const fn refuse(why: Refused) -> Refusal {
     Refusal { why, has_yielded: false }
 }
 
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     why: Refused,
     has_yielded: bool,
 }

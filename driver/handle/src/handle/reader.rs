@@ -168,7 +168,8 @@ impl<M: Model + Sync, D: Driver> ModelReader<M, D> {
             }
             let now = age.read_clocks();
             let waited = crate::age::between(*turned_away_at.get_or_insert(now), now);
-            let admission = self.handle.ask(move |machine, caller| machine.admit(caller, freshness, waited));
+            let admission =
+                self.handle.order(move |machine, caller| machine.admit(caller, freshness, waited));
             freshness = Freshness::MinIndex(index_in(admission.await?)?);
         }
     }

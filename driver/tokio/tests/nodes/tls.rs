@@ -12,10 +12,10 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 
 use crate::store::{self, Store, append, config};
 
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
@@ -30,7 +30,11 @@ impl Authority {
         [self.0.pem(), params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem()]
     }
 
-    fn tls(&self) -> Tls {
+    pub fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    pub fn tls(&self) -> Tls {
         load(self.issue(|_| ())).unwrap()
     }
 }
@@ -39,11 +43,11 @@ fn load([authority, certificate, key]: [String; 3]) -> io::Result<Tls> {
     Tls::from_pem(authority, certificate, key)
 }
 
-fn port() -> TcpListener {
+pub fn port() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").unwrap()
 }
 
-fn tcp(port: &TcpListener) -> Tcp {
+pub fn tcp(port: &TcpListener) -> Tcp {
     port.set_nonblocking(true).unwrap();
     tokio::net::TcpListener::from_std(port.try_clone().unwrap()).unwrap().into()
 }

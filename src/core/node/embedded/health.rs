@@ -10,6 +10,7 @@ use super::local::INTERVAL;
 use super::{Embedded, Stage};
 use crate::node::metrics::{self, Page};
 use crate::node::{Diagnosis, Event, Vitals};
+use crate::raft::{LogIndex, Version};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
@@ -29,6 +30,15 @@ impl Pulse {
     pub(super) const fn hasten(&mut self) {
         self.next_at = 0;
     }
+}
+
+/// What a [door](crate::remote::Door) must know about its node. See [`Embedded::standing`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Standing {
+    pub(crate) cluster: Option<u128>,
+    pub(crate) has_leader: bool,
+    pub(crate) version: Version,
+    pub(crate) applied: LogIndex,
 }
 
 /// The condition of one node. Its `Display` is the text for a readiness probe: `ready` or `not ready: WHY`, and a line
@@ -84,6 +94,16 @@ impl fmt::Display for Health {
 }
 
 impl<S: StateMachine, T> Embedded<S, T> {
+    /// Returns what a [door](crate::remote::Door) must know about this node. This is cheap enough for every step.
+    pub fn standing(&self) -> Standing {
+        Standing {
+            cluster: self.node.identity.and_then(|it| it.cluster),
+            has_leader: self.node.leader().is_some(),
+            version: self.node.version(),
+            applied: self.applied(),
+        }
+    }
+
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));

@@ -4,6 +4,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use super::network::{Network, Route};
 use super::{Cluster, Effect, Flight, Message, Party};
 use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
@@ -11,7 +13,8 @@ use crate::node::{Event, RequestId};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
-use crate::typed::{self, TypedMachine};
+use crate::typed::calls::{Caller, Pick, Writer, picked};
+use crate::typed::{self, Model, Typed, TypedMachine};
 
 /// The first connection id that is used for the requests of clerks. The id is far above any that a test would
 /// choose for its own requests, so the two kinds can be told apart.
@@ -270,12 +273,16 @@ impl<S: TypedMachine> Cluster<S> {
 
     /// Begins a [`write`](Self::write), but does not run the cluster.
     pub fn begin_write(&mut self, command: S::Command) -> Ticket<S::Reply> {
+        self.begin_write_as(command, Call::Write)
+    }
+
+    fn begin_write_as(&mut self, command: S::Command, form: fn(Bytes) -> Call) -> Ticket<S::Reply> {
         self.trial_bytes.get_or_insert(0);
         // The cluster's feature level is always `S::LEVEL`: all nodes of a test cluster run the same build, and
         // a new cluster starts at the level of that build.
         let call = match S::level(&command) {
             needed if needed > S::LEVEL => Err(CallError::NotUpgraded { needed, cluster: S::LEVEL }),
-            _ => typed::encode_checked(&command).map(Call::Write),
+            _ => typed::encode_checked(&command).map(form),
         };
         self.begin_typed(call)
     }
@@ -288,5 +295,26 @@ impl<S: TypedMachine> Cluster<S> {
     fn begin_typed(&mut self, call: Result<Call, CallError>) -> Ticket<S::Reply> {
         self.checker.is_typed = true;
         Ticket { id: call.map(|it| self.begin_call(it)), decode: typed::decode_reply }
+    }
+}
+
+impl<M: Model> Caller<M> for &mut Cluster<Typed<M>> {
+    type Output<T: 'static> = Result<T, CallError>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
+        picked(self.read(query), pick)
+    }
+}
+
+impl<M: Model> Writer<M> for &mut Cluster<Typed<M>> {
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> Result<T, CallError> {
+        let ticket =
+            self.begin_write_as(command, if until_known { Call::WriteUntilKnown } else { Call::Write });
+        picked(self.finish(ticket), pick)
     }
 }

@@ -4,6 +4,7 @@
 //! failures of the others.
 #![allow(clippy::disallowed_types, reason = "users have hash maps in their states")]
 
+mod calls;
 mod database;
 mod gallery;
 mod reports;

@@ -13,7 +13,7 @@ use quorate_core::typed::{decode_reply, encode_checked};
 
 use crate::SECOND;
 use crate::program::{Command, NextCommand, Query, spend};
-use crate::world::{Ask, Input, World};
+use crate::world::{Ask, FIRST_CLIENT, Input, World};
 
 /// A call, with the time that its code takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,13 +93,16 @@ impl World {
     }
 
     fn ask(&mut self, host: usize, tag: usize, ask: Ask) {
+        if let (FIRST_CLIENT.., Ask::Call(call)) = (host, &ask) {
+            return self.client(host).machine.call(tag, call.clone());
+        }
         match &mut self.hosts[host].process {
             Some(process) => process.ask(tag, ask),
             None => self.end_call(host, tag, Err(CallError::Refused(Refused::Stopping)), true),
         }
     }
 
-    /// Begins a call at `host`, and returns its id.
+    /// Begins a call at `host` or at a remote client, and returns its id.
     pub fn call(&mut self, host: usize, op: Op) -> usize {
         let id = self.calls.all.len();
         let call = match op {
@@ -121,7 +124,7 @@ impl World {
             (Op::Recent(_), Call::Read(query)) => Ask::ReadLocal(query, recent),
             (_, call) => Ask::Call(call),
         };
-        let cluster = self.hosts[host].settings.cluster;
+        let cluster = self.hosts[if host < FIRST_CLIENT { host } else { 0 }].settings.cluster;
         let oldest = self.now.saturating_sub(age * 1_000_000 / (1_000_000 - self.calls.lag));
         let floor = self.calls.seen_at(cluster, oldest);
         self.calls.all.push(Record { cluster, op, began: self.now, took: 0, floor, result: None });

@@ -24,6 +24,7 @@
 //! | `batches.rs` | the same for calls that travel together |
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
 //! | `readers.rs` | reads on the callers' threads |
+//! | `remote.rs` | clients that are no members |
 //! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
 //! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
@@ -48,6 +49,7 @@ mod neighbours;
 mod program;
 mod random;
 mod readers;
+mod remote;
 mod space;
 mod starts;
 mod watchers;

@@ -9,6 +9,7 @@
 //! | `host.rs` | one machine and its settings |
 //! | `process.rs`, `threads.rs` | a node of any build, and its driver |
 //! | `readers.rs` | the program's threads that read its model themselves |
+//! | `remote.rs` | remote clients, the doors of the nodes, and the connections between them |
 //! | `network.rs` | addresses and connections |
 //! | `agenda.rs` | the queue of future events |
 
@@ -17,6 +18,7 @@ mod host;
 mod network;
 mod process;
 mod readers;
+mod remote;
 mod threads;
 
 use bytes::Bytes;
@@ -32,6 +34,7 @@ pub use self::host::{Host, Settings, address};
 use self::network::Network;
 use self::process::Output;
 pub use self::process::{Ask, Input, Process};
+pub use self::remote::{DENIED, FIRST_CLIENT, Remote};
 use crate::calls::Calls;
 use crate::program::{self, Build};
 use crate::{MS, SECOND};
@@ -42,6 +45,7 @@ pub struct World {
     pub hosts: Vec<Host>,
     pub network: Network,
     pub calls: Calls,
+    pub remote: Remote,
     /// Whether snapshots come after 4 KiB of log, so that a short run installs some, and needs new segments.
     pub has_small_files: bool,
     /// Whether nodes may warn that their states differ. Otherwise that fails the test.
@@ -49,6 +53,8 @@ pub struct World {
     /// Whether each start of a node gets the same random number, which is a mistake of its driver.
     pub repeats_random: bool,
     pub max_sessions: Option<usize>,
+    /// The time after which an unused session expires, in place of an hour.
+    pub session_ttl_ms: Option<u64>,
     /// Whether reads run on their callers' threads.
     pub has_readers: bool,
     /// The history of each cluster.
@@ -65,10 +71,12 @@ impl World {
             hosts: Vec::new(),
             network: Network::new(),
             calls: Calls::default(),
+            remote: Remote::default(),
             has_small_files: false,
             may_differ: false,
             repeats_random: false,
             max_sessions: None,
+            session_ttl_ms: None,
             has_readers: false,
             clusters: Vec::new(),
         }
@@ -173,6 +181,7 @@ impl World {
         let mut config =
             settings.config(if self.repeats_random { u128::from(settings.id) << 100 } else { random });
         config.node.max_sessions = self.max_sessions.unwrap_or(config.node.max_sessions);
+        config.node.session_ttl_ms = self.session_ttl_ms.unwrap_or(config.node.session_ttl_ms);
         // Longer segments would only add the time for zeroing them.
         config.node.segment_bytes = 256 << 10;
         if self.has_small_files {
@@ -197,6 +206,7 @@ impl World {
         for link in self.network.links_of(host) {
             self.send(host, link, Bytes::new());
         }
+        self.close_door(host);
         self.hosts[host].watchers.end();
         self.hosts[host].life += 1;
         self.clusters[self.hosts[host].settings.cluster].process_ended(NodeId(host as u64));
@@ -255,13 +265,17 @@ impl World {
         let mut times = Vec::from_iter(self.hosts.iter().map(Host::next_times));
         while self.now < end && !stops(self) {
             let packet_at = self.network.next_at().unwrap_or(Micros::MAX);
-            let first = times.iter().fold(packet_at, |first, it| first.min(it[0]).min(it[1]));
+            let remote_at = self.remote.next_at();
+            let first = times.iter().fold(packet_at.min(remote_at), |first, it| first.min(it[0]).min(it[1]));
             self.now = first.clamp(self.now, end);
             // Input comes first, so that a step takes all that has arrived.
             if packet_at <= self.now {
                 for host in self.deliver().into_iter().flatten() {
                     times[host] = self.hosts[host].next_times();
                 }
+            } else if remote_at <= self.now {
+                self.step_remote();
+                times = self.hosts.iter().map(Host::next_times).collect();
             } else if let Some(host) = times.iter().position(|it| it[0].min(it[1]) <= self.now) {
                 program::RUNNING.set(self.hosts[host].settings.build);
                 if times[host][0] <= self.now {
@@ -310,6 +324,7 @@ impl World {
 
     fn perform(&mut self, host: usize, output: Output, is_ending: bool) {
         match output {
+            Output::Done(tag, result) if tag >= remote::FIRST_TAG => self.remote.answer(host, tag, result),
             Output::Done(tag, result) => self.end_call(host, tag, result, is_ending),
             Output::Connect(link, address) => self.dial(host, link, &address),
             Output::Bytes(link, bytes) => self.send(host, link, bytes),

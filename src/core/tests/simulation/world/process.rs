@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::contract::Monitor;
-use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health};
+use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health, Standing};
 use quorate_core::node::{self, Event, Fault, LinkId, Status};
 use quorate_core::raft::{self, ConfigError, NodeId, Raft, RoleChange};
 use quorate_core::replica::{Journaled, Outcome};
@@ -84,6 +84,7 @@ pub trait Process {
     fn role(&self) -> RoleChange;
     fn status(&self) -> Status;
     fn health(&self) -> Health;
+    fn standing(&self) -> Standing;
     /// Returns the node's Raft, its status and the digest of its state, once it is a member.
     fn consensus(&self) -> Option<(&Raft, raft::Status, u128)>;
     /// Returns the state, unless there is none or another thread has it.
@@ -254,6 +255,10 @@ impl<S: State> Process for Running<S> {
 
     fn health(&self) -> Health {
         self.machine.health()
+    }
+
+    fn standing(&self) -> Standing {
+        self.machine.standing()
     }
 
     fn consensus(&self) -> Option<(&Raft, raft::Status, u128)> {

@@ -1,0 +1,29 @@
+//! Lets the methods that `#[calls]` generates work on a handle.
+
+use quorate_core::typed::calls::{Caller, Pick, Writer, picked};
+use quorate_core::{Model, Typed};
+
+use super::Handle;
+use crate::driver::Driver;
+use crate::mailbox::Form;
+use crate::reply::CallFuture;
+
+impl<'a, M: Model<Query: Send>, D: Driver> Caller<M> for &'a Handle<Typed<M>, D> {
+    type Output<T: 'static> = CallFuture<'a, T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> CallFuture<'a, T> {
+        Box::pin(async move { picked(self.read(query).await, pick) })
+    }
+}
+
+impl<'a, M: Model<Query: Send>, D: Driver> Writer<M> for &'a Handle<Typed<M>, D> {
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> CallFuture<'a, T> {
+        let form = if until_known { Form::WriteUntilKnown } else { Form::Write };
+        Box::pin(async move { picked(self.write_as(command, form).await, pick) })
+    }
+}

@@ -1,0 +1,171 @@
+//! `Client`, through which any task or thread of a process calls a cluster of which it is no member.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use quorate_core::Model;
+use quorate_core::bytes::Bytes;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::replica::Outcome;
+use quorate_core::typed::calls::{Caller, Interface, Pick, Watcher, Writer, picked};
+use quorate_core::typed::{self, read_reply};
+
+use super::client_host::{Mailbox, Request};
+use super::{ClientHost, QueryWatch};
+use crate::handle::refuse;
+use crate::reply::CallFuture;
+
+/// A client of a cluster, in a process that is no member. `I` is the cluster's [`Model`], or any other [`Interface`]. Clones
+/// are cheap, and share their connection and their session, so one client serves a whole process.
+///
+/// Its calls have the guarantees of a node's [`Handle`](crate::Handle), and also survive the loss of the node that it talks
+/// to. Its retries end with its own process. It takes 65,536 concurrent calls with 256 MiB, and refuses further calls as
+/// [busy](quorate_core::replica::Refused::Busy).
+///
+/// The first write opens a session, of which a cluster has 16,384 by default. Dropping the last clone closes it, but only if
+/// the process lives for another moment. So [`close`](Self::close) a client before its process exits. Otherwise the session
+/// stays for an hour.
+pub struct Client<I>(pub(super) Arc<Owner>, PhantomData<fn() -> I>);
+
+/// What the clones of a client share. Dropping it closes the client.
+pub(super) struct Owner(Arc<Mailbox>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        drop(self.0.close());
+    }
+}
+
+/// Reports a write whose caller has dropped it before its result has come.
+struct Abandon<'a>(Option<&'a Mailbox>);
+
+impl Drop for Abandon<'_> {
+    fn drop(&mut self) {
+        self.0.inspect(|mailbox| mailbox.abandon_write());
+    }
+}
+
+impl Owner {
+    /// Makes a call, and returns the bytes of its reply.
+    pub(super) async fn ask(&self, request: Request) -> Result<Bytes, CallError> {
+        let is_write = matches!(&request, Request::Call(call) if call.is_command());
+        let (channel, result) = crate::channel();
+        if let Err(why) = self.0.offer(channel, request) {
+            return Err(refuse(why).await);
+        }
+        let mut abandon = Abandon(is_write.then_some(&self.0));
+        let result = result.await;
+        abandon.0 = None;
+        match result.or(Err(CallError::Undetermined))?.into_result()? {
+            Outcome::Reply(reply) => Ok(reply),
+            _ => Err(CallError::Undetermined),
+        }
+    }
+}
+
+impl<I> Clone for Client<I> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0), PhantomData)
+    }
+}
+
+impl<I> fmt::Debug for Client<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+impl<I: Interface> Client<I> {
+    #[doc(hidden)]
+    pub fn of(host: &ClientHost) -> Self {
+        Self(Arc::new(Owner(Arc::clone(&host.mailbox))), PhantomData)
+    }
+
+    /// Returns whether no other clone and no watch of `client` exists.
+    #[doc(hidden)]
+    pub fn is_last(client: &Self) -> bool {
+        Arc::strong_count(&client.0) == 1
+    }
+
+    /// Runs a command exactly once, and returns its reply once the command is fsynced on a majority of the nodes. Dropping
+    /// the future does not cancel the command, and later reads of this client wait for it.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::may_have_run`] tells whether the command may still take effect. If so, the next [`read`](Self::read) of
+    /// this client that succeeds shows the final outcome. Beside the errors of a node's own calls, there are
+    /// [`Denied`](CallError::Denied), [`Unreachable`](CallError::Unreachable) and [`OtherCluster`](CallError::OtherCluster).
+    /// A command that the node's build does not know fails as [`UnreadableCommand`](CallError::UnreadableCommand).
+    pub async fn write(&self, command: I::Command) -> Result<I::Reply, CallError> {
+        let call = Call::Write(typed::encode_checked(&{ command })?);
+        read_reply(&self.0.ask(Request::Call(call)).await?)
+    }
+
+    /// Like [`write`](Self::write), but where that would fail as [undetermined](CallError::Undetermined), this call goes on
+    /// until the cluster is back, and returns the reply.
+    ///
+    /// # Errors
+    ///
+    /// A command that has certainly not run fails after the usual timeout. The outcome stays unknown only if the client is
+    /// closed, if its session expires or is full, or if the nodes stop accepting this client.
+    pub async fn write_until_known(&self, command: I::Command) -> Result<I::Reply, CallError> {
+        let call = Call::WriteUntilKnown(typed::encode_checked(&{ command })?);
+        read_reply(&self.0.ask(Request::Call(call)).await?)
+    }
+
+    /// Runs a linearizable query: the result reflects every write that was acknowledged to anybody before this call.
+    ///
+    /// # Errors
+    ///
+    /// As for [`write`](Self::write), or the query has [panicked](CallError::Panicked).
+    pub async fn read(&self, query: I::Query) -> Result<I::Reply, CallError> {
+        let call = Call::Read(typed::encode_checked(&{ query })?);
+        read_reply(&self.0.ask(Request::Call(call)).await?)
+    }
+
+    /// Returns a watch of the reply to `query`. Nothing is sent until [`changed`](QueryWatch::changed) is called.
+    pub fn watch(&self, query: I::Query) -> QueryWatch<I::Reply> {
+        QueryWatch::new(Arc::clone(&self.0), typed::encode_checked(&query), read_reply)
+    }
+
+    /// Closes the client with all its clones, and frees its session. This takes at most a second. Calls in progress get no
+    /// further attempt, and later calls are refused as [`Stopping`](quorate_core::replica::Refused::Stopping).
+    pub async fn close(&self) {
+        let _ = self.0.0.close().await;
+    }
+}
+
+impl<'a, M: Model<Query: Send>> Caller<M> for &'a Client<M> {
+    type Output<T: 'static> = CallFuture<'a, T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> CallFuture<'a, T> {
+        Box::pin(async move { picked(self.read(query).await, pick) })
+    }
+}
+
+impl<'a, M: Model<Query: Send>> Writer<M> for &'a Client<M> {
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> CallFuture<'a, T> {
+        Box::pin(async move {
+            picked(
+                if until_known { self.write_until_known(command).await } else { self.write(command).await },
+                pick,
+            )
+        })
+    }
+}
+
+impl<M: Model> Watcher<M> for &Client<M> {
+    type Watch<T: 'static> = QueryWatch<T>;
+
+    fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {
+        QueryWatch::new(Arc::clone(&self.0), typed::encode_checked(&query), move |it| {
+            picked(read_reply(it), pick)
+        })
+    }
+}

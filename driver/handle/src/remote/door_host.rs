@@ -1,0 +1,90 @@
+//! Joins a door to its node. The door has a thread or a task of its own, so that neither the program's `Access` nor the
+//! decoding of what clients send can delay the node.
+
+use std::fmt;
+use std::sync::Arc;
+use std::task::Waker;
+
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::remote::{Access, Action, Door};
+use quorate_core::time::Micros;
+use quorate_core::typed::TypedMachine;
+
+use crate::Handle;
+use crate::doors::Answer;
+use crate::driver::{Driver, Guest, Sockets};
+use crate::shared::Shared;
+
+/// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
+pub struct DoorHost<S: TypedMachine> {
+    door: Door,
+    node: Arc<Shared<S>>,
+    number: u32,
+    // These three are empty between turns, and are kept for their allocations.
+    answers: Vec<Answer>,
+    actions: Vec<Action>,
+    calls: Vec<(u64, Call)>,
+}
+
+impl<S: TypedMachine> fmt::Debug for DoorHost<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.door.fmt(f)
+    }
+}
+
+impl<S: TypedMachine> DoorHost<S> {
+    /// `waker` is woken whenever a turn is needed.
+    pub fn new<D: Driver>(handle: &Handle<S, D>, access: Access<S::Command, S::Query>, waker: Waker) -> Self {
+        let node = Handle::shared(handle);
+        let mut door =
+            Door::new::<S>(&node.doors.cluster, node.doors.max_command, access, quorate_files::SUPERVISOR);
+        door.limit_sockets(quorate_files::max_open_files() / 2);
+        node.board.post(|it| it.doors += 1);
+        let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
+        Self { door, node, number, answers, actions, calls }
+    }
+}
+
+impl<S: TypedMachine> Guest for DoorHost<S> {
+    type Machine = Door;
+
+    const NAME: &str = "quorate-door";
+    const LACKS_TLS: &str =
+        "a client uses TLS, and the port for clients does not: call with_tls on that port";
+
+    fn machine(&mut self) -> &mut Door {
+        &mut self.door
+    }
+
+    fn step(&mut self, now: Micros, sockets: &mut impl Sockets) -> bool {
+        let standing = self.node.doors.take(self.number, &mut self.answers);
+        for (tag, result) in self.answers.drain(..) {
+            self.door.answer(tag, result);
+        }
+        match standing {
+            Some(standing) => self.door.step_into(now, standing, &mut self.actions),
+            None => self.door.stop(&mut self.actions),
+        }
+        for action in self.actions.drain(..) {
+            match action {
+                Action::Call { tag, call } => self.calls.push((tag, call)),
+                other => _ = super::perform(other, sockets),
+            }
+        }
+        if !self.calls.is_empty() {
+            let refuse = |tag, why| self.door.answer(tag, Err(CallError::Refused(why)));
+            self.node.mailbox.offer_all(self.number, self.calls.drain(..), refuse);
+        }
+        standing.is_some()
+    }
+
+    fn deadline(&self) -> Option<Micros> {
+        self.door.deadline()
+    }
+}
+
+impl<S: TypedMachine> Drop for DoorHost<S> {
+    fn drop(&mut self) {
+        self.node.board.post(|it| it.doors -= 1);
+    }
+}

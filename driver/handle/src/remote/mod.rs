@@ -1,0 +1,42 @@
+//! Remote clients, and the doors at which nodes serve them. The machines of [`quorate_core::remote`] make all decisions.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `client.rs`, `watch.rs`, `config.rs` | the public interface of a client |
+//! | `client_host.rs` | carries calls between that interface and its machine |
+//! | `door_host.rs` | carries calls between a door and its node |
+
+mod client;
+mod client_host;
+mod config;
+mod door_host;
+mod watch;
+
+use std::io;
+
+use quorate_core::raft::NodeId;
+use quorate_core::remote::Action;
+
+pub use self::client::Client;
+pub use self::client_host::ClientHost;
+pub use self::config::ClientConfig;
+pub use self::door_host::DoorHost;
+pub use self::watch::QueryWatch;
+use crate::driver::Sockets;
+
+fn invalid(why: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, why.to_string())
+}
+
+/// Performs an action that doors and clients have in common. Returns `false` if the machine has ended.
+fn perform<T>(action: Action<T>, sockets: &mut impl Sockets) -> bool {
+    match action {
+        Action::Connect { link, address } => sockets.connect(link, NodeId(0), address),
+        Action::Write(link) => sockets.flush(link),
+        Action::Close(link) => sockets.close(link),
+        Action::Warn(text) => tracing::warn!("{text}"),
+        Action::Ended => return false,
+        _ => unreachable!("this crate pins the version of the core"),
+    }
+    true
+}

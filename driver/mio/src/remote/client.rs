@@ -1,0 +1,135 @@
+//! The blocking form of a remote client.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::typed::calls::{Caller, Pick, Watcher, Writer, picked};
+
+use crate::handle::{wait, wait_at_most};
+use crate::{CallError, Interface, Model};
+
+/// A [`Client`] whose calls are futures. Any executor can await them, because the client has its own thread and timers.
+pub type AsyncClient<I> = quorate_handle::Client<I>;
+
+/// A client of a cluster, whose calls block their thread. [`connect`](crate::connect) returns it. Clones are cheap, and
+/// share their connection and their session.
+///
+/// Dropping the last clone [closes](Self::close) the client, and waits for that. The [async client](quorate_handle::Client)
+/// documents the limits and the errors of each call.
+pub struct Client<I: Interface>(Arc<Closer<I>>);
+
+/// Frees the session even if the process exits right after its last call.
+struct Closer<I: Interface>(AsyncClient<I>);
+
+impl<I: Interface> Drop for Closer<I> {
+    fn drop(&mut self) {
+        if AsyncClient::is_last(&self.0) {
+            pollster::block_on(self.0.close());
+        }
+    }
+}
+
+impl<I: Interface> Clone for Client<I> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<I: Interface> fmt::Debug for Client<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_async().fmt(f)
+    }
+}
+
+impl<I: Interface> From<AsyncClient<I>> for Client<I> {
+    fn from(client: AsyncClient<I>) -> Self {
+        Self(Arc::new(Closer(client)))
+    }
+}
+
+impl<I: Interface> Client<I> {
+    /// Returns the same client with calls that are futures. Clone the result to move it into a task.
+    pub fn as_async(&self) -> &AsyncClient<I> {
+        &self.0.0
+    }
+
+    /// Runs a command exactly once, and returns its reply. See [the details and errors](quorate_handle::Client::write).
+    pub fn write(&self, command: I::Command) -> Result<I::Reply, CallError> {
+        wait(self.as_async().write(command))
+    }
+
+    /// Like `write`, but goes on waiting where that would report an unknown outcome. See [the details and
+    /// errors](quorate_handle::Client::write_until_known).
+    pub fn write_until_known(&self, command: I::Command) -> Result<I::Reply, CallError> {
+        wait(self.as_async().write_until_known(command))
+    }
+
+    /// Runs a linearizable query. See [the details and errors](quorate_handle::Client::read).
+    pub fn read(&self, query: I::Query) -> Result<I::Reply, CallError> {
+        wait(self.as_async().read(query))
+    }
+
+    /// Returns a watch of the reply to `query`.
+    pub fn watch(&self, query: I::Query) -> QueryWatch<I::Reply> {
+        QueryWatch(self.as_async().watch(query))
+    }
+
+    /// Closes the client with all its clones, and frees its session. This takes at most a second.
+    pub fn close(&self) {
+        wait(self.as_async().close());
+    }
+}
+
+impl<M: Model> Caller<M> for &Client<M> {
+    type Output<T: 'static> = Result<T, CallError>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
+        picked(self.read(query), pick)
+    }
+}
+
+impl<M: Model> Writer<M> for &Client<M> {
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> Result<T, CallError> {
+        picked(if until_known { self.write_until_known(command) } else { self.write(command) }, pick)
+    }
+}
+
+impl<M: Model> Watcher<M> for &Client<M> {
+    type Watch<T: 'static> = QueryWatch<T>;
+
+    fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {
+        QueryWatch(self.as_async().watch_query(query, pick))
+    }
+}
+
+/// Follows the reply to a query, for a thread that blocks. The [async watch](quorate_handle::QueryWatch) has the details.
+#[derive(Debug)]
+#[must_use = "a watch does nothing until `changed` is called"]
+pub struct QueryWatch<T>(quorate_handle::QueryWatch<T>);
+
+impl<T> QueryWatch<T> {
+    /// Returns the current reply at the first call, and later waits until the reply differs from the last.
+    ///
+    /// # Errors
+    ///
+    /// As for a read. The watch stays usable.
+    pub fn changed(&mut self) -> Result<T, CallError> {
+        wait(self.0.changed())
+    }
+
+    /// Like [`changed`](Self::changed), but returns `None` if no change comes within `timeout`. Each call takes a round trip
+    /// to the cluster, so the timeout must be longer than that.
+    ///
+    /// # Errors
+    ///
+    /// As for `changed`.
+    pub fn changed_within(&mut self, timeout: Duration) -> Result<Option<T>, CallError> {
+        wait_at_most(timeout, self.0.changed()).transpose()
+    }
+}

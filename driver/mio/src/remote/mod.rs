@@ -1,0 +1,82 @@
+//! The threads of doors and of remote clients. `client.rs` makes a client's calls block.
+
+mod client;
+
+use std::{io, thread};
+
+use quorate_core::typed::TypedMachine;
+use quorate_files::Clock;
+use quorate_handle::driver::{Guest, STACK_BYTES, Sockets as _};
+use quorate_handle::remote::{ClientHost, DoorHost};
+
+pub use self::client::{AsyncClient, Client, QueryWatch};
+use crate::poller::{self, Poller};
+use crate::sockets::Sockets;
+use crate::{Access, ClientConfig, Handle, Interface, Tcp};
+
+/// Lets `node` take the calls of remote [clients](connect) at the port `tcp`, as far as `access` allows them.
+///
+/// This returns at once. The port has a thread of its own, and closes when the node ends. It does not keep the node running,
+/// so keep a handle, for example by waiting in [`Handle::ended`]. For TLS, pass `tcp.with_tls(tls)`.
+///
+/// # Errors
+///
+/// The operating system refuses a thread or a descriptor.
+pub fn serve<S: TypedMachine>(
+    node: &Handle<S>,
+    tcp: Tcp,
+    access: Access<S::Command, S::Query>,
+) -> io::Result<()> {
+    let poller = Poller::new()?;
+    let mut sockets =
+        poller.sockets(tcp.security.clone().for_door(), DoorHost::<S>::LACKS_TLS)?.with_port(tcp)?;
+    sockets.listen();
+    let door = DoorHost::new(node.as_async(), access, poller.waker());
+    run(door, poller, sockets, tracing::info_span!("quorate", node = node.id().0))
+}
+
+/// Returns a client of a cluster whose nodes [`serve`] clients. `I` is the cluster's model, or another [`Interface`].
+///
+/// This returns at once. The client has a thread of its own, and connects at its first call.
+///
+/// # Errors
+///
+/// A setting is invalid, or the operating system refuses a thread or a descriptor.
+pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
+    let poller = Poller::new()?;
+    let sockets = poller.sockets(config.over_tcp()?, ClientHost::LACKS_TLS)?;
+    let host = ClientHost::new(config, poller.waker())?;
+    let client = AsyncClient::of(&host);
+    run(host, poller, sockets, tracing::Span::current())?;
+    Ok(client.into())
+}
+
+fn run<G: Guest>(
+    mut guest: G,
+    mut poller: Poller,
+    mut sockets: Sockets,
+    span: tracing::Span,
+) -> io::Result<()> {
+    let serve = move || {
+        let (_entered, clock) = (span.enter(), Clock::start());
+        // The first turn waits for nothing, because a door's node may have ended already.
+        let mut left = Some(0);
+        loop {
+            if poller.wait(left, &mut sockets) {
+                sockets.read(guest.machine());
+                let is_running = guest.step(clock.mono(), &mut sockets);
+                sockets.write(guest.machine());
+                if !is_running {
+                    break;
+                }
+            }
+            if guest.is_gathering() {
+                poller::nap();
+            }
+            left = guest.deadline().map(|at| at.saturating_sub(clock.mono()));
+        }
+        drop(sockets);
+        drop(guest);
+    };
+    thread::Builder::new().name(G::NAME.into()).stack_size(STACK_BYTES).spawn(serve).map(drop)
+}

@@ -1,0 +1,145 @@
+//! The tasks of doors and of remote clients.
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::SystemTime;
+
+use quorate_core::raft::NodeId;
+use quorate_core::time::Micros;
+use quorate_core::typed::TypedMachine;
+use quorate_handle::connection::Security;
+use quorate_handle::driver::{Guest, Sockets};
+use quorate_handle::remote::{ClientHost, DoorHost};
+use quorate_handle::streams::Rotation;
+use tokio::net::TcpStream;
+use tracing::Instrument;
+
+use crate::clock::Clock;
+use crate::links::Links;
+use crate::timer::{TaskWaker, Timer};
+use crate::{Access, Client, ClientConfig, Handle, Interface, Transport};
+
+/// The sleep of a task without a deadline, in microseconds.
+const LONG_SLEEP: Micros = 3_600_000_000;
+
+/// Lets `node` take the calls of remote [clients](connect) at `port`, as far as `access` allows them.
+///
+/// `port` is a [`Tcp`](crate::Tcp), for TLS `tcp.with_tls(tls)`, or any other transport. This returns at once. The port has
+/// a task of its own, and closes when the node ends. It does not keep the node running, so keep a handle, for example by
+/// waiting in [`ended`](quorate_handle::Handle::ended).
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime with timers enabled.
+pub fn serve<S: TypedMachine>(
+    node: &Handle<S>,
+    mut port: impl Transport,
+    access: Access<S::Command, S::Query>,
+) {
+    port.admit_clients();
+    let waker = Arc::new(TaskWaker::default());
+    let mut links = Links::new(port, DoorHost::<S>::LACKS_TLS, Arc::clone(&waker).into());
+    links.listen();
+    let door = DoorHost::new(node, access, Arc::clone(&waker).into());
+    tokio::spawn(run(door, links, waker).instrument(tracing::info_span!("quorate", node = node.id().0)));
+}
+
+/// Returns a client of a cluster whose nodes [`serve`] clients. `I` is the cluster's model, or another [`Interface`].
+///
+/// This returns at once. The client has a task on the current runtime, and connects at its first call.
+///
+/// # Errors
+///
+/// A setting is invalid.
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime with timers and I/O enabled.
+pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
+    match config.over_tcp()? {
+        Security::Plain => start_client(config, Dialler::default()),
+        #[cfg(feature = "tls")]
+        security => start_client(config, crate::tls::Secured { inner: Dialler::default(), security }),
+        #[cfg(not(feature = "tls"))]
+        #[allow(
+            unreachable_patterns,
+            reason = "another crate may have turned on the feature of quorate-handle"
+        )]
+        _ => Err(io::Error::other("no client was started: TLS needs the feature `tls` of quorate-tokio")),
+    }
+}
+
+/// Like [`connect`], but dials the addresses through `transport`, whose `accept` is never called.
+///
+/// # Errors
+///
+/// A setting is invalid.
+///
+/// # Panics
+///
+/// Panics if called outside a tokio runtime with timers enabled.
+pub fn connect_over<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
+    config.over_transport()?;
+    start_client(config, transport)
+}
+
+fn start_client<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
+    let waker = Arc::new(TaskWaker::default());
+    let host = ClientHost::new(config, Arc::clone(&waker).into())?;
+    let client = Client::of(&host);
+    let links = Links::new(transport, ClientHost::LACKS_TLS, Arc::clone(&waker).into());
+    tokio::spawn(run(host, links, waker).in_current_span());
+    Ok(client)
+}
+
+/// Returns the future of a task. Its timer is made at once, so that a runtime without timers panics in the caller.
+fn run<G: Guest, T: Transport>(
+    mut guest: G,
+    mut links: Links<T>,
+    waker: Arc<TaskWaker>,
+) -> impl Future<Output = ()> {
+    let mut clock = Clock::start(|| SystemTime::UNIX_EPOCH);
+    let mut timer = Timer::new(&clock);
+    async move {
+        waker.attach().await;
+        let mut turn = |cx: &mut std::task::Context<'_>| {
+            timer.check(cx);
+            links.read(cx, guest.machine());
+            let now = clock.now().mono;
+            let is_running = guest.step(now, &mut links);
+            links.write(guest.machine());
+            if !is_running {
+                return Poll::Ready(false);
+            }
+            timer.set(&clock, now, guest.deadline().unwrap_or(now + LONG_SLEEP), cx).map(|()| true)
+        };
+        while poll_fn(&mut turn).await {
+            tokio::task::yield_now().await;
+        }
+        links.shut_down().await;
+        drop(guest);
+    }
+}
+
+/// TCP without a listener.
+#[derive(Debug, Default)]
+struct Dialler(Rotation);
+
+impl Transport for Dialler {
+    type Stream = TcpStream;
+    type Incoming = TcpStream;
+
+    async fn dial(&self, _: NodeId, address: &str) -> io::Result<TcpStream> {
+        crate::transport::dial(address, &self.0).await
+    }
+
+    async fn accept(&self) -> io::Result<TcpStream> {
+        pending().await
+    }
+
+    async fn handshake(&self, incoming: TcpStream) -> io::Result<TcpStream> {
+        Ok(incoming)
+    }
+}

@@ -1,0 +1,191 @@
+//! Who may do what through a door, and the check of each command and query before the node sees it.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use core::{fmt, hint};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::clerk::CallError;
+use crate::replica::Supervisor;
+use crate::typed;
+
+type Users = Box<dyn Fn(&str) -> Option<String> + Send>;
+type Rule<T> = Box<dyn Fn(&str, &T) -> bool + Send>;
+
+/// Says which clients may make which commands `C` and queries `Q`. Whatever it does not allow is denied.
+///
+/// ```
+/// # use quorate_core::remote::Access;
+/// # use std::collections::HashMap;
+/// # enum Command { Deposit(u64), Withdraw(u64) }
+/// # let users: HashMap<String, String> = HashMap::new();
+/// let access = Access::new(move |token| users.get(token).cloned())
+///     .commands(|user, command| user == "admin" || matches!(command, Command::Deposit(_)))
+///     .queries(|_user, _query: &()| true);
+/// ```
+///
+/// The functions are asked again for each attempt of a call, so a change takes effect at once. They run beside the node,
+/// one at a time for all clients, so keep them quick. A panic denies the request.
+///
+/// Clients of the same user can disturb each other's sessions. Give parties that distrust each other different users.
+pub struct Access<C, Q> {
+    users: Users,
+    commands: Option<Rule<C>>,
+    queries: Option<Rule<Q>>,
+    pub(super) max_connections: usize,
+}
+
+impl<C, Q> fmt::Debug for Access<C, Q> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access").field("max_connections", &self.max_connections).finish_non_exhaustive()
+    }
+}
+
+impl<C, Q> Access<C, Q> {
+    /// Admits the clients for whose token `users` returns the name of a user. They may do nothing until you add
+    /// [`commands`](Self::commands) or [`queries`](Self::queries). A client without a token shows the empty text.
+    pub fn new(users: impl Fn(&str) -> Option<String> + Send + 'static) -> Self {
+        Self { users: Box::new(users), commands: None, queries: None, max_connections: 10_000 }
+    }
+
+    /// Allows everything to the clients that show `secret`. An empty secret admits nobody.
+    pub fn token(secret: impl Into<String>) -> Self {
+        let secret = secret.into();
+        Self::new(move |token| is_secret(token, &secret).then(String::new)).with_all_rights()
+    }
+
+    /// Allows everything to whoever can connect.
+    pub fn anyone() -> Self {
+        Self::new(|_| Some(String::new())).with_all_rights()
+    }
+
+    fn with_all_rights(self) -> Self {
+        self.commands(|_, _| true).queries(|_, _| true)
+    }
+
+    /// Allows the commands for which `allows` returns `true`. It gets the user's name, and replaces any earlier rule.
+    #[must_use]
+    pub fn commands(self, allows: impl Fn(&str, &C) -> bool + Send + 'static) -> Self {
+        Self { commands: Some(Box::new(allows)), ..self }
+    }
+
+    /// Allows the queries for which `allows` returns `true`, also as watches. It replaces any earlier rule.
+    #[must_use]
+    pub fn queries(self, allows: impl Fn(&str, &Q) -> bool + Send + 'static) -> Self {
+        Self { queries: Some(Box::new(allows)), ..self }
+    }
+
+    /// Sets the most clients that are connected at a time. The default is 10,000. The ready drivers lower this to half of
+    /// the process's limit on open files, so that clients cannot keep the node from its disk.
+    #[must_use]
+    pub fn max_connections(self, max_connections: usize) -> Self {
+        Self { max_connections, ..self }
+    }
+}
+
+/// Compares in a time that depends only on the length of `token`.
+fn is_secret(token: &str, secret: &str) -> bool {
+    let pairs = token.bytes().zip(secret.bytes().cycle());
+    let difference =
+        pairs.fold(token.len() ^ secret.len(), |sum, (a, b)| hint::black_box(sum | usize::from(a ^ b)));
+    difference == 0 && !secret.is_empty()
+}
+
+/// An `Access` that takes bytes, so that a door is not compiled for each type of state.
+trait Rules: Send {
+    fn user(&self, token: &str) -> Option<String>;
+    fn has_commands(&self) -> bool;
+    /// Returns the feature level that the command needs.
+    fn command(&self, user: &str, command: &[u8]) -> Result<u64, CallError>;
+    fn query(&self, user: &str, query: &[u8]) -> Result<(), CallError>;
+}
+
+/// An `Access`, and the function that gives the level of a command.
+struct Typed<C, Q>(Access<C, Q>, fn(&C) -> u64);
+
+impl<C: Serialize + DeserializeOwned, Q: Serialize + DeserializeOwned> Rules for Typed<C, Q> {
+    fn user(&self, token: &str) -> Option<String> {
+        (self.0.users)(token)
+    }
+
+    fn has_commands(&self) -> bool {
+        self.0.commands.is_some()
+    }
+
+    fn command(&self, user: &str, command: &[u8]) -> Result<u64, CallError> {
+        match permit(self.0.commands.as_ref(), user, command, "command") {
+            Err(CallError::UnreadableCommand(_)) if planted!("door-passes-an-unknown-command") => Ok(0),
+            result => result.map(|it| self.1(&it)),
+        }
+    }
+
+    fn query(&self, user: &str, query: &[u8]) -> Result<(), CallError> {
+        permit(self.0.queries.as_ref(), user, query, "query").map(drop)
+    }
+}
+
+/// Decodes `bytes` exactly, because a client is often newer than the node, and asks the `rule`.
+fn permit<T: Serialize + DeserializeOwned>(
+    rule: Option<&Rule<T>>,
+    user: &str,
+    bytes: &[u8],
+    what: &str,
+) -> Result<T, CallError> {
+    let allows = rule.ok_or_else(|| denial(what))?;
+    let unreadable = |why| CallError::UnreadableCommand(format!("the node cannot read this {what}: {why}"));
+    let value = typed::decode_checked(bytes).map_err(unreadable)?;
+    if allows(user, &value) || planted!("door-ignores-a-denial") { Ok(value) } else { Err(denial(what)) }
+}
+
+fn denial(what: &str) -> CallError {
+    CallError::Denied(format!("the node does not allow this {what} to the user of this token"))
+}
+
+/// Asks the program's rules, and takes a panic for a denial.
+pub(super) struct Judge {
+    rules: Box<dyn Rules>,
+    supervisor: Supervisor,
+}
+
+impl Judge {
+    pub(super) fn new<C, Q>(access: Access<C, Q>, level: fn(&C) -> u64, supervisor: Supervisor) -> Self
+    where
+        C: Serialize + DeserializeOwned + 'static,
+        Q: Serialize + DeserializeOwned + 'static,
+    {
+        Self { rules: Box::new(Typed(access, level)), supervisor }
+    }
+
+    fn guarded<T>(&self, ask: impl Fn(&dyn Rules) -> Result<T, CallError>) -> Result<T, CallError> {
+        let mut result = None;
+        // The panic's message is dropped, because it may quote a token.
+        self.supervisor.catch(&mut || result = Some(ask(&*self.rules)));
+        result
+            .unwrap_or_else(|| Err(CallError::Denied("the node's check of this request has panicked".into())))
+    }
+
+    pub(super) fn user(&self, token: &str) -> Result<String, CallError> {
+        let unknown = || match token {
+            "" => CallError::Denied("the node wants a token; give the client one".into()),
+            _ => CallError::Denied("the node does not know this token".into()),
+        };
+        self.guarded(|rules| rules.user(token).ok_or_else(unknown))
+    }
+
+    /// Checks a request to open or close a session, which takes an entry in the log.
+    pub(super) fn session(&self) -> Result<(), CallError> {
+        if self.rules.has_commands() { Ok(()) } else { Err(denial("command")) }
+    }
+
+    /// Returns the feature level that `command` needs.
+    pub(super) fn command(&self, user: &str, command: &[u8]) -> Result<u64, CallError> {
+        self.guarded(|rules| rules.command(user, command))
+    }
+
+    pub(super) fn query(&self, user: &str, query: &[u8]) -> Result<(), CallError> {
+        self.guarded(|rules| rules.query(user, query))
+    }
+}

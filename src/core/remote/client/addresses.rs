@@ -1,0 +1,154 @@
+//! Decides when an address is dialled, and tells the caller why none serves.
+//!
+//! An attempt waits for a new connection for at most a second, and then goes to the next address. The dial goes on
+//! meanwhile, because a slow name server needs patience, while another dial may begin, because a silent address needs
+//! another try. No attempt waits for an address that has been silent.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::links::Link;
+use super::{Client, Stage};
+use crate::clerk::{AttemptId, CallError, Event};
+use crate::node::LinkId;
+use crate::remote::wire::Question;
+use crate::remote::{Action, SECOND, TICK};
+use crate::replica::Refused;
+use crate::time::Micros;
+
+/// The ticks for which attempts wait for a new connection, and those after which it is given up.
+const PATIENCE: u32 = SECOND;
+const LIFETIME: u32 = 20 * SECOND;
+
+/// The pause before an address is dialled again, and the same if it has refused the client for good.
+const PAUSE: Micros = 100_000;
+const LONG_PAUSE: Micros = 1_000_000;
+
+pub(super) struct Address {
+    pub(super) text: String,
+    /// The connection on which the door has welcomed this client.
+    pub(super) open: Option<LinkId>,
+    /// The attempts that wait for a connection, or `None` if they go to the next address.
+    waiting: Option<Vec<Question>>,
+    dial_at: Micros,
+    failure: Option<Failure>,
+}
+
+/// The reason why a connection has ended, or was not made.
+pub(super) enum Failure {
+    Silent(String),
+    Passing(String),
+    /// The next connection would be refused too.
+    Lasting(CallError),
+}
+
+impl Address {
+    pub(super) const fn new(text: String) -> Self {
+        Self { text, open: None, waiting: None, dial_at: 0, failure: None }
+    }
+
+    const fn refusal(&self) -> Option<&CallError> {
+        if let Some(Failure::Lasting(error)) = &self.failure { Some(error) } else { None }
+    }
+}
+
+impl<T> Client<T> {
+    /// Sends an attempt to the address at the position `at`.
+    pub(super) fn send(&mut self, at: usize, question: Question) {
+        let address = &mut self.addresses[at];
+        if let Some(link) = address.open {
+            return self.write(link, question);
+        }
+        if address.dial_at <= self.now && self.stage != Stage::Ended {
+            address.dial_at = self.now.saturating_add(u64::from(PATIENCE) * TICK);
+            if !matches!(address.failure, Some(Failure::Silent(_))) {
+                address.waiting.get_or_insert_default();
+            }
+            self.last_link += 1;
+            self.links.insert(self.last_link, Link::new(at));
+            self.actions.push(Action::Connect { link: self.last_link, address: address.text.clone() });
+        }
+        match &mut address.waiting {
+            Some(waiting) => waiting.push(question),
+            None => self.give_back(at, question.id),
+        }
+    }
+
+    /// Tells the clerk that an attempt was not sent. Its call fails at once if every address refuses the client.
+    fn give_back(&mut self, at: usize, attempt: AttemptId) {
+        let is_hopeless = self.addresses.iter().all(|it| it.refusal().is_some());
+        self.events.push(match self.addresses[at].refusal().filter(|_| is_hopeless) {
+            Some(error) => Event::Rejected { attempt, error: error.clone() },
+            None => Event::Unsent { attempt },
+        });
+    }
+
+    /// Makes `link` the connection of its address, and sends the attempts that have waited for it.
+    pub(super) fn open(&mut self, link: LinkId, at: usize) {
+        self.links.retain(|&id, it| {
+            let is_rival = it.address == at && id != link;
+            self.actions.extend(is_rival.then_some(Action::Close(id)));
+            !is_rival
+        });
+        let address = &mut self.addresses[at];
+        (address.open, address.failure) = (Some(link), None);
+        for question in address.waiting.take().unwrap_or_default() {
+            self.write(link, question);
+        }
+    }
+
+    /// Ends `link`, whose attempts may have reached their node.
+    pub(super) fn drop_link(&mut self, id: LinkId, failure: Failure) {
+        let Some(link) = self.links.remove(&id) else { return };
+        self.actions.push(Action::Close(id));
+        self.events.extend(link.sent.iter().map(|(attempt, _)| Event::Lost { attempt }));
+        let address = &mut self.addresses[link.address];
+        let pause = if matches!(failure, Failure::Lasting(_)) { LONG_PAUSE } else { PAUSE };
+        (address.open, address.dial_at) = (None, self.now.saturating_add(pause));
+        self.fail_address(link.address, failure);
+    }
+
+    fn fail_address(&mut self, at: usize, failure: Failure) {
+        self.addresses[at].failure = Some(failure);
+        for question in self.addresses[at].waiting.take().unwrap_or_default() {
+            self.give_back(at, question.id);
+        }
+    }
+
+    /// Gives up the connections that have been silent for too long.
+    pub(super) fn tick(&mut self) {
+        let mut late = Vec::new();
+        for (&id, link) in self.links.iter_mut().filter(|(_, it)| it.is_awaited()) {
+            link.silent += 1;
+            match (link.is_open(), link.silent) {
+                (true, ticks) if ticks > self.silence => late.push((id, link.address, true)),
+                (false, ticks @ (PATIENCE | LIFETIME)) => late.push((id, link.address, ticks == LIFETIME)),
+                _ => {}
+            }
+        }
+        for (link, at, is_over) in late {
+            let failure = Failure::Silent("it does not answer".into());
+            if is_over { self.drop_link(link, failure) } else { self.fail_address(at, failure) }
+        }
+    }
+
+    /// Replaces the clerk's error for a call that no node has run, if the addresses tell more.
+    pub(super) fn explain(&self, error: CallError) -> CallError {
+        let is_timeout = matches!(error, CallError::TimedOut | CallError::Refused(Refused::TimedOut));
+        if self.stage != Stage::Serving && (is_timeout || error == CallError::Refused(Refused::Busy)) {
+            return CallError::Refused(Refused::Stopping);
+        } else if !is_timeout {
+            return error;
+        } else if self.addresses.iter().any(|it| it.open.is_some()) {
+            return CallError::TimedOut;
+        } else if let Some(refusal) = self.addresses.iter().find_map(Address::refusal) {
+            return refusal.clone();
+        }
+        let line = |address: &Address| match &address.failure {
+            Some(Failure::Silent(why) | Failure::Passing(why)) => format!("{}: {why}", address.text),
+            Some(Failure::Lasting(_)) | None => format!("{}: no answer yet", address.text),
+        };
+        CallError::Unreachable(Vec::from_iter(self.addresses.iter().map(line)).join("; "))
+    }
+}

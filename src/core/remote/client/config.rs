@@ -1,0 +1,74 @@
+//! The settings of a client.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+
+use crate::clerk;
+use crate::raft::{ConfigError, NodeId};
+use crate::remote::wire::MAX_TOKEN;
+use crate::time::Micros;
+
+/// The most writes in flight, which is also what a door takes from one connection.
+const WINDOW: usize = 1 << 10;
+
+/// The settings of a [`Client`](super::Client). Their `Debug` leaves out the token.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// The name of the cluster, or the empty text for a cluster without a name.
+    pub cluster: String,
+    /// The addresses of doors. The client stays at the first that serves it.
+    pub addresses: Vec<String>,
+    /// What the client shows to an [`Access`](crate::remote::Access), with at most 8 KiB. Empty by default.
+    pub token: String,
+    /// How long a call is retried before it fails, in microseconds. The default is 10 s.
+    pub call_timeout: Micros,
+}
+
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config")
+            .field("cluster", &self.cluster)
+            .field("addresses", &self.addresses)
+            .field("call_timeout", &self.call_timeout)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Config {
+    /// Returns the default settings for a client of the cluster with the name `cluster`.
+    pub fn new(cluster: impl Into<String>, addresses: impl IntoIterator<Item = impl ToString>) -> Self {
+        let addresses = addresses.into_iter().map(|it| it.to_string()).collect();
+        Self { cluster: cluster.into(), addresses, token: String::new(), call_timeout: 10_000_000 }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        let flaw = if self.addresses.is_empty() {
+            "a client needs the address of at least one node's port for clients"
+        } else if self.cluster.len() > 255 {
+            "the name of a cluster has at most 255 bytes"
+        } else if self.token.len() > MAX_TOKEN {
+            "a token has at most 8,192 bytes"
+        } else if self.call_timeout < 1_000 {
+            "the timeout of a call must be at least a millisecond"
+        } else {
+            return Ok(());
+        };
+        Err(ConfigError(flaw))
+    }
+
+    /// The clerk's "nodes" are the positions of the addresses.
+    ///
+    /// An attempt gets half of the time, so a call has a second chance at a node that is alive but stuck. A node that is
+    /// dead or cut off is noticed much sooner, without cutting a slow call short.
+    pub(super) fn clerk(&self, nonce: u128) -> clerk::Config {
+        clerk::Config {
+            call_timeout: self.call_timeout,
+            attempt_timeout: self.call_timeout / 2,
+            max_window: WINDOW,
+            starts_slowly: true,
+            ..clerk::Config::new((0..self.addresses.len() as u64).map(NodeId), nonce)
+        }
+    }
+}

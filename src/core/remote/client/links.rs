@@ -1,0 +1,230 @@
+//! The messages on one of a client's connections.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use core::fmt;
+
+use bytes::Bytes;
+
+use super::Client;
+use super::addresses::Failure;
+use crate::clerk::{CallError, Event};
+use crate::node::LinkId;
+use crate::remote::pipe::Pipe;
+use crate::remote::wire::{self, Answer, Ask, MAX_HEAD, MAX_REPLY, Notice, Question, Reason};
+use crate::remote::{Action, Endpoint};
+use crate::replica::{Outcome, Refused};
+use crate::tags::Tagged;
+
+/// The bytes that one connection may bring into a step.
+const INPUT_PER_STEP: usize = 1 << 20;
+
+const NO_DOOR: &str =
+    "it does not speak the protocol for clients; is this the port that the node serves to them?";
+
+pub(super) struct Link {
+    /// The position of its address.
+    pub(super) address: usize,
+    pub(super) pipe: Pipe,
+    /// The longest command that the door takes, once it has welcomed the client.
+    max_command: Option<usize>,
+    /// The attempts without an answer, and the number of those that are no watches.
+    pub(super) sent: Tagged<Kind>,
+    pub(super) calls: usize,
+    /// The ticks since the dial, or since an open connection was last heard from.
+    pub(super) silent: u32,
+    received: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Open,
+    Close,
+    Call,
+    Watch,
+}
+
+impl Link {
+    pub(super) fn new(address: usize) -> Self {
+        let (pipe, sent) = (Pipe::new(), Tagged::default());
+        Self { address, pipe, max_command: None, sent, calls: 0, silent: 0, received: 0 }
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.max_command.is_some()
+    }
+
+    /// Returns whether the door owes a message.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.is_open() || self.sent.len() > 0
+    }
+}
+
+impl<T> Client<T> {
+    /// Appends an attempt to an open link.
+    pub(super) fn write(&mut self, link: LinkId, question: Question) {
+        let Some(link) = self.links.get_mut(&link) else { return };
+        let (kind, len) = match &question.ask {
+            Ask::Open { .. } => (Kind::Open, 0),
+            Ask::Close { .. } => (Kind::Close, 0),
+            Ask::Write { command: it, .. } | Ask::Read { query: it } => (Kind::Call, it.len()),
+            Ask::Watch { query, .. } => (Kind::Watch, query.len()),
+        };
+        if Some(len) > link.max_command {
+            let outcome = Outcome::Refused(Refused::TooLarge);
+            return self.events.push(Event::Answer { attempt: question.id, outcome });
+        }
+        link.sent.insert(question.id, kind);
+        link.pipe.send(question);
+        if kind != Kind::Watch {
+            link.calls += 1;
+            self.load.total += 1;
+            self.load.open += 1;
+        }
+    }
+
+    /// Ends the watches, which would hold up the end of the client.
+    pub(super) fn give_up_watches(&mut self) {
+        let watches = self.links.values().flat_map(|it| it.sent.iter()).filter(|it| *it.1 == Kind::Watch);
+        // Unlike a lost attempt, this refusal does not make the clerk change to an address without a connection.
+        let refuse = |(attempt, _)| Event::Answer { attempt, outcome: Outcome::Refused(Refused::Busy) };
+        self.events.extend(watches.map(refuse));
+    }
+
+    /// Lets the links take input again. Their sockets may have more if they have brought all that a step allows.
+    pub(super) fn renew_input(&mut self) {
+        for link in self.links.values_mut() {
+            self.is_stirred |= link.received >= INPUT_PER_STEP;
+            link.received = 0;
+        }
+    }
+
+    /// Handles the whole frames of a link.
+    fn decode(&mut self, id: LinkId) -> Result<(), Failure> {
+        while let Some(link) = self.links.get_mut(&id) {
+            let notice = match link.pipe.decoder.next_frame() {
+                Ok(None) => break,
+                Ok(Some(frame)) => Notice::decode(frame),
+                Err(_) => None,
+            };
+            match (notice, link.is_open()) {
+                (Some(Notice::Welcome { version: 1..=wire::VERSION, cluster, max_command }), false) => {
+                    self.take_welcome(id, cluster, max_command)?;
+                }
+                (Some(Notice::Farewell(reason, why)), is_open) => {
+                    return Err(failure_of(&self.addresses[link.address].text, reason, why, is_open));
+                }
+                (Some(Notice::Pulse), true) => {}
+                (Some(Notice::Answer(attempt, answer)), true) => {
+                    let Some(kind) = link.sent.get(attempt).copied().filter(|it| it.may_end_with(&answer))
+                    else {
+                        return Err(Failure::Passing("it has answered a request that was not made".into()));
+                    };
+                    link.sent.remove(attempt);
+                    if kind != Kind::Watch {
+                        link.calls -= 1;
+                        self.answered += 1;
+                    }
+                    self.events.push(match answer {
+                        Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
+                        Answer::Rejected(error) => Event::Rejected { attempt, error },
+                    });
+                }
+                (_, true) => return Err(Failure::Passing("its answer is malformed".into())),
+                (_, false) => return Err(Failure::Passing(NO_DOOR.into())),
+            }
+        }
+        Ok(())
+    }
+
+    fn take_welcome(&mut self, id: LinkId, cluster: u128, max_command: u32) -> Result<(), Failure> {
+        let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
+        let at = link.address;
+        if *self.cluster.get_or_insert(cluster) != cluster && !planted!("client-takes-any-cluster") {
+            return Err(Failure::Lasting(CallError::OtherCluster(format!(
+                "{}: the node is not in the cluster that this client has used, although the names are equal; if \
+                 the cluster was restored or founded again, create a new client",
+                self.addresses[at].text
+            ))));
+        }
+        (link.max_command, link.silent) = (Some(max_command as usize), 0);
+        link.pipe.decoder.set_limit(MAX_REPLY + MAX_HEAD);
+        self.open(id, at);
+        Ok(())
+    }
+}
+
+impl Kind {
+    const fn may_end_with(self, answer: &Answer) -> bool {
+        match answer {
+            Answer::Outcome(Outcome::SessionOpened(_)) => matches!(self, Self::Open),
+            Answer::Outcome(Outcome::SessionClosed) => matches!(self, Self::Close),
+            Answer::Outcome(Outcome::Reply(_)) => matches!(self, Self::Call | Self::Watch),
+            Answer::Outcome(_) | Answer::Rejected(_) => true,
+        }
+    }
+}
+
+fn failure_of(address: &str, reason: Reason, why: String, was_open: bool) -> Failure {
+    match reason {
+        Reason::Denied if !was_open => Failure::Lasting(CallError::Denied(format!("{address}: {why}"))),
+        Reason::OtherCluster if !was_open => {
+            Failure::Lasting(CallError::OtherCluster(format!("{address}: {why}")))
+        }
+        Reason::Denied | Reason::OtherCluster | Reason::Malformed | Reason::Unavailable => {
+            Failure::Passing(why)
+        }
+    }
+}
+
+impl<T> Endpoint for Client<T> {
+    fn accept(&mut self) -> Option<LinkId> {
+        None
+    }
+
+    fn connected(&mut self, id: LinkId) {
+        let Some(link) = self.links.get_mut(&id) else { return self.actions.push(Action::Close(id)) };
+        link.pipe.send(self.greeting.clone());
+        link.pipe.flush();
+        self.actions.push(Action::Write(id));
+    }
+
+    fn closed(&mut self, link: LinkId, why: impl fmt::Display) {
+        self.drop_link(link, Failure::Passing(why.to_string()));
+    }
+
+    fn refused(&mut self, link: LinkId, why: impl fmt::Display) {
+        self.drop_link(link, Failure::Lasting(CallError::Unreachable(why.to_string())));
+    }
+
+    fn input(&mut self, link: LinkId) -> Option<&mut [u8]> {
+        self.links.get_mut(&link).filter(|it| it.received < INPUT_PER_STEP).map(|it| it.pipe.space())
+    }
+
+    fn received(&mut self, id: LinkId, len: usize) {
+        let Some(link) = self.links.get_mut(&id) else { return };
+        if len == 0 {
+            let why = if link.is_open() { "it has closed the connection" } else { NO_DOOR };
+            return self.closed(id, why);
+        }
+        link.pipe.decoder.advance(len);
+        link.received += len;
+        if link.is_open() {
+            link.silent = 0;
+        }
+        self.is_stirred = true;
+        if let Err(failure) = self.decode(id) {
+            self.drop_link(id, failure);
+        }
+    }
+
+    fn output(&self, link: LinkId) -> impl Iterator<Item = &Bytes> {
+        self.links.get(&link).into_iter().flat_map(|it| it.pipe.output())
+    }
+
+    fn written(&mut self, link: LinkId, len: usize) {
+        if let Some(link) = self.links.get_mut(&link) {
+            link.pipe.written(len);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Turns the requests of clients into calls at the node, and the results of those into answers.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use core::mem;
+
+use bytes::Bytes;
+
+use super::Door;
+use super::connection::{Connection, Stage};
+use super::watches::Watch;
+use crate::clerk::{Call, CallError};
+use crate::codec::frame::FrameError;
+use crate::node::LinkId;
+use crate::remote::Action;
+use crate::remote::pipe::CHUNK;
+use crate::remote::wire::{Answer, Ask, MAX_REPLY, Notice, Question};
+use crate::replica::{Outcome, Owner, Refused, Request};
+
+const TOO_LONG: &[u8] = b"\xffit has more than 1 GiB, which no client takes";
+
+/// A call at the node.
+pub(super) struct InProgress {
+    link: LinkId,
+    /// The id under which the client awaits the answer.
+    id: u64,
+    reserved: usize,
+    purpose: Purpose,
+}
+
+pub(super) enum Purpose {
+    Read,
+    Write,
+    /// A barrier, after which the node knows whether the cluster has the feature level for this write.
+    Level(u64, Box<Request>),
+    Watch(Box<Watch>),
+}
+
+/// A client's user, and the owner of that user's sessions.
+type Identity = Result<(String, Owner), CallError>;
+
+/// Copies short bytes, which would otherwise keep their connection's whole buffer alive.
+fn detach(bytes: Bytes) -> Bytes {
+    if bytes.len() < CHUNK / 2 { Bytes::copy_from_slice(&bytes) } else { bytes }
+}
+
+impl Door {
+    /// Begins the calls of `connection`, as far as the limits allow.
+    pub(super) fn take_requests(&mut self, connection: &mut Connection) {
+        // All these requests were sent before this step, so one look at the token serves them all.
+        let mut identity = None;
+        while let Stage::Open { token } = &connection.stage
+            && connection.has_requests()
+        {
+            let identity = identity.get_or_insert_with(|| self.identify(token));
+            if !self.has_room(connection) {
+                return;
+            }
+            if let Some(watch) = connection.due.pop_front() {
+                self.read_for(connection, watch, identity.as_ref().map(|it| it.0.as_str()));
+                continue;
+            }
+            let malformed = FrameError::Malformed("a request ends early or has an unknown kind");
+            let frame = connection.pipe.decoder.next_frame();
+            match frame.and_then(|it| it.and_then(Question::decode).ok_or(malformed)) {
+                Ok(question) => self.take_question(connection, question, identity),
+                Err(error) => self.hang_up_on_error(connection, error),
+            }
+        }
+    }
+
+    fn identify(&self, token: &str) -> Identity {
+        let user = self.judge.user(token)?;
+        let owner = if planted!("remote-sessions-have-no-owner") {
+            Owner::default()
+        } else {
+            Owner::identified(user.as_bytes(), 0)
+        };
+        Ok((user, owner))
+    }
+
+    fn take_question(
+        &mut self,
+        connection: &mut Connection,
+        Question { id, ask }: Question,
+        identity: &Identity,
+    ) {
+        connection.age = 0;
+        connection.sending.complete();
+        self.end_upload(connection);
+        if let Ask::Watch { seen, wait, query } = ask {
+            let user = identity.as_ref().map(|it| it.0.as_str());
+            return self.begin_watch(connection, Watch::new(id, detach(query), seen, self.now, wait), user);
+        }
+        match identity.as_ref().map_err(Clone::clone).and_then(|(user, owner)| self.check(ask, user, *owner))
+        {
+            Ok((call, purpose)) => self.call(connection, id, call, purpose),
+            Err(error) => self.send(connection, Notice::Answer(id, answer_of(Err(error)))),
+        }
+    }
+
+    /// Returns the node's call for `ask`, if `user` may make it.
+    fn check(&self, ask: Ask, user: &str, owner: Owner) -> Result<(Call, Purpose), CallError> {
+        let (request, needed) = match ask {
+            Ask::Read { query } | Ask::Watch { query, .. } => {
+                return self.judge.query(user, &query).map(|()| (Call::Read(detach(query)), Purpose::Read));
+            }
+            _ if !self.standing.version.has_identities() => {
+                return Err(CallError::Refused(Refused::NotRaised));
+            }
+            Ask::Open { nonce } => {
+                self.judge.session()?;
+                // The nonce is never empty, so no random number is needed.
+                (Request::OpenSession { nonce: owner.nonce(&nonce, || 0) }, 0)
+            }
+            Ask::Close { session } => {
+                self.judge.session()?;
+                (owner.sign(Request::CloseSession { session: owner.claim(session) }), 0)
+            }
+            Ask::Write { session, seq, ack, command } => {
+                let (needed, command) = (self.judge.command(user, &command)?, detach(command));
+                planted!("door-writes-in-its-own-session" => return Ok((Call::Write(command), Purpose::Write)));
+                (owner.sign(Request::Once { session: owner.claim(session), seq, ack, command }), needed)
+            }
+        };
+        if needed > self.standing.version.machine && !planted!("door-ignores-the-level") {
+            // This node may only lag behind the upgrade.
+            return Ok((Call::Other(Request::Barrier), Purpose::Level(needed, Box::new(request))));
+        }
+        Ok((Call::Other(request), Purpose::Write))
+    }
+
+    pub(super) fn call(&mut self, connection: &mut Connection, id: u64, call: Call, purpose: Purpose) {
+        let reserved = connection.share.begin_call();
+        self.totals.reserved += reserved;
+        self.last_tag += 1;
+        self.calls.insert(self.last_tag, InProgress { link: connection.link, id, reserved, purpose });
+        self.actions.push(Action::Call { tag: self.last_tag, call });
+    }
+
+    pub(super) fn take_results(&mut self) {
+        let (mut results, mut connections) = (mem::take(&mut self.results), mem::take(&mut self.connections));
+        for (tag, result) in results.drain(..) {
+            let Some(call) = self.calls.remove(tag) else { continue };
+            self.totals.reserved -= call.reserved;
+            match connections.get_mut(&call.link).filter(|it| matches!(it.stage, Stage::Open { .. })) {
+                Some(connection) => {
+                    if !mem::replace(&mut connection.is_stirred, true) {
+                        self.stirred.push(call.link);
+                    }
+                    self.end_call(connection, call, result);
+                }
+                None => {
+                    if let Purpose::Watch(watch) = call.purpose {
+                        self.totals.watches -= watch.bytes();
+                    }
+                }
+            }
+        }
+        (self.results, self.connections) = (results, connections);
+    }
+
+    fn end_call(
+        &mut self,
+        connection: &mut Connection,
+        call: InProgress,
+        mut result: Result<Outcome, CallError>,
+    ) {
+        let len = if let Ok(Outcome::Reply(reply)) = &result { reply.len() } else { 0 };
+        connection.share.end_call(call.reserved, len);
+        let has_effect = matches!(call.purpose, Purpose::Write);
+        match call.purpose {
+            Purpose::Read | Purpose::Write => {}
+            Purpose::Level(needed, write) => match self.standing.version.machine {
+                _ if result.is_err() => {}
+                cluster if cluster < needed => result = Err(CallError::NotUpgraded { needed, cluster }),
+                _ => return self.call(connection, call.id, Call::Other(*write), Purpose::Write),
+            },
+            Purpose::Watch(watch) => {
+                if self.keep_waiting(connection, *watch, &result) {
+                    return;
+                }
+            }
+        }
+        if len > MAX_REPLY {
+            result = Ok(Outcome::Reply(Bytes::from_static(TOO_LONG)));
+        } else if self.totals.must_drop(len) {
+            result =
+                Err(if has_effect { CallError::Undetermined } else { CallError::Refused(Refused::Busy) });
+        }
+        self.send(connection, Notice::Answer(call.id, answer_of(result)));
+    }
+}
+
+/// Turns a result of the node's clerk back into the outcome of one attempt, which the client's clerk needs.
+pub(super) fn answer_of(result: Result<Outcome, CallError>) -> Answer {
+    Answer::Outcome(match result {
+        Ok(outcome) => outcome,
+        // Another node may forward what this one does not.
+        Err(CallError::Refused(Refused::NotLeader(_))) => Outcome::Refused(Refused::NoLeader),
+        Err(CallError::Refused(why)) => Outcome::Refused(why),
+        Err(CallError::TimedOut) => Outcome::Refused(Refused::TimedOut),
+        Err(CallError::Session(why)) => Outcome::Session(why),
+        Err(
+            error @ (CallError::Denied(_)
+            | CallError::UnreadableCommand(_)
+            | CallError::NotUpgraded { .. }
+            | CallError::Panicked(_)),
+        ) => return Answer::Rejected(error),
+        Err(_) => Outcome::Undetermined,
+    })
+}

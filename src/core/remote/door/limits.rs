@@ -1,0 +1,189 @@
+//! Bounds the memory that clients can make a door hold. At a limit, the door stops reading from a connection.
+//!
+//! The length of a reply is known only when the node has made it. So each call *reserves* the length of its connection's
+//! recent replies, and a new connection begins with one call at a time. If 1,000 clients ask for a megabyte each and
+//! never read, each gets one call, and then waits. The guess may still be wrong, so far above the budget a long reply is
+//! dropped. Its client asks again, which is safe for a write too.
+//!
+//! A connection with short replies may always have a few calls, so stalled clients delay only those with long replies, and
+//! only until they are dropped (`connection.rs`).
+
+use core::mem;
+
+use super::Door;
+use super::connection::{Connection, Stage};
+use crate::remote::pipe::CHUNK;
+
+/// The most calls in progress for one connection, and for all. The node takes twice as many, so its own callers go on.
+const OWN_CALLS: usize = 1 << 10;
+const ALL_CALLS: usize = 1 << 15;
+
+/// The bytes of unwritten and reserved replies for one connection, and for all.
+const OWN_REPLIES: usize = 4 << 20;
+const ALL_REPLIES: usize = 64 << 20;
+
+/// The length up to which a reply is short, and the bytes of such replies that a connection may always have.
+const SHORT: usize = 1 << 10;
+const LEAST_REPLIES: usize = 16 << 10;
+
+/// The bytes of the long requests that are being received.
+const ALL_UPLOADS: usize = 64 << 20;
+
+/// The bytes of the watches of one connection, and of all.
+const OWN_WATCHES: usize = 1 << 20;
+const ALL_WATCHES: usize = 64 << 20;
+
+/// What all connections hold together, in bytes.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub(super) output: usize,
+    pub(super) reserved: usize,
+    uploads: usize,
+    pub(super) watches: usize,
+}
+
+impl Totals {
+    /// Returns whether a reply of `len` bytes must be dropped.
+    pub(super) fn must_drop(&self, len: usize) -> bool {
+        len > SHORT && self.output >= 2 * ALL_REPLIES && !planted!("door-has-no-limits")
+    }
+}
+
+/// What one connection holds.
+pub(super) struct Share {
+    pub(super) calls: usize,
+    /// The most calls in progress. Each answer adds one.
+    window: usize,
+    /// The bytes that the next call reserves, and those that the calls in progress have reserved.
+    expected: usize,
+    reserved: usize,
+    /// The length of the long request that the connection may receive, or 0.
+    pub(super) upload: usize,
+    /// The bytes of its watches.
+    pub(super) watches: usize,
+    is_starved: bool,
+    wants_upload: bool,
+}
+
+impl Share {
+    pub(super) const fn new() -> Self {
+        Self {
+            calls: 0,
+            window: 1,
+            expected: 0,
+            reserved: 0,
+            upload: 0,
+            watches: 0,
+            is_starved: false,
+            wants_upload: false,
+        }
+    }
+
+    /// Counts a new call, and returns the bytes that it reserves.
+    pub(super) const fn begin_call(&mut self) -> usize {
+        self.calls += 1;
+        self.reserved += self.expected;
+        self.expected
+    }
+
+    /// Ends a call that had `reserved` some bytes, and whose reply has `len`.
+    pub(super) fn end_call(&mut self, reserved: usize, len: usize) {
+        self.calls -= 1;
+        self.reserved -= reserved;
+        self.window = OWN_CALLS.min(self.window + 1);
+        self.expected = len.max(self.expected - self.expected / 8);
+    }
+}
+
+impl Door {
+    fn has_shared_room(&self) -> bool {
+        self.calls.len() < ALL_CALLS && self.totals.output + self.totals.reserved < ALL_REPLIES
+    }
+
+    pub(super) fn is_under_pressure(&self) -> bool {
+        self.totals.output >= ALL_REPLIES / 2 || !self.uploads.is_empty()
+    }
+
+    /// Returns whether `connection` may begin another call. If only other clients are in its way, it joins the starved.
+    pub(super) fn has_room(&mut self, connection: &mut Connection) -> bool {
+        planted!("door-has-no-limits" => return true);
+        let share = &mut connection.share;
+        let held = connection.pipe.held() + share.reserved;
+        if share.calls >= share.window || held >= OWN_REPLIES {
+            return false;
+        }
+        let may_call = share.calls == 0 || self.calls.len() < ALL_CALLS;
+        if self.has_shared_room() || (may_call && share.expected <= SHORT && held < LEAST_REPLIES) {
+            return true;
+        }
+        if !mem::replace(&mut share.is_starved, true) {
+            self.starved.push_back(connection.link);
+        }
+        false
+    }
+
+    pub(super) fn has_room_to_watch(&self, connection: &Connection) -> bool {
+        connection.share.watches < OWN_WATCHES && self.totals.watches < ALL_WATCHES
+    }
+
+    /// Returns whether a step would let a waiting connection go on.
+    pub(super) fn can_serve_waiting(&self) -> bool {
+        (!self.starved.is_empty() && self.has_shared_room())
+            || (!self.uploads.is_empty() && self.totals.uploads < ALL_UPLOADS)
+    }
+
+    pub(super) fn serve_starved(&mut self) {
+        while self.has_shared_room()
+            && let Some(link) = self.starved.pop_front()
+        {
+            if let Some(connection) = self.connections.get_mut(&link) {
+                connection.share.is_starved = false;
+                self.serve(link);
+            }
+        }
+    }
+
+    /// Queues `connection` if its next request does not fit into the buffer that every connection has.
+    pub(super) fn ask_for_upload(&mut self, connection: &mut Connection) {
+        if let Stage::Closing(discarded) = &mut connection.stage {
+            *discarded = 0;
+        }
+        let is_long = connection.pipe.decoder.announced().is_some_and(|len| len > CHUNK);
+        if is_long && connection.share.upload == 0 && !mem::replace(&mut connection.share.wants_upload, true)
+        {
+            self.uploads.push_back(connection.link);
+        }
+    }
+
+    /// Lets the first of the queued connections receive their long requests. Returns whether any may.
+    pub(super) fn grant_uploads(&mut self) -> bool {
+        while self.totals.uploads < ALL_UPLOADS
+            && let Some(link) = self.uploads.pop_front()
+        {
+            if let Some(connection) = self.connections.get_mut(&link) {
+                connection.share.wants_upload = false;
+                connection.share.upload = connection.pipe.decoder.announced().unwrap_or(0);
+                self.totals.uploads += connection.share.upload;
+                self.stir(link);
+            }
+        }
+        !self.stirred.is_empty()
+    }
+
+    pub(super) const fn end_upload(&mut self, connection: &mut Connection) {
+        self.totals.uploads -= connection.share.upload;
+        connection.share.upload = 0;
+    }
+
+    /// Gives back what a connection holds that takes no further requests.
+    pub(super) fn release(&mut self, connection: &mut Connection) {
+        self.end_upload(connection);
+        self.totals.watches -= connection.due.drain(..).map(|it| it.bytes()).sum::<usize>();
+        if mem::take(&mut connection.share.is_starved) {
+            self.starved.retain(|it| *it != connection.link);
+        }
+        if mem::take(&mut connection.share.wants_upload) {
+            self.uploads.retain(|it| *it != connection.link);
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The messages between a client and a door. Each is the payload of one frame, and begins with a byte for its kind.
+//! `src/docs/reference/client_protocol.md` has the layout, and `golden.txt` holds it to its bytes.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::{Buf, BufMut, Bytes};
+
+use crate::clerk::CallError;
+use crate::codec::forward::{refused, refused_code, session_code, session_error};
+use crate::replica::{Outcome, SessionId};
+use crate::time::Micros;
+
+/// The highest version of the protocol that this build speaks. It also speaks all lower ones.
+pub(super) const VERSION: u16 = 1;
+
+const MAGIC: &[u8; 7] = b"quorate";
+
+/// The longest token, in bytes.
+pub(super) const MAX_TOKEN: usize = 8 << 10;
+
+/// The longest first frame of either side, in bytes.
+pub(super) const MAX_GREETING: usize = 12 << 10;
+
+/// The most bytes of a message apart from its command, its query or its reply.
+pub(super) const MAX_HEAD: usize = 64;
+
+/// The longest reply, in bytes.
+pub(super) const MAX_REPLY: usize = 1 << 30;
+
+/// The most characters that are shown of the other side's text.
+const MAX_TEXT: usize = 1000;
+
+/// A message that can be sent.
+pub(super) trait Message {
+    /// Appends the fixed fields to `head`, and returns the bytes that follow them.
+    fn encode(self, head: &mut Vec<u8>) -> Bytes;
+}
+
+/// The first message of a client. It has no `Debug`, because of the token.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Greeting {
+    pub(super) version: u16,
+    pub(super) cluster: String,
+    pub(super) token: String,
+}
+
+/// Each later message of a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Question {
+    pub(super) id: u64,
+    pub(super) ask: Ask,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Ask {
+    Open {
+        nonce: Bytes,
+    },
+    Close {
+        session: SessionId,
+    },
+    Write {
+        session: SessionId,
+        seq: u64,
+        ack: u64,
+        command: Bytes,
+    },
+    Read {
+        query: Bytes,
+    },
+    /// A read that waits, for at most `wait`, until the hash of its reply is not `seen`.
+    Watch {
+        seen: u128,
+        wait: Micros,
+        query: Bytes,
+    },
+}
+
+/// A message of a door.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Notice {
+    Welcome {
+        version: u16,
+        cluster: u128,
+        max_command: u32,
+    },
+    /// The door reads nothing further from this connection, and answers nothing further.
+    Farewell(Reason, String),
+    /// The door is still working for this connection.
+    Pulse,
+    Answer(u64, Answer),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// What the node has said. An empty reply to a watch means that nothing has changed.
+    Outcome(Outcome),
+    /// The request has not run, and asking again would not help.
+    Rejected(CallError),
+}
+
+/// Why a door ends a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    /// The door cannot serve at present. A client takes an unknown reason for this one.
+    Unavailable = 0,
+    Malformed = 1,
+    OtherCluster = 2,
+    Denied = 3,
+}
+
+pub(super) fn hash(reply: &[u8]) -> u128 {
+    xxhash_rust::xxh3::xxh3_128(reply)
+}
+
+/// Returns the other side's text in a form that cannot end a line of a log.
+fn text(bytes: &[u8]) -> String {
+    let line = String::from_utf8_lossy(bytes);
+    line.chars().take(MAX_TEXT).map(|it| if it.is_control() { '?' } else { it }).collect()
+}
+
+fn take_string(from: &mut Bytes) -> Option<String> {
+    let len = usize::from(from.try_get_u16_le().ok()?);
+    let string = core::str::from_utf8(from.get(..len)?).ok()?.into();
+    from.advance(len);
+    Some(string)
+}
+
+impl Message for Greeting {
+    fn encode(self, head: &mut Vec<u8>) -> Bytes {
+        head.put_u8(0);
+        head.put_slice(MAGIC);
+        head.put_u16_le(self.version);
+        for string in [self.cluster, self.token] {
+            // The client's settings limit both lengths.
+            head.put_u16_le(string.len() as u16);
+            head.put_slice(string.as_bytes());
+        }
+        Bytes::new()
+    }
+}
+
+impl Greeting {
+    /// Ignores the bytes after the token, which a later version may add.
+    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+        from.strip_prefix(&[0])?.strip_prefix(MAGIC)?;
+        from.advance(1 + MAGIC.len());
+        let version = from.try_get_u16_le().ok().filter(|it| *it > 0)?;
+        Some(Self { version, cluster: take_string(&mut from)?, token: take_string(&mut from)? })
+    }
+}
+
+impl Message for Question {
+    fn encode(self, head: &mut Vec<u8>) -> Bytes {
+        let mut begin = |kind, numbers: &[u64]| {
+            head.put_u8(kind);
+            head.put_u64_le(self.id);
+            numbers.iter().for_each(|number| head.put_u64_le(*number));
+        };
+        match self.ask {
+            Ask::Open { nonce } => {
+                begin(1, &[]);
+                nonce
+            }
+            Ask::Close { session } => {
+                begin(2, &[session]);
+                Bytes::new()
+            }
+            Ask::Write { session, seq, ack, command } => {
+                begin(3, &[session, seq, ack]);
+                command
+            }
+            Ask::Read { query } => {
+                begin(4, &[]);
+                query
+            }
+            Ask::Watch { seen, wait, query } => {
+                begin(5, &[wait]);
+                head.put_u128_le(seen);
+                query
+            }
+        }
+    }
+}
+
+impl Question {
+    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+        let kind = from.try_get_u8().ok()?;
+        let mut number = || from.try_get_u64_le().ok();
+        let id = number()?;
+        let ask = match kind {
+            1 if (16..=64).contains(&from.len()) => Ask::Open { nonce: from },
+            2 => Ask::Close { session: from.try_get_u64_le().ok().filter(|_| from.is_empty())? },
+            3 => {
+                let mut number = || from.try_get_u64_le().ok();
+                Ask::Write { session: number()?, seq: number()?, ack: number()?, command: from }
+            }
+            4 => Ask::Read { query: from },
+            5 => Ask::Watch {
+                wait: from.try_get_u64_le().ok()?,
+                seen: from.try_get_u128_le().ok()?,
+                query: from,
+            },
+            _ => return None,
+        };
+        Some(Self { id, ask })
+    }
+}
+
+impl Message for Notice {
+    fn encode(self, head: &mut Vec<u8>) -> Bytes {
+        match self {
+            Self::Welcome { version, cluster, max_command } => {
+                head.put_u8(0);
+                head.put_slice(MAGIC);
+                head.put_u16_le(version);
+                head.put_u128_le(cluster);
+                head.put_u32_le(max_command);
+                Bytes::new()
+            }
+            Self::Farewell(reason, text) => {
+                head.put_slice(&[1, reason as u8]);
+                text.into()
+            }
+            Self::Pulse => {
+                head.put_u8(2);
+                Bytes::new()
+            }
+            Self::Answer(id, answer) => answer.encode(id, head),
+        }
+    }
+}
+
+impl Notice {
+    pub(super) fn decode(mut from: Bytes) -> Option<Self> {
+        Some(match from.try_get_u8().ok()? {
+            0 => {
+                let mut from = from.strip_prefix(MAGIC)?;
+                Self::Welcome {
+                    version: from.try_get_u16_le().ok()?,
+                    cluster: from.try_get_u128_le().ok()?,
+                    max_command: from.try_get_u32_le().ok()?,
+                }
+            }
+            1 => {
+                let code = from.try_get_u8().ok()?;
+                let known = [Reason::Malformed, Reason::OtherCluster, Reason::Denied];
+                let reason = known.into_iter().find(|it| *it as u8 == code);
+                Self::Farewell(reason.unwrap_or(Reason::Unavailable), text(&from))
+            }
+            2 => Self::Pulse,
+            kind => Self::Answer(from.try_get_u64_le().ok()?, Answer::decode(kind, from)?),
+        })
+    }
+}
+
+impl Answer {
+    fn encode(self, id: u64, head: &mut Vec<u8>) -> Bytes {
+        let mut message = |kind, numbers: &[u64], rest: Bytes| {
+            head.put_u8(kind);
+            head.put_u64_le(id);
+            numbers.iter().for_each(|number| head.put_u64_le(*number));
+            rest
+        };
+        match self {
+            Self::Outcome(Outcome::Reply(reply)) => message(3, &[], reply),
+            Self::Outcome(Outcome::SessionOpened(session)) => message(4, &[session], Bytes::new()),
+            Self::Outcome(Outcome::SessionClosed) => message(5, &[], Bytes::new()),
+            Self::Outcome(Outcome::Session(why)) => message(6, &[session_code(why)], Bytes::new()),
+            Self::Outcome(Outcome::Refused(why)) => message(7, &[refused_code(why)], Bytes::new()),
+            Self::Rejected(CallError::Denied(why)) => message(9, &[], why.into()),
+            Self::Rejected(CallError::UnreadableCommand(why)) => message(10, &[], why.into()),
+            Self::Rejected(CallError::NotUpgraded { needed, cluster }) => {
+                message(11, &[needed, cluster], Bytes::new())
+            }
+            Self::Rejected(CallError::Panicked(why)) => message(12, &[], why.into()),
+            // "Unknown" is never a wrong answer.
+            Self::Outcome(_) | Self::Rejected(_) => message(8, &[], Bytes::new()),
+        }
+    }
+
+    fn decode(kind: u8, mut from: Bytes) -> Option<Self> {
+        let mut number = || from.try_get_u64_le().ok();
+        Some(match kind {
+            4 => Self::Outcome(Outcome::SessionOpened(number()?)),
+            5 => Self::Outcome(Outcome::SessionClosed),
+            6 => Self::Outcome(Outcome::Session(session_error(number()?)?)),
+            7 => Self::Outcome(Outcome::Refused(refused(number()?)?)),
+            8 => Self::Outcome(Outcome::Undetermined),
+            11 => Self::Rejected(CallError::NotUpgraded { needed: number()?, cluster: number()? }),
+            3 => Self::Outcome(Outcome::Reply(from)),
+            9 => Self::Rejected(CallError::Denied(text(&from))),
+            10 => Self::Rejected(CallError::UnreadableCommand(text(&from))),
+            12 => Self::Rejected(CallError::Panicked(text(&from))),
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! The traits by which the methods that [`#[calls]`](crate::calls) generates work on a node, a remote client and a test
+//! cluster. You need them only to write code that is generic over those.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Database, Model, OnDisk};
+use crate::clerk::CallError;
+
+/// The three types that a remote client needs. It is implemented for each [`Model`], for [`OnDisk`] of each [`Database`],
+/// and for a tuple `(Command, Query, Reply)`, with which a client needs no code of the state.
+pub trait Interface: 'static {
+    /// See [`Model::Command`].
+    type Command: Serialize + DeserializeOwned;
+    /// See [`Model::Query`].
+    type Query: Serialize + DeserializeOwned;
+    /// See [`Model::Reply`].
+    type Reply: Serialize + DeserializeOwned;
+}
+
+impl<M: Model> Interface for M {
+    type Command = M::Command;
+    type Query = M::Query;
+    type Reply = M::Reply;
+}
+
+impl<D: Database> Interface for OnDisk<D> {
+    type Command = D::Command;
+    type Query = D::Query;
+    type Reply = D::Reply;
+}
+
+impl<C, Q, R> Interface for (C, Q, R)
+where
+    C: Serialize + DeserializeOwned + 'static,
+    Q: Serialize + DeserializeOwned + 'static,
+    R: Serialize + DeserializeOwned + 'static,
+{
+    type Command = C;
+    type Query = Q;
+    type Reply = R;
+}
+
+/// Takes the result of one call out of the reply that all calls of `M` share. Returns `None` for another call's reply.
+pub type Pick<M, T> = fn(<M as Model>::Reply) -> Option<T>;
+
+/// Applies `pick` to a `reply`. Another call's reply can only come from a build with other calls.
+#[doc(hidden)]
+pub fn picked<R, T>(reply: Result<R, CallError>, pick: fn(R) -> Option<T>) -> Result<T, CallError> {
+    pick(reply?).ok_or_else(|| CallError::UnreadableReply("it belongs to another call".into()))
+}
+
+/// Whatever can make the queries of the model `M`.
+pub trait Caller<M: Model>: Sized {
+    /// What a call returns whose method returns `T`: a `Result<T, CallError>`, or a future of that.
+    type Output<T: 'static>;
+
+    /// Makes a linearizable read.
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Output<T>;
+}
+
+/// Whatever can make the commands of the model `M` too.
+pub trait Writer<M: Model>: Caller<M> {
+    /// Runs `command` exactly once. `until_known` has the meaning of [`Call::WriteUntilKnown`](crate::clerk::Call).
+    fn call_command<T: 'static>(
+        self,
+        command: M::Command,
+        until_known: bool,
+        pick: Pick<M, T>,
+    ) -> Self::Output<T>;
+}
+
+/// Makes a write go on waiting where it would fail as [undetermined](CallError::Undetermined), as `write_until_known`
+/// does. For example, `UntilKnown(&node).append(key, tail)`.
+#[derive(Debug, Clone, Copy)]
+pub struct UntilKnown<C>(pub C);
+
+impl<M: Model, C: Caller<M>> Caller<M> for UntilKnown<C> {
+    type Output<T: 'static> = C::Output<T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_query(query, pick)
+    }
+}
+
+impl<M: Model, C: Writer<M>> Writer<M> for UntilKnown<C> {
+    fn call_command<T: 'static>(self, command: M::Command, _: bool, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_command(command, true, pick)
+    }
+}
+
+/// Turns a remote client's read into a watch of its result. For example, `Watching(&client).get(key)` returns a
+/// `QueryWatch<Option<String>>`.
+#[derive(Debug, Clone, Copy)]
+pub struct Watching<C>(pub C);
+
+/// Whatever can watch the queries of the model `M`.
+#[doc(hidden)]
+pub trait Watcher<M: Model> {
+    type Watch<T: 'static>;
+
+    fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Watch<T>;
+}
+
+impl<M: Model, C: Watcher<M>> Caller<M> for Watching<C> {
+    type Output<T: 'static> = C::Watch<T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Watch<T> {
+        self.0.watch_query(query, pick)
+    }
+}
+
+/// What generated code needs, whichever crates its user has.
+#[doc(hidden)]
+pub mod support {
+    pub use alloc::borrow::ToOwned;
+    pub use alloc::string::String;
+    pub use alloc::vec::Vec;
+
+    #[cfg(feature = "testing")]
+    pub use arbitrary;
+    pub use serde;
+}
+
+/// Keeps its items only if this crate has the feature `testing`, which a procedural macro cannot know.
+#[cfg(feature = "testing")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! if_testing {
+    ($($item:item)*) => { $($item)* };
+}
+
+#[cfg(not(feature = "testing"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! if_testing {
+    ($($item:item)*) => {};
+}

@@ -1,0 +1,180 @@
+//! Tests the errors of the macro. `driver/tokio/tests/nodes/calls.rs` runs the code that it generates.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use proc_macro2::TokenStream;
+use quote::quote;
+
+use crate::parse::{self, TAKEN};
+
+fn errors(block: TokenStream) -> Vec<String> {
+    let mut block = syn::parse2(block).expect("an impl block");
+    parse::service(quote!(core), quote!(), &mut block).1.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn each_mistake_gets_one_error_with_advice() {
+    let cases = [
+        (
+            quote!(
+                fn remove(&mut self, key: u64) {}
+            ),
+            "such as `remove_entry`",
+        ),
+        (
+            quote!(
+                fn take(self) {}
+            ),
+            "a command takes `&mut self`",
+        ),
+        (
+            quote!(
+                async fn put(&mut self) {}
+            ),
+            "cannot be async",
+        ),
+        (
+            quote!(
+                fn put<T>(&mut self, value: T) {}
+            ),
+            "cannot be generic",
+        ),
+        (
+            quote!(
+                fn put(&mut self, value: impl Into<u8>) {}
+            ),
+            "name its type",
+        ),
+        (
+            quote!(
+                fn get(&self) -> Option<&str> {}
+            ),
+            "return an owned value",
+        ),
+        (
+            quote!(
+                fn put(&mut self, keys: Vec<&str>) {}
+            ),
+            "take an owned value",
+        ),
+        (
+            quote!(
+                fn put(&mut self, key: &mut String) {}
+            ),
+            "take an owned value",
+        ),
+        (
+            quote!(
+                fn put(&mut self, (key, value): (u8, u8)) {}
+            ),
+            "a plain name",
+        ),
+        (
+            quote!(
+                fn put(&mut self, key: u8, context: Context) {}
+            ),
+            "must be the first argument",
+        ),
+        (
+            quote!(
+                fn put(&mut self, context: &Context) {}
+            ),
+            "by value",
+        ),
+        (
+            quote!(
+                #[cfg(test)]
+                fn put(&mut self) {}
+            ),
+            "takes no `cfg`",
+        ),
+        (
+            quote!(
+                #[call(level = 1)]
+                fn get(&self) {}
+            ),
+            "needs no level",
+        ),
+        (
+            quote!(
+                #[call(rename = "a")]
+                fn get(&self) {}
+            ),
+            "the options of #[call]",
+        ),
+        (
+            quote!(
+                fn put(&mut self) {}
+                #[call(name = "put")]
+                fn set(&mut self) {}
+            ),
+            "and `put` would have the same name",
+        ),
+        (
+            quote!(
+                fn expire(&mut self, key: u8, seconds: u64) {}
+            ),
+            "belongs to `fn expire(&mut self, context: Context)`",
+        ),
+        (
+            quote!(
+                fn expire(&mut self, context: Context) {}
+            ),
+            "expiry needs both",
+        ),
+        (
+            quote!(
+                fn _1(&self) {}
+            ),
+            "begin it with a letter",
+        ),
+    ];
+    for (methods, advice) in cases {
+        let errors = errors(quote!(impl Store { fn new() -> Self {} #methods }));
+        assert!(matches!(&errors[..], [error] if error.contains(advice)), "{methods}: {errors:?}");
+    }
+    assert!(
+        errors(quote!(
+            impl<T> Store<T> {}
+        ))[0]
+            .contains("no generic state")
+    );
+    assert!(errors(quote!(impl Model for Store {}))[0].contains("a plain `impl` block"));
+    assert!(
+        crate::expand(
+            quote!(core),
+            quote!(),
+            quote!(
+                struct Store;
+            )
+        )
+        .to_string()
+        .contains("on the `impl` block")
+    );
+}
+
+/// A new method of a handle would take the calls of the same name away from released programs, so it needs a name that no
+/// state is likely to have.
+#[test]
+fn taken_names_are_the_methods_of_handles_and_clients() {
+    let files = ["mod", "life", "members", "state", "reader"].map(|it| format!("handle/src/handle/{it}.rs"));
+    let others =
+        ["handle/src/remote/client.rs", "mio/src/handle.rs", "mio/src/remote/client.rs"].map(String::from);
+    let mut found = BTreeSet::from(["clone".to_owned()]);
+    for file in files.into_iter().chain(others) {
+        let text = fs::read_to_string(format!("{}/../../driver/{file}", env!("CARGO_MANIFEST_DIR")))
+            .expect("a file");
+        let blocks = text.split("\nimpl").filter_map(|it| it.split("\n}").next());
+        let is_callers = |block: &&str| {
+            let head = block.lines().next().unwrap_or_default();
+            (head.contains("> Handle<") || head.contains("> Client<")) && !head.contains("OnDisk")
+        };
+        for method in blocks.filter(is_callers).flat_map(|it| it.split("\n    pub ").skip(1)) {
+            let signature = method.split('{').next().and_then(|it| it.split_once("fn ")).map(|it| it.1);
+            let name = signature.filter(|it| it.contains("&self")).and_then(|it| it.split(['(', '<']).next());
+            found.extend(name.map(String::from));
+        }
+    }
+    assert_eq!(found, TAKEN.split(' ').map(String::from).collect());
+}
