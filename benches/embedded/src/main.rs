@@ -8,15 +8,17 @@
 //! | --- | --- | --- |
 //! | `short`, `long`, `slow` | `overload.rs` | ten times more writes than the cluster can take |
 //! | `reads` | `reads.rs` | local reads beside a plain `RwLock`, and writes beside a reader |
+//! | `remote [ETCD ETCDBENCH]` | `remote.rs` | a remote client's writes beside local ones, and beside etcd's |
 //! | `large plain\|persistent ENTRIES NODES` | `large.rs` | a snapshot, a restart and a new node |
 //!
-//! `nodes.rs` starts the nodes, and `map.rs` is the state of the last two cases. Memory is measured only on Linux.
+//! `nodes.rs` starts the nodes, and `map.rs` is the state of the last three cases. Memory is measured only on Linux.
 
 mod large;
 mod map;
 mod nodes;
 mod overload;
 mod reads;
+mod remote;
 
 use quorate_mio::Mio;
 use quorate_tokio::Tokio;
@@ -26,12 +28,13 @@ use crate::nodes::Spawn;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const USAGE: &str = "usage: embedded mio|tokio short|long|slow|reads|(large plain|persistent ENTRIES NODES)";
+const USAGE: &str = "usage: embedded mio|tokio short|long|slow|reads|(remote [ETCD ETCDBENCH])|(large plain|persistent ENTRIES NODES)";
 
 fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
     match *case {
         [case @ ("short" | "long" | "slow")] => overload::run::<D>(runtime, case),
         ["reads"] => reads::run::<D>(runtime),
+        ["remote", ref etcd @ ..] => remote::run::<D>(runtime, etcd),
         ["large", map @ ("plain" | "persistent"), entries, nodes] => {
             large::run::<D>(map == "persistent", entries.parse()?, nodes.parse()?)
         }

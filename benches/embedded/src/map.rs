@@ -88,10 +88,29 @@ pub fn fill<D: Driver>(runtime: &Runtime, node: &Node<Map, D>, len: u64, is_pers
     Ok(())
 }
 
+/// A node or a remote client.
+pub trait Writer: Clone + Send + Sync + 'static {
+    fn put(&self, command: Command) -> impl Future<Output = Written> + Send;
+}
+
+type Written = std::result::Result<Option<String>, CallError>;
+
+impl<D: Driver> Writer for Node<Map, D> {
+    fn put(&self, command: Command) -> impl Future<Output = Written> + Send {
+        self.write(command)
+    }
+}
+
+impl Writer for quorate_handle::Client<Map> {
+    fn put(&self, command: Command) -> impl Future<Output = Written> + Send {
+        self.write(command)
+    }
+}
+
 /// Lets `callers` tasks overwrite random keys below `len` while `work` runs. Returns their rate and their longest call.
-pub fn overwrite<D: Driver>(
+pub fn overwrite(
     runtime: &Runtime,
-    node: &Node<Map, D>,
+    node: &impl Writer,
     (callers, len): (u64, u64),
     work: impl FnOnce() -> Result<()>,
 ) -> Result<(f64, Duration)> {
@@ -103,7 +122,7 @@ pub fn overwrite<D: Driver>(
             while !is_over.load(Relaxed) {
                 let (command, began) =
                     (Command::Put(key(random(&mut seed, len)), "w".repeat(100)), Instant::now());
-                node.write(command).await?;
+                node.put(command).await?;
                 count += 1;
                 longest = longest.max(began.elapsed());
             }

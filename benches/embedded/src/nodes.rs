@@ -3,9 +3,9 @@
 use std::fs;
 use std::net::TcpListener;
 
-use quorate_handle::Handle;
 use quorate_handle::driver::Driver;
-use quorate_mio::{Config, Files, Mio, Model, Typed};
+use quorate_handle::{Client, Handle};
+use quorate_mio::{Access, ClientConfig, Config, Files, Mio, Model, Typed};
 use quorate_tokio::Tokio;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -24,6 +24,14 @@ pub trait Spawn: Driver + Sized {
         files: Files,
         port: TcpListener,
     ) -> Result<Node<M, Self>>;
+
+    /// Lets `node` serve anyone at `port`, and returns a client on the same driver.
+    fn serve_and_connect<M: Model>(
+        runtime: &Runtime,
+        node: &Node<M, Self>,
+        port: TcpListener,
+        config: ClientConfig,
+    ) -> Result<Client<M>>;
 }
 
 impl Spawn for Mio {
@@ -36,6 +44,16 @@ impl Spawn for Mio {
         port: TcpListener,
     ) -> Result<Node<M, Self>> {
         Ok(quorate_mio::spawn(config, files, port.into())?.as_async().clone())
+    }
+
+    fn serve_and_connect<M: Model>(
+        _: &Runtime,
+        node: &Node<M, Self>,
+        port: TcpListener,
+        config: ClientConfig,
+    ) -> Result<Client<M>> {
+        quorate_mio::serve(&node.clone().into(), port.into(), Access::anyone())?;
+        Ok(quorate_mio::connect(config)?.as_async().clone())
     }
 }
 
@@ -52,6 +70,19 @@ impl Spawn for Tokio {
         port.set_nonblocking(true)?;
         let tcp = quorate_tokio::Tcp::from(tokio::net::TcpListener::from_std(port)?);
         Ok(quorate_tokio::spawn(config, files, tcp)?)
+    }
+
+    fn serve_and_connect<M: Model>(
+        runtime: &Runtime,
+        node: &Node<M, Self>,
+        port: TcpListener,
+        config: ClientConfig,
+    ) -> Result<Client<M>> {
+        let _entered = runtime.enter();
+        port.set_nonblocking(true)?;
+        let tcp = quorate_tokio::Tcp::from(tokio::net::TcpListener::from_std(port)?);
+        quorate_tokio::serve(node, tcp, Access::anyone());
+        Ok(quorate_tokio::connect(config)?)
     }
 }
 
