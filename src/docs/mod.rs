@@ -23,6 +23,6 @@ macro_rules! pages {
     )*};
 }
 
-pages!(layers, tokio, cluster, database, transitions, fuzzing, runtime, io_contract, groups);
+pages!(layers, tokio, clients, cluster, database, transitions, fuzzing, runtime, io_contract, groups);
 #[cfg(feature = "sim")]
 pages!(service);

@@ -1,149 +1,183 @@
-//! A key-value store on three nodes, with real files and sockets. Its leader stops while clients write, and no
-//! write is lost or doubled. Run it with `cargo run -p quorate-mio --example demo`.
+//! A key-value store in three processes, and a client in a fourth. The leader gets a `kill -9` while the client writes
+//! through it, and no write is lost or doubled. Run it with `cargo run -p quorate-mio --example demo`.
+//!
+//! `store.rs` is the same store as a program that you start yourself.
 
 use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
-use std::thread;
+use std::{env, thread};
 
-use quorate_mio::{Config, Context, Files, Handle, Model, Role, Tcp, Typed, spawn};
+use quorate_mio::{Access, Client, ClientConfig, Config, Tcp, calls, connect, serve, start};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Store(BTreeMap<String, String>);
 
-#[derive(Serialize, Deserialize)]
-enum Command {
-    Put(String, String),
-    Append(String, String),
-}
-
-#[derive(Serialize, Deserialize)]
-struct Get(String);
-
-impl Model for Store {
-    type Command = Command;
-    type Query = Get;
-    type Reply = Option<String>;
-
-    fn apply(&mut self, _: Context, command: Command) -> Option<String> {
-        match command {
-            Command::Put(key, value) => self.0.insert(key, value),
-            Command::Append(key, tail) => {
-                self.0.entry(key).or_default().push_str(&tail);
-                None
-            }
-        }
+#[calls]
+impl Store {
+    fn append(&mut self, key: &str, tail: &str) -> usize {
+        let value = self.0.entry(key.into()).or_default();
+        value.push_str(tail);
+        value.len()
     }
 
-    fn query(&self, _: Context, Get(key): Get) -> Option<String> {
-        self.0.get(&key).cloned()
+    fn get(&self, key: &str) -> Option<String> {
+        self.0.get(key).cloned()
     }
 }
 
-type Node = Handle<Typed<Store>>;
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const CLIENTS: usize = 8;
-const APPENDS_PER_CLIENT: usize = 50;
-const APPENDS: usize = CLIENTS * APPENDS_PER_CLIENT;
+const THREADS: usize = 8;
+const APPENDS_PER_THREAD: usize = 50;
+const APPENDS: usize = THREADS * APPENDS_PER_THREAD;
 
 fn main() -> Result<()> {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    match &arguments[..] {
+        [] => run_demo(),
+        [id, directory, door, peers @ ..] => run_member(id.parse()?, directory, door, peers),
+        _ => Err("the demo takes no arguments".into()),
+    }
+}
+
+/// Runs a member until its input ends. Answers each line of that input with the id of the leader.
+fn run_member(id: u64, directory: &str, door: &str, peers: &[String]) -> Result<()> {
+    let node = start::<Store>(Config::cluster("demo", id, (1..).zip(peers)), directory)?;
+    serve(&node, Tcp::bind(door)?, Access::anyone())?;
+    for _ in io::stdin().lines() {
+        // A read waits until there is a leader.
+        node.get("greeting")?;
+        println!("{}", node.role().leader.map_or(0, |leader| leader.0));
+    }
+    Ok(node.shutdown()?)
+}
+
+fn run_demo() -> Result<()> {
     let data = tempfile::Builder::new().prefix("quorate-demo-").tempdir()?;
-    let mut peers = BTreeMap::new();
-    let mut ports = Vec::new();
-    for id in 1..=3 {
-        let tcp = Tcp::bind("127.0.0.1:0")?;
-        peers.insert(id, tcp.local_addr()?);
-        ports.push((id, tcp));
-    }
-    let mut nodes = Vec::new();
-    for (id, tcp) in ports {
-        nodes.push(start(Config::cluster("demo", id, peers.clone()), data.path(), tcp)?);
+    let addresses = free_addresses(6)?;
+    let (peers, doors) = addresses.split_at(3);
+    let mut members = Vec::new();
+    for (at, door) in doors.iter().enumerate() {
+        members.push(Member::start(at, data.path(), door, peers)?);
     }
 
-    nodes[0].write(Command::Put("greeting".into(), "hello".into()))?;
-    nodes[1].write(Command::Append("greeting".into(), ", world".into()))?;
-    let greeting = nodes[2].read(Get("greeting".into()))?.ok_or("the greeting is lost")?;
-    println!("\nPut at node 1, Append at node 2, Get at node 3: {greeting:?}\n");
+    // The client begins at the leader, so that the kill takes both.
+    let leader = members[0].find_leader()?;
+    let order = [leader, (leader + 1) % 3, (leader + 2) % 3];
+    let client = connect::<Store>(ClientConfig::new("demo", order.map(|at| &doors[at])))?;
+    client.append("greeting", "hello")?;
+    println!("\nThe client appends to a key, and gets {:?}.", client.get("greeting")?.unwrap_or_default());
 
-    let leader = nodes.remove(find_leader(&nodes)?);
-    append_while_stopping(&leader, &nodes)?;
-    println!("Node {} leads now, and all appends are acknowledged.\n", nodes[find_leader(&nodes)?].id());
+    append_while_killing(&client, &mut members[leader])?;
+    println!("Node {} leads now, and all appends are acknowledged.\n", members[order[1]].find_leader()? + 1);
 
-    let config = Config::cluster("demo", leader.id().0, peers.clone());
-    nodes.push(start(config, data.path(), Tcp::bind(peers[&leader.id().0])?)?);
-    for node in &nodes {
-        count_appends(node)?;
+    members[leader] = Member::start(leader, data.path(), &doors[leader], peers)?;
+    for (at, door) in doors.iter().enumerate() {
+        count_appends(at, door)?;
     }
 
-    for node in &nodes {
-        node.shutdown()?;
-    }
+    drop(client);
+    drop(members);
     data.close()?;
     println!("\nAll nodes have stopped, and their files are removed.");
     Ok(())
 }
 
-fn start(config: Config, data: &Path, tcp: Tcp) -> Result<Node> {
-    let id = config.node.raft.id;
-    let directory = data.join(id.to_string());
-    println!("Node {id} starts at {}, with its files in {}.", tcp.local_addr()?, directory.display());
-    Ok(spawn(config, Files::open(&directory)?, tcp)?)
+fn free_addresses(count: usize) -> Result<Vec<String>> {
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
+    for _ in 0..count {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        addresses.push(listener.local_addr()?.to_string());
+        listeners.push(listener);
+    }
+    Ok(addresses)
 }
 
-/// Returns the position of the leader among `nodes`.
-fn find_leader(nodes: &[Node]) -> Result<usize> {
-    loop {
-        // A read waits until there is a leader, and fails after ten seconds.
-        nodes[0].read(Get("greeting".into()))?;
-        if let Some(position) = nodes.iter().position(|node| node.role().role == Role::Leader) {
-            return Ok(position);
+/// The process of a member. Dropping it ends that process.
+struct Member {
+    id: usize,
+    process: Child,
+}
+
+impl Member {
+    /// Starts the member with the position `at` among the `peers`.
+    fn start(at: usize, data: &Path, door: &str, peers: &[String]) -> Result<Self> {
+        let id = at + 1;
+        let mut command = Command::new(env::current_exe()?);
+        command.arg(id.to_string()).arg(data.join(id.to_string())).arg(door).args(peers);
+        let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        println!("Node {id} starts as process {}, and serves clients at {door}.", process.id());
+        Ok(Self { id, process })
+    }
+
+    /// Returns the position of the leader among the peers.
+    fn find_leader(&mut self) -> Result<usize> {
+        loop {
+            writeln!(self.process.stdin.as_mut().ok_or("no input")?)?;
+            let mut line = String::new();
+            BufReader::new(self.process.stdout.as_mut().ok_or("no output")?).read_line(&mut line)?;
+            if let Some(position) = line.trim().parse::<usize>()?.checked_sub(1) {
+                return Ok(position);
+            }
         }
     }
 }
 
-/// Lets clients append through the `followers`, and stops the `leader` when they have done a quarter of their work.
-fn append_while_stopping(leader: &Node, followers: &[Node]) -> Result<()> {
-    println!("{CLIENTS} clients append the numbers from 0 to {} to one key.", APPENDS - 1);
+impl Drop for Member {
+    fn drop(&mut self) {
+        // This closes the member's input first, at which it shuts down.
+        let _ = self.process.wait();
+    }
+}
+
+/// Lets several threads append, and kills the `leader` when they have done a quarter of their work.
+fn append_while_killing(client: &Client<Store>, leader: &mut Member) -> Result<()> {
+    println!("{THREADS} threads append the numbers from 0 to {} to another key.", APPENDS - 1);
     let (progress, acknowledgements) = channel();
-    let mut clients = Vec::new();
-    for client in 0..CLIENTS {
-        let node = followers[client % followers.len()].clone();
+    let mut threads = Vec::new();
+    for first in (0..APPENDS).step_by(APPENDS_PER_THREAD) {
+        let client = client.clone();
         let progress = progress.clone();
-        clients.push(thread::spawn(move || append(&node, client * APPENDS_PER_CLIENT, &progress)));
+        threads.push(thread::spawn(move || append(&client, first, &progress)));
     }
     drop(progress);
 
     let done = acknowledgements.iter().take(APPENDS / 4).count();
-    println!("After {done} appends the leader, node {}, stops.", leader.id());
-    leader.shutdown()?;
-    for client in clients {
-        client.join().expect("a client does not panic")?;
+    leader.process.kill()?;
+    leader.process.wait()?;
+    println!("After {done} appends: kill -9 {}, the leader, node {}.", leader.process.id(), leader.id);
+    for thread in threads {
+        thread.join().expect("a thread does not panic")?;
     }
     Ok(())
 }
 
-/// A client needs no retries. Its node sends a write again to the next leader, which runs it only if it has not run.
-fn append(node: &Node, first: usize, progress: &Sender<()>) -> Result<()> {
-    for number in first..first + APPENDS_PER_CLIENT {
-        node.write(Command::Append("numbers".into(), format!("{number} ")))?;
+/// The program needs no retries. The client sends a write again to the next node, which runs it only if it has not run.
+fn append(client: &Client<Store>, first: usize, progress: &Sender<()>) -> Result<()> {
+    for number in first..first + APPENDS_PER_THREAD {
+        client.append("numbers", &format!("{number} "))?;
         progress.send(())?;
     }
     Ok(())
 }
 
-/// Checks that the node's own copy of the state has each number exactly once.
-fn count_appends(node: &Node) -> Result<()> {
-    let numbers = node.inspect(|store| store.0.get("numbers").cloned())?.unwrap_or_default();
+/// Checks that the node at `door` has each number exactly once. A node answers reads from its own copy of the state.
+fn count_appends(at: usize, door: &str) -> Result<()> {
+    let client = connect::<Store>(ClientConfig::new("demo", [door]))?;
     let mut counts = [0; APPENDS];
-    for number in numbers.split_whitespace() {
+    for number in client.get("numbers")?.unwrap_or_default().split_whitespace() {
         counts[number.parse::<usize>()?] += 1;
     }
     let total: usize = counts.iter().sum();
     let lost = counts.iter().filter(|count| **count == 0).count();
     let doubled = counts.iter().filter(|count| **count > 1).count();
-    println!("Node {} has {total} appends: {lost} lost, {doubled} doubled.", node.id());
+    println!("Node {} has {total} appends: {lost} lost, {doubled} doubled.", at + 1);
     if lost + doubled > 0 {
         return Err("not every append has run exactly once".into());
     }
