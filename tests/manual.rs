@@ -88,31 +88,55 @@ fn relative_links_in_the_manual_point_to_existing_files() {
     }
 }
 
-/// Rustdoc itself warns of a path in `links.md` that names no item.
-#[test]
-fn every_link_of_a_library_page_has_a_target_in_rustdoc() {
-    let table = definitions(include_str!("../src/docs/links.md"));
+/// The folders of the modules `docs` in the drivers' crates. Their pages are symbolic links into the manual.
+const DRIVER_DOCS: [&str; 2] = ["driver/mio/src/docs", "driver/sqlite/src/docs"];
+
+fn real(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The pages in `folder`, each with the name of its module in rustdoc.
+fn modules(folder: &Path) -> BTreeMap<PathBuf, String> {
+    let pages = markdown(folder).into_iter().filter(|path| !path.ends_with("links.md"));
+    pages.map(|path| (real(&path), path.file_stem().expect("a name").to_string_lossy().into())).collect()
+}
+
+/// Checks the table of links in `folder` against the `pages` of its crate, of which `modules` can be linked to.
+fn check_rustdoc_links(folder: &str, pages: Vec<PathBuf>, modules: &BTreeMap<PathBuf, String>) {
+    let table = read(&root().join(folder).join("links.md"));
+    let table = definitions(&table);
     let mut unused = table.clone();
-    for page in rustdoc_pages() {
+    for page in pages {
         let (name, text) = (page.display(), read(&page));
         for target in links(&text, ['(', ')']) {
             assert!(target.starts_with('#'), "{name}: write the link to {target} as [text][label]");
         }
         for (label, target) in definitions(&text) {
-            let path = table.get(label).unwrap_or_else(|| panic!("{name}: links.md lacks [{label}]"));
+            let path =
+                table.get(label).unwrap_or_else(|| panic!("{name}: {folder}/links.md lacks [{label}]"));
             unused.remove(label);
-            if label.contains(".md") && !label.contains('/') {
+            if label.contains(".md") {
                 assert!(target.ends_with(label), "{name}: {target}");
-                let file = label.split('#').next().unwrap_or(label);
-                if root().join("src/docs/library").join(file).exists() {
-                    assert_eq!(*path, format!("crate::docs::{}", label.replace(".md", "")), "{name}");
-                } else {
-                    assert_eq!(*path, "crate::docs#other-pages", "{name}: {label}");
-                }
+                let (file, anchor) = target.split_at(target.find('#').unwrap_or(target.len()));
+                let expected = match modules.get(&real(&page.with_file_name(file))) {
+                    Some(module) => format!("crate::docs::{module}{anchor}"),
+                    None => "crate::docs#other-pages".into(),
+                };
+                assert_eq!(*path, expected, "{folder}/links.md: {label}");
             }
         }
     }
-    assert!(unused.is_empty(), "no page uses {unused:?}");
+    assert!(unused.is_empty(), "no page of {folder} uses {unused:?}");
+}
+
+/// Rustdoc itself warns of a path in `links.md` that names no item.
+#[test]
+fn every_link_of_a_library_page_has_a_target_in_rustdoc() {
+    check_rustdoc_links("src/docs", rustdoc_pages(), &modules(&root().join("src/docs/library")));
+    for folder in DRIVER_DOCS {
+        let modules = modules(&root().join(folder));
+        check_rustdoc_links(folder, modules.keys().cloned().collect(), &modules);
+    }
 }
 
 #[test]
@@ -137,11 +161,10 @@ fn api_links_in_the_manual_point_to_the_defining_source_file() {
 #[test]
 fn the_table_of_contents_lists_every_page() {
     let contents = root().join("src/docs/README.md");
-    let real = |path: PathBuf| path.canonicalize().expect("the page exists");
     let targets = links(&read(&contents), ['(', ')']);
-    let listed: BTreeSet<_> = targets.iter().map(|it| real(contents.with_file_name(it))).collect();
+    let listed: BTreeSet<_> = targets.iter().map(|it| real(&contents.with_file_name(it))).collect();
     for page in pages() {
-        assert!(listed.contains(&real(page.clone())), "src/docs/README.md lacks {}", page.display());
+        assert!(listed.contains(&real(&page)), "src/docs/README.md lacks {}", page.display());
     }
 }
 
@@ -226,11 +249,13 @@ fn manual_and_comments_contain_no_banned_words() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+/// A git host shows such lines. The exception marks an example that needs a feature.
 #[test]
 fn examples_in_the_manual_have_no_hidden_rustdoc_lines() {
     for page in pages() {
         for block in read(&page).split("```").skip(1).step_by(2).filter(|block| block.starts_with("rust")) {
-            let hidden = block.lines().find(|line| line.split_whitespace().next() == Some("#"));
+            let mut lines = block.lines().filter(|line| !line.starts_with("# #[cfg(feature = "));
+            let hidden = lines.find(|line| line.split_whitespace().next() == Some("#"));
             assert_eq!(hidden, None, "{}", page.display());
         }
     }
@@ -238,11 +263,18 @@ fn examples_in_the_manual_have_no_hidden_rustdoc_lines() {
 
 #[test]
 fn rust_examples_are_only_on_pages_that_rustdoc_tests() {
-    let calls = include_str!("../src/docs/mod.rs").split("\npages!(").skip(1);
-    let lists = calls.filter_map(|call| call.split(')').next());
-    let files: Vec<_> = lists.flat_map(|it| it.split(',')).map(|it| format!("{}.md", it.trim())).collect();
-    for page in markdown(&root().join("src/docs/library")) {
-        assert!(files.iter().any(|it| page.ends_with(it)), "src/docs/mod.rs lacks {}", page.display());
+    let listed = |name: &str| -> Vec<String> {
+        let start = format!("\n{name}!(");
+        let calls = include_str!("../src/docs/mod.rs").split(&start).skip(1);
+        let lists = calls.filter_map(|call| call.split(')').next());
+        lists.flat_map(|it| it.split(',')).map(|it| it.trim().into()).collect()
+    };
+    let in_drivers: BTreeMap<_, _> = DRIVER_DOCS.iter().flat_map(|it| modules(&root().join(it))).collect();
+    for (page, module) in modules(&root().join("src/docs/library")) {
+        let is_in_driver = in_drivers.contains_key(&page);
+        let list = if is_in_driver { "pages_of_drivers" } else { "pages" };
+        assert!(listed(list).contains(&module), "{list}! in src/docs/mod.rs lacks {module}");
+        assert!(!is_in_driver || !read(&page).contains("```rust,ignore"), "{module} ignores an example");
     }
     for page in pages() {
         assert!(rustdoc_pages().contains(&page) || !read(&page).contains("```rust"), "{}", page.display());

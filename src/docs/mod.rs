@@ -1,10 +1,10 @@
 //! The library's part of the manual, with one module for each page.
 //!
-//! Begin with [Which layer to take](layers).
+//! Begin with [Which layer to take](layers). The examples that need a driver use `quorate-mio`.
 //!
 //! # Other pages
 //!
-//! The pages on guarantees, the server, performance and internals are Markdown files in this crate's source.
+//! The pages on the server, performance and internals are Markdown files in this crate's source.
 //! `src/docs/README.md` lists them.
 
 // Some links lead into the simulator.
@@ -23,6 +23,16 @@ macro_rules! pages {
     )*};
 }
 
-pages!(layers, tokio, clients, cluster, database, transitions, fuzzing, runtime, io_contract, groups);
+/// Like `pages!`, but without doc tests. These pages need a driver, so `quorate-mio` or `quorate-sqlite` shows them too,
+/// with a `links.md` of its own, and tests their examples.
+macro_rules! pages_of_drivers {
+    ($($name:ident),*) => {
+        #[cfg(not(doctest))]
+        pages!($($name),*);
+    };
+}
+
+pages_of_drivers!(tokio, clients, cluster, guarantees, database);
+pages!(layers, transitions, fuzzing, runtime, io_contract, groups);
 #[cfg(feature = "sim")]
 pages!(service);

@@ -5,6 +5,9 @@
 //! replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced on a majority of the
 //! nodes before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are linearizable.
 //!
+//! **[The guide](docs)** explains [nodes](docs::node), [remote clients](docs::clients) and [running a
+//! cluster](docs::cluster), and states [the guarantees and limits](docs::guarantees).
+//!
 //! ```no_run
 #![doc = include_str!("../examples/three_threads.rs")]
 //! ```
@@ -38,6 +41,8 @@
 //! and `sockets` and `tcp` have their connections. `handle` and `reader` make calls block.
 #![forbid(unsafe_code)]
 
+#[cfg(doc)]
+pub mod docs;
 mod event_loop;
 mod handle;
 mod poller;

@@ -1,6 +1,8 @@
 //! A replicated SQLite. You write two functions, [`apply`](App::apply) and [`query`](App::query). Each command then runs
 //! your Rust code in a transaction on every node, exactly once.
 //!
+//! **[The guide](docs::database)** explains migrations, backups, damage, recovery and the limits.
+//!
 //! ```no_run
 #![doc = include_str!("../examples/ledger.rs")]
 //! ```
@@ -38,6 +40,8 @@ mod checksums;
 mod contents;
 mod database;
 mod dates;
+#[cfg(doc)]
+pub mod docs;
 mod drops;
 mod dumps;
 mod error;

@@ -6,6 +6,10 @@
 //! on a majority of the nodes before it is answered, and runs exactly once even if the leader fails meanwhile.
 //! Reads are linearizable.
 //!
+//! **The guide is the module `docs` of the crate `quorate-mio`.** It explains nodes, remote clients and running a
+//! cluster, and states the guarantees and limits. All of it holds for this crate, where you await the calls. To read
+//! it, run `cargo doc -p quorate-mio --no-deps --open` in the repository, or in a project that depends on that crate.
+//!
 //! ```no_run
 #![doc = include_str!("../examples/three_nodes.rs")]
 //! ```
