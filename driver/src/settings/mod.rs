@@ -6,6 +6,10 @@
 //!
 //! This file has the `Settings` struct, with its defaults and validation. `row.rs` defines `SettingSpec`,
 //! `rows.rs` is the table of all specs, and `sources.rs` reads flags, variables and configuration files.
+//!
+//! To add a setting, add its spec in `rows.rs`, a field with its default in this file, and a line in the manual's
+//! `running/settings.md`, which a test checks. If the setting may change while the node runs, apply it in
+//! `event_loop/orders.rs`.
 
 mod row;
 mod rows;

@@ -12,6 +12,9 @@
 //! | `discovery/` | commands with which clients find the leader: CLUSTER, SENTINEL and ROLE |
 //! | `messages/` | publish and subscribe |
 //! | `scripts.rs` | EVAL, SCRIPT, FCALL and FUNCTION |
+//!
+//! To add a command, write its spec and its handler in a file of this folder, and add it to the list in this file. Mark it
+//! `unreserved`, because a user's own service may already have a command of that name.
 
 mod admin;
 mod clients;
