@@ -50,6 +50,17 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! # Windows
+//!
+//! The format of the files is the same on Windows, but these things differ:
+//!
+//! * A node fsyncs its files, but skips the fsync of a directory if Windows refuses it. A power loss can then undo the
+//!   creation or renaming of a file, and lose acknowledged writes.
+//! * A program that holds a node's file open, such as a virus scanner, can make a rename or a removal fail, which may
+//!   halt the node. Exclude the data directory from scans.
+//! * New files inherit the permissions of their directory. On Unix, only their owner can read them.
+//! * The error for a locked directory does not name the process that holds the lock.
+//!
 //! # The source
 //!
 //! | files | purpose |
