@@ -1,9 +1,20 @@
 //! A host of many Raft groups, each of which replicates one counter. Three processes each have a member of every
 //! group. The manual's page `library/groups.md` explains the design.
 //!
-//! ```text
-//! groups init data/1 1 3
-//! groups run data/1 127.0.0.1:7411 127.0.0.1:7401 127.0.0.1:7402 127.0.0.1:7403
+//! These commands start three hosts, create 10,000 groups, and write to one of them:
+//!
+//! ```sh
+//! cargo build --release --example groups
+//! groups=target/release/examples/groups
+//! for id in 1 2 3; do
+//!   $groups init data/$id $id 3
+//!   $groups run data/$id 127.0.0.1:741$id 127.0.0.1:7401 127.0.0.1:7402 127.0.0.1:7403 &
+//! done
+//! for line in "create 0 9999" spread; do
+//!   sleep 5; for id in 1 2 3; do echo "$line" | nc -N 127.0.0.1 741$id; done
+//! done
+//! sleep 5; echo "add 6 40" | nc -N 127.0.0.1 7411    # 6 ok 40
+//! echo stats | nc -N 127.0.0.1 7411                  # groups 10000 asleep … leads 3334 …
 //! ```
 //!
 //! `init` takes the directory, the host's id and the number of hosts. `run` takes the directory, the address for
@@ -16,6 +27,19 @@
 //! | `add GROUP NUMBER`, `get GROUP` | `GROUP ok VALUE`, `GROUP leader HOST`, `GROUP refused`, `GROUP unknown` if the write may have run, or `GROUP missing` |
 //! | `spread` | `ok`. The host campaigns in its share of the groups. |
 //! | `stats` | names and numbers |
+//!
+//! # What a host for production also needs
+//!
+//! * **Membership changes.** Every host has a member of every group, and groups cannot move or split.
+//! * **Replacing a lost disk.** That needs a membership change in each group. `run` refuses an empty
+//!   directory. Never repeat `init` for a host that has run before, because it could then vote twice.
+//! * **Forwarding and exactly-once writes.** A client must find the leader by itself, and a write that
+//!   it repeats after the reply `unknown` can run twice.
+//! * **Large states.** Snapshots live in memory and in the shared log.
+//! * **A thread for the disk.** A slow fsync stalls all groups of the host.
+//! * **TLS, authentication and backups.**
+//!
+//! # The files
 //!
 //! | file | job |
 //! | --- | --- |
