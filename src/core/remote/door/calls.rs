@@ -31,7 +31,7 @@ pub(super) struct InProgress {
 pub(super) enum Purpose {
     Read,
     Write,
-    /// A barrier, after which the node knows whether the cluster has the feature level for this write.
+    /// A barrier, after which the node knows whether the cluster has the version and the level for this write.
     Level(u64, Box<Request>),
     Watch(Box<Watch>),
 }
@@ -105,9 +105,6 @@ impl Door {
             Ask::Read { query } | Ask::Watch { query, .. } => {
                 return self.judge.query(user, &query).map(|()| (Call::Read(detach(query)), Purpose::Read));
             }
-            _ if !self.standing.version.has_identities() => {
-                return Err(CallError::Refused(Refused::NotRaised));
-            }
             Ask::Open { nonce } => {
                 self.judge.session()?;
                 // The nonce is never empty, so no random number is needed.
@@ -123,11 +120,23 @@ impl Door {
                 (owner.sign(Request::Once { session: owner.claim(session), seq, ack, command }), needed)
             }
         };
-        if needed > self.standing.version.machine && !planted!("door-ignores-the-level") {
+        if self.require(needed).is_err() && !planted!("door-ignores-the-level") {
             // This node may only lag behind the upgrade.
             return Ok((Call::Other(Request::Barrier), Purpose::Level(needed, Box::new(request))));
         }
         Ok((Call::Other(request), Purpose::Write))
+    }
+
+    /// Fails unless the node knows that the cluster has owners of sessions, and the feature level `needed`.
+    const fn require(&self, needed: u64) -> Result<(), CallError> {
+        let version = self.standing.version;
+        if !version.has_identities() {
+            Err(CallError::Refused(Refused::NotRaised))
+        } else if version.machine < needed {
+            Err(CallError::NotUpgraded { needed, cluster: version.machine })
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn call(&mut self, connection: &mut Connection, id: u64, call: Call, purpose: Purpose) {
@@ -171,10 +180,9 @@ impl Door {
         let has_effect = matches!(call.purpose, Purpose::Write);
         match call.purpose {
             Purpose::Read | Purpose::Write => {}
-            Purpose::Level(needed, write) => match self.standing.version.machine {
-                _ if result.is_err() => {}
-                cluster if cluster < needed => result = Err(CallError::NotUpgraded { needed, cluster }),
-                _ => return self.call(connection, call.id, Call::Other(*write), Purpose::Write),
+            Purpose::Level(needed, write) => match result.and_then(|_| self.require(needed)) {
+                Ok(()) => return self.call(connection, call.id, Call::Other(*write), Purpose::Write),
+                Err(error) => result = Err(error),
             },
             Purpose::Watch(watch) => {
                 if self.keep_waiting(connection, *watch, &result) {

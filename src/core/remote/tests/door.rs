@@ -149,6 +149,7 @@ fn cluster_without_owners_takes_no_remote_write() {
     rig.standing.version.cluster = 5;
     let link = rig.open("");
     rig.ask(link, write(number(2)));
+    rig.answer(&Outcome::Applied(5));
     assert_eq!(rig.only_answer(link), Answer::Outcome(Outcome::Refused(Refused::NotRaised)));
 }
 

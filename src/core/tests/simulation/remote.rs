@@ -187,3 +187,18 @@ fn slow_command_is_not_taken_for_a_lost_node() {
         assert!(is_done(&world.calls.all[id]) && world.calls.all[id].took < 4_100 * MS);
     }
 }
+
+#[test]
+fn first_write_waits_for_a_node_that_has_not_applied_the_version_of_its_cluster() {
+    for first in 0..3 {
+        let mut world = World::empty(1);
+        world.network.delay = 60 * MS;
+        world.add_cluster(3, Build::Model);
+        world.start_all();
+        world.run_until(|it| it.node(first).role().leader.is_some());
+        let client = world.add_client("ann", first, 10 * SECOND);
+        let write = world.call(client, Op::Write(0));
+        world.finish_calls();
+        assert!(is_done(&world.calls.all[write]), "{:?}", world.calls.all[write]);
+    }
+}
