@@ -1,4 +1,4 @@
-//! Tests the errors of the macro. `driver/tokio/tests/nodes/calls.rs` runs the code that it generates.
+//! Tests the errors of the macro. `core/tests/scenarios/calls.rs` runs the code that it generates.
 
 use std::collections::BTreeSet;
 use std::fs;
