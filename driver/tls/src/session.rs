@@ -109,7 +109,9 @@ fn explain(error: &Error) -> io::Error {
         Error::InvalidCertificate(_) => format!("its certificate {}", flaw(error)),
         Error::NoCertificatesPresented => "it showed no certificate, and needs one".into(),
         Error::AlertReceived(Alert::CertificateRequired) => {
-            "it requires a certificate: give --tls-cert-file and --tls-key-file".into()
+            "it requires a certificate; check that this is its port for clients. The command `quorate` takes \
+             one with --tls-cert-file and --tls-key-file"
+                .into()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => ours("it does not trust the CA"),
         Error::AlertReceived(Alert::CertificateExpired) => ours("expired, or not valid yet"),

@@ -172,14 +172,14 @@ impl fmt::Display for CallError {
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::UnreadableCommand(why) => write!(
                 f,
-                "not done: {why}; call again when all nodes run the same build, or give the command a feature level"
+                "not done: {why}; call again when all nodes run a build that knows this call"
             ),
             Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
             Self::Denied(why) | Self::OtherCluster(why) => write!(f, "not done: {why}"),
             Self::Unreachable(why) => write!(f, "not done: no node can be reached: {why}"),
             Self::Refused(why) => write!(f, "not done: {why}"),
             Self::TimedOut => {
-                f.write_str("not done: no answer came in time; are more than half of the voters up?")
+                f.write_str("not done: no answer came in time; are more than half of the voters up, and is the call quick enough?")
             }
             Self::Encoding(why) => write!(f, "not done: the value does not survive serialization: {why}"),
             Self::NotUpgraded { needed, cluster } => write!(
@@ -201,8 +201,8 @@ impl fmt::Display for CallError {
                 }
             }),
             Self::Undetermined => f.write_str(
-                "it is unknown whether the call was done; repeat it only after a read through the same node has \
-                 succeeded and shows that it was not",
+                "it is unknown whether the call was done; repeat it only after a read through the same node or \
+                 client has succeeded and shows that it was not",
             ),
             Self::UnreadableReply(why) => write!(f, "done, but the reply cannot be read: {why}"),
         }

@@ -100,11 +100,15 @@ impl<T> Clerk<T> {
     pub(super) fn reject(&mut self, id: AttemptId, error: CallError, out: &mut Vec<Action<T>>) {
         let Some(pending) = self.sent.get_mut(id) else { return };
         let may_pass = matches!(error, CallError::UnreadableCommand(_) | CallError::NotUpgraded { .. });
+        // Another node would deny the same call.
+        let blames_node = !matches!(error, CallError::Denied(_));
         pending.error = error;
         if may_pass && pending.is_in_doubt {
             self.end_attempt(id, None, out);
         } else if let Some(pending) = self.sent.remove(id) {
-            self.avoid(pending.node);
+            if blames_node {
+                self.avoid(pending.node);
+            }
             self.fail(pending, out);
         }
     }

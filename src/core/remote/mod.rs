@@ -99,7 +99,7 @@ pub enum Action<T = u64> {
     Ended,
 }
 
-/// A machine that takes the bytes of sockets, so that one piece of a driver serves nodes, doors and clients. Each method
+/// A machine that takes the bytes of sockets, so that one part of a driver serves nodes, doors and clients. Each method
 /// means what its namesake of [`Embedded`] means, and ignores a link that the machine has forgotten.
 pub trait Endpoint {
     /// Returns the id for an incoming connection, or `None` if the driver must drop it.

@@ -14,7 +14,7 @@ use quorate_core::typed::{self, read_reply};
 use super::client_host::{Mailbox, Request};
 use super::{ClientHost, QueryWatch};
 use crate::handle::refuse;
-use crate::reply::CallFuture;
+use crate::reply::{CallFuture, Reply};
 
 /// A client of a cluster, in a process that is no member. `I` is the cluster's [`Model`], or any other [`Interface`]. Clones
 /// are cheap, and share their connection and their session, so one client serves a whole process.
@@ -50,14 +50,29 @@ impl Owner {
     /// Makes a call, and returns the bytes of its reply.
     pub(super) async fn ask(&self, request: Request) -> Result<Bytes, CallError> {
         let is_write = matches!(&request, Request::Call(call) if call.is_command());
-        let (channel, result) = crate::channel();
-        if let Err(why) = self.0.offer(channel, request) {
-            return Err(refuse(why).await);
-        }
+        let mut pending = self.begin(request).await?;
         let mut abandon = Abandon(is_write.then_some(&self.0));
-        let result = result.await;
+        let result = pending.finish().await;
         abandon.0 = None;
-        match result.or(Err(CallError::Undetermined))?.into_result()? {
+        result
+    }
+
+    pub(super) async fn begin(&self, request: Request) -> Result<Pending, CallError> {
+        let (channel, result) = crate::channel();
+        match self.0.offer(channel, request) {
+            Ok(()) => Ok(Pending(result)),
+            Err(why) => Err(refuse(why).await),
+        }
+    }
+}
+
+/// A call that the client has taken.
+pub(super) struct Pending(crate::Receiver<Reply>);
+
+impl Pending {
+    /// Waits for the reply. If the future is dropped, the next one goes on waiting.
+    pub(super) async fn finish(&mut self) -> Result<Bytes, CallError> {
+        match (&mut self.0).await.or(Err(CallError::Undetermined))?.into_result()? {
             Outcome::Reply(reply) => Ok(reply),
             _ => Err(CallError::Undetermined),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 
-use super::client::Owner;
+use super::client::{Owner, Pending};
 use super::client_host::Request;
 
 type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, CallError> + Send + Sync>;
@@ -21,6 +21,8 @@ pub struct QueryWatch<T> {
     client: Arc<Owner>,
     query: Result<Bytes, CallError>,
     last: Option<Bytes>,
+    /// The request in progress, which outlives a dropped future. Otherwise a busy `select!` would never see an answer.
+    pending: Option<Pending>,
     decode: Decode<T>,
 }
 
@@ -36,7 +38,7 @@ impl<T> QueryWatch<T> {
         query: Result<Bytes, CallError>,
         decode: impl Fn(&[u8]) -> Result<T, CallError> + Send + Sync + 'static,
     ) -> Self {
-        Self { client, query, last: None, decode: Box::new(decode) }
+        Self { client, query, last: None, pending: None, decode: Box::new(decode) }
     }
 
     /// Returns the current reply at the first call, and later waits, without a timeout, until the reply differs from the
@@ -48,11 +50,18 @@ impl<T> QueryWatch<T> {
     /// usable, and the next call goes on from the same reply.
     pub async fn changed(&mut self) -> Result<T, CallError> {
         loop {
-            let request = match (self.query.clone()?, self.last.clone()) {
-                (query, None) => Request::Call(Call::Read(query)),
-                (query, Some(last)) => Request::Watch(query, last),
+            let pending = match (&mut self.pending, self.query.clone()?, self.last.clone()) {
+                (Some(pending), ..) => pending,
+                (none, query, None) => {
+                    none.insert(self.client.begin(Request::Call(Call::Read(query))).await?)
+                }
+                (none, query, Some(last)) => {
+                    none.insert(self.client.begin(Request::Watch(query, last)).await?)
+                }
             };
-            let reply = self.client.ask(request).await?;
+            let result = pending.finish().await;
+            self.pending = None;
+            let reply = result?;
             if !reply.is_empty() || self.last.is_none() {
                 // The reply is a slice of the connection's buffer, which must not stay alive for it.
                 return (self.decode)(self.last.insert(Bytes::copy_from_slice(&reply)));

@@ -123,8 +123,7 @@ impl<T> QueryWatch<T> {
         wait(self.0.changed())
     }
 
-    /// Like [`changed`](Self::changed), but returns `None` if no change comes within `timeout`. Each call takes a round trip
-    /// to the cluster, so the timeout must be longer than that.
+    /// Like [`changed`](Self::changed), but returns `None` if no change comes within `timeout`.
     ///
     /// # Errors
     ///

@@ -187,6 +187,29 @@ async fn client_over_any_transport_survives_its_node_and_frees_its_session() {
     assert_eq!(nodes[1].status().await.unwrap().sessions, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn watch_reaches_a_change_although_each_future_is_dropped_before_its_answer() {
+    let network = memory::Network::default();
+    let config = Config::cluster("shop", 1, [(1, "a")]);
+    let node: quorate_tokio::Node<Shop> =
+        quorate_tokio::spawn(config, memory::Disk::default(), network.bind("a")).unwrap();
+    quorate_tokio::serve(&node, network.bind("door"), Access::anyone());
+    let client = ClientConfig::new("shop", ["door"]);
+    let client = quorate_tokio::connect_over::<Shop>(client, network.bind("client")).unwrap();
+    let (mut watch, mut seen) = (Watching(&client).get("k"), Vec::new());
+    for turn in 0..200 {
+        if turn == 100 {
+            node.append("k", "a").await.unwrap();
+        }
+        tokio::select! {
+            biased;
+            value = watch.changed() => seen.push(value.unwrap()),
+            () = std::future::ready(()) => tokio::time::sleep(Duration::from_millis(10)).await,
+        }
+    }
+    assert_eq!(seen, [None, Some("a".into())]);
+}
+
 #[test]
 fn settings_that_cannot_work_are_refused_with_advice() {
     let (data, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());

@@ -142,11 +142,17 @@ impl<T> Client<T> {
             return error;
         } else if self.addresses.iter().any(|it| it.open.is_some()) {
             return CallError::TimedOut;
-        } else if let Some(refusal) = self.addresses.iter().find_map(Address::refusal) {
+        }
+        // One address of another cluster proves nothing while the client's own nodes are only down.
+        let refusals = || self.addresses.iter().map(Address::refusal);
+        let is_telling =
+            |it: &&CallError| !matches!(it, CallError::OtherCluster(_)) || refusals().all(|it| it.is_some());
+        if let Some(refusal) = refusals().flatten().find(is_telling) {
             return refusal.clone();
         }
         let line = |address: &Address| match &address.failure {
             Some(Failure::Silent(why) | Failure::Passing(why)) => format!("{}: {why}", address.text),
+            Some(Failure::Lasting(CallError::OtherCluster(why))) => why.clone(),
             Some(Failure::Lasting(_)) | None => format!("{}: no answer yet", address.text),
         };
         CallError::Unreachable(Vec::from_iter(self.addresses.iter().map(line)).join("; "))

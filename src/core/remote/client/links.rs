@@ -142,8 +142,8 @@ impl<T> Client<T> {
         let at = link.address;
         if *self.cluster.get_or_insert(cluster) != cluster && !planted!("client-takes-any-cluster") {
             return Err(Failure::Lasting(CallError::OtherCluster(format!(
-                "{}: the node is not in the cluster that this client has used, although the names are equal; if \
-                 the cluster was restored or founded again, create a new client",
+                "{}: the node is not in the cluster that this client has used, although the names are equal; check \
+                 the address, and create a new client only if your cluster was restored or founded again",
                 self.addresses[at].text
             ))));
         }

@@ -192,7 +192,7 @@ impl Door {
         }
         if len > MAX_REPLY {
             result = Ok(Outcome::Reply(Bytes::from_static(TOO_LONG)));
-        } else if self.totals.must_drop(len) {
+        } else if self.totals.must_drop(len, connection.pipe.held()) {
             result =
                 Err(if has_effect { CallError::Undetermined } else { CallError::Refused(Refused::Busy) });
         }

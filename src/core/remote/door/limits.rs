@@ -33,6 +33,10 @@ const ALL_UPLOADS: usize = 64 << 20;
 const OWN_WATCHES: usize = 1 << 20;
 const ALL_WATCHES: usize = 64 << 20;
 
+fn has_limits() -> bool {
+    !planted!("door-has-no-limits")
+}
+
 /// What all connections hold together, in bytes.
 #[derive(Default)]
 pub(super) struct Totals {
@@ -43,9 +47,10 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    /// Returns whether a reply of `len` bytes must be dropped.
-    pub(super) fn must_drop(&self, len: usize) -> bool {
-        len > SHORT && self.output >= 2 * ALL_REPLIES && !planted!("door-has-no-limits")
+    /// Returns whether a reply of `len` bytes must be dropped, if its connection has `held` bytes of unwritten replies.
+    pub(super) fn must_drop(&self, len: usize, held: usize) -> bool {
+        let is_far_above = self.output >= 2 * ALL_REPLIES || held >= 4 * OWN_REPLIES;
+        len > SHORT && is_far_above && has_limits()
     }
 }
 
@@ -106,7 +111,9 @@ impl Door {
 
     /// Returns whether `connection` may begin another call. If only other clients are in its way, it joins the starved.
     pub(super) fn has_room(&mut self, connection: &mut Connection) -> bool {
-        planted!("door-has-no-limits" => return true);
+        if !has_limits() {
+            return true;
+        }
         let share = &mut connection.share;
         let held = connection.pipe.held() + share.reserved;
         if share.calls >= share.window || held >= OWN_REPLIES {

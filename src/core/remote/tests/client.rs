@@ -99,7 +99,7 @@ fn write_goes_to_the_next_address_with_its_number_after_two_seconds_without_a_pu
 }
 
 #[test]
-fn denial_is_final_but_leaves_an_earlier_doubt() {
+fn denial_is_final_and_keeps_the_node_but_leaves_an_earlier_doubt() {
     let denial = CallError::Denied("why".into());
     let (mut it, _) = Caller::writing();
     it.client.closed(it.links["a"], "reset");
@@ -108,8 +108,7 @@ fn denial_is_final_but_leaves_an_earlier_doubt() {
     it.answer("b", Answer::Rejected(denial.clone()));
     it.run(200_000);
     it.call(Call::Write(number(2)));
-    it.welcome("a", 7);
-    it.answer("a", Answer::Rejected(denial.clone()));
+    it.answer("b", Answer::Rejected(denial.clone()));
     assert_eq!(it.results, [Err(CallError::Undetermined), Err(denial)]);
 }
 
@@ -137,8 +136,8 @@ fn call_fails_at_once_if_every_address_refuses_the_client() {
     assert_eq!(it.results, [Err(CallError::Denied("b: why".into()))]);
     it.run(1_000_000);
     it.call(Call::Read(number(2)));
-    it.welcome("a", 7);
-    assert_eq!(it.question("a").ask, Ask::Read { query: number(2) });
+    it.welcome("b", 7);
+    assert_eq!(it.question("b").ask, Ask::Read { query: number(2) });
 }
 
 #[test]
@@ -155,6 +154,25 @@ fn call_without_a_connection_is_not_done_and_names_each_address() {
         it.results,
         [Err(CallError::Unreachable("a: it does not answer; b: connection refused".into()))]
     );
+}
+
+#[test]
+fn own_node_that_is_down_is_named_beside_a_node_of_another_cluster() {
+    let (mut it, _) = Caller::writing();
+    it.run(0);
+    it.client.closed(it.links["a"], "reset");
+    it.call(Call::Read(number(2)));
+    while it.results.len() < 2 {
+        if let Some(link) = it.links.get("a") {
+            it.client.closed(*link, "connection refused");
+        }
+        if it.links.contains_key("b") {
+            it.welcome("b", 8);
+        }
+        it.run(10_000);
+    }
+    let is_clear = |why: &str| why.contains("a: connection refused") && why.contains("b: the node is not in");
+    assert!(it.results.iter().any(|it| matches!(it, Err(CallError::Unreachable(why)) if is_clear(why))));
 }
 
 #[test]

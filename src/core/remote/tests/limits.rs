@@ -73,6 +73,19 @@ fn long_reply_far_above_the_budget_is_dropped_as_busy_or_undetermined() {
 }
 
 #[test]
+fn connection_whose_replies_suddenly_grow_holds_a_few_of_them() {
+    let mut rig = Rig::new(Access::anyone());
+    let (link, requests, mut taken) = (rig.open(""), reads(5_000), 0);
+    for _ in 0..9 {
+        taken += rig.send(link, &requests[taken..]);
+        rig.notices(link);
+        rig.answer(&reply(b"\x01"));
+    }
+    assert!(rig.answer(&Outcome::Reply(alloc::vec![0; MIB].into())) > 200);
+    assert!(rig.door.memory() < 18 * MIB, "{} MiB", rig.door.memory() / MIB);
+}
+
+#[test]
 fn long_requests_take_turns_and_short_ones_pass_them() {
     let mut rig = Rig::new(Access::anyone());
     let request = encoded(Question { id: 1, ask: write(alloc::vec![0; MAX_COMMAND].into()) });
