@@ -7,6 +7,7 @@
 mod calls;
 mod database;
 mod gallery;
+mod long;
 mod reports;
 mod stopwatch;
 mod upgrades;

@@ -9,10 +9,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::build::{State, Supply};
+use super::long::Long;
 use super::referee::{Doing, Referee};
 use super::run::Run;
 use super::script::Line;
-use super::solo::{NODE, Solo};
+use super::solo::{NODE, RELOAD, Solo};
 use crate::node::testing::moves::Move;
 use crate::raft::NodeId;
 use crate::rng::Rng;
@@ -41,6 +42,9 @@ pub(super) const SKIPS: [Millis; 13] = [
 
 /// The number of random bytes from which a seed makes an arbitrary command.
 const ENTROPY: usize = 64;
+
+/// The most earlier commands from which an arbitrary command may be derived. Finding one takes linear time.
+const MODELS: usize = 512;
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -75,13 +79,18 @@ pub(super) struct Chooser<'a> {
     weights: [(Kind, u64); 8],
     /// The seed of the stopwatch, if the next move starts it.
     stopwatch: Option<u64>,
+    long: Option<Long>,
     /// The commands so far. An arbitrary command has the bytes from which it was made.
     pub(super) commands: BTreeMap<Bytes, Vec<u8>>,
 }
 
 impl<'a> Chooser<'a> {
+    fn new(source: Source<'a>, weights: [(Kind, u64); 8]) -> Self {
+        Self { source, weights, stopwatch: None, long: None, commands: BTreeMap::new() }
+    }
+
     pub(super) fn of_bytes(bytes: &'a [u8]) -> Self {
-        Self { source: Source::Bytes(bytes), weights: WEIGHTS, stopwatch: None, commands: BTreeMap::new() }
+        Self::new(Source::Bytes(bytes), WEIGHTS)
     }
 
     /// `number` counts the runs of the seed. Run 0 is that of the cluster, whose moves cost more.
@@ -89,17 +98,28 @@ impl<'a> Chooser<'a> {
         let (mut rng, mut weights) = (Rng::stream(seed, number + 1), WEIGHTS);
         weights[1..].iter_mut().for_each(|(_, weight)| *weight *= rng.below(3));
         let mut moves = 4 + rng.below(if number == 0 { 44 } else { 60 });
-        // A few long runs reach the capacities and overflow the small counters.
-        if seed % 64 == 63 - 12 * number {
+        // A few runs of a cluster are long enough to fill the queues of its nodes.
+        if seed % 64 == 63 && number == 0 {
             (moves, weights[0].1, weights[1].1) = (400, 400, 1600);
         }
         let favorites = (0..rng.below(2) * (1 + rng.below(6))).map(|_| rng.next_u64()).collect();
-        Self {
-            source: Source::Seed { rng, moves, favorites },
-            weights,
-            stopwatch: None,
-            commands: BTreeMap::new(),
-        }
+        Self::new(Source::Seed { rng, moves, favorites }, weights)
+    }
+
+    /// Chooses the moves of a long solo run, which reaches capacities and overflows small counters.
+    pub(super) fn long(seed: u64) -> Self {
+        let (mut rng, long) = (Rng::stream(seed, 0), Long::of_seed(seed));
+        // Without jumps of the time, nothing expires.
+        let jumps = [0, 4, 40][rng.below(3) as usize];
+        let weights =
+            WEIGHTS.map(|(kind, weight)| (kind, if matches!(kind, Kind::Time) { jumps } else { weight }));
+        let source = Source::Seed { rng, moves: long.length, favorites: Vec::new() };
+        Self { long: Some(long), ..Self::new(source, weights) }
+    }
+
+    /// Returns whether the latest move of a solo run gets all checks.
+    pub(super) fn is_thorough(&self) -> bool {
+        self.long.as_ref().is_none_or(Long::is_thorough)
     }
 
     /// Chooses only writes and jumps of the time, so that the log keeps all commands.
@@ -108,7 +128,7 @@ impl<'a> Chooser<'a> {
         let weights = WEIGHTS.map(|(kind, weight)| {
             (kind, weight * u64::from(matches!(kind, Kind::Write | Kind::Time | Kind::Upgrade)))
         });
-        Self { source, weights, stopwatch: None, commands: BTreeMap::new() }
+        Self::new(source, weights)
     }
 
     /// Lets a run on a cluster begin by starting the stopwatch.
@@ -157,7 +177,8 @@ impl<'a> Chooser<'a> {
 
     pub(super) fn next_solo(&mut self, solo: &Solo) -> Option<Line> {
         loop {
-            let line = match self.next_kind()? {
+            let line = match self.next_kind().filter(|_| Long::has_room(solo.snapshot_len))? {
+                _ if self.long.as_mut().is_some_and(Long::reloads) => Some(RELOAD),
                 (Kind::Time, point) => self.jump(point, Some(solo.state())),
                 _ => self.command(&solo.referee, 0, Some(solo.state())).map(|it| Line::Write(NODE, it)),
             };
@@ -229,6 +250,21 @@ impl<'a> Chooser<'a> {
     }
 
     fn command(&mut self, referee: &Referee, build: usize, state: Option<&dyn State>) -> Option<Bytes> {
+        loop {
+            let (command, entropy) = self.draw(referee, build, state)?;
+            if !self.long.as_mut().is_some_and(|it| it.mutes(&command)) {
+                self.commands.insert(command.clone(), entropy);
+                return Some(command);
+            }
+        }
+    }
+
+    fn draw(
+        &mut self,
+        referee: &Referee,
+        build: usize,
+        state: Option<&dyn State>,
+    ) -> Option<(Bytes, Vec<u8>)> {
         let mut entropy = Vec::new();
         let command = match self.pick(&referee.builds[build].supplies)? {
             Supply::List(commands) => commands[self.favorite(commands.len() as u64) as usize].clone(),
@@ -241,8 +277,7 @@ impl<'a> Chooser<'a> {
                 referee.blame(Doing::Generator, || make(&entropy))?
             }
         };
-        self.commands.insert(command.clone(), entropy);
-        Some(command)
+        Some((command, entropy))
     }
 
     /// Returns the bytes for an arbitrary command.
@@ -264,7 +299,7 @@ impl<'a> Chooser<'a> {
             2 => rng.below(4) as u8,
             _ => u8::from(rng.chance(1, 4)) * rng.below(128) as u8,
         };
-        let earlier = self.commands.values().nth(rng.below(self.commands.len() as u64) as usize);
+        let earlier = self.commands.values().nth(rng.below(self.commands.len().min(MODELS) as u64) as usize);
         let earlier = earlier.filter(|it| !it.is_empty() && rng.chance(4, 5));
         let mut bytes = earlier.cloned().unwrap_or_else(|| (0..ENTROPY).map(|_| byte(rng)).collect());
         if rng.chance(2, 3) {

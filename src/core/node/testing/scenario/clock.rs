@@ -55,9 +55,8 @@ impl Clock {
 
     /// Returns the timestamp from which entries reach the state's `deadline`, unless that needs another jump.
     pub(super) fn timestamp_of(&self, deadline: Millis) -> Option<Millis> {
-        (deadline <= START)
-            .then_some(0)
-            .or_else(|| self.jumps.iter().find(|it| it.target >= deadline).map(|it| it.from))
+        let first = || self.jumps.get(self.jumps.partition_point(|it| it.target < deadline));
+        (deadline <= START).then_some(0).or_else(|| first().map(|it| it.from))
     }
 
     /// Makes the jump of `line` at the cluster's time `now`. Returns `false` if the jump has no target.

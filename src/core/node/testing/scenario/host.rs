@@ -1,13 +1,16 @@
 //! The only part of the test kit that needs an operating system: it catches panics, finds the current run through a
-//! thread-local variable, and lets real time pass. No result depends on a clock unless the user's state reads one.
+//! thread-local variable, shows progress, and lets real time pass. No result depends on a clock unless the user's state reads one.
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
 use alloc::string::{String, ToString};
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
+use core::fmt;
 use core::time::Duration;
+use std::io::{self, Write};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
+use std::time::Instant;
 
 use super::referee::Referee;
 use crate::time::Millis;
@@ -60,4 +63,25 @@ pub(super) fn sleep(time: Millis) {
 pub(super) fn quietly<T>(call: impl FnOnce() -> T) -> Option<T> {
     let mut result = None;
     catch(&Rc::default(), || result = Some(call())).ok().and(result)
+}
+
+/// Says every ten seconds what a search is doing, so that it does not seem to hang.
+pub(super) struct Progress {
+    shown: Cell<Instant>,
+}
+
+impl Progress {
+    const INTERVAL: Duration = Duration::from_secs(10);
+
+    pub(super) fn new() -> Self {
+        Self { shown: Cell::new(Instant::now()) }
+    }
+
+    pub(super) fn show(&self, doing: fmt::Arguments<'_>) {
+        if self.shown.get().elapsed() >= Self::INTERVAL {
+            self.shown.set(Instant::now());
+            // The test harness would hold back the text of `eprintln!` until the test has ended.
+            _ = writeln!(io::stderr(), "{}: {doing}", std::thread::current().name().unwrap_or("scenario"));
+        }
+    }
 }

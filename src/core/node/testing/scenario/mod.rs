@@ -8,9 +8,9 @@
 //! | `clock.rs` | lets the state's time jump |
 //! | `stopwatch.rs` | makes the state's code seem slow |
 //! | `script.rs`, `chooser.rs`, `run.rs` | the moves with their text; chooses them; makes them |
-//! | `solo.rs` | runs a state without nodes |
+//! | `solo.rs`, `long.rs` | run a state without nodes; plan a long run of that kind |
 //! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
-//! | `host.rs` | catches panics |
+//! | `host.rs` | catches panics, and shows progress |
 //!
 //! The tests are in this crate's `tests/scenarios`.
 
@@ -19,6 +19,7 @@ mod chooser;
 mod clock;
 mod failure;
 mod host;
+mod long;
 mod referee;
 mod run;
 mod script;
@@ -106,8 +107,15 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// # Solo runs
 ///
 /// Most bugs need no fault. So a state in memory also gets *solo* runs, which have the same checks but no nodes, and
-/// whose only moves are writes and jumps of the time. Each seed makes four of them, and 63 in 64 inputs of a fuzzer
-/// are solo runs. Upgrades and databases always run on a cluster.
+/// whose only moves are writes and jumps of the time. Each seed makes four of them with up to 63 moves, and 63 in 64
+/// inputs of a fuzzer are solo runs. Upgrades and databases always run on a cluster.
+///
+/// Every eighth seed also makes a *long* solo run, of 250 to 10,000 moves. Most long runs leave out some kinds of
+/// commands, so that a map can grow although one command clears it. A long run compares every reply with that of a
+/// second state, but tries the queries and a snapshot only now and then. It checks the invariants after every command
+/// while the state is below 4 KiB, and less often above. It ends early at a state of 1 MiB.
+///
+/// A search that takes over ten seconds shows its progress on the standard error.
 ///
 /// The first run wraps the panic hook, to keep the panics within runs quiet. Shrinking needs `panic = "unwind"`.
 #[must_use = "a scenario does nothing until `run`, `fuzz` or `replay` is called"]
@@ -196,7 +204,7 @@ impl<S: TypedMachine + Debug> Scenario<S> {
     }
 
     /// Calls `check` after every command and every expiry, on every node, with the state and the context of that
-    /// change. The check fails by panicking, as `assert!` does.
+    /// change. [Long runs](Self#solo-runs) call it less often. The check fails by panicking, as `assert!` does.
     pub fn invariant(self, check: impl Fn(&S, Context) + 'static) -> Self {
         self.with(|build| {
             build.invariants.push(Box::new(move |state, context| check(downcast(state), context)))

@@ -67,6 +67,15 @@ impl Line {
         if let Self::Write(_, it) | Self::Send(_, it) = self { Some(it) } else { None }
     }
 
+    /// Returns what is left of this move in a script without faults, in which node 1 makes all writes.
+    pub(super) fn without_faults(&self) -> Option<Self> {
+        match self {
+            Self::Write(_, command) | Self::Send(_, command) => Some(Self::Write(NodeId(1), command.clone())),
+            Self::Skip(_) | Self::Deadline | Self::BeforeDeadline | Self::FinishUpgrade => Some(self.clone()),
+            _ => None,
+        }
+    }
+
     /// Returns a move of each kind with these arguments.
     fn all(number: u64, second: u64, value: &Bytes) -> impl Iterator<Item = Self> + use<> {
         use Move::*;

@@ -12,12 +12,13 @@ use super::build::{Build, State};
 use super::chooser::Chooser;
 use super::clock::Clock;
 use super::failure::Failure;
-use super::host;
-use super::referee::{Doing, Referee};
+use super::host::{self, Progress};
+use super::long;
+use super::referee::{Depth, Doing, Referee};
 use super::run::Run;
 use super::script::Line;
-use super::shrinker::shrink;
-use super::solo::Solo;
+use super::shrinker::{Stage, shrink};
+use super::solo::{self, Solo};
 use crate::node::testing::history::Records;
 use crate::raft::NodeId;
 
@@ -27,7 +28,13 @@ const REPEATS: usize = 16;
 /// How often a shrunk script must fail in a row.
 const CONFIRMATIONS: usize = 6;
 
-/// The number of solo runs of a seed.
+/// The longest solo script whose every move gets all checks, when it runs solo and when it runs on a cluster. In a
+/// longer script, only the last moves get them, because the failure is there.
+const THOROUGH_SOLO: usize = 12;
+const THOROUGH_ON_CLUSTER: usize = 64;
+const LAST_MOVES_ON_CLUSTER: usize = 4;
+
+/// The number of short solo runs of a seed.
 const SOLOS: u64 = 4;
 
 /// One in this many inputs of a fuzzer runs on a cluster. A hash chooses them, because the fuzzer would otherwise keep
@@ -57,13 +64,14 @@ impl Search {
         result.err().map(|panic| Failure::new(panic, &referee, run.as_ref()))
     }
 
-    fn run_solo(&self, chooser: &mut Chooser<'_>) -> Option<Failure> {
+    /// `next` returns each move, and whether it gets all checks.
+    fn run_solo(&self, next: &mut dyn FnMut(&Solo) -> Option<(Line, bool)>) -> Option<Failure> {
         let (referee, mut lines) = (Rc::new(Referee::new(self.builds.clone(), false)), Vec::new());
         let result = host::catch(&referee, || {
             let mut solo = Solo::new(&referee);
-            while let Some(line) = chooser.next_solo(&solo) {
+            while let Some((line, is_thorough)) = next(&solo) {
                 lines.push(line.clone());
-                solo.make(&line);
+                solo.make(&line, is_thorough);
             }
             let records =
                 Records { log: solo.log.iter().collect(), calls: solo.calls.iter().collect(), now: 0 };
@@ -81,9 +89,24 @@ impl Search {
     }
 
     pub(super) fn run_lines(&self, lines: &[Line], is_slow: bool, repeats: usize) -> Option<Failure> {
+        let is_long =
+            lines.len() > THOROUGH_ON_CLUSTER && self.can_run_solo() && lines.iter().all(solo::is_solo);
         (0..if lines.contains(&Line::Sleep) { 1 } else { repeats }).find_map(|_| {
-            let mut lines = lines.iter().cloned();
-            self.run(is_slow, &mut |_| lines.next())
+            let mut rest = lines.iter();
+            self.run(is_slow, &mut |run| {
+                let is_thorough = !is_long || rest.len() <= LAST_MOVES_ON_CLUSTER;
+                run.referee.depth.set(if is_thorough { Depth::Copies } else { Depth::Invariants });
+                rest.next().cloned()
+            })
+        })
+    }
+
+    pub(super) fn run_lines_solo(&self, lines: &[Line], repeats: usize) -> Option<Failure> {
+        (0..repeats).find_map(|_| {
+            let mut rest = lines.iter();
+            self.run_solo(&mut |_| {
+                Some((rest.next()?.clone(), lines.len() <= THOROUGH_SOLO || rest.len() == 0))
+            })
         })
     }
 
@@ -97,37 +120,81 @@ impl Search {
 
     pub(super) fn seeds(&self, seeds: Range<u64>) -> Option<Failure> {
         let solos = if self.can_run_solo() { SOLOS } else { 0 };
+        let progress = &Progress::new();
+        let explore = |what, seed: u64, chooser, stage| {
+            progress.show(format_args!("{what} of seed {seed} in {seeds:?}"));
+            Some(self.explore(chooser, stage, progress)?.found_by(seed))
+        };
         let with_seed = |seed| {
-            let found =
-                (0..=solos).find_map(|number| self.explore(Chooser::of_seed(seed, number), number > 0));
-            found.map(|it| it.found_by(seed))
+            let stage = |number| if number == 0 { Stage::Cluster } else { Stage::Solo };
+            (0..=solos).find_map(|number| {
+                explore("the first runs", seed, Chooser::of_seed(seed, number), stage(number))
+            })
         };
         let with_late_node = || {
             let (mut chooser, mut tail) = (Chooser::without_faults(), LATE_NODE.into_iter());
             let found = self.run(false, &mut |run| chooser.next(run).or_else(|| tail.next()))?;
-            Some(self.shrink(found, chooser))
+            Some(self.shrink(found, &chooser, progress))
         };
-        let with_stopwatch =
-            |seed| Some(self.explore(Chooser::of_seed(seed, 0).with_stopwatch(), false)?.found_by(seed));
-        // The runs with a stopwatch come last, because a user's test may expect the seed or the script of a failure.
-        let found = seeds.clone().find_map(with_seed).or_else(with_late_node);
-        found.or_else(|| seeds.filter(|it| it.is_multiple_of(2)).find_map(with_stopwatch))
+        let with_stopwatch = |seed| {
+            explore(
+                "the run with slow code",
+                seed,
+                Chooser::of_seed(seed, 0).with_stopwatch(),
+                Stage::Cluster,
+            )
+        };
+        let at_length = |seed| explore("the long run", seed, Chooser::long(seed), Stage::Solo);
+        let every = |share| seeds.clone().filter(move |it| it.is_multiple_of(share));
+        // New kinds of runs come last, because a user's test may expect the seed or the script of a failure.
+        (seeds.clone().find_map(with_seed).or_else(with_late_node))
+            .or_else(|| every(2).find_map(with_stopwatch))
+            .or_else(|| every(long::SHARE).take_while(|_| solos > 0).find_map(at_length))
     }
 
     pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {
         let (hash, chooser) = (xxh3_64(bytes), Chooser::of_bytes(bytes));
         let is_solo = self.can_run_solo() && !hash.is_multiple_of(CLUSTER_SHARE);
         let has_stopwatch = !is_solo && (hash / CLUSTER_SHARE).is_multiple_of(2);
-        self.explore(if has_stopwatch { chooser.with_stopwatch() } else { chooser }, is_solo)
+        let stage = if is_solo { Stage::Solo } else { Stage::Cluster };
+        self.explore(if has_stopwatch { chooser.with_stopwatch() } else { chooser }, stage, &Progress::new())
     }
 
-    fn explore(&self, mut chooser: Chooser<'_>, is_solo: bool) -> Option<Failure> {
-        let found =
-            if is_solo { self.run_solo(&mut chooser) } else { self.run(false, &mut |run| chooser.next(run)) };
-        Some(self.shrink(found?, chooser))
+    fn explore(&self, mut chooser: Chooser<'_>, stage: Stage, progress: &Progress) -> Option<Failure> {
+        let mut found = match stage {
+            Stage::Cluster => self.run(false, &mut |run| chooser.next(run)),
+            Stage::Solo => self.run_solo(&mut |solo| Some((chooser.next_solo(solo)?, chooser.is_thorough()))),
+        }?;
+        if found.is_in_generator {
+            return Some(found);
+        }
+        let solo = match stage {
+            Stage::Solo => Some(found.clone()),
+            // A long failure of a cluster may need no cluster either.
+            Stage::Cluster if self.can_run_solo() && found.lines.len() > THOROUGH_ON_CLUSTER => {
+                let lines: Vec<_> = found.lines.iter().filter_map(Line::without_faults).collect();
+                self.run_lines_solo(&lines, 1).filter(|it| it.is_like(&found))
+            }
+            Stage::Cluster => None,
+        };
+        // The cluster adds the replies to the script. Its log indexes differ, so it may need the original moves.
+        let shrunk = solo.map(|it| shrink(self, Stage::Solo, it, chooser.commands.clone(), progress));
+        Some(match shrunk.and_then(|it| self.replay(&solo::for_cluster(&it.lines))) {
+            // In a short script, nodes may differ only by chance.
+            Some(it) if it.check() == "determinism" && it.lines.len() <= THOROUGH_SOLO => {
+                self.shrink(it, &chooser, progress)
+            }
+            Some(confirmed) => confirmed,
+            None if stage == Stage::Solo => {
+                found.lines = solo::for_cluster(&found.lines);
+                self.shrink(found, &chooser, progress)
+            }
+            None => self.shrink(found, &chooser, progress),
+        })
     }
 
-    fn shrink(&self, mut found: Failure, chooser: Chooser<'_>) -> Failure {
+    /// Shrinks a failure on a cluster, and makes sure that its script fails every time.
+    fn shrink(&self, mut found: Failure, chooser: &Chooser<'_>, progress: &Progress) -> Failure {
         if found.is_in_generator {
             return found;
         }
@@ -139,7 +206,7 @@ impl Search {
             let Some(first) = self.run_lines(&lines, !lines.contains(&Line::Sleep), REPEATS) else {
                 continue;
             };
-            found = shrink(self, first, chooser.commands.clone());
+            found = shrink(self, Stage::Cluster, first, chooser.commands.clone(), progress);
             let repeat = |_, _| self.replay(&found.lines).filter(|it| it.is_like(&found));
             if found.lines.contains(&Line::Sleep) {
                 return found;

@@ -4,7 +4,7 @@
 //! long as the run fails in the same way. It takes commands only from the user's own supplies, because any other value
 //! could break a precondition and show a bug that does not exist.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -13,31 +13,55 @@ use bytes::Bytes;
 use super::build::Supply;
 use super::chooser::SKIPS;
 use super::failure::Failure;
-use super::host;
+use super::host::{self, Progress};
+use super::long::kind_of;
 use super::script::Line;
 use super::search::{LATE_NODE, Search};
+use super::solo::RELOAD;
 use crate::raft::NodeId;
 
-/// The number of moves that the shrinker may make in all of its runs together.
+/// The number of moves that the shrinker may make in all of its runs together. A solo move is much cheaper.
 const EFFORT: usize = 60_000;
+const SOLO_EFFORT: usize = 400_000;
 
 /// What a run costs beyond its moves, and what a real second costs, in moves.
 const RUN_COST: usize = 20;
 const SLEEP_COST: usize = 2_500;
 
+/// The length of a script up to which its moves are deleted only by their places.
+const FEW_MOVES: usize = 64;
+
 /// The number of simpler commands that are tried in the place of each command.
 const SUBSTITUTES: usize = 12;
 
+/// Where a run is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Solo,
+    Cluster,
+}
+
 /// `commands` has the commands of the run, each arbitrary command with the bytes from which it was made.
-pub(super) fn shrink(search: &Search, best: Failure, commands: BTreeMap<Bytes, Vec<u8>>) -> Failure {
-    let mut shrinker = Shrinker { search, best, commands, effort: EFFORT };
+pub(super) fn shrink(
+    search: &Search,
+    stage: Stage,
+    best: Failure,
+    commands: BTreeMap<Bytes, Vec<u8>>,
+    progress: &Progress,
+) -> Failure {
+    let effort = if stage == Stage::Solo { SOLO_EFFORT } else { EFFORT };
+    let mut shrinker = Shrinker { search, stage, progress, best, passed: Vec::new(), commands, effort };
     while shrinker.delete() | shrinker.simplify_moves() | shrinker.simplify_commands() {}
     shrinker.best
 }
 
 struct Shrinker<'a> {
     search: &'a Search,
+    stage: Stage,
+    progress: &'a Progress,
     best: Failure,
+    /// The last attempt that has not failed. Among equal moves, it does not matter which are deleted.
+    passed: Vec<Line>,
     commands: BTreeMap<Bytes, Vec<u8>>,
     effort: usize,
 }
@@ -51,28 +75,39 @@ impl Shrinker<'_> {
         if self.effort == 0 || lines == self.best.lines || sleeps != self.best.lines.contains(&Line::Sleep) {
             return false;
         }
+        if !is_random && !lines.is_empty() && lines == self.passed {
+            return false;
+        }
+        self.progress
+            .show(format_args!("a failure is being shrunk, and has {} moves", self.best.lines.len()));
         let repeats = if is_random { 3 } else { 1 };
         self.effort =
             self.effort.saturating_sub(if sleeps { SLEEP_COST } else { repeats * (RUN_COST + lines.len()) });
-        let found = self.search.run_lines(lines, is_random && !sleeps, repeats);
+        let found = match self.stage {
+            Stage::Solo => self.search.run_lines_solo(lines, repeats),
+            Stage::Cluster => self.search.run_lines(lines, is_random && !sleeps, repeats),
+        };
         let is_same = |it: &Failure| it.is_like(&self.best) && it.lines.contains(&Line::Sleep) == sleeps;
-        found.filter(is_same).map(|it| self.best = it).is_some()
+        let Some(found) = found.filter(is_same) else {
+            self.passed = lines.into();
+            return false;
+        };
+        self.best = found;
+        true
     }
 
     fn attempt_with(&mut self, change: impl Fn(usize, &Line) -> Option<Line>) -> bool {
-        self.attempt(
-            &self.best.lines.iter().enumerate().filter_map(|(at, it)| change(at, it)).collect::<Vec<_>>(),
-        )
+        let lines = self.best.lines.iter().enumerate().filter_map(|(at, it)| change(at, it));
+        self.effort > 0 && self.attempt(&lines.collect::<Vec<_>>())
     }
 
     fn delete(&mut self) -> bool {
         let before = self.best.lines.len();
         // Most bugs of a state need no fault, and without faults the moves hardly depend on each other.
-        self.attempt_with(|_, line| match line {
-            Line::Write(_, command) | Line::Send(_, command) => Some(Line::Write(NodeId(1), command.clone())),
-            Line::Skip(_) | Line::Deadline | Line::BeforeDeadline | Line::FinishUpgrade => Some(line.clone()),
-            _ => None,
-        });
+        self.attempt_with(|_, line| line.without_faults());
+        if self.best.lines.len() > FEW_MOVES {
+            self.delete_kinds();
+        }
         let mut len = self.best.lines.len();
         while len > 0 {
             len = if len > 4 { len / 2 } else { len - 1 };
@@ -88,10 +123,23 @@ impl Shrinker<'_> {
         self.best.lines.len() < before
     }
 
+    /// Deletes all commands of one kind at once. If a counter needs 256 commands, any stretch has one of them.
+    fn delete_kinds(&mut self) {
+        let kinds: BTreeMap<_, _> =
+            self.best.lines.iter().filter_map(Line::command).map(|it| (it.clone(), kind_of(it))).collect();
+        for deleted in kinds.values().collect::<BTreeSet<_>>().into_iter().take(FEW_MOVES) {
+            self.attempt_with(|_, line| {
+                line.command().is_none_or(|it| kinds[it] != *deleted).then(|| line.clone())
+            });
+        }
+        self.attempt_with(|_, line| (line.command().is_some() || *line == RELOAD).then(|| line.clone()));
+    }
+
     fn simplify_moves(&mut self) -> bool {
         let mut is_simpler = false;
         for place in 0..self.best.lines.len() {
             let simpler: Vec<_> = match self.best.lines.get(place) {
+                Some(Line::Write(NodeId(1), _)) => continue,
                 Some(Line::Write(node, command) | Line::Send(node, command)) => {
                     [NodeId(1), *node].map(|node| Line::Write(node, command.clone())).into()
                 }
@@ -108,7 +156,8 @@ impl Shrinker<'_> {
     fn simplify_commands(&mut self) -> bool {
         let mut is_simpler = false;
         for place in 0..if self.best.lines.contains(&Line::Sleep) { 0 } else { self.best.lines.len() } {
-            let Some(old) = self.best.lines.get(place).and_then(Line::command).cloned() else { continue };
+            let line = self.best.lines.get(place).filter(|_| self.effort > 0);
+            let Some(old) = line.and_then(Line::command).cloned() else { continue };
             // Commands that share a key stay related only if all of them change in the same way.
             for edit in edits(self.commands[&old].len()) {
                 is_simpler |= self.edit(None, &edit) || self.edit(Some(place), &edit);
@@ -134,6 +183,8 @@ impl Shrinker<'_> {
 
     /// Zeroes a `stretch` of the bytes from which the arbitrary command at `place` was made, or those of all commands.
     fn edit(&mut self, place: Option<usize>, stretch: &Range<usize>) -> bool {
+        // In a long script, making the commands again costs as much as a run.
+        self.effort = self.effort.saturating_sub(self.best.lines.len().saturating_sub(FEW_MOVES));
         let lines = self.best.lines.iter().enumerate().filter(|(at, _)| place.is_none_or(|it| it == *at));
         let edited = lines.filter_map(|(_, line)| {
             let old = line.command()?;

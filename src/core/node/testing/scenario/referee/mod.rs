@@ -94,12 +94,23 @@ pub(super) enum Doing {
     AtEnd,
 }
 
+/// How much is checked after a change. Each depth includes the earlier ones.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Depth {
+    Replies,
+    Invariants,
+    /// Also the queries, and the comparisons with other nodes and with copies, which save the whole state.
+    #[default]
+    Copies,
+}
+
 #[derive(Default)]
 pub(super) struct Referee {
     /// The old build, if there is one, and the new build.
     pub(super) builds: Vec<Rc<Build>>,
     /// Whether a real millisecond passes before each copy changes, which exposes a clock of that resolution.
     pub(super) is_slow: bool,
+    pub(super) depth: Cell<Depth>,
     pub(super) clock: RefCell<Clock>,
     pub(super) stopwatch: RefCell<Option<Stopwatch>>,
     /// The build of each node. A node without an entry has the first build.
@@ -190,7 +201,10 @@ impl Referee {
         self.check_decoding(subject, &change);
         let is_on_disk = self.builds[subject.build].storage.is_some();
         let is_checked = change.context.index >= self.checked_from.get();
-        let before = (is_checked && !is_on_disk && self.is_first(subject, &change))
+        let depth = self.depth.get();
+        let has_invariants =
+            depth == Depth::Invariants && !self.precedents.borrow().contains_key(&change.position());
+        let before = (is_checked && !is_on_disk && depth == Depth::Copies && self.is_first(subject, &change))
             .then(|| self.before_change(subject));
         let reply =
             self.blame(Doing::Change(subject.node, change.clone()), || change.make(&mut *subject.state));
@@ -200,6 +214,11 @@ impl Referee {
         } else if is_on_disk {
             // The queries of a database see only committed data.
             subject.uncommitted = Some(change);
+            return reply;
+        } else if depth != Depth::Copies {
+            if has_invariants {
+                self.check_invariants(subject.node, subject.build, &*subject.state, &change, Vec::new());
+            }
             return reply;
         }
         let found = self.check(subject, &change);
@@ -236,7 +255,7 @@ impl Referee {
 
     /// Observes a state after `change`, and checks the user's invariants.
     fn observe(&self, node: NodeId, build: usize, state: &dyn State, change: &Change) -> Observation {
-        let Build { observer, invariants, .. } = &*self.builds[build];
+        let observer = &self.builds[build].observer;
         let found = self
             .blame(Doing::Queries(node, change.clone()), || state.observe(observer, change.context))
             .unwrap_or_else(|why| {
@@ -245,9 +264,22 @@ impl Referee {
         for (query, answer) in observer.queries.iter().zip(&found.answers) {
             check_encoding(query, answer);
         }
-        let doing = Doing::Invariant(node, change.clone(), found.snapshot.clone());
-        self.blame(doing, || invariants.iter().for_each(|holds| holds(state, change.context)));
+        self.check_invariants(node, build, state, change, found.snapshot.clone());
         found
+    }
+
+    /// A failure shows the state as the `snapshot` has it, unless that is empty.
+    fn check_invariants(
+        &self,
+        node: NodeId,
+        build: usize,
+        state: &dyn State,
+        change: &Change,
+        snapshot: Vec<u8>,
+    ) {
+        self.blame(Doing::Invariant(node, change.clone(), snapshot), || {
+            self.builds[build].invariants.iter().for_each(|holds| holds(state, change.context))
+        });
     }
 
     /// Checks a node's state after `change`, and compares it with that of the other nodes.
