@@ -61,6 +61,8 @@ rules! {
         "Recover a commit index that a `Persist` has carried, or 0. The end of the log may not be committed."
     KeepIdentity "keep-identity"
         "Recover the same `disk` at every start, and a new `life`, such as a durable count of the starts."
+    ClockUnit "clock-unit"
+        "Pass `Now::mono` in microseconds, and `Now::wall` in milliseconds of Unix time."
 }
 
 impl Rule {

@@ -87,10 +87,11 @@ impl Log {
         Ok(())
     }
 
-    pub(super) fn performed(&mut self, op: &DiskOp, result: &DiskResult) -> Result<(), Violation> {
+    /// Returns whether `op` belongs to a batch. An fsync may serve a job as well, so it never does.
+    pub(super) fn performed(&mut self, op: &DiskOp, result: &DiskResult) -> Result<bool, Violation> {
         if is_sync(op) {
             self.sync_ended(op, result);
-            return Ok(());
+            return Ok(false);
         }
         let mut skipped = None;
         for write in &mut self.writes {
@@ -113,10 +114,10 @@ impl Log {
                     return Err(super::Rule::LogOrder.broken(what));
                 }
                 *progress = if result.is_ok() { Progress::Performed } else { Progress::Failed };
-                return Ok(());
+                return Ok(true);
             }
         }
-        Ok(())
+        Ok(false)
     }
 
     fn sync_ended(&mut self, sync: &DiskOp, result: &DiskResult) {

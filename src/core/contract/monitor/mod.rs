@@ -5,7 +5,10 @@
 //!
 //! * `observed.rs` says what each event and action of the four layers means for the monitor.
 //! * `log.rs` follows the log's writes from the action, through the disk, to the report.
+//! * `jobs.rs` counts the fsyncs of jobs, and `clock.rs` compares the two clocks.
 
+mod clock;
+mod jobs;
 mod log;
 mod observed;
 
@@ -75,7 +78,9 @@ pub struct Monitor {
     overdue: Micros,
     /// Whether the current batch has had a `Wake`.
     is_woken: bool,
+    clocks: clock::Clocks,
     log: log::Log,
+    jobs: jobs::Jobs,
     /// The unanswered work other than log writes, oldest first, with the time at which it was asked for.
     debts: Vec<(Debt, Option<Micros>)>,
     open_links: BTreeSet<LinkId>,
@@ -135,7 +140,7 @@ impl Monitor {
         now: Now,
         events: impl IntoIterator<Item = &'a E>,
     ) -> Result<(), Violation> {
-        self.check_step(now.mono, false, events)
+        self.check_step(now, false, events)
     }
 
     /// Like [`before_step`](Self::before_step), for the input that waits in an embedded `node`.
@@ -146,7 +151,7 @@ impl Monitor {
     ) -> Result<(), Violation> {
         let (events, wake_at, is_woken) = node.queued_input();
         wake_at.into_iter().for_each(|at| self.ask_wake(at));
-        let result = self.check_step(now.mono, is_woken, events.iter().filter(|it| observed::is_result(it)));
+        let result = self.check_step(now, is_woken, events.iter().filter(|it| observed::is_result(it)));
         // The step may move the time, and no action will tell.
         self.wake_at = None;
         result
@@ -167,10 +172,18 @@ impl Monitor {
         self.log.synced();
     }
 
-    /// Notes the `result` of an operation of a `Log` batch. Pass `op` as the batch has it, even if you have merged
-    /// writes. Pass a shared fsync once. Operations of jobs may be passed too, and are not checked.
+    /// Notes the `result` of an operation of a `Log` batch or of a `Job`. Pass `op` as the batch has it, even if you
+    /// have merged writes. Pass a shared fsync once. If you pass the operations of jobs, pass all of them before you
+    /// report the job, so that its fsyncs are checked too.
     pub fn performed(&mut self, op: &DiskOp, result: &DiskResult) -> Result<(), Violation> {
-        if self.has_ended { Ok(()) } else { self.log.performed(op, result) }
+        if self.has_ended {
+            return Ok(());
+        }
+        let is_claimed = self.log.performed(op, result)?;
+        if !is_claimed && self.log.is_watched && self.has_jobs() {
+            self.jobs.performed(op, result);
+        }
+        Ok(())
     }
 
     /// Checks that a `message` which your transport is about to send promises no more than the `Raft` or `Replica`
@@ -191,10 +204,14 @@ impl Monitor {
 
     fn check_step<'a, E: AnyEvent + 'a>(
         &mut self,
-        now: Micros,
+        now: Now,
         is_woken: bool,
         events: impl IntoIterator<Item = &'a E>,
     ) -> Result<(), Violation> {
+        if !self.has_ended {
+            self.clocks.check(now)?;
+        }
+        let now = now.mono;
         if self.now.is_none() {
             self.debts.iter_mut().for_each(|(_, since)| *since = Some(now));
             self.wake_at = self.wake_at.map(|at| at.max(now));
@@ -247,6 +264,10 @@ impl Monitor {
     /// Sets the time of the next wake-up. A node that has work left may ask for a time long past, which means now.
     fn ask_wake(&mut self, at: Micros) {
         self.wake_at = Some(at.max(self.now.unwrap_or(0)));
+    }
+
+    fn has_jobs(&self) -> bool {
+        self.debts.iter().any(|(debt, _)| matches!(debt, Debt::Job(_)))
     }
 
     fn owe(&mut self, debt: Debt) {

@@ -103,6 +103,10 @@ impl<S: StateMachine> Check for node::Event<S> {
             Self::JobDone(job) => {
                 require!(job.has_ended(), ReportOnce, "{job:?} was reported before its next() returned None");
                 monitor.settle(Debt::Job(job.name()))?;
+                monitor.jobs.done(job.name(), job.fsyncs())?;
+                if !monitor.has_jobs() {
+                    monitor.jobs.clear();
+                }
             }
             Self::TaskDone(_) => monitor.settle(Debt::RunTask)?,
             Self::DialFailed { peer } => monitor.settle(Debt::Dial(*peer))?,

@@ -2,10 +2,10 @@
 
 use crate::contract::*;
 use crate::node::embedded::{self, Config, Embedded};
-use crate::node::{Action, Event};
+use crate::node::{Action, Event, Job};
 use crate::raft::NodeId;
 use crate::replica::{Request, Supervisor, testing::Tape};
-use crate::storage::{DiskBatch, DiskError, DiskOp, testing::MemoryDisk};
+use crate::storage::{DiskBatch, DiskError, DiskJob, DiskOp, testing::MemoryDisk};
 use crate::time::Now;
 
 /// Runs a single node that gets a write in each turn, and whose disk works in every fourth turn.
@@ -35,8 +35,12 @@ fn drive(habit: &str) -> Result<(), Violation> {
                 (embedded::Action::Node(Action::Job(job)), "runs no jobs") => {
                     node.report(Event::JobDone(job))
                 }
-                (embedded::Action::Node(Action::Job(job)), _) => {
+                (embedded::Action::Node(Action::Job(job)), "hides its jobs") => {
                     node.report(Event::JobDone(disk.finish(job)))
+                }
+                (embedded::Action::Node(Action::Job(mut job)), _) => {
+                    run(habit, &mut job, &mut disk, &mut monitor)?;
+                    node.report(Event::JobDone(job));
                 }
                 (embedded::Action::Run(task), _) => node.report(Event::TaskDone(task.run())),
                 _ => {}
@@ -54,6 +58,28 @@ fn drive(habit: &str) -> Result<(), Violation> {
         }
     }
     assert!(node.node().replica().unwrap().applied().index > 20, "{habit}");
+    Ok(())
+}
+
+fn run(
+    habit: &str,
+    job: &mut Job<Tape>,
+    disk: &mut MemoryDisk,
+    monitor: &mut Monitor,
+) -> Result<(), Violation> {
+    let mut last = None;
+    while let Some(op) = job.next(last) {
+        let result = disk.perform(op.clone());
+        match (&op, habit) {
+            (DiskOp::Sync { .. }, "skips the fsyncs of jobs") => {}
+            (DiskOp::SyncDirectory, "skips the directory's fsync in jobs") => {}
+            (DiskOp::Sync { .. }, "ignores a job's failed fsync") => {
+                monitor.performed(&op, &Err(DiskError::Io(None, 5)))?
+            }
+            _ => monitor.performed(&op, &result)?,
+        }
+        last = Some(result);
+    }
     Ok(())
 }
 
@@ -96,7 +122,7 @@ fn write(
 
 #[test]
 fn correct_drivers_of_a_node_pass() {
-    for habit in ["", "shares fsyncs", "waits for space"] {
+    for habit in ["", "hides its jobs", "shares fsyncs", "waits for space"] {
         assert_eq!(drive(habit), Ok(()), "{habit}");
     }
 }
@@ -107,6 +133,9 @@ fn wrong_drivers_of_a_node_are_named_by_their_rule() {
         ("skips fsyncs", Rule::DurableFirst),
         ("fsyncs first", Rule::DurableFirst),
         ("skips the directory's fsync", Rule::DurableFirst),
+        ("skips the fsyncs of jobs", Rule::DurableFirst),
+        ("skips the directory's fsync in jobs", Rule::DurableFirst),
+        ("ignores a job's failed fsync", Rule::ReportErrors),
         ("writes backwards", Rule::LogOrder),
         ("reports backwards", Rule::LogOrder),
         ("retries a failed fsync", Rule::ReportErrors),
@@ -139,5 +168,25 @@ fn wrong_events_of_links_are_named_by_their_rule() {
         monitor.after_step([&Action::<Tape>::Dial { peer, address: "b:1".into() }]);
         let result = monitor.before_step(now, &events).and_then(|()| monitor.check_idle(now));
         assert_eq!(result.err().map(|it| it.rule()), rule, "{events:?}");
+    }
+}
+
+#[test]
+fn monotonic_clock_in_a_wrong_unit_is_named() {
+    const UNIX: u64 = 1_700_000_000_000;
+    let cases: [(fn(u64) -> Now, _); 6] = [
+        (|ms| Now::new(ms * 1_000, UNIX + ms), None),
+        (|ms| Now::new(ms, UNIX + ms), Some(Rule::ClockUnit)),
+        (|ms| Now::new(ms * 1_000_000, UNIX + ms), Some(Rule::ClockUnit)),
+        // A test may pass one number for both clocks, stop its wall clock, or let it jump.
+        (|ms| Now::new(ms * 1_000, ms * 1_000), None),
+        (|ms| Now::new(ms * 1_000, UNIX), None),
+        (|ms| Now::new(ms * 1_000, UNIX + ms + ms / 70 * 70_000), None),
+    ];
+    for (number, (clocks, rule)) in cases.into_iter().enumerate() {
+        let mut monitor = Monitor::new();
+        let result =
+            (0..300).try_for_each(|step| monitor.before_step(clocks(7 * step), [&Event::<Tape>::Wake]));
+        assert_eq!(result.err().map(|it| it.rule()), rule, "case {number}");
     }
 }

@@ -50,8 +50,8 @@ impl<S: StateMachine + Durable> Node<S> {
     /// deleted after the log was cut, the node halts with [`Fault::Directory`] and changes neither.
     ///
     /// [`Config::snapshot_log_bytes`] is then the length of log that stays on disk for lagging followers. The
-    /// state is synced after each eighth of that length. The node ignores [`repair_itself`](Self::repair_itself)
-    /// and [`defer_heavy_work`](Self::defer_heavy_work).
+    /// state is synced after each eighth of that length. The node ignores
+    /// [`defer_heavy_work`](Self::defer_heavy_work).
     ///
     /// # Errors
     ///

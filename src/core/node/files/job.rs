@@ -2,6 +2,7 @@
 //! with the same loop.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use core::fmt;
 
 use super::checkups::Checkup;
@@ -25,11 +26,15 @@ use crate::storage::{
 /// Every job is crash-safe: the process may end at any operation.
 pub struct Job<S: StateMachine> {
     pub(in crate::node) work: Box<Work<S>>,
-    /// Whether the job's latest operation is an fsync. A full disk during an fsync may lose data, so that error
-    /// is classified differently.
-    syncs: bool,
+    /// The target of the job's latest operation, if that is an fsync. A full disk during an fsync may lose data, so
+    /// that error is classified differently.
+    syncing: Option<Option<FileName>>,
+    fsyncs: Fsyncs,
     has_ended: bool,
 }
+
+/// The number of successful fsyncs of each file, and of the directory (`None`).
+pub(crate) type Fsyncs = BTreeMap<Option<FileName>, u64>;
 
 /// The kinds of disk jobs. Each variant holds the job's state, and the context that is needed to handle its
 /// result.
@@ -116,12 +121,17 @@ pub(in crate::node) enum Work<S: StateMachine> {
 
 impl<S: StateMachine> Job<S> {
     pub(in crate::node) fn new(work: Work<S>) -> Self {
-        Self { work: Box::new(work), syncs: false, has_ended: false }
+        Self { work: Box::new(work), syncing: None, fsyncs: Fsyncs::new(), has_ended: false }
     }
 
     /// Returns whether the driver has run the job to its end.
     pub(crate) const fn has_ended(&self) -> bool {
         self.has_ended
+    }
+
+    /// Returns the fsyncs that the driver has reported to this job as done.
+    pub(crate) const fn fsyncs(&self) -> &Fsyncs {
+        &self.fsyncs
     }
 
     /// Returns the index of the entry that was being applied when this job panicked.
@@ -298,10 +308,17 @@ impl<S: StateMachine> fmt::Debug for Job<S> {
 
 impl<S: StateMachine> DiskJob for Job<S> {
     fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
-        let syncs = self.syncs;
+        if let (Some(target), Some(Ok(_))) = (self.syncing, &last) {
+            *self.fsyncs.entry(target).or_default() += 1;
+        }
+        let syncs = self.syncing.flatten().is_some();
         let last = last.map(|result| result.map_err(|error| if syncs { error.of_sync() } else { error }));
         let next = self.work.next(last);
-        self.syncs = matches!(next, Some(DiskOp::Sync { .. }));
+        self.syncing = match next {
+            Some(DiskOp::Sync { file }) => Some(Some(file)),
+            Some(DiskOp::SyncDirectory) => Some(None),
+            _ => None,
+        };
         self.has_ended = next.is_none();
         next
     }

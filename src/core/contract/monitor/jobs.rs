@@ -1,0 +1,64 @@
+//! Compares the fsyncs that jobs have asked for with those that the driver has performed.
+//!
+//! Jobs run at the same time, and an operation does not name its job, so the fsyncs are counted for each file. A driver
+//! need not show the operations of jobs at all. It is therefore accused only for a file whose change it has shown.
+
+use alloc::collections::BTreeMap;
+
+use super::{Violation, require};
+use crate::contract::disk::brief;
+use crate::node::Fsyncs;
+use crate::storage::{DiskOp, DiskResult, FileName};
+
+/// What has happened to each file, and to the directory (`None`), since no job was last in progress.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Jobs(BTreeMap<Option<FileName>, Target>);
+
+#[derive(Debug, Clone, Default)]
+struct Target {
+    is_changed: bool,
+    /// The successful fsyncs that no reported job has claimed yet.
+    fsyncs: u64,
+    /// The fsyncs that have failed for another reason than a full disk.
+    failures: u64,
+}
+
+impl Jobs {
+    /// Notes an fsync, or another operation that belongs to no batch of the log.
+    pub(super) fn performed(&mut self, op: &DiskOp, result: &DiskResult) {
+        let (file, is_sync) = match *op {
+            DiskOp::WriteAt { file, .. } | DiskOp::Zero { file, .. } => (Some(file), false),
+            DiskOp::Create { .. } | DiskOp::Recycle { .. } | DiskOp::Rename { .. } => (None, false),
+            DiskOp::Sync { file } => (Some(file), true),
+            DiskOp::SyncDirectory => (None, true),
+            _ => return,
+        };
+        let target = self.0.entry(file).or_default();
+        target.is_changed |= !is_sync;
+        target.fsyncs += u64::from(is_sync && result.is_ok());
+        target.failures += u64::from(is_sync && result.as_ref().is_err_and(|it| !it.is_full()));
+    }
+
+    /// Checks the `fsyncs` that the driver has told the job `name` to have succeeded.
+    pub(super) fn done(&mut self, name: &str, fsyncs: &Fsyncs) -> Result<(), Violation> {
+        for (file, &count) in fsyncs {
+            let Some(target) = self.0.get_mut(file).filter(|it| it.is_changed) else { continue };
+            let op = || brief(&file.map_or(DiskOp::SyncDirectory, |file| DiskOp::Sync { file }));
+            let is_durable = target.fsyncs >= count;
+            require!(
+                is_durable || target.failures == 0,
+                ReportErrors,
+                "the job `{name}` was not told that `{}` failed",
+                op()
+            );
+            require!(is_durable, DurableFirst, "the job `{name}` went on without `{}`", op());
+            target.fsyncs -= count;
+        }
+        Ok(())
+    }
+
+    /// Forgets all counts, because no job is in progress.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
