@@ -100,7 +100,7 @@ fn eviction_in_the_order_of_a_hash_set_is_found() {
 
 #[test]
 fn unsaved_counter_that_acts_once_is_found_by_the_twin() {
-    assert!((300..310).contains(&moves_to_fail(shop::<UNSAVED_COUNTER>, 0, "determinism")));
+    assert!((300..320).contains(&moves_to_fail(shop::<UNSAVED_COUNTER>, 0, "determinism")));
 }
 
 #[test]

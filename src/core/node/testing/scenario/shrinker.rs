@@ -52,6 +52,11 @@ pub(super) fn shrink(
     let effort = if stage == Stage::Solo { SOLO_EFFORT } else { EFFORT };
     let mut shrinker = Shrinker { search, stage, progress, best, passed: Vec::new(), commands, effort };
     while shrinker.delete() | shrinker.simplify_moves() | shrinker.simplify_commands() {}
+    // Even if the effort is used up, the restarts of a long run may have become needless.
+    if stage == Stage::Solo && shrinker.effort == 0 {
+        shrinker.effort = 1;
+        shrinker.attempt_with(|_, line| line.without_faults());
+    }
     shrinker.best
 }
 
