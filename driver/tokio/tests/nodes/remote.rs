@@ -196,6 +196,7 @@ async fn watch_reaches_a_change_although_each_future_is_dropped_before_its_answe
     quorate_tokio::serve(&node, network.bind("door"), Access::anyone());
     let client = ClientConfig::new("shop", ["door"]);
     let client = quorate_tokio::connect_over::<Shop>(client, network.bind("client")).unwrap();
+    assert_eq!(client.get("k").await, Ok(None));
     let (mut watch, mut seen) = (Watching(&client).get("k"), Vec::new());
     for turn in 0..200 {
         if turn == 100 {
