@@ -86,10 +86,15 @@ impl Change {
     /// # Errors
     ///
     /// Fails if a step does not fit the current members, if nothing would change, or if the result is invalid,
-    /// for example because it has no voters or too many members.
+    /// for example because it has no voters or too many members. If `current` is joint, every change but
+    /// [`leave`](Self::leave) fails as [`UnderWay`](ChangeRefused::UnderWay).
     pub fn apply(&self, current: &Configuration) -> Result<Configuration, ChangeRefused> {
         if self.steps.is_empty() {
             return if current.is_joint() { Ok(left(current)) } else { Err(ChangeRefused::NoChange) };
+        }
+        // A second change would replace the outgoing voters, whose majority must still agree.
+        if current.is_joint() {
+            return Err(ChangeRefused::UnderWay { index: 0 });
         }
         let mut next = current.clone();
         for step in &self.steps {
@@ -195,7 +200,7 @@ pub enum ChangeRefused {
     /// Another change is not committed yet, or its joint configuration is still in effect. Only one change may
     /// be in progress at a time.
     UnderWay {
-        /// The log index of the change that is in progress.
+        /// The log index of the change that is in progress, or 0 from [`Change::apply`], which knows no log.
         index: LogIndex,
     },
     /// No entry of this leader's own term is committed yet (erratum to dissertation §4.1), or this leader has
@@ -262,6 +267,9 @@ impl ChangeRefused {
 impl fmt::Display for ChangeRefused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::UnderWay { index: 0 } => {
+                f.write_str("the configuration is joint; leave it, then try again")
+            }
             Self::UnderWay { index } => {
                 write!(f, "the change at index {index} is not done yet; wait for it, then try again")
             }
@@ -380,6 +388,8 @@ mod tests {
         let start = of(&[1, 2, 3], &[4]);
         let long = Member { peer_address: "x".repeat(MAX_ADDRESS + 1), ..member(9) };
         let twin = Member { disk: DiskId(2), ..member(9) };
+        let readdress =
+            |id, len| Readdress { id: NodeId(id), peer_address: "p".into(), client_address: "x".repeat(len) };
         let cases = [
             (vec![add(3)], AlreadyMember(NodeId(3))),
             (vec![add(0)], Invalid(Stranger(NodeId(0)))),
@@ -389,6 +399,8 @@ mod tests {
             (vec![Demote(NodeId(4))], NotVoter(NodeId(4))),
             (vec![Demote(NodeId(9))], NotMember(NodeId(9))),
             (vec![Remove(NodeId(9))], NotMember(NodeId(9))),
+            (vec![readdress(9, 1)], NotMember(NodeId(9))),
+            (vec![readdress(2, MAX_ADDRESS + 1)], Invalid(LongAddress(NodeId(2)))),
             (vec![Remove(NodeId(1)), Demote(NodeId(2)), Demote(NodeId(3))], Invalid(NoVoters)),
             (vec![Demote(NodeId(1)), Promote(NodeId(1))], NoChange),
             (vec![], NoChange),
@@ -399,6 +411,16 @@ mod tests {
         for (steps, refused) in cases {
             assert_eq!(after(&start, steps.clone()), Err(refused), "{steps:?}");
         }
+    }
+
+    #[test]
+    fn joint_configuration_refuses_every_change_but_its_end() {
+        let promote = |ids: [u64; 2]| ids.map(|id| Promote(NodeId(id))).to_vec();
+        let joint = after(&of(&[1], &[2, 3, 4, 5]), promote([2, 3])).unwrap();
+        for steps in [promote([4, 5]), vec![Remove(NodeId(2))], vec![add(6)]] {
+            assert_eq!(after(&joint, steps), Err(ChangeRefused::UnderWay { index: 0 }));
+        }
+        assert_eq!(after(&joint, vec![]), Ok(of(&[1, 2, 3], &[4, 5])));
     }
 
     /// Checks every change among four nodes: each quorum of a configuration must overlap each quorum of the
