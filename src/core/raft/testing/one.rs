@@ -98,12 +98,16 @@ impl One {
     /// a voter, and must not be the leader already.
     pub fn lead(&mut self) {
         self.pass(2 * self.raft.config.election_timeout);
-        let (term, mut peers) = (self.raft.hard.term + 1, self.raft.configuration().members.clone());
+        let mut peers = self.raft.configuration().members.clone();
         peers.remove(&self.raft.config.id);
+        // The peers grant what the node asks for in its current role. Without pre-votes, it is a candidate already.
         for peer in peers.keys() {
-            self.receive(peer.0, Message::PreVoteReply { term, granted: true });
+            if self.role() == Role::PreCandidate {
+                self.receive(peer.0, Message::PreVoteReply { term: self.raft.hard.term + 1, granted: true });
+            }
         }
         self.sync();
+        let term = self.raft.hard.term;
         for peer in peers.keys() {
             if self.role() == Role::Candidate {
                 self.receive(peer.0, Message::VoteReply { term, granted: true, wall: WALL });
