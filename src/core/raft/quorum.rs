@@ -241,4 +241,13 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn quorum_value_is_the_same_on_both_sides_of_the_limit_for_sorting_in_place() {
+        for (size, expected) in [(7, 96), (8, 95), (9, 95), (10, 94)] {
+            let configuration =
+                Configuration { voters: (1..=size).map(NodeId).collect(), ..Configuration::default() };
+            assert_eq!(agreed(&configuration, |id| 100 - id.0), expected, "{size} voters");
+        }
+    }
 }

@@ -18,12 +18,14 @@
 //! | `leases` | read leases |
 //! | `log_time` | the replicated clock |
 //! | `membership` | membership changes, leadership transfers and follower reads |
+//! | `quorums` | each count of a quorum, with five voters and with a joint configuration |
 //! | `random` | Raft's safety properties under random faults |
 //! | `restarts` | restarts, including followers that lost acknowledged entries |
 //! | `sleep` | groups that sleep, and requests to campaign |
 //! | `slow_disks` | elections with very slow disks |
 //! | `snapshots` | snapshot transfers and log compaction |
 //! | `thrift` | thrifty replication |
+//! | `transitions` | single guards, each with one event |
 //! | `traps` | the known Raft pitfalls that `docs/internals/raft.md` numbers |
 
 mod checkpoints;
@@ -37,6 +39,7 @@ mod leases;
 mod log_time;
 mod membership;
 mod one;
+mod quorums;
 mod random;
 mod restarts;
 mod sleep;
@@ -45,4 +48,5 @@ mod snapshots;
 mod stored_log;
 mod text;
 mod thrift;
+mod transitions;
 mod traps;
