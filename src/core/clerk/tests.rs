@@ -276,3 +276,101 @@ fn write_of_a_remote_client_stays_in_doubt_when_its_session_has_expired() {
         assert_eq!(answer(&mut clerk, 2, Outcome::Session(SessionError::Expired)), [failed(1, error)]);
     }
 }
+
+#[test]
+fn rejection_ends_a_write_unless_an_earlier_attempt_may_have_run_and_another_node_could_tell() {
+    let (unreadable, denied) = (CallError::UnreadableCommand("?".into()), CallError::Denied("no".into()));
+    for (is_lost, error, ending) in [
+        (false, unreadable.clone(), Some(unreadable.clone())),
+        (true, denied, Some(CallError::Undetermined)),
+        (true, unreadable, None),
+    ] {
+        let mut clerk = opened();
+        write(&mut clerk, 1);
+        if is_lost {
+            clerk.step(0, Event::Lost { attempt: 3 });
+        }
+        let actions = clerk.step(0, Event::Rejected { attempt: 3 + u64::from(is_lost), error });
+        assert_eq!(
+            actions.into_iter().find(|it| matches!(it, Action::Done { .. })),
+            ending.map(|it| failed(1, it))
+        );
+    }
+}
+
+#[test]
+fn write_until_known_outlasts_a_final_refusal_only_while_it_is_in_doubt() {
+    for outcome in [Outcome::Refused(Refused::DiskFull), Outcome::Unreadable("?".into())] {
+        for is_lost in [false, true] {
+            let mut clerk = opened();
+            clerk.step(0, Event::Call { tag: 1, call: Call::WriteUntilKnown("w".into()) });
+            if is_lost {
+                clerk.step(0, Event::Lost { attempt: 3 });
+            }
+            answer(&mut clerk, 3 + u64::from(is_lost), outcome.clone());
+            assert_eq!(clerk.pending(), usize::from(is_lost), "{outcome:?}");
+        }
+    }
+}
+
+/// Returns a clerk that batches calls, with the writes 1 and 2 in its open batch. They are the attempts 3 and 4.
+fn batching(takes_batches: bool) -> Clerk {
+    let mut clerk = opened();
+    clerk.config.batch_bytes = 1_000;
+    clerk.begin_step(0, takes_batches);
+    assert_eq!(requests([write(&mut clerk, 1), write(&mut clerk, 2)].concat()), []);
+    clerk
+}
+
+fn seal(clerk: &mut Clerk) -> Vec<Action<u64>> {
+    let mut out = Vec::new();
+    clerk.seal(batches::WRITES, &mut out);
+    out
+}
+
+#[test]
+fn batch_leaves_as_one_request_only_at_a_node_that_takes_batches() {
+    assert!(
+        matches!(&requests(seal(&mut batching(true)))[..], [Request::Batch(it)] if it.members.len() == 2)
+    );
+    assert_eq!(writes(&seal(&mut batching(false))), [(1, SESSION, 2, 2), (1, SESSION, 3, 2)]);
+}
+
+#[test]
+fn batch_leaves_when_it_is_full_and_before_a_write_that_is_too_long_for_it() {
+    for (len, sent) in [(1, 0), (999, 1), (1_000, 2)] {
+        let actions = batching(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
+        let requests = requests(actions);
+        assert_eq!(requests.len(), sent);
+        assert!(requests.first().is_none_or(|it| matches!(it, Request::Batch(_))));
+    }
+}
+
+#[test]
+fn replies_to_a_batch_end_its_calls_and_are_acknowledged_by_the_next_write() {
+    let (mut clerk, mut done) = (batching(false), Vec::new());
+    let room = opened().room().bytes;
+    seal(&mut clerk);
+    let answers = [(3, reply()), (4, reply())].into_iter();
+    assert_eq!(clerk.take_answers(0, answers, |tag, _| done.push(tag), &mut Vec::new()), [2, 0]);
+    assert_eq!((done, clerk.pending(), clerk.room().bytes), (vec![1, 2], 0, room));
+    write(&mut clerk, 3);
+    assert_eq!(writes(&seal(&mut clerk)), [(1, SESSION, 4, 4)]);
+}
+
+#[test]
+fn members_of_a_failed_batch_are_sent_again_singly_under_their_numbers() {
+    let deposed = Outcome::Refused(Refused::NotLeader(NodeId(9)));
+    for outcome in [Outcome::Unreadable("?".into()), Outcome::Undetermined, deposed] {
+        let mut clerk = batching(true);
+        seal(&mut clerk);
+        let numbers = Vec::from_iter(writes(&answer(&mut clerk, 5, outcome)).iter().map(|it| it.2));
+        assert_eq!(numbers, [2, 3]);
+    }
+}
+
+#[test]
+fn closed_clerk_refuses_the_calls_of_its_open_batch() {
+    let actions = batching(true).step(0, Event::Close);
+    assert_eq!(actions[..2], [1, 2].map(|tag| failed(tag, CallError::Refused(Refused::Stopping))));
+}

@@ -93,3 +93,21 @@ impl Backlog {
         *self = Self::default();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::entries;
+
+    #[test]
+    fn backlog_skips_to_a_snapshot_only_once_it_has_the_last_entry_of_that_snapshot() {
+        for (index, is_skipped, left) in [(7, false, &[3, 4, 5, 6][..]), (6, true, &[]), (5, true, &[6])] {
+            let mut backlog = Backlog::default();
+            [entries(3, &[1, 1]), Entries::empty(), entries(5, &[1, 1])]
+                .into_iter()
+                .for_each(|it| backlog.push(it));
+            assert_eq!((backlog.skip_through(index), backlog.len()), (is_skipped, left.len()));
+            assert_eq!(Vec::from_iter(backlog.iter().map(|it| it.id.index)), left);
+        }
+    }
+}

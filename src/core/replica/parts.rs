@@ -67,3 +67,18 @@ impl Parts {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fragment_continues_its_request_or_discards_it() {
+        for (offset, expected) in [(2, "abcd"), (0, "cd"), (1, ""), (3, "")] {
+            let mut parts = Parts::default();
+            parts.add(0, "ab".into());
+            parts.add(offset, "cd".into());
+            assert_eq!((parts.list.concat(), parts.len), (expected.into(), expected.len()), "{offset}");
+        }
+    }
+}

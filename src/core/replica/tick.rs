@@ -114,3 +114,29 @@ impl<S: StateMachine> Replica<S> {
         Some(self.mono.saturating_add(until).max(self.tick.not_before))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::testing::One;
+    use crate::raft::{DiskId, NodeId, Recovered};
+    use crate::replica::testing::Tape;
+    use crate::replica::{Config, Context};
+
+    /// A tick of an earlier term may have been cut from the log. No entry need ever reach its index again.
+    #[test]
+    fn only_an_unapplied_tick_of_the_current_term_holds_back_the_next_tick() {
+        let mut one = One::of(&[1], &[], 1, &[]);
+        one.lead();
+        let (now, recovered) = (one.clock(), Recovered::formed(DiskId(1), one.raft.configuration()));
+        let config = Config::new(raft::Config::new(NodeId(1), 1));
+        let mut replica = Replica::<Tape>::new(config, recovered, None, now).unwrap();
+        replica.raft = one.raft;
+        replica.machine.applied.index = 2;
+        replica.machine.state.apply(Context::at(2, 0), b"alarm 1", &mut Vec::new());
+        for (index, term, is_due) in [(3, 2, false), (2, 2, true), (3, 1, true)] {
+            replica.tick.appended = Some((index, term));
+            assert_eq!(replica.tick_at(now).is_some(), is_due, "{index}@{term}");
+        }
+    }
+}

@@ -149,3 +149,13 @@ fn node_halts_on_a_clock_correction_that_it_cannot_decode() {
     let longer = push(&mut machine, 2_000, EntryKind::Clock, Bytes::from_static(&[0; 9]));
     assert_eq!(longer, Err(Fault::Outdated { version: None }));
 }
+
+#[test]
+fn query_never_gets_a_current_time_before_that_of_the_last_entry() {
+    let mut machine = Machine::<Watch<false>>::empty();
+    machine.stamp.unix_ms = 500;
+    for (wall, now_ms) in [(499, 500), (501, 501)] {
+        let context = machine.context_of_query(wall);
+        assert_eq!((context.unix_ms, context.now_ms), (500, now_ms));
+    }
+}
