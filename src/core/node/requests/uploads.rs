@@ -142,3 +142,29 @@ impl<S: StateMachine> Node<S> {
         None
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::embedded::Config;
+    use crate::replica::testing::Tape;
+    use crate::time::Now;
+
+    #[test]
+    fn upload_gives_its_command_only_if_all_fragments_have_come_in_order() {
+        for (fragments, expected) in [
+            (&[(0, "ab"), (2, "cd")][..], "abcd"),
+            (&[(0, "xy"), (0, "ab"), (2, "cd")], "abcd"),
+            (&[(0, "ab")], ""),
+            (&[(0, "ab"), (1, "cd")], ""),
+            (&[(0, "ab"), (2, "cde")], ""),
+        ] {
+            let config = Config::new(1, [(1, "a")], 7).node;
+            let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut Actions::new()).unwrap();
+            for (offset, text) in fragments {
+                assert_eq!(node.take_part(1, 1, [*offset, 4], text.as_bytes()), None);
+            }
+            assert_eq!(node.take_part(1, 1, [4, 4], b""), Some(expected.into()), "{fragments:?}");
+        }
+    }
+}

@@ -14,6 +14,7 @@
 //! | `disks` | stalled and full disks |
 //! | `divergence` | digests that differ, and the verdict that a node stores |
 //! | `failovers` | client requests while the leader or a connection to it fails |
+//! | `long_requests` | requests that are too long for one log entry |
 //! | `membership` | adding and removing members, and leadership transfers |
 //! | `memory` | how much log stays in memory, and memory pressure |
 //! | `overload` | more writes than the nodes may have in flight |
@@ -35,6 +36,7 @@ mod disks;
 mod divergence;
 mod failovers;
 mod headroom;
+mod long_requests;
 mod membership;
 mod memory;
 mod overload;

@@ -1,4 +1,4 @@
-//! Tests of the leader's steps in a repair.
+//! Tests of the leader's steps for each kind of applicant.
 
 use super::*;
 use crate::raft::testing::configuration;
@@ -144,4 +144,226 @@ fn applicant_is_barred_only_beside_a_member_that_still_answers_after_the_wait() 
         matches!(leader.decide(|it| it.next_step(&applicant)), Step::Bars(..))
     };
     assert_eq!([(RIVALRY, true), (RIVALRY, false), (RIVALRY - 1, true)].map(is_barred), [true, false, false]);
+}
+
+/// All that a leader decides by. It begins with an empty node 4 that asks the voters 1 to 3 for a vote, and has answered
+/// at its address. Each member `N` is at the address `nN`.
+struct Case {
+    members: Configuration,
+    bars: Bars,
+    seats: Seats,
+    version: Version,
+    admits: bool,
+    application: Application,
+    terms: Terms,
+    answered_at: Option<&'static str>,
+    has_rival: bool,
+    may_be_forgotten: bool,
+    is_listed: bool,
+}
+
+/// A change to a [`Case`], and a part of the debug text of the step that must follow.
+type Row = (fn(&mut Case), &'static str);
+
+impl Case {
+    fn new() -> Self {
+        let mut leader = Leader::new(configuration(&[1, 2, 3], &[5]));
+        leader.members.members.iter_mut().for_each(|(id, it)| it.peer_address = format!("n{id}"));
+        Self {
+            application: Application { address: "n4".into(), ..leader.application(4) },
+            members: leader.members,
+            bars: Bars::default(),
+            seats: leader.seats,
+            version: leader.version,
+            admits: true,
+            terms: Terms { wish: Wish::Voter, repairs: true, ..Terms::default() },
+            answered_at: Some("n4"),
+            has_rival: false,
+            may_be_forgotten: false,
+            is_listed: false,
+        }
+    }
+
+    /// Makes the member `id` the applicant, with its own disk and address.
+    fn member(&mut self, id: u64) -> &mut Self {
+        self.application.node = NodeId(id);
+        self.application.disk = DiskId(id.into());
+        self.application.cluster = Some(7);
+        self.at(["n1", "n2", "n3", "n4", "n5"][id as usize - 1])
+    }
+
+    /// Gives the empty applicant the id and the address of the member 3.
+    fn twin(&mut self) -> &mut Self {
+        self.application.node = NodeId(3);
+        self.at("n3")
+    }
+
+    fn at(&mut self, address: &'static str) -> &mut Self {
+        self.application.address = address.into();
+        self.answered_at = Some(address);
+        self
+    }
+
+    fn named(&mut self) -> &mut Self {
+        self.terms.name = Some("shop".into());
+        self
+    }
+
+    fn leaving(&mut self) -> &mut Self {
+        self.application.is_leaving = true;
+        self
+    }
+
+    fn wishing(&mut self, wish: Wish) -> &mut Self {
+        self.terms.wish = wish;
+        self
+    }
+
+    /// Bars the applicant's disk if it `has_left`, and else its id, as an operator does.
+    fn barred(&mut self, has_left: bool) -> &mut Self {
+        self.bars = Bars::default().with(self.application.node, has_left.then_some(self.application.disk));
+        self
+    }
+
+    fn cluster(&self) -> Cluster<'_> {
+        let Self { members, bars, seats, version, admits, .. } = self;
+        Cluster { members, bars, seats, version: *version, admits: *admits, advice: Advice::Commands }
+    }
+
+    #[track_caller]
+    fn assert_steps(rows: &[Row]) {
+        for (row, (change, expected)) in rows.iter().enumerate() {
+            let mut case = Self::new();
+            change(&mut case);
+            let Self {
+                ref application, ref terms, answered_at, has_rival, may_be_forgotten, is_listed, ..
+            } = case;
+            let applicant = Applicant {
+                application,
+                terms,
+                answered_at,
+                has_rival,
+                rival_answers: false,
+                may_be_forgotten,
+                is_listed,
+            };
+            let step = format!("{:?}", case.cluster().next_step(&applicant));
+            assert!(step.contains(expected), "row {row} expects {expected:?}: {step}");
+        }
+    }
+}
+
+#[test]
+fn stranger_is_added_only_if_it_is_wanted_and_has_answered_at_its_address() {
+    Case::assert_steps(&[
+        (|_| {}, "AddLearner"),
+        (|it| it.answered_at = None, r#"Call(["n4"])"#),
+        (|it| it.admits = false, "admits no nodes"),
+        (|it| it.version = Version::new(8, 0), "older release"),
+        (|it| it.members.outgoing = vec![NodeId(1)], "joint configuration"),
+        (|it| _ = it.at(""), "is not a member"),
+        (|it| _ = it.at("n2"), "the member 2 has the address"),
+        (|it| _ = it.at("n2").named(), "AddLearner"),
+        (|it| _ = it.wishing(Wish::Modest), "is not a member"),
+        (|it| it.wishing(Wish::Modest).is_listed = true, "asks to join"),
+        (|it| it.wishing(Wish::Modest).barred(true).is_listed = true, "Removed"),
+    ]);
+}
+
+#[test]
+fn node_that_has_left_or_was_removed_does_not_come_back_by_itself() {
+    Case::assert_steps(&[
+        (|it| _ = it.barred(true), "Removed"),
+        (|it| _ = it.barred(false), "was removed from the cluster"),
+        (|it| _ = it.member(4).barred(false), "Removed"),
+        (|it| it.terms.was_member = true, "Removed"),
+        (|it| (it.terms.was_member, it.may_be_forgotten) = (true, true), "does not know node 4"),
+        (|it| (it.leaving().terms.was_member, it.may_be_forgotten) = (true, true), "Removed"),
+        (|it| it.barred(true).application.disk = NEW, "AddLearner"),
+        (|it| (it.barred(true).application.disk, it.application.has_lost_data) = (NEW, true), "was removed"),
+    ]);
+}
+
+#[test]
+fn leaving_node_is_barred_before_it_is_removed() {
+    Case::assert_steps(&[
+        (|it| _ = it.member(3).leaving(), "asks to leave"),
+        (|it| _ = it.member(3).leaving().at("new"), "asks to leave"),
+        (|it| _ = it.member(3).leaving().barred(true), "Change(Remove("),
+        (|it| _ = it.leaving(), "asks to leave"),
+        (|it| it.leaving().admits = false, "Removed"),
+        (|it| _ = it.leaving().barred(false), "Removed"),
+        (|it| _ = it.twin().leaving().at("new"), "AlreadyMember"),
+        (|it| it.twin().leaving().at("new").application.has_lost_data = true, "AlreadyMember"),
+        (|it| it.twin().leaving().at("new").barred(false).application.has_lost_data = true, "Removed"),
+    ]);
+}
+
+#[test]
+fn member_gets_the_role_that_it_wishes_unless_an_operator_has_demoted_it() {
+    Case::assert_steps(&[
+        (|it| _ = it.member(3), "Settled"),
+        (|it| _ = it.member(5), "Promote"),
+        (|it| _ = it.member(5).barred(false), "Settled"),
+        (|it| it.member(5).admits = false, "admits no nodes"),
+        (|it| _ = it.member(5).wishing(Wish::Learner), "Settled"),
+        (|it| _ = it.member(3).wishing(Wish::Learner), "Demote"),
+        (|it| it.member(1).wishing(Wish::Learner).members.voters.truncate(1), "Settled"),
+    ]);
+}
+
+#[test]
+fn member_moves_only_to_an_address_at_which_it_alone_has_answered() {
+    Case::assert_steps(&[
+        (|it| _ = it.member(3).at("new"), "Readdress"),
+        (|it| _ = it.member(3).at(""), "Settled"),
+        (|it| it.member(3).at("new").has_rival = true, "a copy of this node's directory"),
+        (|it| it.member(3).at("new").answered_at = Some("n3"), r#"Call(["new"])"#),
+        (|it| it.member(3).at("new").wishing(Wish::Modest).answered_at = Some("n3"), "Settled"),
+        (|it| it.member(3).at("new").wishing(Wish::Modest).answered_at = None, r#"Call(["n3", "new"])"#),
+    ]);
+}
+
+#[test]
+fn empty_node_replaces_a_member_only_if_nothing_shows_that_it_is_another_node() {
+    Case::assert_steps(&[
+        (|it| _ = it.twin(), "repairing it"),
+        (|it| it.twin().answered_at = None, r#"Call(["n3"])"#),
+        (|it| it.twin().terms.repairs = false, "awaits its self-repair"),
+        (|it| it.twin().terms.was_member = true, "awaits its self-repair"),
+        (|it| it.twin().version = Version::new(7, 0), "older release"),
+        (|it| it.twin().has_rival = true, "stop one of the two"),
+        (|it| _ = it.twin().barred(true), "has not joined"),
+        (|it| _ = it.twin().barred(true).leaving(), "Removed"),
+        (|it| _ = it.twin().at("new"), "has not joined"),
+        (|it| _ = it.twin().at("new").named(), "repairing it"),
+        (|it| it.twin().at("new").named().terms.old_disks = vec![3], "repairing it"),
+        (|it| it.twin().at("new").named().terms.old_disks = vec![9], "only outdated files"),
+        (|it| it.twin().terms.old_disks = vec![9], "repairing it"),
+    ]);
+}
+
+#[test]
+fn operator_bars_an_id_with_a_removal_or_a_demotion_and_lifts_the_bar_with_a_promotion() {
+    use MemberChange::{Demote, Promote, Remove};
+    let id = NodeId(3);
+    for (was_barred, steps, record) in [
+        (false, vec![Remove(id)], Some(true)),
+        (false, vec![Demote(id)], Some(true)),
+        (false, vec![Promote(id)], None),
+        (true, vec![Remove(id)], None),
+        (true, vec![Promote(id)], Some(false)),
+        (true, vec![Promote(id), Demote(id)], None),
+    ] {
+        let mut case = Case::new();
+        if was_barred {
+            case.member(3).barred(false);
+        }
+        let step = case.cluster().bars_before(&Change::all(steps.clone()));
+        assert_eq!(
+            step.map(|it| matches!(it, Step::Bars(bars, _) if bars.has(id, None))),
+            record,
+            "{steps:?}"
+        );
+    }
 }
