@@ -1,0 +1,216 @@
+//! Tests of the guards against another build of a program, and of the gate for readers on other threads.
+
+use core::cell::Cell;
+use std::sync::Mutex;
+
+use serde::{Deserialize, Serialize};
+
+use super::hosts::RUNNING;
+use super::*;
+use crate::replica::{Context, Eviction};
+use crate::typed::{Model, Typed, decode_reply, encode_checked};
+
+thread_local! {
+    /// The nodes that run another build, which adds twice the amount and knows no `Reset`.
+    static OTHERS: Cell<&'static [u64]> = const { Cell::new(&[]) };
+}
+
+fn is_other_build() -> bool {
+    OTHERS.get().contains(&RUNNING.get())
+}
+
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+struct Sum(u64);
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Add(u64),
+    Reset(#[serde(deserialize_with = "read_reset")] u64),
+}
+
+fn read_reset<'de, D: serde::Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
+    if is_other_build() { Err(serde::de::Error::custom("unknown")) } else { u64::deserialize(input) }
+}
+
+impl Model for Sum {
+    type Command = Command;
+    type Query = ();
+    type Reply = u64;
+
+    fn apply(&mut self, _: Context, command: Command) -> u64 {
+        match command {
+            Command::Add(amount) => self.0 += if is_other_build() { 2 * amount } else { amount },
+            Command::Reset(value) => self.0 = value,
+        }
+        0
+    }
+
+    fn query(&self, _: Context, (): ()) -> u64 {
+        self.0
+    }
+}
+
+type Sums = Hosts<Typed<Sum>>;
+
+fn write(command: &Command) -> Call {
+    RUNNING.set(0);
+    Call::Write(encode_checked(command).unwrap())
+}
+
+fn sum(hosts: &mut Sums, id: u64) -> u64 {
+    hosts.call(id, Call::Read(encode_checked(&()).unwrap())).and_then(decode_reply).unwrap()
+}
+
+#[test]
+fn command_is_appended_only_if_the_leader_and_a_majority_of_five_can_read_it() {
+    for (others, nodes) in
+        [(&[4, 5][..], None), (&[3, 4, 5], Some("node 3 and node 4 and node 5")), (&[1], Some("node 1"))]
+    {
+        OTHERS.set(others);
+        let mut hosts = Sums::founded(5);
+        match (hosts.call(2, write(&Command::Reset(7))), nodes) {
+            (Ok(_), None) => assert_eq!(sum(&mut hosts, 1), 7),
+            (Err(CallError::UnreadableCommand(text)), Some(nodes)) => {
+                assert!(text.starts_with(&format!("{nodes} cannot read")), "{text}");
+                assert_eq!((sum(&mut hosts, 1), hosts.ended.len()), (0, 0));
+            }
+            other => panic!("{others:?}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn unreadable_command_fails_alone_and_keeps_the_order_of_the_others() {
+    OTHERS.set(&[2]);
+    let mut hosts = Sums::founded(2);
+    assert!(hosts.call(1, write(&Command::Add(0))).is_ok());
+    for (tag, command) in [(1, Command::Add(1)), (2, Command::Reset(7)), (3, Command::Add(2))] {
+        hosts[1].call(tag, write(&command));
+    }
+    assert!(matches!(
+        [1, 2, 3].map(|tag| hosts.finish(tag)),
+        [Ok(_), Err(CallError::UnreadableCommand(_)), Ok(_)]
+    ));
+    assert_eq!(sum(&mut hosts, 1), 3);
+}
+
+#[test]
+fn silent_voter_delays_the_refusal_of_a_command_by_at_most_two_seconds() {
+    OTHERS.set(&[2]);
+    let mut hosts = Sums::founded(3);
+    hosts.muted.insert(3);
+    hosts[1].call(1, write(&Command::Reset(7)));
+    hosts.run_for(900_000);
+    assert_eq!(hosts.at_once(1), None);
+    hosts.run_for(1_200_000);
+    assert!(matches!(hosts.at_once(1), Some(Err(CallError::UnreadableCommand(_)))));
+}
+
+fn diverged(hosts: &Sums) -> [bool; 3] {
+    [1, 2, 3].map(|id| hosts[id].health().has_diverged)
+}
+
+#[test]
+fn different_state_causes_a_warning_that_outlasts_a_restart_and_ends_with_an_alignment() {
+    OTHERS.set(&[3]);
+    let mut hosts = Sums::founded(3);
+    hosts.run_for(1_000_000);
+    assert_eq!(diverged(&hosts), [false; 3]);
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    hosts.run_until(|hosts| diverged(hosts) == [true; 3]);
+    let disk = hosts.crash(2);
+    hosts.muted.insert(2);
+    hosts.start(founder(2, 3), disk);
+    hosts.run_for(0);
+    assert_eq!(diverged(&hosts), [true; 3]);
+    hosts.muted.clear();
+    hosts.run_until(Sums::are_ready);
+    hosts[1].align_states(1);
+    assert!(hosts.finish(1).is_ok());
+    hosts.run_for(2_000_000);
+    assert_eq!((diverged(&hosts), sum(&mut hosts, 3)), ([false; 3], 1));
+}
+
+#[test]
+fn next_build_replays_nothing_after_a_stop_and_is_noticed_after_a_crash() {
+    for (stops, others, expected) in
+        [(true, &[1][..], (1, false)), (false, &[1], (2, true)), (false, &[], (1, false))]
+    {
+        OTHERS.set(&[]);
+        let mut hosts = Sums::founded(1);
+        assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+        if stops {
+            hosts[1].stop();
+        }
+        hosts.run_for(3_000_000);
+        let disk = hosts.crash(1);
+        OTHERS.set(others);
+        hosts.start(founder(1, 1), disk);
+        hosts.run_for(3_000_000);
+        assert_eq!((sum(&mut hosts, 1), hosts[1].health().has_diverged), expected, "{stops} {others:?}");
+    }
+}
+
+/// A gate that notes what happens to it.
+struct Door {
+    has_reader: bool,
+    notes: Arc<Mutex<Vec<String>>>,
+}
+
+impl Door {
+    fn note(&self, text: impl Into<String>) {
+        self.notes.lock().unwrap().push(text.into());
+    }
+}
+
+impl Gate<Typed<Sum>> for Door {
+    fn open(&self, state: &mut Typed<Sum>, _: Context) {
+        let Sum(sum) = **state;
+        self.note(format!("open {sum}"));
+    }
+
+    fn claim(&self) -> Option<Eviction> {
+        self.note("claim");
+        let notes = Arc::clone(&self.notes);
+        self.has_reader.then(|| Box::new(move || notes.lock().unwrap().push("evict".into())) as Eviction)
+    }
+
+    fn close(&self) {
+        self.note("close");
+    }
+}
+
+/// Returns a node that has a session and shares its state, and the notes of its gate.
+fn sharing(has_reader: bool) -> (Sums, Arc<Mutex<Vec<String>>>) {
+    let (mut hosts, notes) = (Sums::founded(1), Arc::default());
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    hosts[1].share(Arc::new(Door { has_reader, notes: Arc::clone(&notes) }));
+    hosts.run_for(0);
+    (hosts, notes)
+}
+
+#[test]
+fn gate_opens_again_only_after_the_entry_for_which_its_readers_have_left() {
+    for (has_reader, expected) in
+        [(false, "open 1, claim, open 3, close"), (true, "open 1, claim, evict, open 3, close")]
+    {
+        let (mut hosts, notes) = sharing(has_reader);
+        assert!(hosts.call(1, write(&Command::Add(2))).is_ok());
+        hosts[1].abort(&mut Vec::new());
+        assert_eq!(notes.lock().unwrap().join(", "), expected);
+    }
+}
+
+#[test]
+fn admission_of_a_starved_reader_holds_writes_back_for_a_recess() {
+    let (mut hosts, _) = sharing(false);
+    let applied = hosts[1].applied();
+    hosts[1].admit(1, Freshness::Any, 40_000);
+    hosts.step(1);
+    assert_eq!(hosts.at_once(1), Some(Ok(Outcome::Applied(applied))));
+    hosts[1].call(2, write(&Command::Add(2)));
+    hosts.run_for(9_999);
+    assert_eq!(hosts.at_once(2), None);
+    hosts.run_for(1);
+    assert!(matches!(hosts.at_once(2), Some(Ok(_))));
+}

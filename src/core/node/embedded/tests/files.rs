@@ -1,0 +1,81 @@
+//! Tests of nodes whose files are damaged or lost.
+
+use super::*;
+use crate::storage::FileName;
+
+fn scrub(hosts: &mut Hosts) {
+    let count = hosts[1].node.start_scrub().unwrap();
+    hosts.step(1);
+    hosts.run_until(|hosts| hosts[1].node.counters.scrubs == count);
+}
+
+#[test]
+fn scrub_finds_each_kind_of_damaged_file_and_the_node_replaces_it() {
+    let kinds: [fn(&FileName) -> bool; 4] = [
+        |it| *it == FileName::Identity,
+        |it| *it == FileName::Vote,
+        |it| matches!(it, FileName::Snapshot { .. }),
+        |it| matches!(it, FileName::Segment(_)),
+    ];
+    for is_kind in kinds {
+        let mut hosts = Hosts::of(1);
+        hosts[1].snapshot(1);
+        assert!(hosts.finish(1).is_ok());
+        assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+        let file = hosts.disk(1).names().filter(is_kind).last().unwrap();
+        hosts.disk(1).spoil(file, |bytes| bytes.fill(0xaa));
+        scrub(&mut hosts);
+        hosts.run_until(|hosts| hosts[1].node.damaged_files().count() == 0);
+        scrub(&mut hosts);
+        assert_eq!(hosts[1].node.counters.damaged_files, 1, "{file}");
+        let disk = hosts.crash(1);
+        hosts.start(founder(1, 1), disk);
+        assert_eq!(hosts.call(1, Call::Read("all".into())), reply("a,"), "{file}");
+    }
+}
+
+#[test]
+fn regular_scrub_begins_in_the_second_half_of_its_interval() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].node.scrub_every(Some(8_000_000));
+    hosts.run_for(3_999_999 - hosts.now);
+    assert_eq!(hosts[1].node.counters.scrubs, 0);
+    hosts.run_until(|hosts| hosts[1].node.counters.scrubs == 1);
+    assert!(hosts.now < 9_500_000);
+}
+
+#[test]
+fn scrub_that_is_requested_during_another_follows_it() {
+    let mut hosts = Hosts::of(1);
+    assert_eq!(hosts[1].node.start_scrub(), Some(1));
+    let mut out = node::Actions::new();
+    hosts[1].node.continue_scrub(&mut out);
+    assert_eq!(hosts[1].node.start_scrub(), Some(2));
+    hosts.start(founder(2, 2), MemoryDisk::default());
+    assert_eq!(hosts[2].node.start_scrub(), None, "the node has not read its disk");
+}
+
+#[test]
+fn node_of_a_named_cluster_gets_its_vote_back_with_an_empty_or_a_damaged_disk() {
+    for is_wiped in [true, false] {
+        let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| founder(id, 3).named("shop")));
+        assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+        let disk_of = |hosts: &Hosts| hosts[1].node.roster.configuration.members[&NodeId(3)].disk;
+        let (old, mut disk) = (disk_of(&hosts), hosts.crash(3));
+        disk.spoil(FileName::Vote, |bytes| bytes.fill(0xaa));
+        hosts.start(founder(3, 3).named("shop"), if is_wiped { MemoryDisk::default() } else { disk });
+        hosts.run_until(Hosts::are_ready);
+        assert!(disk_of(&hosts) != old && hosts[1].node.roster.configuration.is_voter(NodeId(3)));
+        assert_eq!(hosts.call(3, Call::Read("all".into())), reply("a,"));
+    }
+}
+
+#[test]
+fn node_without_self_repair_halts_on_a_damaged_disk() {
+    let mut hosts = Hosts::of(2);
+    let mut disk = hosts.crash(2);
+    disk.spoil(FileName::Vote, |bytes| bytes.fill(0xaa));
+    hosts.start(founder(2, 2), disk);
+    hosts.run_for(0);
+    assert!(matches!(hosts.ended[&2], Err(node::Fault::Directory(_))));
+}

@@ -1,0 +1,169 @@
+//! Tests of readiness, of warnings, and of whether a node can stop.
+
+use std::sync::Mutex;
+
+use super::*;
+use crate::node::files::checkups::Checkups;
+use crate::node::{Diagnosis, Reports, Status, Vitals};
+use crate::replica::{Condition, Context, Damaged, ReadClosure, SharedDatabase, StateError, View};
+
+#[test]
+fn node_is_ready_only_while_its_state_is_confirmed_within_the_call_timeout_and_a_second() {
+    let machine = &mut Hosts::of(1)[1];
+    machine.now.mono = machine.confirmation().unwrap().at + TIMEOUT + 1_000_000;
+    assert_eq!(machine.health().to_string(), "ready");
+    assert!(machine.metrics(&machine.health()).contains("\nquorate_state_age_seconds 11"));
+    machine.now.mono += 1;
+    assert_eq!(machine.health().to_string(), "not ready: it has not caught up with the leader");
+}
+
+#[test]
+fn lost_voter_makes_the_others_needed_and_causes_a_warning_once_that_lasts() {
+    let mut hosts = Hosts::of(3);
+    hosts.run_until(|hosts| hosts[1].health().can_stop() && hosts[1].health().warnings.is_empty());
+    hosts.run_for(1_000_000);
+    hosts.crash(3);
+    hosts.run_until(|hosts| !hosts[1].health().can_stop());
+    assert_eq!(hosts[1].health().warnings, [""; 0]);
+    hosts.run_until(|hosts| !hosts[1].health().warnings.is_empty());
+    assert!(hosts[1].health().to_string().starts_with("ready\nwarning: "));
+}
+
+#[test]
+fn node_that_lacks_a_file_is_not_ready_and_says_why() {
+    let lacks: [fn(&mut Node<Tape>); 4] = [
+        |it| it.space.lacks_directory = true,
+        |it| it.space.lacks_database = true,
+        |it| it.space.is_refilling = true,
+        |it| it.space.lacks_descriptors = true,
+    ];
+    let reasons = lacks.map(|lack| {
+        let machine = &mut Hosts::of(1)[1];
+        lack(&mut machine.node);
+        machine.health().not_ready.unwrap()
+    });
+    assert_eq!(alloc::collections::BTreeSet::from(reasons).len(), 4);
+}
+
+/// Returns what the leader of `size` healthy nodes knows about them.
+fn reported(size: u64) -> (Status, Reports) {
+    let mut hosts = Hosts::of(size);
+    hosts.run_for(2_000_000);
+    (hosts[1].node.status(), Reports::clone(hosts[1].node.reports()))
+}
+
+fn changed(reports: &Reports, ids: &[u64], change: fn(&mut Vitals)) -> Reports {
+    let mut reports = reports.clone();
+    ids.iter().for_each(|&id| change(Arc::make_mut(reports.vitals.get_mut(&NodeId(id)).unwrap())));
+    reports
+}
+
+/// A change to a node's report, and a part of the text that must result.
+type Row = (fn(&mut Vitals), &'static str);
+
+#[test]
+fn one_of_five_voters_can_stop_only_while_three_others_are_sound() {
+    let (status, reports) = reported(5);
+    let needed =
+        |ids: &[u64], change| Diagnosis::new(&status, &changed(&reports, ids, change), false).why_needed();
+    let rows: [Row; 5] = [
+        (|it| it.is_unready = true, "node 4 is not ready, and node 5 is not ready"),
+        (|it| it.leader = None, "node 4 is not ready"),
+        (|it| it.is_disk_full = true, "node 4 has a full disk"),
+        (|it| it.lacks_segment = true, "node 4 has a full disk"),
+        (|it| it.unheard = vec![NodeId(2), NodeId(3)], "do not reach each other"),
+    ];
+    for (change, reason) in rows {
+        assert_eq!(needed(&[5], change), None);
+        assert!(needed(&[4, 5], change).is_some_and(|it| it.contains(reason)), "{reason}");
+    }
+    assert!(
+        needed(&[1], |it| it.lags = [(NodeId(4), 9), (NodeId(5), 9)].into()).unwrap().contains("node 4 lags")
+    );
+    assert!(needed(&[1], |it| it.damaged_files = vec!["vote".into()]).unwrap().contains("damaged files"));
+}
+
+#[test]
+fn each_trouble_in_the_report_of_a_peer_causes_one_warning() {
+    let (status, reports) = reported(2);
+    let reports = changed(&reports, &[1, 2], |it| it.engine = Some("a".into()));
+    let rows: [Row; 12] = [
+        (|_| {}, ""),
+        (|it| it.ailment = Some("is\nill".into()), "node 2 is?ill"),
+        (|it| it.is_disk_full = true, "the disk of node 2 is full"),
+        (|it| it.lacks_segment = true, "its log cannot grow"),
+        (|it| it.has_damaged_database = true, "the database of node 2 is damaged"),
+        (|it| it.engine = Some("b".into()), "node 2 runs b, and node 1 runs a"),
+        (|it| it.busy_with = Some(("x".into(), 499_999)), ""),
+        (|it| it.busy_with = Some(("x".into(), 500_000)), "running x for 500 ms"),
+        (|it| it.sync_us = 2_000_000, "a sync takes 2000 ms"),
+        (|it| it.damaged_files = vec!["vote".into()], "has not replaced the damaged vote"),
+        (|it| it.lags = [(NodeId(1), 9)].into(), "node 1 lags: it is 9 entries behind"),
+        (|it| it.round_trips_us = [(NodeId(1), 900_000)].into(), ""),
+    ];
+    for (change, text) in rows {
+        let warnings = Diagnosis::new(&status, &changed(&reports, &[2], change), false).warnings();
+        assert_eq!(warnings.len(), usize::from(!text.is_empty()), "{text}: {warnings:?}");
+        assert!(warnings.concat().contains(text), "{warnings:?}");
+    }
+}
+
+#[test]
+fn writes_are_hopeless_once_the_leader_or_three_of_five_disks_are_full() {
+    let (status, reports) = reported(5);
+    for (ids, is_own_full, is_refused) in
+        [(&[4, 5][..], false, false), (&[3, 4, 5], false, true), (&[], true, true)]
+    {
+        let reports = changed(&reports, ids, |it| it.is_disk_full = true);
+        assert_eq!(
+            Diagnosis::new(&status, &reports, is_own_full).refusal(false).is_some(),
+            is_refused,
+            "{ids:?}"
+        );
+    }
+}
+
+/// The shared side of a database, whose condition the test sets. Its scrub has three slices, which it notes.
+#[derive(Default)]
+struct Database {
+    condition: Mutex<Condition>,
+    slices: Mutex<Vec<u64>>,
+}
+
+impl SharedDatabase for Database {
+    fn check(&self) -> Condition {
+        self.condition.lock().unwrap().clone()
+    }
+
+    fn scrub(&self, from: u64) -> Option<u64> {
+        self.slices.lock().unwrap().push(from);
+        (from < 2).then_some(from + 1)
+    }
+
+    fn freeze(&self) -> Option<Box<dyn View>> {
+        None
+    }
+
+    fn interrupt(&self) {}
+
+    fn keep(&self, _: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync> {
+        Box::new([])
+    }
+
+    fn run(&self, _: Context, _: &[u8]) -> Result<(), StateError> {
+        Ok(())
+    }
+}
+
+#[test]
+fn database_is_scrubbed_once_after_a_start_and_its_damage_ends_the_leadership() {
+    let (mut hosts, database) = (Hosts::of(3), Arc::new(Database::default()));
+    hosts[1].node.checkups = Some(Checkups::of(database.clone()));
+    hosts.run_for(3_000_000);
+    assert_eq!((database.slices.lock().unwrap().clone(), hosts[1].node.leads()), (vec![0, 1, 2], true));
+    database.condition.lock().unwrap().damage = Some(Damaged("page 7".into()));
+    hosts.run_for(3_000_000);
+    assert_eq!((hosts[1].node.leads(), hosts[1].node.counters.damaged_files), (false, 1));
+    assert!(hosts[1].health().to_string().contains("has a damaged database: page 7"));
+    hosts.run_until(|hosts| hosts[2].health().to_string().contains("the database of node 1 is damaged"));
+}

@@ -1,0 +1,200 @@
+//! Tests of the bounds on links, and of the attempts to open them.
+
+use super::*;
+use crate::codec::frame::Frame;
+use crate::node::embedded::dialling::{LIFETIME, PATIENCE};
+
+fn listening() -> Embedded<Tape> {
+    let config = Config::new(1, [(1, "a")], 7 << 100);
+    let mut machine = Embedded::new(config, Supervisor::UNGUARDED, Now::new(0, 0)).unwrap();
+    assert_eq!(machine.accept(), None, "the node has not read its disk");
+    machine.links.is_listening = true;
+    machine
+}
+
+/// Runs the timers at `now`, and returns the number of links that are closed.
+fn closes(machine: &mut Embedded<Tape>, now: Micros) -> usize {
+    machine.wake();
+    machine.step(Now::new(now, 0)).iter().filter(|it| matches!(it, Action::Close(_))).count()
+}
+
+/// Returns a machine with an open link of which its node knows nothing.
+fn linked() -> (Embedded<Tape>, LinkId) {
+    let mut machine = listening();
+    let _: Event<Tape> = machine.links.open(1, None);
+    (machine, 1)
+}
+
+#[test]
+fn handshakes_are_limited_in_number_and_in_time() {
+    let mut machine = listening();
+    assert_eq!(core::iter::from_fn(|| machine.accept()).take(1_000).count(), 256);
+    assert_eq!((closes(&mut machine, 0), machine.deadline()), (0, Some(3_000_000)));
+    assert_eq!(closes(&mut machine, 3_000_000), 256);
+    assert!(machine.accept().is_some());
+}
+
+#[test]
+fn link_whose_peer_does_not_read_is_closed() {
+    let ((mut machine, link), frame) = (linked(), Frame::seal([vec![0; 1 << 20].into()]));
+    let sent = core::iter::from_fn(|| machine.links.send(link, frame.clone(), &mut machine.events));
+    let actions: Vec<Action<Tape>> = sent.take(200).collect();
+    assert!(actions.len() > 64 && matches!(actions.last(), Some(Action::Close(_))));
+    assert!(matches!(machine.events[..], [Event::LinkClosed { .. }]) && machine.output(link).count() == 0);
+}
+
+#[test]
+fn closing_link_ends_when_its_output_is_written_or_after_a_second() {
+    for (written, now) in [(12, 0), (11, 1_000_000)] {
+        let (mut machine, link) = linked();
+        machine.early.extend(machine.links.send(link, Frame::seal(["last".into()]), &mut machine.events));
+        machine.early.extend(machine.links.close(link, 0, &mut machine.events));
+        assert_eq!(closes(&mut machine, now / 2), 0);
+        machine.written(link, written);
+        assert_eq!(closes(&mut machine, now), 1);
+    }
+}
+
+#[test]
+fn written_bytes_do_not_count_towards_the_limit_of_a_link() {
+    let ((mut machine, link), frame) = (linked(), Frame::seal([vec![0; 1 << 20].into()]));
+    for _ in 0..200 {
+        let action: Option<Action<Tape>> = machine.links.send(link, frame.clone(), &mut machine.events);
+        assert!(matches!(action, Some(Action::Write { .. })));
+        machine.written(link, frame.wire_len());
+    }
+}
+
+#[test]
+fn output_goes_on_after_the_last_written_byte() {
+    let (mut machine, link) = linked();
+    machine.early.extend(machine.links.send(link, Frame::seal(["last".into()]), &mut machine.events));
+    machine.written(link, 9);
+    assert_eq!(machine.output(link).collect::<Vec<_>>(), ["ast"]);
+    machine.written(link, 3);
+    assert_eq!((machine.output(link).count(), closes(&mut machine, 0)), (0, 0));
+}
+
+#[test]
+fn end_of_the_stream_and_a_damaged_frame_close_a_link() {
+    let (mut machine, link) = linked();
+    machine.received(link, 0);
+    assert!(matches!(machine.events[..], [Event::LinkClosed { error: None, .. }]));
+    assert!(machine.input(link).is_none());
+    let (mut machine, link) = linked();
+    machine.receive(link, &[0xff; 16]);
+    assert!(matches!(machine.events[..], [Event::LinkClosed { error: Some(_), .. }]));
+    assert_eq!(closes(&mut machine, 0), 1);
+}
+
+#[test]
+fn link_brings_a_mebibyte_into_a_step_and_asks_for_the_next_step_at_once() {
+    let (mut machine, link) = linked();
+    let bytes = Frame::seal([vec![0; 2 << 20].into()]).0.concat();
+    let mut read = 0;
+    while let Some(space) = machine.input(link) {
+        space[..4096].copy_from_slice(&bytes[read..][..4096]);
+        machine.received(link, 4096);
+        read += 4096;
+    }
+    machine.tend_links(false, &mut Vec::new());
+    assert_eq!((read, machine.links.wake_at()), (1 << 20, Some(0)));
+    assert!(machine.input(link).is_some());
+}
+
+#[test]
+fn only_an_unfinished_frame_is_reported_as_progress() {
+    let bytes = Frame::seal(["last".into()]).0.concat();
+    for (len, reports) in [(11, 1), (12, 0)] {
+        let (mut machine, link) = linked();
+        machine.receive(link, &bytes[..len]);
+        machine.tend_links(false, &mut Vec::new());
+        machine.tend_links(false, &mut Vec::new());
+        assert_eq!(
+            machine.events.iter().filter(|it| matches!(it, Event::LinkProgress { .. })).count(),
+            reports
+        );
+    }
+}
+
+#[test]
+fn failed_handshakes_are_hidden_from_the_node_and_warn_once_a_minute() {
+    let mut machine = listening();
+    for (now, warnings) in [(0, 1), (59_999_999, 0), (60_000_000, 1)] {
+        machine.now.mono = now;
+        let link = machine.accept().unwrap();
+        machine.closed(link, "reset");
+        assert_eq!(machine.early.drain(..).filter(|it| matches!(it, Action::Warn(_))).count(), warnings);
+        assert!(machine.events.is_empty());
+    }
+}
+
+/// Lets the node dial its peer 2 at `address`, and returns the link of the attempt if one begins.
+fn dial(machine: &mut Embedded<Tape>, address: &str) -> Option<LinkId> {
+    machine.dials.begin(NodeId(2), address.into());
+    let mut out = Vec::new();
+    machine.tend_dials(&mut out);
+    out.iter().find_map(|it| if let Action::Connect { link, .. } = it { Some(*link) } else { None })
+}
+
+/// Runs the timeouts of the dials at `now`, and returns the links that are closed.
+fn dropped_at(machine: &mut Embedded<Tape>, now: Micros) -> Vec<LinkId> {
+    let mut out = Vec::new();
+    machine.now.mono = now;
+    machine.tend_dials(&mut out);
+    out.iter().filter_map(|it| if let Action::Close(link) = it { Some(*link) } else { None }).collect()
+}
+
+/// Returns a machine whose dial of the address `old` has timed out, and the link of the attempt that goes on.
+fn with_slow_attempt() -> (Embedded<Tape>, LinkId) {
+    let mut machine = listening();
+    let link = dial(&mut machine, "old").unwrap();
+    assert!(dropped_at(&mut machine, PATIENCE - 1).is_empty() && machine.events.is_empty());
+    assert!(dropped_at(&mut machine, PATIENCE).is_empty());
+    assert!(matches!(machine.events.pop(), Some(Event::DialFailed { peer: NodeId(2) })));
+    (machine, link)
+}
+
+#[test]
+fn slow_attempt_decides_only_a_dial_of_its_own_address() {
+    for (address, events) in [("old", 1), ("new", 0)] {
+        let (mut machine, link) = with_slow_attempt();
+        dial(&mut machine, address);
+        machine.connected(link);
+        assert_eq!(machine.events.iter().filter(|it| matches!(it, Event::LinkOpened { .. })).count(), events);
+        let (mut machine, link) = with_slow_attempt();
+        dial(&mut machine, address);
+        machine.closed(link, "refused");
+        assert_eq!(machine.events.iter().filter(|it| matches!(it, Event::DialFailed { .. })).count(), events);
+    }
+}
+
+#[test]
+fn connection_ends_the_other_attempts_at_its_address_only() {
+    for (address, is_ended) in [("old", true), ("new", false)] {
+        let (mut machine, slow) = with_slow_attempt();
+        let link = dial(&mut machine, address).unwrap();
+        machine.connected(link);
+        assert_eq!(dropped_at(&mut machine, PATIENCE) == [slow], is_ended, "{address}");
+    }
+}
+
+#[test]
+fn late_connection_waits_a_while_for_the_next_dial() {
+    for (wait, is_used) in [(2_499_999, true), (2_500_000, false)] {
+        let (mut machine, link) = with_slow_attempt();
+        machine.connected(link);
+        dropped_at(&mut machine, PATIENCE);
+        assert_eq!(dropped_at(&mut machine, PATIENCE + wait).is_empty(), is_used);
+        assert_eq!(dial(&mut machine, "old").is_none(), is_used);
+    }
+}
+
+#[test]
+fn attempt_is_given_up_after_its_lifetime_and_closed_if_it_still_succeeds() {
+    let (mut machine, link) = with_slow_attempt();
+    assert_eq!(machine.dials.wake_at(), Some(LIFETIME));
+    assert_eq!(dropped_at(&mut machine, LIFETIME), [link]);
+    machine.connected(link);
+    assert!(machine.events.is_empty() && dropped_at(&mut machine, LIFETIME) == [link]);
+}

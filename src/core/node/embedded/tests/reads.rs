@@ -1,0 +1,191 @@
+//! Tests of local reads, of the age of the state, and of shared barriers.
+
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::node::embedded::local::INTERVAL;
+
+fn max_age(age: Micros) -> Freshness {
+    Freshness::MaxAge(Duration::from_micros(age))
+}
+
+#[test]
+fn read_with_a_least_index_waits_for_exactly_that_entry() {
+    let mut hosts = Hosts::of(1);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    let applied = hosts[1].applied();
+    for ahead in 0..3 {
+        hosts[1].read_local(10 + ahead, "all".into(), Freshness::MinIndex(applied + ahead));
+    }
+    assert_eq!([10, 11, 12].map(|tag| hosts.at_once(tag)), [Some(reply("a,")), None, None]);
+    assert_eq!(hosts.call(1, Call::Write("b".into())), reply("2"));
+    assert_eq!([11, 12].map(|tag| hosts.at_once(tag)), [Some(reply("a,b,")), None]);
+}
+
+#[test]
+fn local_read_is_refused_at_its_timeout() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].read_local(1, "all".into(), Freshness::MinIndex(99));
+    hosts.step(1);
+    hosts.run_for(TIMEOUT - 1);
+    assert_eq!(hosts.at_once(1), None);
+    hosts.run_for(1);
+    assert_eq!(hosts.at_once(1), Some(refused(Refused::TimedOut)));
+}
+
+#[test]
+fn only_a_barrier_that_has_passed_makes_the_state_fresh() {
+    for outcome in [Outcome::Applied(7), Outcome::Refused(Refused::NoLeader), Outcome::Undetermined] {
+        let (mut hosts, mut out) = (Hosts::of(1), Vec::new());
+        let (began, machine) = (hosts.now + INTERVAL, &mut hosts[1]);
+        let passed = Confirmation { index: 7, at: began };
+        let expected = if outcome == Outcome::Applied(7) { Some(passed) } else { machine.confirmation() };
+        machine.now.mono = began;
+        machine.tend_local_reads(&mut out);
+        machine.now.mono += 500;
+        assert_eq!(machine.end_local_request(machine.last_number, outcome, &mut out), None);
+        assert_eq!(machine.confirmation(), expected);
+        let pause = if expected == Some(passed) { INTERVAL } else { 20_500 };
+        assert_eq!(machine.wake_for_local_reads(), Some(began + pause));
+    }
+}
+
+#[test]
+fn node_that_is_cut_off_answers_only_reads_that_allow_its_age() {
+    let mut hosts = Hosts::of(3);
+    hosts.muted.insert(2);
+    let age = hosts.now - hosts[2].confirmation().unwrap().at;
+    for (tag, freshness) in [(1, Freshness::Any), (2, max_age(age + 1)), (3, max_age(age))] {
+        hosts[2].read_local(tag, "count".into(), freshness);
+    }
+    hosts.step(2);
+    assert_eq!([1, 2, 3].map(|tag| hosts.at_once(tag)), [Some(reply("0")), Some(reply("0")), None]);
+    hosts.muted.clear();
+    assert_eq!(hosts.finish(3), reply("0"));
+}
+
+#[test]
+fn read_renews_the_confirmation_from_half_of_its_age_on() {
+    for (extra, is_renewed) in [(0, true), (2, false)] {
+        let mut hosts = Hosts::of(1);
+        let age = hosts.now - hosts[1].confirmation().unwrap().at;
+        hosts[1].read_local(1, "count".into(), max_age(2 * age + extra));
+        hosts.step(1);
+        assert_eq!(hosts.at_once(1), Some(reply("0")));
+        assert_eq!(hosts[1].confirmation().unwrap().at == hosts.now, is_renewed);
+    }
+}
+
+#[test]
+fn reads_that_need_a_fresher_state_get_half_of_the_room() {
+    for (query, half) in [(Bytes::from(vec![0; 16 << 20]), 2), (Bytes::new(), 1 << 15)] {
+        let (mut hosts, mut out) = (Hosts::of(1), Vec::new());
+        (0..=half).for_each(|tag| hosts[1].read_local(tag, query.clone(), Freshness::MinIndex(99)));
+        hosts[1].read_local(half + 1, query, Freshness::Any);
+        hosts[1].tend_local_reads(&mut out);
+        assert_eq!(endings(out), [(half, refused(Refused::Busy))]);
+    }
+}
+
+#[test]
+fn reader_that_has_waited_for_the_call_timeout_is_not_admitted() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].admit(1, Freshness::Any, TIMEOUT - 1);
+    hosts[1].admit(2, Freshness::Any, TIMEOUT);
+    assert_eq!([1, 2].map(|tag| hosts.at_once(tag)), [None, Some(refused(Refused::TimedOut))]);
+}
+
+#[test]
+fn reader_on_another_thread_trusts_a_confirmation_below_half_of_its_age() {
+    for (freshness, age, least) in [
+        (Freshness::Any, None, Some(0)),
+        (Freshness::MinIndex(4), None, Some(4)),
+        (max_age(100), None, None),
+        (max_age(100), Some(49), Some(7)),
+        (max_age(100), Some(50), None),
+    ] {
+        assert_eq!(freshness.least_index(|| Some((7, age?))), least, "{freshness:?} {age:?}");
+    }
+}
+
+#[test]
+fn recess_grows_with_the_wait_of_a_starved_reader() {
+    assert_eq!([1_999, 2_000, 1_000_000].map(sharing::recess), [None, Some(500), Some(50_000)]);
+}
+
+/// Lets the reader `tag` join a barrier, and returns the number of the request that is sent for it.
+fn join(machine: &mut Embedded<Tape>, tag: u64) -> u64 {
+    machine.node.options.gathering = 0;
+    machine.join_barrier(tag);
+    machine.send_barrier();
+    machine.last_number
+}
+
+fn end_barrier(machine: &mut Embedded<Tape>, number: u64, outcome: Outcome) -> Vec<(u64, Ending)> {
+    let mut out = Vec::new();
+    assert_eq!(machine.end_barrier(number, outcome, &mut out), None);
+    endings(out)
+}
+
+#[test]
+fn shared_barrier_serves_earlier_readers_but_no_later_reader() {
+    let machine = &mut Hosts::of(1)[1];
+    let numbers = [1, 2, 3].map(|tag| join(machine, tag));
+    let served = [1, 2].map(|tag| (tag, Ok(Outcome::Applied(7))));
+    assert_eq!(end_barrier(machine, numbers[1], Outcome::Applied(7)), served);
+}
+
+#[test]
+fn failed_shared_barrier_is_repeated_after_a_pause() {
+    let machine = &mut Hosts::of(1)[1];
+    let first = join(machine, 1);
+    assert_eq!(end_barrier(machine, first, Outcome::Refused(Refused::NoLeader)), []);
+    for (time, number) in [(19_999, first), (1, first + 1), (20_000, first + 1)] {
+        machine.now.mono += time;
+        machine.send_barrier();
+        assert_eq!(machine.last_number, number);
+    }
+    assert_eq!(end_barrier(machine, first + 1, Outcome::Applied(7)), [(1, Ok(Outcome::Applied(7)))]);
+}
+
+#[test]
+fn reader_learns_at_its_deadline_why_its_barrier_has_failed() {
+    for (outcome, why) in
+        [(Outcome::Refused(Refused::NoLeader), Refused::NoLeader), (Outcome::Undetermined, Refused::TimedOut)]
+    {
+        let (machine, mut out) = (&mut Hosts::of(1)[1], Vec::new());
+        let number = join(machine, 1);
+        end_barrier(machine, number, outcome);
+        machine.now.mono += TIMEOUT - 1;
+        machine.expire_barriers(&mut out);
+        assert!(out.is_empty());
+        machine.now.mono += 1;
+        machine.expire_barriers(&mut out);
+        assert_eq!((endings(out), machine.barriers.wake_at()), (vec![(1, refused(why))], None));
+    }
+}
+
+#[test]
+fn readers_of_shared_barriers_are_limited() {
+    let machine = &mut Hosts::of(1)[1];
+    join(machine, 0);
+    (1..=1 << 16).for_each(|tag| machine.join_barrier(tag));
+    assert_eq!(endings(core::mem::take(&mut machine.early)), [(1 << 16, refused(Refused::Busy))]);
+}
+
+#[test]
+fn shared_barrier_waits_for_a_write_that_its_caller_has_abandoned() {
+    let mut hosts = Hosts::of(3);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    hosts.muted.extend([2, 3]);
+    hosts[1].call(1, Call::Write("b".into()));
+    hosts.run_for(10_000);
+    let before = hosts[1].applied();
+    hosts[1].abandon_write();
+    hosts[1].join_barrier(2);
+    hosts.run_for(10_000);
+    hosts.muted.clear();
+    assert_eq!(hosts.finish(2), Ok(Outcome::Applied(before + 1)));
+}
