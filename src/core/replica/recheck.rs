@@ -179,4 +179,10 @@ mod tests {
             |after, last| Recheck::new(first.results.clone(), Range { after, last }).awaited_state();
         assert_eq!([awaited(6, 7), awaited(7, 9), awaited(0, 6)], [Some(7), None, None]);
     }
+
+    #[test]
+    fn changed_reply_to_the_last_entry_of_the_log_is_found() {
+        let first = run(&Results::default(), 0, 0).results;
+        assert_eq!(run(&first, 0, 100).changed(), Some(Range { after: 98, last: 100 }));
+    }
 }

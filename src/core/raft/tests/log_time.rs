@@ -291,3 +291,18 @@ fn single_node_cluster_corrects_its_own_clock_drift() {
     assert!(matches!(out[..], [Action::ReadReady { read: 1, .. }]));
     assert_eq!(one.raft.read_time().time, time(&one));
 }
+
+#[test]
+fn leader_corrects_the_clock_once_it_has_been_wrong_for_a_second() {
+    let (mut one, mut wrong_since) = (steady(), None);
+    let corrected_at = (0..100).find_map(|_| {
+        let out = one.pass(50_000);
+        let State::Leader(lead) = &one.raft.state else { panic!("node 1 does not lead") };
+        wrong_since = wrong_since.or(lead.wrong_since);
+        let reply = Message::HeartbeatReply { term: 1, round: lead.round, wall: one.clock().wall + 60_000 };
+        one.receive(2, reply.clone());
+        one.receive(3, reply);
+        out.iter().any(|it| matches!(it, Action::ClockCorrected(_))).then_some(one.now)
+    });
+    assert_eq!(corrected_at.unwrap() - wrong_since.unwrap(), 1_000_000);
+}

@@ -277,3 +277,58 @@ fn only_the_failed_installation_is_reported_as_corrupt() {
     let reply = Message::SnapshotReply { term: 1, snapshot: meta.id, progress: SnapshotProgress::Corrupt };
     assert_eq!(sent(&one.step(Event::SnapshotFailed { snapshot: meta.id })), [(N2, reply)]);
 }
+
+/// The leader that is being removed may still hold a lease, so the node must wait until that removal is committed.
+#[test]
+fn only_voter_campaigns_at_once_only_if_its_configuration_is_committed_and_its_vote_is_free() {
+    for (commit, vote, is_due) in
+        [(2, None, true), (2, Some(ME), true), (1, None, false), (2, Some(N2), false)]
+    {
+        let alone =
+            Entry { kind: EntryKind::Configuration, data: configuration(&[1], &[]).to_cbor(), ..entry(2, 1) };
+        let formed = Recovered::formed(DiskId(1), &configuration(&[1, 2], &[]));
+        let entries = formed.entries.iter().cloned().chain([alone]).collect();
+        let recovered = Recovered { vote: HardState { term: 1, vote }, entries, commit, ..formed };
+        let mut raft = Raft::new(Config::new(ME, 1), recovered, Now::new(0, WALL)).unwrap();
+        raft.campaign_if_alone();
+        assert_eq!(raft.election_at == 0, is_due, "{commit} {vote:?}");
+    }
+}
+
+#[test]
+fn disk_hangs_once_a_write_has_taken_ten_election_timeouts() {
+    let mut one = following();
+    one.receive(2, append(1, at(0, 1), &[1], 1));
+    one.pass(10 * ET - 1);
+    assert_eq!(one.raft.disk_stall(), None);
+    one.pass(1);
+    assert_eq!(one.raft.disk_stall(), Some(10 * ET));
+}
+
+#[test]
+fn check_of_the_invariants_notices_each_damage_to_a_leader() {
+    fn lead(raft: &mut Raft) -> &mut role::Leading {
+        let State::Leader(lead) = &mut raft.state else { panic!("node 1 does not lead") };
+        lead
+    }
+    type Damage = fn(&mut Raft);
+    let cases: [(Damage, &str); 12] = [
+        (|it| it.applied += 1, "applied before it was committed"),
+        (|it| it.commit += 1, "past the log"),
+        (|it| it.hard.term = 0, "later term"),
+        (|it| it.vote_is_new = true, "unwritten"),
+        (|it| it.log.push(Entry { stamp: it.log.last_stamp(), ..entry(3, 1) }), "unwritten"),
+        (|it| it.leader = None, ""),
+        (|it| it.hard.vote = Some(N2), ""),
+        (|it| lead(it).uncommitted += 1, ""),
+        (|it| lead(it).widen_at = Some(Micros::MAX), ""),
+        (|it| lead(it).peers.get_mut(N2).unwrap().next = 2, ""),
+        (|it| lead(it).peers.get_mut(N2).unwrap().next = 4, ""),
+        (|it| lead(it).peers.get_mut(N2).unwrap().round = 99, ""),
+    ];
+    for (row, (damage, text)) in cases.into_iter().enumerate() {
+        let mut raft = leader(&[1, 2, 3], &[]).raft;
+        damage(&mut raft);
+        assert!(raft.broken_invariant().is_some_and(|it| it.contains(text)), "row {row}");
+    }
+}

@@ -242,3 +242,21 @@ impl Replies {
         effect
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::{DiskId, NodeId};
+    use crate::replica::testing::Tape;
+
+    #[test]
+    fn batch_gives_its_database_back_unless_it_has_broken_that() {
+        for is_broken in [false, true] {
+            let casts = Casts::<Tape> { shared: |_| unreachable!(), exclusive: |_| unreachable!() };
+            let home = Home { cluster: 1, node: NodeId(1), disk: DiskId(1) };
+            let mut batch = Batch::of_entries(Machine::empty(), casts, home, Vec::new());
+            batch.results.is_broken = is_broken;
+            assert_eq!(batch.into_database().is_none(), is_broken);
+        }
+    }
+}

@@ -413,3 +413,22 @@ impl<S: StateMachine> Replica<S> {
         self.machine.state.keep_changes(self.blocked.is_watching);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A debt that each step renewed would let the blocked writes starve the queued writes.
+    #[test]
+    fn queued_writes_owe_each_blocked_write_one_check_and_that_debt_is_not_renewed() {
+        for (is_watching, owed, expected) in [(true, 0, 2), (true, 1, 1), (false, 0, 0)] {
+            let mut blocked = Blocked { is_watching, tries_owed: owed, ..Blocked::default() };
+            for tag in [1, 2] {
+                let command = Command { client: tag, timeout: 0, request: Request::Write("never".into()) };
+                assert!(blocked.writes.add((0, tag), command, 5, Vec::new(), usize::MAX));
+            }
+            blocked.hold_writes();
+            assert_eq!(blocked.tries_owed, expected);
+        }
+    }
+}

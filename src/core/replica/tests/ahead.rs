@@ -3,8 +3,9 @@
 use core::cell::{Cell, RefCell};
 
 use super::cluster::config;
-use super::seams::{apply, entry, replica};
+use super::seams::{NOW, apply, entry, replica};
 use crate::raft;
+use crate::replica::pending::Waiter;
 use crate::replica::{Actions, Context, Event, Replica, Request, RestoreError, StateMachine, Whole};
 
 /// A state machine that records the commands passed to `prefetch`, and counts the commands and queries that run
@@ -102,4 +103,17 @@ fn queries_are_prefetched_in_batches_but_a_single_query_is_not() {
     assert_eq!((replica.load(), heard(&replica)), ((0, 0), (0, 32)));
     read(&mut replica, 100..101);
     assert_eq!(heard(&replica), (1, 32), "it waits for its memory anyway");
+}
+
+#[test]
+fn queued_writes_are_prefetched_when_the_first_of_them_gets_its_turn() {
+    let mut replica = replica::<Listener>(config(1));
+    for tag in 0..3 {
+        replica.enqueue(
+            Waiter { tag, client: tag, deadline: 9_000_000 },
+            Request::Write(vec![tag as u8].into()),
+        );
+    }
+    replica.work_off_queue(NOW, &mut raft::Actions::new(), &mut Actions::new());
+    assert_eq!(*replica.state().told.borrow(), [[1], [2]]);
 }
