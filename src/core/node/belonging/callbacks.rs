@@ -237,3 +237,38 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::embedded::Config;
+    use crate::raft::{DiskId, Version};
+    use crate::replica::testing::Tape;
+    use crate::time::Now;
+
+    #[test]
+    fn leader_tries_the_next_address_of_an_applicant_only_after_its_dial_has_failed() {
+        let (config, out) = (Config::new(1, [(1, "own")], 7).node, &mut Actions::new());
+        let mut node = Node::<Tape>::new(config, Now::new(0, 0), out).unwrap();
+        let application = Application {
+            node: NodeId(2),
+            disk: DiskId(2),
+            cluster: None,
+            process: 1,
+            term: 0,
+            can_do: Version::FIRST,
+            address: "new".into(),
+            is_leaving: false,
+            has_lost_data: false,
+            terms: None,
+        };
+        let mut call_back = |node: &mut Node<Tape>| {
+            node.call_back(&application, &["old".into(), "new".into()], out);
+            node.belonging.leading.callbacks[&NodeId(2)].address.clone()
+        };
+        assert_eq!([call_back(&mut node), call_back(&mut node)], ["old", "old"]);
+        node.dial(&mut Actions::new());
+        node.links.dial_failed(NodeId(2), 0);
+        assert_eq!(call_back(&mut node), "new");
+    }
+}

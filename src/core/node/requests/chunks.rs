@@ -316,3 +316,20 @@ impl<S: StateMachine> Node<S> {
         self.requests.long.at_peers.retain(|_, (other, _)| *other != link);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::testing::Tape;
+
+    #[test]
+    fn end_of_a_view_brings_the_next_check_forward_only_if_the_views_were_over_budget() {
+        for (keeps_old_data, checked_at) in [(true, 0), (false, 99)] {
+            let mut long = LongReplies { keeps_old_data, checked_at: 99, ..LongReplies::default() };
+            let reader = Reader::Peer(1, 1);
+            long.views.insert(reader, Kept { view: Box::new(Vec::new()), taken_at: 0, is_of_write: true });
+            long.discard::<Tape>(reader..=reader, &mut Actions::new());
+            assert_eq!((long.checked_at, long.is_in_use()), (checked_at, false));
+        }
+    }
+}

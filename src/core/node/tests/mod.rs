@@ -99,6 +99,25 @@ fn cluster_forms_only_once_all_founding_members_are_up() {
     }
 }
 
+#[test]
+fn restarted_founder_learns_from_one_peer_that_the_formation_is_complete() {
+    let mut world = World::new(3);
+    // A Raft message of node 1 would complete the formation too.
+    world.machine(1).config.raft.election_timeout = 60_000_000;
+    (1..=3).for_each(|id| world.start(id));
+    world
+        .run_until(10_000_000, |world| (1..=3).all(|id| world.machines[&id].phase() == Some(Phase::Running)));
+    world.crash(2);
+    world.crash(3);
+    world.isolate(2, true);
+    world.start(2);
+    world.run_for(100_000);
+    assert_eq!(world.machines[&2].phase(), Some(Phase::Forming));
+    world.isolate(2, false);
+    world.run_until(5_000_000, |world| world.node(2).links.link_of(NodeId(1)).is_some());
+    assert_eq!(world.machines[&2].phase(), Some(Phase::Running));
+}
+
 /// Two of the three founders are a majority, but they must not start an election yet. The third founder has not
 /// persisted its disk id, so a crash could still make it forget that id.
 #[test]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::hosts::RUNNING;
 use super::*;
 use crate::replica::{Context, Eviction};
+use crate::storage::FileName;
 use crate::typed::{Model, Typed, decode_reply, encode_checked};
 
 thread_local! {
@@ -213,4 +214,18 @@ fn admission_of_a_starved_reader_holds_writes_back_for_a_recess() {
     assert_eq!(hosts.at_once(2), None);
     hosts.run_for(1);
     assert!(matches!(hosts.at_once(2), Some(Ok(_))));
+}
+
+#[test]
+fn stop_saves_a_snapshot_only_of_a_cluster_that_has_been_used() {
+    for is_used in [false, true] {
+        let mut hosts = Sums::founded(1);
+        if is_used {
+            assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+        }
+        hosts[1].stop();
+        hosts.run_until(|hosts| hosts.ended.contains_key(&1));
+        let has_snapshot = hosts.disk(1).names().any(|it| matches!(it, FileName::Snapshot { .. }));
+        assert_eq!(has_snapshot, is_used);
+    }
 }

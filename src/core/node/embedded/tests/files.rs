@@ -79,3 +79,14 @@ fn node_without_self_repair_halts_on_a_damaged_disk() {
     hosts.run_for(0);
     assert!(matches!(hosts.ended[&2], Err(node::Fault::Directory(_))));
 }
+
+#[test]
+fn snapshot_that_meets_a_damaged_identity_has_it_written_again() {
+    let mut hosts = Hosts::of(1);
+    hosts.disk(1).spoil(FileName::Identity, |bytes| bytes.fill(0xaa));
+    hosts[1].snapshot(1);
+    assert!(matches!(hosts.finish(1), Err(CallError::NotSaved(_))));
+    hosts[1].snapshot(2);
+    assert!(hosts.finish(2).is_ok());
+    assert_eq!((hosts[1].node.counters.damaged_files, hosts.ended.len()), (1, 0));
+}

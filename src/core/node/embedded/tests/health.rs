@@ -123,6 +123,17 @@ fn writes_are_hopeless_once_the_leader_or_three_of_five_disks_are_full() {
     }
 }
 
+#[test]
+fn voter_with_an_older_build_counts_once_it_has_the_committed_log() {
+    let mut hosts = Hosts::of(3);
+    let links = &mut hosts[1].node.links;
+    let mut older = links.incarnation(NodeId(2)).unwrap();
+    older.announcement.link_level = crate::codec::peer::BUILDS_LEVEL - 1;
+    links.set_incarnation(NodeId(2), older);
+    hosts.run_for(4_000_000);
+    assert_eq!(hosts[1].health().needed, None);
+}
+
 /// The shared side of a database, whose condition the test sets. Its scrub has three slices, which it notes.
 #[derive(Default)]
 struct Database {

@@ -31,6 +31,8 @@ pub(super) struct Hosts<S: StateMachine = Tape> {
     wires: BTreeMap<(u64, LinkId), (u64, LinkId)>,
     /// The nodes whose output is held back, although their links stay open.
     pub(super) muted: BTreeSet<u64>,
+    /// The nodes that accept no connection, although they can open some.
+    pub(super) unreachable: BTreeSet<u64>,
     /// The changes that the nodes have given to their watchers.
     pub(super) changes: Vec<Journaled>,
     /// The results of the calls of all nodes, by their tags.
@@ -72,8 +74,8 @@ impl<S: StateMachine> Hosts<S> {
     }
 
     pub(super) fn started(configs: impl Iterator<Item = Config>) -> Self {
-        let (nodes, wires, muted, changes, done, ended) = Default::default();
-        let mut hosts = Self { now: 0, nodes, wires, muted, changes, done, ended };
+        let (nodes, wires, muted, unreachable, changes, done, ended) = Default::default();
+        let mut hosts = Self { now: 0, nodes, wires, muted, unreachable, changes, done, ended };
         configs.for_each(|config| hosts.start(config, MemoryDisk::default()));
         hosts.run_until(Self::are_ready);
         hosts.run_for(100_000);
@@ -154,7 +156,10 @@ impl<S: StateMachine> Hosts<S> {
     }
 
     fn connect(&mut self, (id, link): (u64, LinkId), peer: u64) {
-        let listener = self.nodes.get_mut(&peer).filter(|_| !self.ended.contains_key(&peer));
+        let listener = self
+            .nodes
+            .get_mut(&peer)
+            .filter(|_| !self.ended.contains_key(&peer) && !self.unreachable.contains(&peer));
         let Some(other) = listener.and_then(|it| it.0.accept()) else {
             return self[id].closed(link, "refused");
         };

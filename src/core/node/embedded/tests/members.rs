@@ -140,10 +140,11 @@ fn leader_and_follower_both_end_after_they_have_left() {
 }
 
 #[test]
-fn last_voter_cannot_leave_and_serves_again() {
+fn last_voter_soon_learns_that_it_cannot_leave_and_serves_again() {
     let mut hosts = Hosts::of(1);
     hosts[1].leave(1);
-    assert!(matches!(hosts.finish(1), Err(CallError::Refused(Refused::Change(ChangeRefused::Invalid(_))))));
+    hosts.run_for(1_000_000);
+    assert!(matches!(hosts.done[&1], Err(CallError::Refused(Refused::Change(ChangeRefused::Invalid(_))))));
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
 }
 
@@ -223,4 +224,32 @@ fn node_with_a_seed_joins_as_it_wishes_only_if_the_leader_admits_joiners() {
         assert_eq!(hosts[1].node.roster.configuration.role(NodeId(3)), role);
         assert_eq!(hosts[3].health().is_ready(), admits);
     }
+}
+
+#[test]
+fn leader_that_learns_of_its_removal_during_a_transfer_halts_when_that_has_ended() {
+    let mut hosts = Hosts::of(3);
+    hosts.muted.insert(2);
+    hosts[1].call(1, Call::Other(Request::Transfer(Some(NodeId(2)))));
+    hosts.run_for(0);
+    hosts[1].node.halt_as_removed();
+    hosts.step(1);
+    assert_eq!(hosts.ended.get(&1), None);
+    hosts.run_for(1_000_000);
+    assert!(matches!(hosts.ended.get(&1), Some(Err(node::Fault::Fenced(_)))));
+}
+
+#[test]
+fn leader_dials_an_applicant_again_after_a_failed_dial() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].node.belonging.enrolment.admits = true;
+    hosts.unreachable.insert(2);
+    hosts.start(
+        Config::new(2, [(2, "")], random()).joining(address(2), vec![address(1)]),
+        MemoryDisk::default(),
+    );
+    hosts.run_for(500_000);
+    assert_eq!(voters(&hosts, 1), [1]);
+    hosts.unreachable.clear();
+    hosts.run_until(|hosts| voters(hosts, 1) == [1, 2]);
 }
