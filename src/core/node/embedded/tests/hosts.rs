@@ -33,6 +33,8 @@ pub(super) struct Hosts<S: StateMachine = Tape> {
     pub(super) muted: BTreeSet<u64>,
     /// The nodes that accept no connection, although they can open some.
     pub(super) unreachable: BTreeSet<u64>,
+    /// The nodes whose log writes never end.
+    pub(super) stalled: BTreeSet<u64>,
     /// The changes that the nodes have given to their watchers.
     pub(super) changes: Vec<Journaled>,
     /// The results of the calls of all nodes, by their tags.
@@ -74,8 +76,8 @@ impl<S: StateMachine> Hosts<S> {
     }
 
     pub(super) fn started(configs: impl Iterator<Item = Config>) -> Self {
-        let (nodes, wires, muted, unreachable, changes, done, ended) = Default::default();
-        let mut hosts = Self { now: 0, nodes, wires, muted, unreachable, changes, done, ended };
+        let (nodes, wires, muted, unreachable, stalled, changes, done, ended) = Default::default();
+        let mut hosts = Self { now: 0, nodes, wires, muted, unreachable, stalled, changes, done, ended };
         configs.for_each(|config| hosts.start(config, MemoryDisk::default()));
         hosts.run_until(Self::are_ready);
         hosts.run_for(100_000);
@@ -137,6 +139,7 @@ impl<S: StateMachine> Hosts<S> {
     fn perform(&mut self, id: u64, action: Action<S>) {
         let (machine, disk) = self.nodes.get_mut(&id).unwrap();
         match action {
+            Action::Node(node::Action::Log(_)) if self.stalled.contains(&id) => {}
             Action::Node(node::Action::Log(batch)) => {
                 machine.report(Event::DiskDone { batch: batch.id, result: disk.write_batch(&batch) });
             }

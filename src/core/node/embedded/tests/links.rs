@@ -198,3 +198,14 @@ fn attempt_is_given_up_after_its_lifetime_and_closed_if_it_still_succeeds() {
     machine.connected(link);
     assert!(machine.events.is_empty() && dropped_at(&mut machine, LIFETIME) == [link]);
 }
+
+#[test]
+fn handshake_times_out_only_in_a_step_that_runs_the_timers() {
+    let (mut machine, mut out) = (listening(), Vec::new());
+    machine.accept();
+    machine.tend_links(false, &mut out);
+    machine.now.mono = 3_000_000;
+    machine.tend_links(false, &mut out);
+    assert!(out.is_empty());
+    assert_eq!(closes(&mut machine, 3_000_000), 1);
+}

@@ -253,3 +253,35 @@ fn leader_dials_an_applicant_again_after_a_failed_dial() {
     hosts.unreachable.clear();
     hosts.run_until(|hosts| voters(hosts, 1) == [1, 2]);
 }
+
+#[test]
+fn leader_that_no_majority_confirms_does_not_judge_the_membership() {
+    let mut hosts = Hosts::of(3);
+    hosts.muted.extend([2, 3]);
+    hosts[1].call(1, change(MemberChange::Remove(NodeId(9))));
+    let ending = hosts.finish(1);
+    assert!(matches!(ending, Err(CallError::Refused(Refused::NoLeader | Refused::TimedOut))), "{ending:?}");
+}
+
+#[test]
+fn follower_sends_no_order_to_a_leader_that_cannot_read_it() {
+    let mut hosts = Hosts::of(3);
+    let links = &mut hosts[2].node.links;
+    let mut older = links.incarnation(NodeId(1)).unwrap();
+    older.announcement.link_level = crate::codec::peer::LETTER_LEVEL - 1;
+    links.set_incarnation(NodeId(1), older);
+    hosts[2].call(1, change(MemberChange::Demote(NodeId(3))));
+    assert_eq!(hosts.at_once(1), Some(refused(Refused::NotLeader(NodeId(1)))));
+    hosts[2].leave(2);
+    assert_eq!(hosts.at_once(2), Some(refused(Refused::NotRaised)));
+}
+
+#[test]
+fn alignment_gives_up_a_follower_that_the_other_voters_need() {
+    let mut hosts = Hosts::of(3);
+    hosts[1].align_states(1);
+    // Node 3 answers heartbeats, but stores nothing.
+    hosts.stalled.insert(3);
+    assert_not_aligned(hosts.finish(1), "the voters commit nothing without node 2");
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+}

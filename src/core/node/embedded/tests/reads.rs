@@ -189,3 +189,28 @@ fn shared_barrier_waits_for_a_write_that_its_caller_has_abandoned() {
     hosts.muted.clear();
     assert_eq!(hosts.finish(2), Ok(Outcome::Applied(before + 1)));
 }
+
+#[test]
+fn read_that_has_timed_out_is_not_answered_when_the_state_becomes_fresh() {
+    let mut hosts = Hosts::of(3);
+    hosts.muted.insert(2);
+    hosts[2].read_local(1, "count".into(), max_age(0));
+    assert_eq!(hosts.finish(1), refused(Refused::TimedOut));
+    hosts.muted.clear();
+    hosts[2].read_local(2, "count".into(), max_age(0));
+    assert_eq!((hosts.finish(2), hosts.done.len()), (reply("0"), 0));
+}
+
+#[test]
+fn local_reads_that_would_wait_for_half_of_their_timeout_are_refused_from_the_last() {
+    let (machine, mut out) = (&mut Hosts::of(1)[1], Vec::new());
+    (1..=9).for_each(|tag| machine.read_local(tag, "count".into(), Freshness::Any));
+    machine.tend_local_reads(&mut out);
+    // The first read takes a quarter of the timeout, so two more fit into its half.
+    machine.now.mono += TIMEOUT / 4;
+    machine.end_local_request(machine.last_number, Outcome::Reply("0".into()), &mut out);
+    machine.tend_local_reads(&mut out);
+    let expected =
+        [(1, reply("0"))].into_iter().chain((4..=9).rev().map(|tag| (tag, refused(Refused::Busy))));
+    assert_eq!(endings(out), Vec::from_iter(expected));
+}
