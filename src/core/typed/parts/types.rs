@@ -16,6 +16,18 @@ const OWNING: [Name; 4] = ["alloc::string::", "str>", "serde_bytes::", "serde_js
 const SHARED_POINTER: Name = "alloc::sync::Arc<";
 const BOX: Name = "alloc::boxed::Box<";
 
+/// Like `str::contains`, which takes a quarter of a scenario's time in a build without optimization.
+fn has(name: &str, part: &str) -> bool {
+    let (mut rest, part) = (name.as_bytes(), part.as_bytes());
+    while rest.len() >= part.len() {
+        if rest[0] == part[0] && rest.starts_with(part) {
+            return true;
+        }
+        rest = &rest[1..];
+    }
+    false
+}
+
 fn is_among(name: &str, prefixes: &[Name]) -> bool {
     prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
@@ -47,12 +59,10 @@ pub(super) fn is_owning(name: &str) -> bool {
 /// Returns whether `visitor` is that of `#[derive(Deserialize)]`. With `#[serde(remote)]`, by which a type wraps the derived
 /// code in its own, the visitor belongs to a plain method instead.
 pub(super) fn is_derived(visitor: &str) -> bool {
-    visitor.contains("::_::<impl ")
-        && visitor.contains("Deserialize")
-        && visitor.contains(">::deserialize::__Visitor")
+    ["::_::<impl ", "Deserialize", ">::deserialize::__Visitor"].into_iter().all(|part| has(visitor, part))
 }
 
 /// Returns whether `name` is the wrapper that serde derives for `#[serde(with)]`.
 pub(super) fn is_adapter(name: &str) -> bool {
-    name.contains("::__SerializeWith")
+    has(name, "::__SerializeWith")
 }
