@@ -183,6 +183,8 @@ fn play_pauses(seed: u64) -> Checked<()> {
         (node.raft.max_entry_bytes, node.snapshot_log_bytes, node.request_timeout) =
             (large::ENTRY_BYTES, Some(32 << 10), 3 * SECOND);
         node.snapshot_growth_percent = 0;
+        // A pause of two request timeouts must stay below ten election timeouts, after which a leader hands over.
+        node.raft.election_timeout = 700 * MS;
         settings
     })?;
     run.is_busy = false;
@@ -394,7 +396,10 @@ impl Run {
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
             .and_then(|log| judge::all(&history, &self.clients.ops, &log, &steady, &mut self.tally))
             .and_then(|()| {
-                history.values().try_for_each(|it| judge::failovers(it, &spared, timeout, &mut self.tally))
+                let timed_out = judge::timed_out(history.values(), timeout);
+                history
+                    .values()
+                    .try_for_each(|it| judge::failovers(it, &timed_out, &spared, timeout, &mut self.tally))
             })
             .map_err(|what| self.violation(what))
     }

@@ -9,7 +9,7 @@
 //!    limit, but only an eighth while the followers use their windows. The queues of all nodes then drain equally fast.
 //! 2. Whenever a write of this node completes, the request timeout of the waiting writes starts again. A write thus
 //!    times out only if the writes before it stand still. A deadline that the driver has set itself is not moved.
-//! 3. A write that has waited, and has too little time left to complete, is refused as `Busy` instead of being sent.
+//! 3. A write that gets room with too little time left to complete is refused as `Busy` instead of being sent.
 //!
 //! The size of the queue bounds the wait (`queue.rs`).
 
@@ -33,8 +33,9 @@ pub(in crate::node::requests) struct Window {
     renewed_until: Micros,
     /// The latest deadline that the driver has set for a write. No deadline up to this time is renewed.
     fixed_until: Micros,
-    /// How long the last write was in flight.
+    /// How long the last write was in flight, and when that has ended.
     flight: Micros,
+    flight_ended_at: Micros,
     /// Until this time, a leader's window is as small as those of its followers.
     shared_until: Micros,
 }
@@ -109,6 +110,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         writes.window.flight = self.now.mono.saturating_sub(write.since);
+        writes.window.flight_ended_at = self.now.mono;
         if !matches!(outcome, Outcome::Undetermined) {
             writes.window.renewed_until = self.now.mono.saturating_add(self.config.request_timeout);
         }
@@ -117,13 +119,15 @@ impl<S: StateMachine> Node<S> {
     /// Ends the wait of a `write` that the window has held, and returns whether enough time is left to send it.
     ///
     /// Twice the time of the last write is enough. So is half of the write's own timeout, or one slow write
-    /// would get all waiting writes refused.
+    /// would get all waiting writes refused. If no write has ended just now, this one has waited for something else, such as a
+    /// leader, and is sent in any case.
     #[cold]
     pub(super) fn leave_queue(&self, write: &mut Asked) -> bool {
         let (window, now) = (&self.requests.writes.window, self.now.mono);
         window.renew(write);
         let timeout = write.deadline.saturating_sub(write.since).min(self.config.request_timeout);
         write.since = now;
-        write.deadline.saturating_sub(now) >= window.flight.saturating_mul(2).min(timeout / 2)
+        now.saturating_sub(window.flight_ended_at) > timeout / 16
+            || write.deadline.saturating_sub(now) >= window.flight.saturating_mul(2).min(timeout / 2)
     }
 }
