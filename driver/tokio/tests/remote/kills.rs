@@ -32,7 +32,7 @@ async fn append(client: Client<Numbers>, at: usize, progress: Arc<Progress>) -> 
         if let Ok(position) = result {
             progress.by_client[at].fetch_max(position, SeqCst);
             let least = progress.highest.fetch_max(position, SeqCst);
-            if number % 8 == 0 {
+            if number.is_multiple_of(8) {
                 assert!(!client.count().await.is_ok_and(|count| count < least), "a read is stale");
             }
         }

@@ -174,7 +174,8 @@ fn wrong_events_of_links_are_named_by_their_rule() {
 #[test]
 fn monotonic_clock_in_a_wrong_unit_is_named() {
     const UNIX: u64 = 1_700_000_000_000;
-    let cases: [(fn(u64) -> Now, _); 6] = [
+    type Clocks = fn(u64) -> Now;
+    let cases: [(Clocks, _); 6] = [
         (|ms| Now::new(ms * 1_000, UNIX + ms), None),
         (|ms| Now::new(ms, UNIX + ms), Some(Rule::ClockUnit)),
         (|ms| Now::new(ms * 1_000_000, UNIX + ms), Some(Rule::ClockUnit)),
