@@ -146,7 +146,7 @@ pub struct FirstBytes {
     advice: Option<&'static str>,
 }
 
-/// That advice for a node's own port.
+/// The advice for a node that lacks TLS while a peer uses it.
 pub const NODE_LACKS_TLS: &str = "a peer uses TLS, and this node does not: call with_tls at every node";
 
 impl FirstBytes {

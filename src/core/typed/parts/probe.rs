@@ -50,7 +50,7 @@ struct Probe<'a> {
     path: &'a [&'a str],
     /// The type of the last field.
     declared: Name,
-    /// That type, or the content of its newtype.
+    /// The type of the last field, or the content of its newtype.
     expected: Name,
 }
 
