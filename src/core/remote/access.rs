@@ -1,4 +1,4 @@
-//! Who may do what through a door, and the check of each command and query before the node sees it.
+//! Access control for remote clients. A door checks each command and query here before the node sees it.
 
 use alloc::boxed::Box;
 use alloc::format;
