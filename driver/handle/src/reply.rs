@@ -8,7 +8,7 @@ use quorate_core::replica::Outcome;
 use quorate_core::typed::{self, TypedMachine};
 
 /// The future of a call that `#[calls]` has generated.
-pub type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send + 'a>>;
+pub(crate) type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send + 'a>>;
 
 /// The longest reply that is copied. It takes no more space than any other result.
 const SHORT: usize = 32;

@@ -85,7 +85,6 @@ impl Past {
             })?;
             let last = replay.applied().index;
             let is_reached = match until {
-                Until::Index(index) => last == index,
                 // The cluster's first entry has no timestamp, so a state that contains only that entry matches
                 // no time.
                 Until::Time(_) if replay.stamp().unix_ms == 0 => false,
@@ -94,6 +93,7 @@ impl Past {
                         || time == replay.unix_ms(replay.stamp())
                         || self.reach.last().is_some_and(|it| *it.end() == last)
                 }
+                _ => until == Until::Index(last),
             };
             return Ok((is_reached && last > 0).then_some(replay));
         }

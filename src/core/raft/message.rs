@@ -241,6 +241,7 @@ pub enum Message {
     },
     /// Tells the leader that the sender is about to stop, and ignores [`TimeoutNow`](Self::TimeoutNow) in this term.
     /// Only a whole [`Node`](crate::node::Node) sends this message.
+    #[doc(hidden)]
     Retiring {
         /// The sender's term.
         term: Term,

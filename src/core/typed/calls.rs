@@ -1,5 +1,6 @@
-//! The traits by which the methods that [`#[calls]`](crate::calls) generates work on a node, a remote client and a test
-//! cluster. You need them only to write code that is generic over those.
+//! The types of a state's calls, and wrappers that change how a method of [`#[calls]`](crate::calls) is called.
+//!
+//! The generated methods reach a node, a remote client or a test cluster through hidden traits, which may change.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -42,6 +43,7 @@ where
 }
 
 /// Takes the result of one call out of the reply that all calls of `M` share. Returns `None` for another call's reply.
+#[doc(hidden)]
 pub type Pick<M, T> = fn(<M as Model>::Reply) -> Option<T>;
 
 /// Applies `pick` to a `reply`. Another call's reply can only come from a build with other calls.
@@ -51,6 +53,7 @@ pub fn picked<R, T>(reply: Result<R, CallError>, pick: fn(R) -> Option<T>) -> Re
 }
 
 /// Whatever can make the queries of the model `M`.
+#[doc(hidden)]
 pub trait Caller<M: Model>: Sized {
     /// What a call returns whose method returns `T`: a `Result<T, CallError>`, or a future of that.
     type Output<T: 'static>;
@@ -60,6 +63,7 @@ pub trait Caller<M: Model>: Sized {
 }
 
 /// Whatever can make the commands of the model `M` too.
+#[doc(hidden)]
 pub trait Writer<M: Model>: Caller<M> {
     /// Runs `command` exactly once. `until_known` has the meaning of [`Call::WriteUntilKnown`](crate::clerk::Call).
     fn call_command<T: 'static>(

@@ -16,6 +16,7 @@ use super::{Cursor, RecoveryError, SourceDisk};
 
 /// The target of a point-in-time recovery, which identifies the last log entry to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Until {
     /// Stop at the entry with this index.
     Index(LogIndex),
@@ -110,7 +111,7 @@ impl Salvage {
 
     /// Returns the directories whose own snapshots lead to another state than `result`, as after a wrong build of a
     /// program. The logs cannot show which state is right. A directory that is too far behind is judged by its node's last warning.
-    pub fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {
+    pub(super) fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {
         if S::PROGRAM.is_none() || self.inputs.len() == 1 {
             return Vec::new();
         }

@@ -37,8 +37,8 @@ impl ClientConfig {
         self
     }
 
-    /// Sets how long a call is retried before it fails. The default is 10 s. One node gets at most half of that time, and
-    /// counts as lost if it is silent for a fifth of it, or for 2 s if that is longer.
+    /// Sets how long a call is retried before it fails. The default is 10 s, and the minimum is 1 ms. One node gets at
+    /// most half of that time, and counts as lost if it is silent for a fifth of it, or for 2 s if that is longer.
     #[must_use]
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.core.call_timeout = micros(timeout);

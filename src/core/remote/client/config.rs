@@ -16,13 +16,13 @@ const WINDOW: usize = 1 << 10;
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The name of the cluster, or the empty text for a cluster without a name.
+    /// The name of the cluster, with at most 255 bytes, or the empty text for a cluster without a name.
     pub cluster: String,
-    /// The addresses of doors. The client stays at the first that serves it.
+    /// The addresses of doors, of which there must be at least one. The client stays at the first that serves it.
     pub addresses: Vec<String>,
     /// What the client shows to an [`Access`](crate::remote::Access), with at most 8 KiB. Empty by default.
     pub token: String,
-    /// How long a call is retried before it fails, in microseconds. The default is 10 s.
+    /// How long a call is retried before it fails, in microseconds. The default is 10 s, and the minimum is 1 ms.
     pub call_timeout: Micros,
 }
 

@@ -93,7 +93,7 @@ impl<T> Client<T> {
     ///
     /// # Errors
     ///
-    /// A setting is invalid.
+    /// A setting is outside the bounds that [`Config`] gives.
     pub fn new(config: Config, random: u128) -> Result<Self, ConfigError> {
         config.validate()?;
         Ok(Self {
@@ -178,7 +178,7 @@ impl<T> Client<T> {
         out.append(&mut self.actions);
     }
 
-    /// Returns the time at which the client needs its next step, or `None` if only input can make it go on.
+    /// Returns the time in microseconds at which the client needs its next step, or `None` if only input can make it go on.
     pub fn deadline(&self) -> Option<Micros> {
         if self.is_stirred || !(self.events.is_empty() && self.actions.is_empty()) {
             return Some(self.now);

@@ -122,6 +122,7 @@ impl Door {
     }
 
     /// Keeps the number of sockets at or below `most`, whatever the `Access` allows.
+    #[doc(hidden)]
     pub fn limit_sockets(&mut self, most: usize) {
         self.max_connections = self.max_connections.min(most.saturating_sub(SPARE_CONNECTIONS).max(1));
     }
@@ -155,7 +156,7 @@ impl Door {
         out.append(&mut self.actions);
     }
 
-    /// Returns the time at which the door needs its next step, or `None` if only input can make it go on.
+    /// Returns the time in microseconds at which the door needs its next step, or `None` if only input can make it go on.
     pub fn deadline(&self) -> Option<Micros> {
         let has_input = !(self.stirred.is_empty() && self.results.is_empty() && self.actions.is_empty());
         if has_input || self.has_input_left || self.can_serve_waiting() {

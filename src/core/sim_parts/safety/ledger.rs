@@ -242,7 +242,7 @@ impl Ledger {
 
     /// Returns the names of the rare events to count when `node` starts with the configuration entry `now`: a
     /// start in a joint configuration, or as a learner.
-    pub fn begun_in(&self, now: Option<LogId>, node: NodeId) -> Vec<&'static str> {
+    pub(super) fn begun_in(&self, now: Option<LogId>, node: NodeId) -> Vec<&'static str> {
         let Some(configuration) = now.and_then(|now| self.configuration(now)) else { return Vec::new() };
         let mut seldom = Vec::new();
         if configuration.is_joint() {
@@ -255,7 +255,7 @@ impl Ledger {
     }
 
     /// Returns the configurations of all entries after `index` that were seen in any node's log.
-    pub fn configurations_after(&self, index: LogIndex) -> impl Iterator<Item = &Configuration> {
+    pub(super) fn configurations_after(&self, index: LogIndex) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
             .filter(move |(id, _)| id.index > index)
@@ -265,7 +265,7 @@ impl Ledger {
     /// Records as committed the entries that a node committed, applied and dropped from memory within a single
     /// step. The node's in-memory log lacks them, so they are taken from the previous inspection. They must
     /// still be in the log on the node's disk.
-    pub fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
+    pub(super) fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
         let dropped = status.first_index.saturating_sub(1).min(status.applied).min(status.persisted);
         for index in self.last_committed() + 1..=dropped.min(status.commit) {
             let is_in_log = status.snapshot.is_none_or(|it| it.last.index < index);
@@ -336,7 +336,7 @@ impl Ledger {
     }
 
     /// Records that the leader of `term` has reported the commit index `commit`.
-    pub fn committed_by(&mut self, term: Term, commit: LogIndex) {
+    pub(super) fn committed_by(&mut self, term: Term, commit: LogIndex) {
         match self.by_term.last_mut() {
             Some((last, index)) if *last >= term => *index = commit.max(*index),
             _ => self.by_term.push((term, commit)),
@@ -366,7 +366,7 @@ impl Ledger {
     }
 
     /// Returns whether `log` contains the committed entry at `index`.
-    pub fn has_committed(&self, log: &Log, index: LogIndex) -> bool {
+    pub(super) fn has_committed(&self, log: &Log, index: LogIndex) -> bool {
         self.committed_at(index).is_some_and(|committed| log.chain(self, index) == Some(committed.chain))
     }
 
