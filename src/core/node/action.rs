@@ -30,10 +30,18 @@ pub enum Action<S: StateMachine> {
     Job(Job<S>),
     /// [Run](LongScript::run) this long script on another thread, then step `Event::ScriptDone`. Only emitted
     /// if the script runner [asks for it](crate::replica::Runner::needs_more_time).
+    ///
+    /// Use a second engine, made with `for_long_script`. Its interpreter should end once the script's `StopFlag` is set.
+    /// The node ignores a result that comes too late. If no result comes, the node refuses the request at its deadline,
+    /// unless the node defers heavy work.
     RunScript(alloc::boxed::Box<LongScript<S>>),
     /// [Run](crate::replica::Task::run) this expensive command or query on another thread, then step
     /// `Event::TaskDone`. Only emitted after a call of
     /// [`Node::defer_heavy_work`](super::Node::defer_heavy_work).
+    ///
+    /// The task may carry the state itself, so always give the task back. Meanwhile `Replica::state` is empty, and no
+    /// backup can be taken. So let the gateway's driver requests that need the state wait while `Replica::is_state_lent`.
+    /// A driver that defers heavy work and sets `Process::takes_orders` must also perform `DriverRequest::Encode`.
     RunTask(alloc::boxed::Box<crate::replica::Task<S>>),
     /// Connect to a peer. Then step `Event::LinkOpened` or `Event::DialFailed`.
     Dial {

@@ -14,6 +14,9 @@
 //! a unit test or a known seed in `src/sim/server/tests.rs`. Search for a bug's name to find its guard and
 //! its test.
 //!
+//! `src/sim/planted/recorded.txt` has a scenario and a seed for each bug of `ALL`. If that seed does not expose its bug,
+//! `.ci/release planted` searches on, which takes longer.
+//!
 //! | file | content |
 //! | --- | --- |
 //! | `catalogue.rs` | the list of all bugs, each with a description |

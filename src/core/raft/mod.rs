@@ -37,13 +37,15 @@
 //!    before the [`Action::Persist`] in front of it is done, because the core withholds messages that depend on
 //!    the disk. Report durable writes with [`Event::Persisted`]. Messages may be lost.
 //!
-//! There are no other ordering requirements.
+//! There are no other ordering requirements. This design also rules out a common deadlock, in which Raft delivers an
+//! entry while it holds a lock that the receiver needs to report a snapshot. Here, the embedder reads the entry after the
+//! step has returned, and a finished snapshot is an event like any other.
 //!
 //! # Batches
 //!
-//! The events of a batch change the term, vote, log and commit index one by one. Their output is merged: one
-//! `Persist`, one append for each peer (more if [`Config::max_append_bytes`] requires it), one acknowledgement,
-//! and one round of heartbeats for all reads.
+//! A batch leads to the same term, vote, log, commit index, configuration and replies as its events would one by one.
+//! Their output is merged: one `Persist`, one append for each peer (more if [`Config::max_append_bytes`] requires it),
+//! one acknowledgement, and one round of heartbeats for all reads.
 //!
 //! To follow a step through the code, start at `step_into`. It calls `feed`, which passes each event to its
 //! handler in `step.rs`, and then `settle`, which emits the merged output.

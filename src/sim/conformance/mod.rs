@@ -27,6 +27,9 @@
 //! On failure, each function panics with the cause and a suggested fix, so one call can be the whole body of a
 //! `#[test]`.
 //!
+//! By default, `hunt` compares the replies with those of the state machine itself. To compare them with a
+//! specification, write a [`Model`](super::check::Model).
+//!
 //! The checks of a single machine and of a disk are in [`quorate_core::contract`].
 //! `tests.rs` verifies that the checks detect deliberately broken implementations.
 //!

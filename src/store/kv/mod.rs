@@ -51,6 +51,11 @@
 //! replies in the same file, and against Redis in `driver/tests/compare`. After a release, an opcode's layout,
 //! cost and meaning never change.
 //!
+//! The feature level must be new so that no older node can be a member once the command is allowed. The highest level
+//! is `LEVEL` in `machine.rs`, and `level.rs` names what each level adds. A level is frozen once `tests/golden` has files
+//! of it. If the highest level is frozen, add one to `LEVEL`, and describe the new level in
+//! `src/docs/running/upgrading.md`. Then regenerate the reference with `QUORATE_UPDATE=1 cargo test-rest reference::`.
+//!
 //! # Adding a type
 //!
 //! A type with many elements is a `Kind` of collection: see `store/collection/mod.rs`. That module provides the

@@ -66,6 +66,10 @@ impl<S: StateMachine> Node<S> {
     /// The gateway's `Connection` requests the remaining chunks automatically. The node keeps a frozen view of
     /// the data until the last chunk is read or [`ConnectionClosed`](crate::node::Event::ConnectionClosed) arrives. If a chunk arrives for a
     /// connection that is already closed, step that event again so that the view is freed.
+    ///
+    /// Any other caller sends [`Request::NextPiece`](crate::replica::Request::NextPiece) under the id of the read, until
+    /// the outcome is a `Reply`. A `Connection` can get chunks even without this switch, for reads that it has put into
+    /// one log entry with writes.
     pub fn reply_in_pieces(&mut self) {
         self.options.replies_in_chunks = true;
     }

@@ -72,8 +72,13 @@ impl Raft {
     ///
     /// * [`Event::Unreachable`] when a host falls silent. The followers of that host then elect a new leader, and
     ///   the other groups can sleep without it. If this event is missing, the election waits for the next request.
+    ///   Also step it in a group that starts while a host is silent.
     /// * [`Event::Restarted`] when a host that was unreachable is connected again, even if its process has not
     ///   restarted. Its members then catch up. If this event is missing, they may lag until the next request.
+    ///
+    /// A sleeping leader holds no lease, and confirms a read with a majority. A member that restarts catches up from its
+    /// leader, without an election. A group stays awake while a reachable host has not created its member, and while it
+    /// corrects its Unix time. A member stays awake while it cannot reach its leader.
     ///
     /// Builds without this method cannot decode the messages of sleep. Turn it on only after all hosts have it.
     pub fn sleep_after(&mut self, idle: Option<Micros>) {

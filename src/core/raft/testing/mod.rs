@@ -13,6 +13,42 @@
 //! one.receive(2, Message::Heartbeat { term: 2, round: 1, commit: 0 });
 //! assert_eq!(one.role(), Role::Follower);
 //! ```
+//!
+//! [`One::of`] takes the voters, the learners, the current term, and the terms of the entries that follow the founding
+//! entry. So this follower has entries 2 and 3, both from term 1. The leader of term 2 then replaces entry 3:
+//!
+//! ```
+//! use quorate_core::raft::testing::{One, append, sent};
+//! use quorate_core::raft::{LogId, Message, NodeId};
+//!
+//! let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
+//! one.receive(2, append(2, LogId::new(1, 2), &[2], 1));
+//! assert_eq!(one.raft.status().last, LogId::new(2, 3));
+//! assert_eq!(sent(&one.sync()), [(NodeId(2), Message::AppendAccepted { term: 2, matched: 3 })]);
+//! ```
+//!
+//! In this cluster, node 3 starts after the leader has dropped its log, so it must get a snapshot:
+//!
+//! ```
+//! use quorate_core::raft::testing::{Cluster, configuration};
+//! use quorate_core::raft::{Config, NodeId};
+//!
+//! let keeps_no_log = |id| Config { trailing_bytes: 0, ..Config::new(id, 1) };
+//! let mut cluster = Cluster::new(&configuration(&[1, 2, 3], &[]), keeps_no_log);
+//! cluster.start(NodeId(1));
+//! cluster.start(NodeId(2));
+//! cluster.run_for(2_000_000);
+//!
+//! let leader = cluster.leader().unwrap();
+//! cluster.propose(leader, "hello");
+//! cluster.settle();
+//! cluster.take_snapshot(leader);
+//! cluster.settle();
+//!
+//! cluster.start(NodeId(3));
+//! cluster.run_for(2_000_000);
+//! assert_eq!(cluster.raft(NodeId(3)).status().snapshot.unwrap().last.index, 3);
+//! ```
 
 pub(super) mod cluster;
 mod disk;

@@ -15,6 +15,9 @@
 //!    until the import has synced. A start that finds the database behind such a file imports it again.
 //! 5. A start compares the database's position and owner with the log, and refuses any other combination.
 //!
+//! A commit needs no fsync, because the log has made its commands durable. The sync of rule 2 is a *checkpoint*, which
+//! lets the node delete old log without copying the database.
+//!
 //! All of the database's methods that may block run in disk jobs. The replica lends its state to such a job, as
 //! it does to a heavy task (`heavy.rs`), and goes on with Raft meanwhile. Entries that commit during one batch
 //! form the next batch, so a slow commit is shared by more commands.

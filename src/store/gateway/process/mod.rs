@@ -51,7 +51,18 @@ use crate::replica::Usage;
 use crate::time::Micros;
 
 /// The state that all connections of a server share, including the facts that INFO, CONFIG GET and CLIENT
-/// report. The driver keeps it up to date.
+/// report.
+///
+/// The driver calls [`follow`](Self::follow) after each step of the node. Without that call, connections know nothing
+/// of the cluster's users. A [`ClientMemory`](super::ClientMemory) keeps the memory of all connections within one budget.
+///
+/// # Stopping without errors for clients
+///
+/// 1. Step the node's `Drain`, and wait while `Node::is_handing_over`.
+/// 2. Close the listeners, set [`draining`](Self::draining), and wake all connections.
+/// 3. Wake all connections again when [`cut_off`](Self::cut_off) begins.
+/// 4. Step `Kill` on the connections that are still open when the driver will wait no longer.
+/// 5. Step the node's `Stop`.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Process {
