@@ -86,3 +86,27 @@ pub fn draw(rng: &mut Rng) -> Options {
         advice: if is_on() { Advice::Methods } else { Advice::Commands },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names_of(options: &Options) -> Vec<&'static str> {
+        switches(options).into_iter().filter(|it| it.1).map(|it| it.0).collect()
+    }
+
+    #[test]
+    fn switches_name_the_options_that_a_preset_turns_on() {
+        assert_eq!(names_of(&Options::default()), ["may_found"]);
+        let embedded = ["gathering", "keep_alive", "scrub_interval", "may_found", "advice of methods"];
+        assert_eq!(names_of(&Options::embedded()), embedded);
+    }
+
+    #[test]
+    fn draws_vary_each_option_except_for_self_repair_and_founding() {
+        let mut rng = Rng::new(1);
+        let draws = [(); 32].map(|()| switches(&draw(&mut rng)));
+        let fixed = draws[0].into_iter().filter(|switch| draws.iter().all(|it| it.contains(switch)));
+        assert_eq!(Vec::from_iter(fixed), [("self_repair", false), ("may_found", true)]);
+    }
+}

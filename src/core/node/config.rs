@@ -136,3 +136,39 @@ impl Config {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Change = fn(&mut Config);
+
+    fn config() -> Config {
+        Config::new(NodeId(1), BTreeMap::new(), DiskId(1), 42)
+    }
+
+    #[test]
+    fn largest_frame_has_room_for_an_entry_an_append_and_a_snapshot_chunk() {
+        const LARGE: usize = 100 << 20;
+        let changes: [(Change, usize); 3] = [
+            (
+                |it| it.raft.max_entry_bytes = LARGE,
+                requests::BATCH_BYTES + PACKED_HEADER + FORWARDED_HEADER + ANSWERED_HEADER,
+            ),
+            (|it| it.raft.max_append_bytes = LARGE, 0),
+            (|it| it.raft.snapshot_chunk_bytes = 100 << 20, 0),
+        ];
+        for (change, beside) in changes {
+            let mut config = config();
+            change(&mut config);
+            assert_eq!(config.max_frame_bytes(), MAX_HEADER + LARGE + beside);
+        }
+    }
+
+    #[test]
+    fn log_record_has_room_for_all_uncommitted_entries_and_one_more() {
+        let config = config();
+        let largest_entry = config.raft.max_entry_bytes + PACKED_HEADER;
+        assert!(config.storage().max_record_bytes >= config.raft.max_uncommitted_bytes + largest_entry);
+    }
+}

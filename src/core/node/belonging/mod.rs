@@ -58,6 +58,7 @@
 //! | `leading.rs` | passes applications to the leader's side, and takes its steps |
 //! | `callbacks.rs` | the leader's calls to applicants |
 //! | `search/` | the exhaustive search over both machines |
+//! | `tests/` | scripted tests of single rules |
 
 mod admission;
 mod applying;
@@ -73,6 +74,8 @@ mod refusals;
 mod search;
 mod settings;
 mod standing;
+#[cfg(test)]
+mod tests;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -9,6 +9,7 @@
 //! | `silence.rs` | closes dead connections |
 //! | `reach.rs` | finds out whether a node without a leader can expect to get a leader |
 //! | `packing.rs` | caches encoded entries for the disk and for peers |
+//! | `tests.rs` | tests with one node, whose peers they play |
 
 pub(super) mod handshake;
 pub(super) mod links;
@@ -17,3 +18,5 @@ pub(super) mod peers;
 pub(super) mod reach;
 pub(super) mod roster;
 pub(super) mod silence;
+#[cfg(test)]
+mod tests;

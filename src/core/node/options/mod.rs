@@ -5,6 +5,8 @@
 
 mod advice;
 mod setters;
+#[cfg(test)]
+mod tests;
 
 pub(super) use advice::Advice;
 

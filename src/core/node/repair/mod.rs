@@ -8,9 +8,12 @@
 //! | --- | --- |
 //! | `rejoining.rs` | gives up the directory, and starts again |
 //! | `database.rs` | what differs for a state on disk |
+//! | `tests.rs` | tests with one node, whose peers they play |
 
 mod database;
 mod rejoining;
+#[cfg(test)]
+mod tests;
 
 pub(super) use database::{DatabaseRepair, is_only_voter};
 pub(super) use rejoining::Rejoining;

@@ -22,6 +22,7 @@
 //! | `promises` | detection of rolled-back and copied data directories |
 //! | `reads` | the order of a connection's reads, and read forwarding |
 //! | `receipts` | flow control for the replies to forwarded requests |
+//! | `rig` | no tests: one node whose peers a test plays, for `belonging/`, `network/` and `repair/` |
 //! | `scripts` | long-running scripts |
 //! | `snapshots` | corrupt, missing and superseded snapshot files |
 //! | `upgrade` | upgrades of the cluster version |
@@ -44,6 +45,7 @@ mod priorities;
 mod promises;
 mod reads;
 mod receipts;
+pub(super) mod rig;
 mod scripts;
 mod snapshots;
 mod upgrade;

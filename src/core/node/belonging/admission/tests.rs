@@ -367,3 +367,34 @@ fn operator_bars_an_id_with_a_removal_or_a_demotion_and_lifts_the_bar_with_a_pro
         );
     }
 }
+
+/// Returns the seats of the learners `ids`.
+fn seats(ids: core::ops::Range<u64>) -> Seats {
+    let seat = |id| Seat { node: NodeId(id), lost: crate::raft::testing::member(id), has_vote: false };
+    ids.map(seat).fold(Seats::default(), Seats::with)
+}
+
+#[test]
+fn member_with_a_seat_neither_leaves_nor_changes_its_role() {
+    Case::assert_steps(&[
+        (|it| it.member(5).seats = seats(5..6), "until this node has caught up"),
+        (|it| it.member(5).leaving().seats = seats(5..6), "until this node has caught up"),
+    ]);
+}
+
+#[test]
+fn cluster_keeps_at_most_as_many_seats_as_it_may_have_members() {
+    const END: u64 = 10 + crate::raft::MAX_MEMBERS as u64;
+    Case::assert_steps(&[
+        (|it| it.twin().seats = seats(11..END), "repairing it"),
+        (|it| it.twin().seats = seats(10..END), "too many nodes have died"),
+    ]);
+}
+
+#[test]
+fn node_without_a_firm_wish_or_an_address_is_repaired_at_its_stored_address() {
+    Case::assert_steps(&[
+        (|it| _ = it.twin().at("new").wishing(Wish::Modest), r#"Call(["n3"])"#),
+        (|it| _ = it.twin().at(""), r#"Call(["n3"])"#),
+    ]);
+}

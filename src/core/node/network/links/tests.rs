@@ -131,3 +131,110 @@ fn connection_to_a_removed_leader_stays_open_while_it_leads() {
     assert_eq!(links.peer_of(7), Some(NodeId(2)));
     assert_eq!(links.set_peers(members(), &BTreeMap::new(), None, 0), [7]);
 }
+
+/// Lets the next dial to node 1 fail, and returns its address.
+fn fail_next_dial(links: &mut Links) -> String {
+    let now = links.wake_at().expect("it is tried again");
+    links.due(now);
+    links.dial_failed(NodeId(1), now).expect("it was dialled")
+}
+
+#[test]
+fn new_announced_address_is_dialled_at_once_and_then_takes_turns_with_the_stored_one() {
+    let mut links = links(2, &[1]);
+    assert_eq!(fail_next_dial(&mut links), "h:1");
+    let later = links.wake_at();
+    links.announce(NodeId(1), "h:1", 5);
+    assert_eq!(links.wake_at(), later, "the stored address is not new");
+    links.announce(NodeId(1), "new:1", 5);
+    assert_eq!((links.wake_at(), links.is_dialling(NodeId(1))), (Some(5), true));
+    assert_eq!(fail_next_dial(&mut links), "new:1");
+    links.announce(NodeId(1), "new:1", 5);
+    assert!(!links.is_dialling(NodeId(1)), "the announced address is not new any more");
+    assert_eq!([(); 3].map(|()| fail_next_dial(&mut links)), ["h:1", "new:1", "h:1"]);
+    assert_eq!(["h:1", "new:1", "other:1"].map(|it| links.knows_address(NodeId(1), it)), [true, true, false]);
+}
+
+#[test]
+fn address_that_is_asked_for_during_a_dial_is_dialled_as_soon_as_that_has_failed() {
+    let mut links = links(2, &[1]);
+    dialled(&mut links, 0);
+    links.dial_at(NodeId(1), "new:1", 0);
+    assert_eq!(links.due(0), []);
+    links.dial_failed(NodeId(1), 7);
+    assert_eq!(links.due(7), [(NodeId(1), "new:1".into())]);
+}
+
+#[test]
+fn connected_peer_is_not_dialled_again_after_an_announcement_or_a_failed_check() {
+    let mut links = links(2, &[1]);
+    assert!(links.opened(5, None, 0));
+    links.establish(5, NodeId(1));
+    links.announce(NodeId(1), "new:1", 0);
+    assert_eq!(links.wake_at(), None);
+    links.dial_at(NodeId(1), "other:1", 0);
+    assert_eq!(fail_next_dial(&mut links), "other:1");
+    assert_eq!(links.wake_at(), None);
+}
+
+#[test]
+fn best_address_is_the_one_that_has_answered_or_else_the_announced_or_the_stored_one() {
+    let mut links = links(2, &[1]);
+    links.admit_guest(NodeId(9));
+    assert_eq!([1, 9].map(|id| links.best_address(NodeId(id))), [Some("h:1"), None]);
+    links.announce(NodeId(1), "new:1", 0);
+    assert_eq!(links.best_address(NodeId(1)), Some("new:1"));
+    links.due(0);
+    links.redirect(NodeId(1), "found:1");
+    assert!(links.opened(5, Some(NodeId(1)), 0));
+    links.establish(5, NodeId(1));
+    assert_eq!(links.best_address(NodeId(1)), Some("found:1"));
+}
+
+#[test]
+fn incoming_link_with_the_id_of_a_closed_dial_proves_no_address() {
+    let mut links = links(2, &[1]);
+    dialled(&mut links, 0);
+    assert!(links.opened(5, Some(NodeId(1)), 0));
+    assert_eq!(links.dialled_address(5), Some("h:1"));
+    links.closed(5, 0);
+    assert!(links.opened(5, None, 0));
+    assert!(!links.hold_applicant(5));
+    assert_eq!(links.dialled_address(5), None);
+}
+
+#[test]
+fn contact_is_dialled_without_a_delay_but_is_no_member() {
+    let mut links = links(1, &[2]);
+    let contacts = BTreeMap::from([(NodeId(2), "other:2".into()), (NodeId(4), "h:4".into())]);
+    links.set_peers([(NodeId(2), "h:1")].into_iter(), &contacts, None, 0);
+    assert_eq!(dialled(&mut links, 0), [4]);
+    links.dial_failed(NodeId(4), 0);
+    assert_eq!(dialled(&mut links, BACKOFF_MIN), [4]);
+    assert!(links.members().eq([NodeId(2)]));
+    assert_eq!(links.address_of(NodeId(2)), Some("h:1"));
+}
+
+#[test]
+fn shorter_log_is_proved_only_on_a_link_that_was_dialled_after_the_first_suspicion() {
+    for (dialled_at, is_proved) in [(10, false), (11, true)] {
+        let mut links = links(2, &[1]);
+        assert!(links.opened(5, None, 10));
+        assert!(!links.suspect(NodeId(1), 5, 10));
+        assert!(!links.suspect(NodeId(1), 5, 11));
+        dialled(&mut links, dialled_at);
+        assert!(links.opened(6, Some(NodeId(1)), dialled_at));
+        assert_eq!(links.suspect(NodeId(1), 6, 20), is_proved);
+    }
+}
+
+#[test]
+fn only_an_incoming_link_stays_open_for_the_record_of_a_rejected_peer() {
+    let mut links = links(2, &[1]);
+    dialled(&mut links, 0);
+    assert!(links.opened(5, Some(NodeId(1)), 0) && links.opened(6, None, 0));
+    let (node, disk) = (NodeId(1), DiskId(1));
+    let facts = Facts { node, disk, cluster: Some(7), boots: 1, last: 0, founders: 0, complete: true };
+    assert_eq!([5, 6].map(|link| links.await_witness(link, &facts)), [false, true]);
+    assert_eq!(links.stage(6), Some(Stage::Rejected { peer: node, witness: disk, until: HANDSHAKE_TIMEOUT }));
+}

@@ -1,0 +1,224 @@
+//! Tests of where a node sends its application, what it does with the answer, and what it logs meanwhile.
+
+use super::super::{Answer, Lack};
+use super::*;
+use crate::codec::letter::{Content, Wish};
+use crate::codec::peer::Severity;
+use crate::node::tests::rig::Setup;
+use crate::node::{Event, Fault, Node};
+use crate::replica::Refused;
+
+/// Returns a named node with an empty directory that dials the nodes 2 and 3.
+fn joining() -> Rig {
+    Rig::empty(3, |node| {
+        named(node);
+        node.never_found();
+    })
+}
+
+/// Returns a follower of node 2 that wants to leave.
+fn leaving() -> Rig {
+    let mut rig = Rig::following(named);
+    rig.node.belonging.standing.set_leaving(true);
+    apply(&mut rig);
+    rig
+}
+
+/// Returns a follower of node 2 that was restarted at another address.
+fn moved() -> Rig {
+    let mut rig = Rig::leading(named).restart(move_away, named);
+    rig.call(&rig.member(2));
+    rig.follow(2);
+    rig
+}
+
+fn apply(rig: &mut Rig) {
+    rig.with(|node, out| node.tend_application(out));
+}
+
+/// Lets a follower notice that its leader is silent.
+fn lose_leader(rig: &mut Rig) {
+    rig.pass_until(|node| node.leader.is_none());
+}
+
+fn answer(rig: &mut Rig, from: u64, decision: Decision) {
+    let card = Some(rig.member(from).card);
+    rig.receive_letter(
+        rig.link(from),
+        Content::Decision { decision, leader: None, members: Vec::new(), card },
+    );
+}
+
+#[test]
+fn empty_node_dials_the_leader_that_a_member_of_its_chosen_cluster_names() {
+    let mut rig = joining();
+    assert_says(&rig.node.obstacle(), "not all listed peers have answered");
+    rig.refuse(&rig.member(2), Severity::Stranger(9), None);
+    rig.refuse(&rig.member(3), Severity::Stranger(9), None);
+    assert_says(&rig.node.obstacle(), "its peers have data, but no leader");
+    let mut peer = rig.member(2);
+    peer.card.leader = Some((NodeId(5), "n5".into()));
+    let link = rig.call(&peer);
+    assert_says(&rig.node.obstacle(), "no leader has answered yet; if all listed peers");
+    assert_eq!(rig.dials.last(), Some(&(5, "n5".into())));
+    assert_eq!(rig.take_letters(link), [], "an empty node applies only in handshakes");
+}
+
+#[test]
+fn member_applies_to_its_leader_and_without_a_leader_to_all_peers() {
+    let mut rig = leaving();
+    let applications = |rig: &mut Rig| [2, 3].map(|id| rig.take_letters(rig.link(id)).len());
+    assert_eq!(applications(&mut rig), [1, 0]);
+    lose_leader(&mut rig);
+    applications(&mut rig);
+    apply(&mut rig);
+    assert_eq!(applications(&mut rig), [1, 1]);
+}
+
+#[test]
+fn named_member_dials_its_listed_peers_only_when_it_has_long_had_no_leader() {
+    let mut rig = leaving();
+    lose_leader(&mut rig);
+    assert_eq!(rig.node.helpers(), []);
+    rig.skip(rig.node.config.request_timeout);
+    assert_eq!(rig.node.helpers(), [1, 2, 3].map(|id| (NodeId(id), addresses(id).peer)));
+}
+
+#[test]
+fn obstacle_is_logged_after_three_seconds_and_then_every_thirty() {
+    let mut rig = joining();
+    for (time, warnings) in [(2_999_999, 0), (1, 1), (29_999_999, 1), (1, 2)] {
+        rig.skip(time);
+        apply(&mut rig);
+        assert_eq!(rig.count_notes("still trying to join its cluster: not all listed peers"), warnings);
+    }
+}
+
+#[test]
+fn warning_says_what_a_member_applies_for() {
+    let mut lost = Rig::following(named);
+    lose_leader(&mut lost);
+    lost.skip(lost.node.config.request_timeout);
+    apply(&mut lost);
+    for (mut rig, aim) in [(leaving(), "leave"), (moved(), "store its new address in"), (lost, "reach")] {
+        rig.skip(3_000_000);
+        apply(&mut rig);
+        assert_eq!(rig.count_notes(&format!("still trying to {aim} its cluster")), 1, "{:?}", rig.notes);
+    }
+}
+
+#[test]
+fn final_answer_halts_an_applicant_unless_a_leader_still_counts_it_as_a_member() {
+    for (decision, text) in
+        [(Decision::Removed, "was removed"), (Decision::Rejected("go\naway".into()), "go?away")]
+    {
+        let mut rig = leaving();
+        answer(&mut rig, 3, decision.clone());
+        assert_eq!(rig.halted, None);
+        lose_leader(&mut rig);
+        answer(&mut rig, 3, decision);
+        assert!(matches!(&rig.halted, Some(Fault::Fenced(it)) if it.contains(text)), "{:?}", rig.halted);
+    }
+}
+
+#[test]
+fn member_stops_asking_for_its_address_once_the_leader_has_settled_that() {
+    let mut rig = moved();
+    assert_eq!((rig.node.lack(), rig.node.outdated_address()), (Some(Lack::Address), Some("n1")));
+    answer(&mut rig, 2, Decision::Settled);
+    assert_eq!(rig.node.application(), None);
+}
+
+#[test]
+fn new_series_of_applications_forgets_the_last_refusal() {
+    let mut rig = leaving();
+    answer(&mut rig, 2, Decision::Refused(Refused::DiskFull));
+    assert_eq!(rig.node.belonging.applying.refusal, Some(Refused::DiskFull));
+    assert_says(&rig.node.obstacle(), "asked node 2");
+    rig.node.belonging.applying.restart();
+    assert_eq!(rig.node.belonging.applying.refusal, None);
+    assert_eq!(rig.node.obstacle(), "no leader has answered yet");
+}
+
+#[test]
+fn silence_of_a_seed_is_the_obstacle_only_until_a_leader_is_known() {
+    let mut rig = joining();
+    let card = Card { leader: Some((NodeId(2), "n2".into())), ..rig.member(2).card };
+    let foreign = Card { cluster: Some(THEIRS), name: Some("bank".into()), ..rig.member(3).card };
+    for (address, result, obstacle) in [
+        ("n3", Err("timed out".into()), "asked \"n3\": timed out"),
+        ("n2", Ok((card, Decision::Wait("soon".into()))), "asked \"n2\": soon"),
+        ("n3", Err("timed out".into()), "asked \"n2\": soon"),
+        ("n3", Ok((foreign, Decision::Removed)), "asked \"n2\": soon"),
+    ] {
+        rig.node.belonging.applying.take_answer(Answer { address: address.into(), result });
+        rig.step(Event::Wake);
+        assert_eq!((rig.node.obstacle().as_str(), &rig.halted), (obstacle, &None));
+    }
+}
+
+#[test]
+fn decision_in_a_refusal_counts_only_from_the_chosen_cluster() {
+    let mut rig = joining();
+    let mut foreign = rig.member(2);
+    foreign.card.name = Some("bank".into());
+    rig.refuse(&foreign, Severity::Retry, Some(Decision::Rejected("foreign".into())));
+    rig.refuse(&rig.member(3), Severity::Retry, Some(Decision::Rejected("own".into())));
+    assert_eq!(rig.halted, Some(Fault::Fenced("own".into())));
+}
+
+#[test]
+fn node_without_a_cluster_to_apply_to_warns_but_a_member_that_lacks_nothing_does_not() {
+    let mut waiting = Rig::empty(3, Node::never_found);
+    for id in [2, 3] {
+        waiting.step(Event::DialFailed { peer: NodeId(id) });
+    }
+    for (mut rig, warnings) in [(waiting, 1), (Rig::following(named), 0)] {
+        rig.skip(3_000_000);
+        apply(&mut rig);
+        assert_eq!(
+            [rig.count_notes("still trying"), rig.count_notes("to join its cluster: no member")],
+            [warnings; 2]
+        );
+    }
+}
+
+#[test]
+fn node_that_chooses_its_cluster_dials_at_once_and_applies_only_there() {
+    let mut rig = joining();
+    let applies = |rig: &mut Rig| {
+        let link = rig.call(&rig.member(2));
+        rig.handshake(link).unwrap().1.application.is_some()
+    };
+    assert!(!applies(&mut rig), "node 3 may be of another cluster");
+    rig.dials.clear();
+    rig.step(Event::DialFailed { peer: NodeId(3) });
+    assert_eq!(rig.dials, [(3, "n3".into())]);
+    assert!(applies(&mut rig));
+}
+
+#[test]
+fn leader_of_release_0_1_8_is_asked_for_a_move_only_by_a_node_with_seeds() {
+    let with_seeds: Setup = |node| {
+        named(node);
+        node.belonging.enrolment.seeds.push("n2".into());
+    };
+    for (setup, lack) in [(with_seeds, Some(Lack::Address)), (named, None)] {
+        let mut rig = Rig::leading(named).restart(move_away, setup);
+        rig.call(&rig.member(2).of_level(5));
+        rig.follow(2);
+        assert_eq!(rig.node.lack(), lack);
+    }
+}
+
+#[test]
+fn modest_member_settles_only_once_it_has_caught_up_with_a_leader() {
+    let modest: Setup = |node| node.belonging.enrolment.wish = Wish::Modest;
+    let mut rig = Rig::leading(modest);
+    rig.node.review_belonging();
+    assert!(rig.node.belonging.standing.is_settled);
+    let mut rig = rig.restart(|_| {}, modest);
+    rig.call(&rig.member(2));
+    rig.follow(2);
+    assert!(!rig.node.belonging.standing.is_settled, "it has no entry of the leader's term");
+}

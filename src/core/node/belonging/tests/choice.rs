@@ -1,0 +1,202 @@
+//! Tests of how a node with an empty directory chooses its cluster.
+
+use super::super::choice::{Choice, EVIDENCE_LASTS, settings_identify};
+use super::*;
+use crate::codec::peer::Severity;
+
+/// Returns a node without a name that has dialled the nodes 2 and 3. `None` stands for a dial without an answer.
+fn after_dials(clusters: [Option<u128>; 2]) -> Standing {
+    let mut standing = seeking(settings(3, None));
+    dial(&mut standing, clusters, |_| {});
+    standing
+}
+
+fn dial(standing: &mut Standing, clusters: [Option<u128>; 2], change: fn(&mut Card)) {
+    for (id, cluster) in (2..).zip(clusters) {
+        let address = addresses(id).peer;
+        let Some(cluster) = cluster else {
+            standing.miss(&address, 0);
+            continue;
+        };
+        let mut card = card(standing, id, cluster);
+        change(&mut card);
+        standing.hear(&card, Some(&address), 0);
+    }
+}
+
+/// Lets node 9 of `cluster` call.
+fn call(standing: &mut Standing, cluster: u128, has_leader: bool) {
+    let mut card = card(standing, 9, cluster);
+    card.leader.take_if(|_| !has_leader);
+    standing.hear(&card, None, 0);
+}
+
+fn joins(cluster: u128) -> Option<Choice> {
+    Some(Choice::Join(Some(cluster)))
+}
+
+#[test]
+fn node_joins_only_the_one_cluster_that_answers_at_its_listed_addresses() {
+    assert_eq!(after_dials([Some(OURS), Some(OURS)]).choice(), joins(OURS));
+    assert_eq!(after_dials([None, Some(OURS)]).choice(), joins(OURS));
+    assert_says(&after_dials([Some(OURS), Some(THEIRS)]).choice(), "belong to different clusters");
+    assert_says(&after_dials([None, None]).choice(), "no member has answered");
+}
+
+#[test]
+fn answer_with_another_id_than_the_listed_one_counts_as_silence() {
+    let mut standing = after_dials([Some(OURS), None]);
+    standing.hear(&Card { settings: OTHER_SETTINGS, ..card(&standing, 9, THEIRS) }, Some("n2"), 0);
+    assert_says(&standing.choice(), "no member has answered");
+}
+
+#[test]
+fn call_of_a_listed_peer_replaces_its_answer_only_if_the_settings_identify_its_cluster() {
+    let mut standing = seeking(settings(2, None));
+    let card = card(&standing, 2, OURS);
+    standing.hear(&Card { settings: OTHER_SETTINGS, ..card.clone() }, None, 0);
+    assert_eq!(standing.choice(), Some(Choice::Ask));
+    standing.hear(&card, None, 0);
+    assert_eq!(standing.choice(), joins(OURS));
+}
+
+#[test]
+fn call_counts_for_ten_seconds() {
+    let mut standing = after_dials([None, None]);
+    call(&mut standing, OURS, false);
+    standing.elapse(EVIDENCE_LASTS - 1);
+    assert_eq!(standing.choice(), joins(OURS));
+    standing.elapse(EVIDENCE_LASTS);
+    assert_says(&standing.choice(), "no member has answered");
+}
+
+#[test]
+fn later_call_counts_unless_only_the_earlier_caller_has_a_leader() {
+    for (earlier, later, chosen) in
+        [(true, false, OURS), (true, true, THEIRS), (false, true, THEIRS), (false, false, THEIRS)]
+    {
+        let mut standing = after_dials([None, None]);
+        call(&mut standing, OURS, earlier);
+        call(&mut standing, THEIRS, later);
+        assert_eq!(standing.choice(), joins(chosen), "{earlier} {later}");
+    }
+}
+
+#[test]
+fn only_a_caller_with_a_leader_casts_doubt_on_an_answer() {
+    let mut standing = after_dials([Some(OURS), None]);
+    call(&mut standing, THEIRS, false);
+    assert_eq!(standing.choice(), joins(OURS));
+    call(&mut standing, THEIRS, true);
+    assert_says(&standing.choice(), "node 9, which calls this node belong to different clusters");
+}
+
+#[test]
+fn caller_without_cards_names_the_cluster_of_listed_peers_without_cards() {
+    let mut standing = after_dials([None, None]);
+    let modern = Card { settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) };
+    let old = Card { is_guessed: true, ..modern.clone() };
+    // An empty founder sends the hash of its settings, and a refusal has none.
+    standing.hear(&Card { settings: OTHER_SETTINGS, ..Card::guessed(NodeId(2), None) }, Some("n2"), 0);
+    standing.hear(&old, None, 0);
+    assert_says(&standing.choice(), "no member has answered");
+    standing.hear(&Card::guessed(NodeId(2), None), Some("n2"), 0);
+    standing.hear(&modern, None, 0);
+    assert_eq!(standing.choice(), Some(Choice::Join(None)));
+    standing.hear(&old, None, 0);
+    assert_eq!(standing.choice(), joins(OURS));
+}
+
+#[test]
+fn settings_identify_a_caller_by_its_name_or_else_by_its_list_of_peers() {
+    let same = settings(3, None).hash();
+    for (own, name, hash, memory, is_identified) in [
+        (None, None, same, Memory::Founder, true),
+        (None, None, !same, Memory::Founder, true),
+        (None, None, OTHER_SETTINGS, Memory::Founder, false),
+        (None, None, OTHER_SETTINGS, Memory::Member, false),
+        (None, None, OTHER_SETTINGS, Memory::Met(same), true),
+        (None, Some("shop"), same, Memory::Founder, false),
+        (Some("shop"), Some("shop"), OTHER_SETTINGS, Memory::Stranger, true),
+        (Some("shop"), Some("bank"), same, Memory::Founder, false),
+        (Some("shop"), None, same, Memory::Founder, true),
+        (Some("shop"), None, OTHER_SETTINGS, Memory::Founder, false),
+    ] {
+        let card =
+            Card { name: name.map(String::from), settings: hash, memory, ..Card::guessed(NodeId(9), None) };
+        assert_eq!(settings_identify(&settings(3, own), &card), is_identified, "{own:?} {card:?}");
+    }
+}
+
+#[test]
+fn node_with_old_files_joins_no_other_cluster_and_halts_only_for_a_database_among_foreign_leaders() {
+    let choice = |is_in_database, clusters, change: fn(&mut Card)| {
+        let mut standing = seeking(settings(3, None));
+        standing.remember(Some(OURS as u64), is_in_database);
+        dial(&mut standing, clusters, change);
+        standing.choice()
+    };
+    let foreign = [Some(THEIRS); 2];
+    assert_eq!(choice(true, [Some(THEIRS), Some(OURS)], |_| {}), joins(OURS));
+    assert_eq!(choice(true, foreign, |_| {}), Some(Choice::Halt(NodeId(2))));
+    assert_says(&choice(false, foreign, |_| {}), "old files belong to another cluster");
+    assert_says(&choice(true, [Some(THEIRS), None], |_| {}), "old files belong to another cluster");
+    assert_says(&choice(true, foreign, |it| it.leader = None), "no member of the cluster");
+    assert_says(&choice(true, foreign, |it| it.name = Some("bank".into())), "no member of the cluster");
+}
+
+#[test]
+fn cluster_of_the_database_outranks_that_of_old_folders() {
+    for (home, is_in_database, choice) in [
+        (Some(THEIRS as u64), true, Some(Choice::Ask)),
+        (Some(THEIRS as u64), false, joins(OURS)),
+        (None, true, joins(OURS)),
+    ] {
+        let mut standing = seeking(settings(3, None));
+        standing.remember(Some(OURS as u64), false);
+        standing.remember(home, is_in_database);
+        call(&mut standing, OURS, true);
+        assert_eq!(standing.choice(), choice, "{home:?} {is_in_database}");
+    }
+}
+
+#[test]
+fn operator_may_add_a_node_to_another_cluster_unless_that_overwrites_a_database() {
+    for (home, is_in_database, tolerates_others) in
+        [(Some(OURS as u64), true, false), (Some(OURS as u64), false, true), (None, true, true)]
+    {
+        let mut standing = seeking(settings(3, None));
+        standing.remember(home, is_in_database);
+        let is_accepted = |cluster| standing.check_card(&card(&standing, 2, cluster), false).is_ok();
+        assert_eq!([OURS, THEIRS].map(is_accepted), [true, tolerates_others], "{home:?} {is_in_database}");
+    }
+}
+
+#[test]
+fn member_keeps_its_links_while_its_cluster_gets_a_name_but_rejects_any_other_name() {
+    let standing = formed(settings(3, Some("shop")));
+    let check = |name: Option<&str>, cluster| {
+        let card =
+            Card { name: name.map(String::from), settings: OTHER_SETTINGS, ..card(&standing, 2, cluster) };
+        standing.check_card(&card, true).map_err(|it| it.severity)
+    };
+    assert_eq!(check(None, OURS), Ok(()));
+    assert_eq!(check(Some("bank"), OURS), Err(Severity::Retry));
+    assert_eq!(check(None, THEIRS), Err(Severity::Retry));
+    assert_eq!(check(Some("shop"), THEIRS), Err(Severity::Identity));
+}
+
+#[test]
+fn named_node_joins_a_cluster_without_a_name_that_has_its_list_of_peers() {
+    let mut standing = seeking(settings(2, Some("shop")));
+    standing.hear(&card(&empty(settings(2, None)), 2, OURS), Some("n2"), 0);
+    assert_eq!(standing.choice(), joins(OURS));
+}
+
+#[test]
+fn refusal_without_a_card_counts_as_one_of_the_own_cluster_once_the_node_has_a_cluster() {
+    let guessed = Card::guessed(NodeId(2), None);
+    let standings = [formed(settings(3, None)), after_dials([Some(OURS), None]), after_dials([None, None])];
+    assert_eq!(standings.each_ref().map(|it| it.means(&guessed)), [true, true, false]);
+    assert!(!standings[0].means(&Card { is_guessed: false, ..guessed }));
+}

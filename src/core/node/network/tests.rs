@@ -1,0 +1,363 @@
+//! Tests of a node's handshakes, of the letters that it takes, and of its search for a leader.
+
+use crate::codec::forward::Forwarded;
+use crate::codec::letter::{Content, Order, Receipt};
+use crate::codec::peer::{MAX_TEXT, PeerMessage, Severity};
+use crate::node::belonging::Rejection;
+use crate::node::network::links::Incarnation;
+use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, named, unnamed};
+use crate::node::{Event, Node, Phase};
+use crate::raft::{CLUSTER_VERSION, Member, MemberChange, Message, NodeId, Promise};
+use crate::replica::{self, Refused};
+
+const TIMEOUT: u64 = 300_000;
+
+/// Returns a node of the cluster that is no member, but whose log may be newer.
+fn guest(rig: &Rig, id: u64) -> Peer {
+    let mut peer = rig.member(id);
+    peer.facts.last += 9;
+    peer
+}
+
+/// Closes the link to node 3, and lets the node dial it again at once.
+fn redial(rig: &mut Rig) {
+    rig.hang_up(3);
+    rig.node.links.redial_now(0);
+    rig.step(Event::Wake);
+}
+
+#[test]
+fn node_accepts_at_most_sixteen_guests() {
+    let mut rig = Rig::leading(unnamed);
+    let links = Vec::from_iter((10..27).map(|id| rig.call(&guest(&rig, id))));
+    assert_eq!(rig.closed, links[16..]);
+    assert_eq!(rig.take_sent(links[16]), []);
+    assert_eq!(rig.node.links.peers().last(), Some(NodeId(25)));
+}
+
+#[test]
+fn node_of_release_0_1_0_is_halted_for_a_shorter_log_only_on_a_later_dial() {
+    let mut rig = Rig::leading(unnamed);
+    rig.receive(3, &PeerMessage::Promised { disk: disk(3), promise: Promise::of_log(2) });
+    let mut peer = rig.member(3).of_level(0);
+    peer.facts.last = 1;
+    let call = rig.call(&peer);
+    rig.skip(1);
+    redial(&mut rig);
+    let dial = rig.welcome(&peer);
+    assert_eq!([call, dial].map(|it| rig.refusal(it).unwrap().0), [Severity::Retry, Severity::Proof]);
+}
+
+#[test]
+fn member_that_answers_at_the_address_of_another_keeps_its_own_link() {
+    let mut rig = Rig::leading(unnamed);
+    redial(&mut rig);
+    let (own, link, peer) = (rig.link(2), rig.open(Some(3)), rig.member(2));
+    rig.greet(link, &peer, &PeerMessage::Welcome(peer.facts.clone()), None);
+    assert_eq!(rig.refusal(link), Some((Severity::Retry, "the address of node 3 belongs to node 2".into())));
+    assert_eq!(rig.link(2), own);
+}
+
+#[test]
+fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty_node() {
+    let mut rig = Rig::empty(3, unnamed);
+    let rejection = Rejection { text: "x".repeat(MAX_TEXT + 9), severity: Severity::Proof };
+    rig.with(|node, out| node.reject(7, NodeId(2), rejection, out));
+    assert_eq!(rig.refusal(7), Some((Severity::Retry, "x".repeat(MAX_TEXT))));
+}
+
+#[test]
+fn roster_keeps_the_last_disk_of_at_most_sixteen_applicants() {
+    let mut rig = Rig::leading(unnamed);
+    for id in (10..27).chain([26]) {
+        rig.node.note_applicant(&rig.founder(id).facts);
+    }
+    rig.node.note_applicant(&rig.founder(2).facts);
+    rig.node.note_applicant(&rig.member(30).facts);
+    rig.node.forget_applicant(NodeId(26));
+    assert_eq!(rig.node.roster.applicants, (11..26).map(|id| (NodeId(id), disk(id))).collect());
+}
+
+#[test]
+fn refusal_of_a_peer_counts_until_that_peer_is_removed() {
+    let mut rig = Rig::leading(unnamed);
+    rig.refuse(&rig.member(3), Severity::Stranger(0), None);
+    rig.change(MemberChange::Demote(NodeId(3)));
+    assert!(rig.node.belonging.standing.is_unknown_to_most(1));
+    rig.change(MemberChange::Remove(NodeId(3)));
+    assert!(!rig.node.belonging.standing.is_unknown_to_most(1));
+}
+
+#[test]
+fn server_takes_no_letter_in_place_of_a_handshake() {
+    let mut rig = Rig::leading(named);
+    let link = rig.open(None);
+    rig.receive_letter(link, Content::Application(rig.applicant(4).application));
+    assert_eq!(rig.take_sent(link), []);
+    assert_eq!((rig.closed, rig.dials), (vec![link], vec![]));
+}
+
+#[test]
+fn server_refuses_the_order_of_a_peer() {
+    let mut rig = Rig::leading(unnamed);
+    let order = Content::Order { id: 7, term: rig.node.term, timeout: TIMEOUT, order: Order::Transfer(None) };
+    rig.receive_letter(rig.link(2), order);
+    let receipt = Receipt::Refused(Refused::NotLeader(NodeId(1)));
+    assert_eq!(rig.take_letters(rig.link(2)), [Content::Receipt { id: 7, receipt }]);
+}
+
+#[test]
+fn follower_checks_an_address_only_for_its_leader() {
+    let mut rig = Rig::following(named);
+    for id in [2, 3] {
+        rig.receive_letter(rig.link(id), Content::CallMe("new".into()));
+    }
+    assert_eq!((rig.dials, rig.closed), (vec![(2, "new".into())], vec![]));
+}
+
+#[test]
+fn guest_is_closed_at_the_second_housekeeping_unless_it_leads() {
+    let mut rig = Rig::following(unnamed);
+    let [_, other] = [4, 5].map(|id| rig.call(&guest(&rig, id)));
+    rig.follow(4);
+    for closed in [vec![], vec![other]] {
+        rig.with(|node, out| node.close_lingering_guests(out));
+        assert_eq!(rig.closed, closed);
+    }
+}
+
+#[test]
+fn empty_founder_accepts_a_member_that_it_does_not_list() {
+    let mut rig = Rig::empty(3, unnamed);
+    assert_eq!(rig.call(&rig.member(4)), rig.link(4));
+}
+
+#[test]
+fn link_that_the_node_has_not_asked_for_is_closed_without_a_greeting() {
+    let mut rig = Rig::empty(3, unnamed);
+    rig.step(Event::LinkOpened { link: 7, dialled: Some(NodeId(2)) });
+    assert_eq!((rig.take_sent(7), rig.closed), (vec![], vec![7]));
+}
+
+#[test]
+fn restarted_founder_campaigns_only_once_a_peer_knows_that_all_founders_have_their_files() {
+    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed).restart(|_| {}, unnamed);
+    for (complete, phase) in [(false, Phase::Forming), (true, Phase::Running)] {
+        let mut peer = rig.member(2);
+        peer.facts.complete = complete;
+        rig.call(&peer);
+        assert_eq!(rig.node.phase, phase);
+    }
+}
+
+#[test]
+fn replica_hears_of_a_restart_only_if_another_process_of_the_peer_connects() {
+    let mut rig = Rig::following(unnamed);
+    for (boots, restarts) in [(1, 0), (2, 1)] {
+        let Peer { mut facts, announcement, .. } = rig.member(3);
+        facts.boots = boots;
+        let link = rig.open(None);
+        rig.with(|node, out| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement), out));
+        assert_eq!(
+            rig.node.inbox.iter().filter(|it| matches!(it, replica::Event::Restarted { .. })).count(),
+            restarts
+        );
+    }
+}
+
+#[test]
+fn only_voter_halts_no_stranger_that_it_may_have_forgotten_and_awaits_its_record() {
+    let mut rig = Rig::empty(1, unnamed);
+    let mut forgotten = rig.member(3);
+    forgotten.facts.last = 0;
+    let [empty, formed] = [rig.founder(2), forgotten].map(|peer| rig.call(&peer));
+    assert_says(&rig.refusal(empty), "Stranger");
+    assert_says(&rig.refusal(formed), "Retry");
+    assert_eq!(rig.closed, [empty]);
+}
+
+#[test]
+fn refused_member_returns_its_record_of_the_peer_unless_that_runs_release_0_1_0() {
+    for link_level in [0, 1] {
+        let mut rig = Rig::leading(unnamed);
+        redial(&mut rig);
+        let link = rig.refuse(&rig.member(3).of_level(link_level), Severity::Retry, None);
+        let has_record = rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Promised { .. }));
+        assert_eq!(has_record, link_level > 0);
+    }
+}
+
+#[test]
+fn refusal_of_an_empty_stranger_is_not_logged_where_nodes_join_by_themselves() {
+    for (setup, id, lines) in [(named as Setup, 4, 0), (named, 3, 1), (unnamed, 4, 1)] {
+        let mut rig = Rig::leading(setup);
+        rig.call(&Peer { applies: false, ..rig.applicant(id) });
+        assert_eq!(rig.count_notes("another node was refused"), lines, "node {id}");
+    }
+}
+
+#[test]
+fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair() {
+    let repairing: Setup = |node| {
+        node.never_found();
+        node.repair_itself();
+    };
+    for (setup, warnings, missing) in [(unnamed as Setup, 2, 1), (repairing, 1, 0)] {
+        let mut rig = Rig::empty(3, setup);
+        for _ in 0..2 {
+            rig.with(|node, out| node.notices.warn_once("trouble".into(), out));
+            rig.call(&rig.member(2));
+        }
+        assert_eq!(
+            [rig.count_notes("trouble"), rig.count_notes("waiting for node 3 to")],
+            [warnings, missing]
+        );
+    }
+}
+
+#[test]
+fn applicant_stays_in_the_roster_until_its_own_disk_is_added() {
+    let mut rig = Rig::leading(unnamed);
+    for id in [3, 4] {
+        rig.node.note_applicant(&rig.applicant(id).facts);
+    }
+    let member = Member { disk: disk(104), peer_address: "n4".into(), client_address: "c4".into() };
+    rig.change(MemberChange::AddLearner { id: NodeId(4), member });
+    assert!(rig.node.roster.applicants.keys().eq(&[NodeId(3)]));
+}
+
+#[test]
+fn leader_sends_a_stamp_once_and_again_after_a_rejected_append() {
+    let mut rig = Rig::leading(unnamed);
+    let (link, term) = (rig.link(3), rig.node.term);
+    let stamps = |rig: &mut Rig| {
+        rig.take_sent(link);
+        rig.ask(replica::Request::Write("a".into()));
+        rig.take_sent(link).iter().filter(|it| matches!(it, PeerMessage::Stamped { .. })).count()
+    };
+    assert_eq!(stamps(&mut rig), 0);
+    rig.receive(3, &PeerMessage::Raft(Message::AppendRejected { term, probed: 0, hint: Default::default() }));
+    assert_eq!(stamps(&mut rig), 1);
+}
+
+#[test]
+fn answer_of_another_disk_with_the_id_of_a_member_does_not_reach_the_replica() {
+    let mut rig = Rig::following(unnamed);
+    let mut peer = guest(&rig, 3);
+    peer.facts.disk = disk(66);
+    rig.call(&peer);
+    let term = rig.node.term;
+    rig.receive(3, &PeerMessage::Raft(Message::AppendAccepted { term: term + 1, matched: 1 }));
+    assert_eq!(rig.node.term, term);
+}
+
+#[test]
+fn reads_of_an_embedded_leader_wait_for_the_writes_of_a_peer_that_has_restarted() {
+    for (is_embedded, boots, waits) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
+        let mut rig = Rig::leading(unnamed);
+        rig.node.is_embedded = is_embedded;
+        rig.followers.clear();
+        let request = replica::Request::Write("a".into());
+        let requests = vec![Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request }];
+        rig.receive(3, &PeerMessage::Submit { term: rig.node.term, process: 3, requests });
+        let mut peer = rig.member(3);
+        peer.facts.boots = boots;
+        rig.call(&peer);
+        rig.followers.insert(2);
+        let outcome = rig.ask(replica::Request::Read("count".into()));
+        assert_eq!(outcome.is_none(), waits, "{is_embedded} {boots}");
+    }
+}
+
+#[test]
+fn only_a_node_that_seeks_its_cluster_redials_a_higher_id_without_a_delay() {
+    for (setup, dials) in [(Node::never_found as Setup, 3), (unnamed, 2)] {
+        let mut rig = Rig::empty(3, setup);
+        rig.pass(1_000_000);
+        rig.step(Event::DialFailed { peer: NodeId(2) });
+        rig.pass(100_000);
+        assert_eq!(rig.dials.len(), dials);
+    }
+}
+
+/// Returns a follower that has just lost the link to its leader, node 2.
+fn searching() -> Rig {
+    let mut rig = Rig::following(unnamed);
+    rig.hang_up(2);
+    rig
+}
+
+#[test]
+fn node_without_a_leader_can_serve_for_four_timeouts_or_while_a_majority_has_answered_within_three() {
+    let mut rig = searching();
+    let can_serve_after = |rig: &mut Rig, time| {
+        rig.skip(time);
+        rig.node.can_serve()
+    };
+    assert_eq!([4 * TIMEOUT - 1, 1].map(|it| can_serve_after(&mut rig, it)), [true, false]);
+    rig.with(|node, out| node.sighted(NodeId(3), false, out));
+    assert_eq!([3 * TIMEOUT - 1, 1].map(|it| can_serve_after(&mut rig, it)), [true, false]);
+}
+
+#[test]
+fn node_is_stranded_once_a_peer_has_had_a_leader_for_three_timeouts_and_until_three_pass_without_that() {
+    let mut rig = searching();
+    for (time, has_leader, is_stranded) in [
+        (0, true, false),
+        (3 * TIMEOUT - 1, true, false),
+        (1, false, false),
+        (0, true, true),
+        (0, true, true),
+    ] {
+        rig.skip(time);
+        rig.with(|node, out| node.sighted(NodeId(3), has_leader, out));
+        assert_eq!(
+            (rig.node.is_stranded(), rig.count_notes("cannot reach")),
+            (is_stranded, usize::from(is_stranded))
+        );
+    }
+    for (time, is_stranded) in [(2 * TIMEOUT, true), (TIMEOUT, false)] {
+        rig.skip(time);
+        rig.with(|node, out| node.seek_leader(out));
+        assert_eq!(rig.node.is_stranded(), is_stranded);
+    }
+}
+
+#[test]
+fn node_reports_a_leader_to_a_seeker_only_while_it_is_connected_to_that_leader() {
+    for (mut rig, has_leader) in [(Rig::following(unnamed), true), (searching(), false)] {
+        rig.receive(3, &PeerMessage::Seeking);
+        assert_eq!(rig.take_sent(rig.link(3)).last(), Some(&PeerMessage::Sighting { has_leader }));
+    }
+}
+
+#[test]
+fn link_is_closed_after_five_silent_rounds() {
+    let mut rig = Rig::founded(CLUSTER_VERSION, Node::close_silent_links);
+    let (alive, dead) = (rig.link(2), rig.link(3));
+    for _ in 0..6 {
+        assert_eq!(rig.closed, [0; 0]);
+        rig.step(Event::LinkProgress { link: alive });
+        rig.with(|node, out| node.housekeep_silence(out));
+    }
+    assert_eq!(rig.closed, [dead]);
+    assert_says(&rig.notes, "nothing has arrived from node 3 for 5 s");
+    assert_eq!(rig.take_sent(dead).iter().filter(|it| matches!(it, PeerMessage::Ping(_))).count(), 5);
+}
+
+#[test]
+fn node_pings_nobody_by_default() {
+    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed);
+    rig.take_sent(rig.link(2));
+    rig.with(|node, out| node.housekeep_silence(out));
+    assert_eq!(rig.take_sent(rig.link(2)), []);
+}
+
+#[test]
+fn node_is_cut_off_after_the_request_timeout_without_a_leader() {
+    let mut rig = searching();
+    for (time, is_cut_off) in [(rig.node.config.request_timeout - 1, false), (1, true)] {
+        rig.skip(time);
+        assert_eq!(rig.node.is_cut_off(), is_cut_off);
+    }
+}

@@ -1,0 +1,138 @@
+//! Tests of when a node gives up its directory, and of what it waits for meanwhile.
+
+use super::is_only_voter;
+use crate::codec::peer::{PeerMessage, Severity};
+use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
+use crate::node::{Event, Fault, Node};
+use crate::raft::testing::configuration;
+use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
+use crate::storage::FileName;
+
+fn has_folder(rig: &Rig) -> bool {
+    rig.disk.names().any(|it| matches!(it, FileName::Damaged { .. }))
+}
+
+/// Tells a member that a newer disk has its id.
+fn replace(rig: &mut Rig) {
+    rig.node.config.fresh_disk = disk(66);
+    rig.refuse(&rig.member(2), Severity::Replaced(99), None);
+}
+
+#[test]
+fn replaced_node_closes_its_links_and_applies_with_an_empty_directory() {
+    let mut rig = Rig::following(Node::repair_itself);
+    let link = rig.link(3);
+    assert_eq!(rig.node.own_repair(), None);
+    replace(&mut rig);
+    assert!(has_folder(&rig) && rig.closed.contains(&link));
+    let application = rig.node.application().unwrap();
+    assert_eq!((application.cluster, application.has_lost_data), (None, true));
+    assert_ne!(application.disk, disk(1));
+    assert_eq!(application.terms.unwrap().old_disks.len(), 1);
+    assert_eq!((rig.node.counters.repairs, rig.count_notes("waits for a leader to replace it")), (1, 1));
+    assert_says(&rig.node.own_repair(), "it waits for a leader, and keeps its old files");
+}
+
+#[test]
+fn files_move_only_after_all_earlier_jobs_and_tasks_have_ended() {
+    for has_task in [false, true] {
+        let mut rig = Rig::following(Node::repair_itself);
+        rig.node.background_tasks = usize::from(has_task);
+        rig.held_jobs = Some(Vec::new());
+        replace(&mut rig);
+        for job in rig.held_jobs.take().unwrap() {
+            assert!(!has_folder(&rig));
+            let job = rig.disk.finish(job);
+            rig.step(Event::JobDone(job));
+        }
+        assert_eq!(has_folder(&rig), !has_task);
+    }
+}
+
+#[test]
+fn node_that_is_shutting_down_halts_instead_of_starting_over() {
+    let mut rig = Rig::following(Node::repair_itself);
+    rig.step(Event::Drain);
+    replace(&mut rig);
+    assert_eq!((has_folder(&rig), rig.halted), (false, Some(Fault::Fenced("no".into()))));
+}
+
+#[test]
+fn damaged_directory_is_given_up_only_by_a_node_that_lists_another() {
+    let Rig { node, mut disk, .. } = Rig::leading(unnamed);
+    disk.spoil(FileName::Vote, |bytes| bytes.fill(7));
+    for (founders, repairs) in [(3, true), (1, false)] {
+        let mut config = node.config.clone();
+        config.founders.retain(|id, _| id.0 <= founders);
+        let rig = Rig::start(config, disk.clone(), Node::repair_itself);
+        assert_eq!((has_folder(&rig), rig.halted.is_none()), (repairs, repairs));
+    }
+}
+
+#[test]
+fn empty_node_counts_and_logs_its_repair_once() {
+    let mut rig = Rig::empty(3, Node::repair_itself);
+    // The founder with the lowest id leaves the first dial to its peers.
+    rig.pass(1_000_000);
+    for id in [2, 3] {
+        rig.refuse(&rig.member(id), Severity::Replaced(9), None);
+    }
+    assert_eq!((rig.node.counters.repairs, rig.count_notes("it asks to be replaced")), (1, 1));
+    assert_eq!(rig.node.own_repair().unwrap().stage, "it waits for a leader");
+}
+
+#[test]
+fn repair_ends_only_when_the_addition_of_the_new_disk_is_committed() {
+    let mut rig = Rig::following(Node::repair_itself);
+    let (leader, mut members) = (rig.member(2), rig.node.roster.configuration.clone());
+    replace(&mut rig);
+    rig.call(&leader);
+    rig.receive(2, &PeerMessage::Raft(Message::Heartbeat { term: 9, round: 1, commit: 0 }));
+    assert!(rig.node.is_known_member(NodeId(2)) && !rig.node.is_outsider(), "it knows no members yet");
+    let entry = |index, members: &Configuration| Entry {
+        id: LogId::new(9, index),
+        kind: EntryKind::Configuration,
+        stamp: Stamp::default(),
+        data: members.to_cbor(),
+    };
+    let own = members.members.remove(&NodeId(1)).unwrap();
+    members.voters.remove(0);
+    let removal = entry(1, &members);
+    members.members.insert(NodeId(1), crate::raft::Member { disk: rig.node.identity.unwrap().disk, ..own });
+    let entries = vec![removal, entry(2, &members)];
+    for (commit, has_ended) in [(1, false), (2, true)] {
+        let append =
+            Message::Append { term: 9, previous: LogId::new(0, 0), entries: entries.clone().into(), commit };
+        rig.receive(2, &PeerMessage::Raft(append));
+        rig.with(|node, out| node.end_rejoining(out));
+        assert_eq!((rig.node.asks_for_repair(), rig.node.own_repair().is_none()), (!has_ended, has_ended));
+        assert_eq!(rig.count_notes("'quorate recover --dry-run' shows that data"), usize::from(has_ended));
+    }
+}
+
+#[test]
+fn member_that_lists_nobody_gives_up_its_directory_too() {
+    let mut rig = Rig::following(Node::repair_itself);
+    rig.node.config.founders.retain(|id, _| *id == NodeId(1));
+    replace(&mut rig);
+    assert!(has_folder(&rig));
+}
+
+#[test]
+fn node_on_trial_founds_nothing_and_keeps_its_directory_until_a_leader_has_added_it() {
+    let mut rig = Rig::empty(3, Node::repair_itself);
+    rig.with(|node, out| node.apply_on_trial("the database is lost".into(), out));
+    assert!(rig.node.founding().is_joining() && rig.node.asks_for_repair());
+    rig.call(&rig.member(2));
+    assert_eq!(rig.node.counters.repairs, 0);
+    rig.receive(2, &PeerMessage::Raft(Message::Heartbeat { term: 9, round: 1, commit: 0 }));
+    assert_eq!((rig.node.counters.repairs, rig.node.member.is_none()), (1, true));
+}
+
+#[test]
+fn node_is_the_only_voter_if_the_newest_configuration_in_its_log_has_no_other() {
+    let is_alone = |voters, learners| {
+        is_only_voter(NodeId(1), &Recovered::formed(disk(1), &configuration(voters, learners)))
+    };
+    assert_eq!([is_alone(&[1], &[2]), is_alone(&[1, 2], &[])], [true, false]);
+}
