@@ -157,7 +157,13 @@ impl<S: StateMachine> Node<S> {
             // The log before the last snapshot stays until the next start, so that a new build can be verified against it.
             Some(member) if S::PROGRAM.is_some() && member.replica.has_begun_last_snapshot() => {}
             Some(member) => self.disk.start_upkeep(member, &self.config, &self.options, out),
-            None => self.move_files_when_quiet(out),
+            None => {
+                self.move_files_when_quiet(out);
+                // A node that starts over has no timer yet, so a later step may never come.
+                if let Some(fault) = self.fault.take() {
+                    return self.halt(fault, out);
+                }
+            }
         }
         self.finish_stop(out);
         self.ask_for_wake(out);

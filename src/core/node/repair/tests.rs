@@ -2,10 +2,11 @@
 
 use super::is_only_voter;
 use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
+use crate::node::tests::rig::{Rig, Setup, assert_says, disk, unnamed};
 use crate::node::{Event, Fault, Node};
 use crate::raft::testing::configuration;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
+use crate::replica::Damaged;
 use crate::storage::FileName;
 
 fn has_folder(rig: &Rig) -> bool {
@@ -79,6 +80,35 @@ fn empty_node_counts_and_logs_its_repair_once() {
     }
     assert_eq!((rig.node.counters.repairs, rig.count_notes("it asks to be replaced")), (1, 1));
     assert_eq!(rig.node.own_repair().unwrap().stage, "it waits for a leader");
+}
+
+#[test]
+fn only_damage_restarts_a_node_in_place_and_only_if_it_repairs_itself_and_has_another_voter() {
+    let fail = |mut rig: Rig, error| {
+        rig.node.database_failed(error);
+        assert_says(&rig.node.fault, "State(");
+        rig.held_jobs = Some(Vec::new());
+        rig.step(Event::Wake);
+        rig
+    };
+    let damage = || Box::new(Damaged("page 7".into()));
+    let repairing: Setup = Node::repair_itself;
+    let mut alone = Rig::empty(1, repairing);
+    alone.pass_until(Node::leads);
+    assert!(fail(alone, damage()).halted.is_some());
+    assert!(fail(Rig::following(unnamed), damage()).halted.is_some());
+    assert!(fail(Rig::following(repairing), "no space".into()).halted.is_some());
+    let mut rig = fail(Rig::following(repairing), damage());
+    // A job from before the new start finds the same damage.
+    rig.node.database_failed(damage());
+    assert_eq!((&rig.halted, &rig.node.fault, rig.node.counters.repairs), (&None, &None, 0));
+    for job in rig.held_jobs.take().unwrap() {
+        let job = rig.disk.finish(job);
+        rig.step(Event::JobDone(job));
+    }
+    // This node has no database to start with, as if its last job had failed.
+    assert_says(&rig.halted, "the database has failed during this node's repair");
+    assert!(!has_folder(&rig));
 }
 
 #[test]
