@@ -253,3 +253,6 @@ impl<T> Lane<T> {
 fn count(calls: u64) -> usize {
     usize::try_from(calls).unwrap_or(usize::MAX)
 }
+
+#[cfg(test)]
+mod tests;

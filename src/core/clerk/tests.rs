@@ -1,6 +1,10 @@
 //! Tests of the clerk in isolation: each test supplies the cluster's answers by hand. `node/testing/tests.rs`
 //! tests the clerk against real nodes.
 
+mod doubts;
+mod limits;
+mod retries;
+
 use super::*;
 use crate::planted::assert_fails;
 use crate::raft::{Change, MemberChange};
@@ -51,6 +55,10 @@ fn writes(actions: &[Action<u64>]) -> Vec<(u64, u64, u64, u64)> {
 
 fn failed(tag: u64, error: CallError) -> Action<u64> {
     Action::Done { tag, result: Err(error) }
+}
+
+fn endings(actions: Vec<Action<u64>>) -> Vec<Action<u64>> {
+    actions.into_iter().filter(|it| matches!(it, Action::Done { .. })).collect()
 }
 
 #[test]

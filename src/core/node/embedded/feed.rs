@@ -153,4 +153,44 @@ mod tests {
         feed.close(quick);
         assert!(!feed.push(Vec::new()) && feed.chunks.is_empty());
     }
+
+    fn expiry(index: LogIndex) -> Journaled {
+        Journaled::Expiry(Context::at(index, 0))
+    }
+
+    /// Refills `cursor` once, and returns the indexes of its changes.
+    fn take(feed: &mut Feed, cursor: &mut Cursor) -> Vec<LogIndex> {
+        feed.refill(cursor);
+        core::iter::from_fn(|| cursor.pop()).map(|it| it.index()).collect()
+    }
+
+    #[test]
+    fn new_reader_gets_only_the_changes_after_its_state() {
+        let mut feed = Feed::new(10_000);
+        feed.open();
+        feed.push([expiry(1)].into());
+        let mut late = Cursor { start: 2, ..feed.open() };
+        feed.push([2, 3].map(expiry).into());
+        assert_eq!(take(&mut feed, &mut late), [3]);
+    }
+
+    #[test]
+    fn feed_keeps_changes_that_just_fill_it() {
+        let mut feed = Feed::new(0);
+        let mut cursor = feed.open();
+        feed.push([expiry(1)].into());
+        feed.max_bytes = 2 * feed.bytes;
+        feed.push([expiry(2)].into());
+        assert_eq!(take(&mut feed, &mut cursor), [1]);
+    }
+
+    #[test]
+    fn reader_takes_at_most_a_portion_beyond_its_next_change() {
+        let command = |len| Journaled::Command(Context::at(2, 0), alloc::vec![0; len].into(), "".into());
+        let mut feed = Feed::new(0);
+        let mut cursor = feed.open();
+        feed.push([expiry(1), command(PORTION - command(0).memory()), expiry(3)].into());
+        assert_eq!(take(&mut feed, &mut cursor), [1, 2]);
+        assert_eq!(take(&mut feed, &mut cursor), [3]);
+    }
 }

@@ -21,10 +21,10 @@ fn is_other_build() -> bool {
 }
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-struct Sum(u64);
+pub(super) struct Sum(u64);
 
 #[derive(Serialize, Deserialize)]
-enum Command {
+pub(super) enum Command {
     Add(u64),
     Reset(#[serde(deserialize_with = "read_reset")] u64),
 }
@@ -51,9 +51,9 @@ impl Model for Sum {
     }
 }
 
-type Sums = Hosts<Typed<Sum>>;
+pub(super) type Sums = Hosts<Typed<Sum>>;
 
-fn write(command: &Command) -> Call {
+pub(super) fn write(command: &Command) -> Call {
     RUNNING.set(0);
     Call::Write(encode_checked(command).unwrap())
 }
@@ -227,5 +227,34 @@ fn stop_saves_a_snapshot_only_of_a_cluster_that_has_been_used() {
         hosts.run_until(|hosts| hosts.ended.contains_key(&1));
         let has_snapshot = hosts.disk(1).names().any(|it| matches!(it, FileName::Snapshot { .. }));
         assert_eq!(has_snapshot, is_used);
+    }
+}
+
+#[test]
+fn each_of_several_readers_is_admitted_in_its_turn() {
+    let (mut hosts, _) = sharing(false);
+    let applied = hosts[1].applied();
+    for tag in [1, 2] {
+        hosts[1].admit(tag, Freshness::Any, 0);
+        assert_eq!(hosts.at_once(tag), Some(Ok(Outcome::Applied(applied))));
+    }
+}
+
+#[test]
+fn gate_closes_while_the_node_stores_a_verdict() {
+    let (mut hosts, notes) = sharing(false);
+    hosts[1].node.condemn(FileName::Diverged { index: 1 }, &mut node::Actions::new());
+    hosts[1].tend_gate();
+    assert_eq!(notes.lock().unwrap().join(", "), "open 1, close");
+}
+
+#[test]
+fn another_program_is_kept_apart_unless_both_nodes_are_members() {
+    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::guessed(NodeId(9), None));
+    hosts.start(founder(2, 2), MemoryDisk::default());
+    card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
+    for (id, cluster, is_apart) in [(1, None, true), (2, Some(7), true), (1, Some(7), false)] {
+        card.cluster = cluster;
+        assert_eq!(hosts[id].node.other_program(&card).is_some(), is_apart);
     }
 }

@@ -90,3 +90,34 @@ fn snapshot_that_meets_a_damaged_identity_has_it_written_again() {
     assert!(hosts.finish(2).is_ok());
     assert_eq!((hosts[1].node.counters.damaged_files, hosts.ended.len()), (1, 0));
 }
+
+#[test]
+fn node_that_gives_up_a_rolled_back_state_refuses_its_reads_and_tells_its_watchers() {
+    let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| founder(id, 3).named("shop")));
+    let old = hosts.disk(3).clone();
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    hosts.run_for(1_100_000);
+    hosts.crash(3);
+    hosts.start(founder(3, 3).named("shop"), old);
+    hosts[3].read_local(1, "all".into(), Freshness::MinIndex(99));
+    assert_eq!((hosts.finish(1), hosts.ended.len()), (refused(Refused::Stopping), 0));
+    assert!(matches!(hosts.changes[..], [Journaled::Gap(u64::MAX)]));
+}
+
+#[test]
+fn former_sole_voter_that_has_outgrown_its_rollback_stays_fenced_after_a_restart() {
+    let mut hosts = Hosts::of(1);
+    let mut out = node::Actions::new();
+    let (node, witness) = (&mut hosts[1].node, (crate::raft::DiskId(2), 1));
+    // The node has this much by now, but has started with less.
+    let (disk, promise) = (node.identity.unwrap().disk, node.replica().unwrap().raft().promise());
+    node.check_promise(NodeId(2), witness, disk, promise, &mut out);
+    for action in out {
+        let node::Action::Job(job) = action else { continue };
+        hosts.disk(1).finish(job);
+    }
+    let disk = hosts.crash(1);
+    hosts.start(founder(1, 1), disk);
+    hosts.run_for(0);
+    assert!(matches!(hosts.ended[&1], Err(node::Fault::Fenced(_))));
+}

@@ -9,7 +9,9 @@ use crate::replica::{Condition, Context, Damaged, ReadClosure, SharedDatabase, S
 
 #[test]
 fn node_is_ready_only_while_its_state_is_confirmed_within_the_call_timeout_and_a_second() {
-    let machine = &mut Hosts::of(1)[1];
+    let mut hosts = Hosts::of(1);
+    hosts.run_for(1_000_000);
+    let machine = &mut hosts[1];
     machine.now.mono = machine.confirmation().unwrap().at + TIMEOUT + 1_000_000;
     assert_eq!(machine.health().to_string(), "ready");
     assert!(machine.metrics(&machine.health()).contains("\nquorate_state_age_seconds 11"));
@@ -46,13 +48,13 @@ fn node_that_lacks_a_file_is_not_ready_and_says_why() {
 }
 
 /// Returns what the leader of `size` healthy nodes knows about them.
-fn reported(size: u64) -> (Status, Reports) {
+pub(super) fn reported(size: u64) -> (Status, Reports) {
     let mut hosts = Hosts::of(size);
-    hosts.run_for(2_000_000);
+    hosts.run_for(1_000_000);
     (hosts[1].node.status(), Reports::clone(hosts[1].node.reports()))
 }
 
-fn changed(reports: &Reports, ids: &[u64], change: fn(&mut Vitals)) -> Reports {
+pub(super) fn changed(reports: &Reports, ids: &[u64], change: fn(&mut Vitals)) -> Reports {
     let mut reports = reports.clone();
     ids.iter().for_each(|&id| change(Arc::make_mut(reports.vitals.get_mut(&NodeId(id)).unwrap())));
     reports
@@ -126,17 +128,14 @@ fn writes_are_hopeless_once_the_leader_or_three_of_five_disks_are_full() {
 #[test]
 fn voter_with_an_older_build_counts_once_it_has_the_committed_log() {
     let mut hosts = Hosts::of(3);
-    let links = &mut hosts[1].node.links;
-    let mut older = links.incarnation(NodeId(2)).unwrap();
-    older.announcement.link_level = crate::codec::peer::BUILDS_LEVEL - 1;
-    links.set_incarnation(NodeId(2), older);
+    set_link_level(&mut hosts[1].node, 2, crate::codec::peer::BUILDS_LEVEL - 1);
     hosts.run_for(4_000_000);
     assert_eq!(hosts[1].health().needed, None);
 }
 
 /// The shared side of a database, whose condition the test sets. Its scrub has three slices, which it notes.
 #[derive(Default)]
-struct Database {
+pub(super) struct Database {
     condition: Mutex<Condition>,
     slices: Mutex<Vec<u64>>,
 }
@@ -177,4 +176,101 @@ fn database_is_scrubbed_once_after_a_start_and_its_damage_ends_the_leadership() 
     assert_eq!((hosts[1].node.leads(), hosts[1].node.counters.damaged_files), (false, 1));
     assert!(hosts[1].health().to_string().contains("has a damaged database: page 7"));
     hosts.run_until(|hosts| hosts[2].health().to_string().contains("the database of node 1 is damaged"));
+}
+
+#[test]
+fn trouble_in_the_cluster_is_shown_from_the_second_report_on() {
+    let mut hosts = Hosts::of(3);
+    hosts.crash(3);
+    hosts.run_for(0);
+    for warnings in [0, 1] {
+        hosts[1].take_pulse();
+        assert_eq!(hosts[1].health().warnings.len(), warnings);
+    }
+}
+
+#[test]
+fn node_with_a_full_disk_is_not_ready() {
+    let machine = &mut Hosts::of(1)[1];
+    machine.node.space.is_full = true;
+    assert_eq!(machine.health().not_ready.unwrap(), "its disk is full");
+}
+
+#[test]
+fn node_warns_when_its_last_session_is_in_use() {
+    let mut hosts = Hosts::of(1);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    for (most, is_short) in [(2, false), (1, true)] {
+        hosts[1].node.config.max_sessions = most;
+        assert_eq!(hosts[1].health().to_string().contains("no client can open another"), is_short);
+    }
+}
+
+#[test]
+fn report_that_is_hastened_by_a_stop_does_not_make_trouble_lasting() {
+    let mut hosts = Hosts::of(3);
+    // Reports without trouble do not count either.
+    hosts.run_for(2_000_000);
+    hosts.crash(3);
+    hosts.run_for(0);
+    let machine = &mut hosts[1];
+    machine.take_pulse();
+    machine.stop();
+    assert_eq!(machine.wake_for_pulse(), Some(0));
+    machine.take_pulse();
+    assert_eq!(machine.health().warnings, [""; 0]);
+}
+
+#[test]
+fn only_the_first_confirmation_hastens_the_next_report() {
+    for is_first in [false, true] {
+        let machine = &mut Hosts::of(1)[1];
+        machine.local.confirmation.take_if(|_| is_first);
+        machine.now.mono += 1_000_000;
+        machine.tend_local_reads(&mut Vec::new());
+        machine.end_local_request(machine.last_number, Outcome::Applied(7), &mut Vec::new());
+        assert_eq!(machine.wake_for_pulse() == Some(0), is_first);
+    }
+}
+
+#[test]
+fn follower_whose_leader_is_gone_is_not_ready() {
+    let mut hosts = Hosts::of(2);
+    hosts.crash(1);
+    hosts.run_for(0);
+    assert!(hosts[2].health().not_ready.unwrap().starts_with("it reaches no leader"));
+}
+
+#[test]
+fn node_that_loses_its_directory_offers_to_write_it_again_only_if_it_can() {
+    let node = &mut Hosts::of(1)[1].node;
+    node.space.lacks_directory = true;
+    let can_refill = |node: &Node<Tape>| node.warnings().concat().contains("create it again, empty");
+    assert!(can_refill(node));
+    node.disk.copies = Some(Box::default());
+    assert!(!can_refill(node));
+    node.checkups = Some(Checkups::of(Arc::new(Database::default())));
+    assert!(can_refill(node));
+}
+
+#[test]
+fn ailment_is_logged_at_its_beginning_and_at_its_end_and_explains_a_full_disk() {
+    use crate::raft::DiskTrouble::{Full, Hangs};
+    let node = &mut Hosts::of(1)[1].node;
+    for (lacks_descriptors, line) in [
+        (true, "this node cannot open a file"),
+        (true, ""),
+        (false, "files can be opened again"),
+        (false, ""),
+    ] {
+        let mut out = node::Actions::new();
+        node.space.lacks_descriptors = lacks_descriptors;
+        node.log_ailment(&mut out);
+        match out.iter().as_slice() {
+            [node::Action::Note(note)] => assert!(!line.is_empty() && note.0.starts_with(line)),
+            other => assert!(line.is_empty() && other.is_empty()),
+        }
+        let is_explained = [Full, Hangs].map(|it| node.describe_trouble(it).contains("no file descriptor"));
+        assert_eq!(is_explained, [lacks_descriptors, false]);
+    }
 }

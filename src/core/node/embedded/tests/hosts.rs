@@ -67,6 +67,19 @@ impl Hosts {
     pub(super) fn of(size: u64) -> Self {
         Self::founded(size)
     }
+
+    /// Returns a single node whose cluster has never been upgraded.
+    pub(super) fn of_first_version() -> Self {
+        let mut hosts = Self::of(1);
+        hosts.start(founder(1, 1), MemoryDisk::default());
+        for _ in 0..30 {
+            hosts.step(1);
+            hosts[1].node.startup.raised_in_term = None;
+        }
+        hosts.run_until(Self::are_ready);
+        assert_eq!(hosts[1].node.version(), crate::raft::Version::FIRST);
+        hosts
+    }
 }
 
 impl<S: StateMachine> Hosts<S> {

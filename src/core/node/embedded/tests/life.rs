@@ -203,3 +203,69 @@ fn visit_is_refused_without_a_state() {
     hosts.run_for(0);
     assert_eq!(seen.try_recv(), Ok(Some(Refused::NoLeader)));
 }
+
+#[test]
+fn backup_is_handed_over_within_a_step() {
+    let (mut hosts, (sender, seen)) = (Hosts::of(1), mpsc::channel());
+    hosts[1].backup(move |backup| sender.send(backup.is_ok()).unwrap());
+    hosts.run_for(0);
+    assert_eq!(seen.try_recv(), Ok(true));
+}
+
+#[test]
+fn node_awaits_the_catalog_until_it_has_applied_the_newest_amendment() {
+    let node = &mut Hosts::of(1)[1].node;
+    let applied = node.replica().unwrap().applied();
+    node.await_amendment(Some(applied));
+    assert!(!node.awaits_catalog());
+    node.await_amendment(Some(crate::raft::LogId { index: applied.index + 1, ..applied }));
+    node.await_amendment(Some(applied));
+    assert!(node.awaits_catalog());
+}
+
+#[test]
+fn empty_node_lacks_the_catalog_unless_it_can_only_be_a_founder() {
+    let mut hosts = Hosts::of(1);
+    hosts.muted.extend([2, 3, 4]);
+    for config in [founder(2, 1), founder(3, 5), founder(4, 5).named("shop")] {
+        hosts.start(config, MemoryDisk::default());
+    }
+    hosts.run_for(0);
+    assert_eq!([1, 2, 3, 4].map(|id| hosts[id].node.lacks_catalog()), [false, true, false, true]);
+    assert!(hosts[2].health().to_string().starts_with("not ready: it waits until a cluster adds it"));
+    hosts.crash(3);
+    hosts.crash(4);
+    hosts.muted.clear();
+    hosts[1].add_learner(1, NodeId(2), address(2));
+    hosts.run_until(|hosts| hosts[2].applied() > 0);
+    assert!(!hosts[2].node.lacks_catalog());
+}
+
+#[test]
+fn newest_amendment_is_none_until_the_catalog_has_changed() {
+    assert_eq!(Hosts::of_first_version()[1].node.newest_amendment(), None);
+    let mut hosts = Hosts::of(1);
+    hosts[1].set_priority(1, NodeId(1), 3);
+    assert!(hosts.finish(1).is_ok());
+    assert_eq!(hosts[1].node.newest_amendment(), hosts[1].node.replica().map(|it| it.applied()));
+}
+
+#[test]
+fn new_member_awaits_no_amendment_that_only_another_cluster_has_named() {
+    let node = &mut Hosts::of(2)[1].node;
+    let mut peer = node.links.incarnation(NodeId(2)).unwrap();
+    peer.announcement.amendment = Some(crate::raft::LogId { term: 9, index: 99 });
+    node.links.set_incarnation(NodeId(2), peer);
+    node.await_amendment(peer.announcement.amendment);
+    node.await_amendments_of(7);
+    assert!(!node.awaits_catalog());
+}
+
+#[test]
+fn only_a_name_seeds_or_the_list_of_founders_give_a_node_a_wish() {
+    use crate::codec::letter::Wish;
+    let joining = founder(2, 1).joining(address(2), vec![address(1)]);
+    let wishes =
+        [founder(2, 1), founder(1, 1), founder(1, 1).named("shop"), joining].map(|it| it.enrolment().wish);
+    assert_eq!(wishes, [Wish::Nothing, Wish::Modest, Wish::Voter, Wish::Voter]);
+}

@@ -108,8 +108,9 @@ fn only_an_unfinished_frame_is_reported_as_progress() {
     for (len, reports) in [(11, 1), (12, 0)] {
         let (mut machine, link) = linked();
         machine.receive(link, &bytes[..len]);
-        machine.tend_links(false, &mut Vec::new());
-        machine.tend_links(false, &mut Vec::new());
+        for _ in 0..3 {
+            machine.tend_links(false, &mut Vec::new());
+        }
         assert_eq!(
             machine.events.iter().filter(|it| matches!(it, Event::LinkProgress { .. })).count(),
             reports
@@ -208,4 +209,50 @@ fn handshake_times_out_only_in_a_step_that_runs_the_timers() {
     machine.tend_links(false, &mut out);
     assert!(out.is_empty());
     assert_eq!(closes(&mut machine, 3_000_000), 1);
+}
+
+#[test]
+fn link_takes_one_more_frame_when_its_output_has_just_reached_the_limit() {
+    let (mut links, mut events) = (crate::node::embedded::links::Links::new(0), Vec::new());
+    let _: Event<Tape> = links.open(1, None);
+    let frame = Frame(vec![bytes::Bytes::from(vec![0; 1 << 20]); 64].into());
+    let actions = [(); 3].map(|()| links.send::<Tape, u64>(1, frame.clone(), &mut events));
+    assert!(matches!(
+        actions,
+        [Some(Action::Write { .. }), Some(Action::Write { .. }), Some(Action::Close(1))]
+    ));
+}
+
+#[test]
+fn link_without_output_is_closed_at_once() {
+    let (mut machine, link) = linked();
+    let action: Option<Action<Tape>> = machine.links.close(link, 0, &mut machine.events);
+    assert!(matches!(action, Some(Action::Close(_))));
+}
+
+#[test]
+fn warnings_about_failed_connections_are_limited_to_the_size_of_a_cluster() {
+    let mut machine = listening();
+    let warnings = (1..200).filter_map(|id| machine.dials.warn::<Tape, u64>(0, Some(NodeId(id)), "refused"));
+    assert_eq!(warnings.count(), crate::raft::MAX_MEMBERS + 1);
+}
+
+#[test]
+fn link_that_has_brought_all_that_a_step_allows_is_reported_as_progress() {
+    let (mut machine, link) = linked();
+    for piece in Frame::seal([vec![0; (1 << 20) - FRAME_HEADER].into()]).0.concat().chunks(4096) {
+        machine.input(link).unwrap()[..4096].copy_from_slice(piece);
+        machine.received(link, 4096);
+    }
+    machine.tend_links(false, &mut Vec::new());
+    assert!(matches!(machine.events[..], [Event::LinkFrame { .. }, Event::LinkProgress { .. }]));
+}
+
+#[test]
+fn driver_is_told_once_to_listen_and_only_after_the_disk_is_read() {
+    let listens = |it: &mut Embedded<Tape>| it.step(it.now).iter().any(|it| matches!(it, Action::Listen));
+    let mut hosts = Hosts::of(1);
+    hosts.start(founder(2, 2), MemoryDisk::default());
+    hosts[1].links.is_listening = false;
+    assert_eq!([2, 1, 1].map(|id| listens(&mut hosts[id])), [false, true, false]);
 }

@@ -266,10 +266,7 @@ fn leader_that_no_majority_confirms_does_not_judge_the_membership() {
 #[test]
 fn follower_sends_no_order_to_a_leader_that_cannot_read_it() {
     let mut hosts = Hosts::of(3);
-    let links = &mut hosts[2].node.links;
-    let mut older = links.incarnation(NodeId(1)).unwrap();
-    older.announcement.link_level = crate::codec::peer::LETTER_LEVEL - 1;
-    links.set_incarnation(NodeId(1), older);
+    set_link_level(&mut hosts[2].node, 1, crate::codec::peer::LETTER_LEVEL - 1);
     hosts[2].call(1, change(MemberChange::Demote(NodeId(3))));
     assert_eq!(hosts.at_once(1), Some(refused(Refused::NotLeader(NodeId(1)))));
     hosts[2].leave(2);

@@ -133,6 +133,7 @@ fn end_barrier(machine: &mut Embedded<Tape>, number: u64, outcome: Outcome) -> V
 fn shared_barrier_serves_earlier_readers_but_no_later_reader() {
     let machine = &mut Hosts::of(1)[1];
     let numbers = [1, 2, 3].map(|tag| join(machine, tag));
+    assert_eq!(machine.barriers.wake_at(), Some(machine.now.mono + TIMEOUT));
     let served = [1, 2].map(|tag| (tag, Ok(Outcome::Applied(7))));
     assert_eq!(end_barrier(machine, numbers[1], Outcome::Applied(7)), served);
 }
@@ -213,4 +214,94 @@ fn local_reads_that_would_wait_for_half_of_their_timeout_are_refused_from_the_la
     let expected =
         [(1, reply("0"))].into_iter().chain((4..=9).rev().map(|tag| (tag, refused(Refused::Busy))));
     assert_eq!(endings(out), Vec::from_iter(expected));
+}
+
+#[test]
+fn read_whose_index_is_applied_gets_the_whole_room() {
+    let (machine, mut out) = (&mut Hosts::of(1)[1], Vec::new());
+    machine.read_local(1, vec![0; 32 << 20].into(), Freshness::MinIndex(99));
+    machine.read_local(2, "all".into(), Freshness::MinIndex(machine.applied()));
+    machine.tend_local_reads(&mut out);
+    assert_eq!(endings(out), []);
+}
+
+#[test]
+fn read_that_has_timed_out_is_not_answered_when_its_index_is_applied() {
+    let mut hosts = Hosts::of(1);
+    let next = Freshness::MinIndex(hosts[1].applied() + 1);
+    hosts[1].call_timeout = 1_000;
+    hosts[1].read_local(1, "count".into(), next);
+    assert_eq!(hosts.finish(1), refused(Refused::TimedOut));
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    hosts[1].read_local(2, "count".into(), next);
+    assert_eq!((hosts.finish(2), hosts.done.len()), (reply("1"), 0));
+}
+
+fn begin_reads(machine: &mut Embedded<Tape>, count: u64) {
+    (0..count).for_each(|tag| machine.read_local(tag, "count".into(), Freshness::Any));
+}
+
+/// Answers the current wave of local reads after `time`. Returns the size of the next wave, and the number of refusals.
+fn next_wave(machine: &mut Embedded<Tape>, time: Micros) -> (usize, usize) {
+    let number = |it: &Event<Tape>| match it {
+        Event::Request { id, request: Request::ReadLocal(_), .. } => Some(id.number),
+        _ => None,
+    };
+    machine.now.mono += time;
+    for number in core::mem::take(&mut machine.events).iter().filter_map(number) {
+        machine.end_local_request(number, Outcome::Reply("0".into()), &mut Vec::new());
+    }
+    let mut out = Vec::new();
+    machine.tend_local_reads(&mut out);
+    (machine.events.iter().filter_map(number).count(), out.len())
+}
+
+#[test]
+fn waves_of_quick_reads_grow_and_each_burst_starts_with_one_read() {
+    let machine = &mut Hosts::of(1)[1];
+    for waves in [&[1, 4][..], &[1, 4, 20, 100, 256, 19], &[1, 1]] {
+        begin_reads(machine, waves.iter().sum::<usize>() as u64);
+        assert_eq!(Vec::from_iter(waves.iter().map(|_| next_wave(machine, 0).0)), waves);
+    }
+}
+
+#[test]
+fn thirty_two_reads_give_a_rate_after_a_fortieth_of_the_timeout() {
+    // The first 25 reads take so long that 6 or 7 more fit into a wave of 50 ms. In the last case, 639 of the
+    // remaining 668 reads fit into half of the timeout.
+    for (first, wave, all, refusals) in
+        [(200_000, 6, 250_001, 0), (170_000, 7, 250_000, 0), (170_000, 7, 250_001, 29)]
+    {
+        let machine = &mut Hosts::of(1)[1];
+        begin_reads(machine, 700);
+        assert_eq!([0, 0, 0, first].map(|time| next_wave(machine, time).0), [1, 4, 20, wave]);
+        assert_eq!(next_wave(machine, all - first).1, refusals);
+    }
+}
+
+#[test]
+fn rate_of_local_reads_forgets_half_of_its_past_after_a_quarter_of_the_timeout() {
+    // Either 127 reads in 3.75 s leave room for 169 of 248, or 64 reads in just over 2.5 s for 127 of 247.
+    for (time, refusals) in [(2_500_000, 79), (2_500_001, 120)] {
+        let machine = &mut Hosts::of(1)[1];
+        begin_reads(machine, 400);
+        assert_eq!([0, 0, 0, 0, time].map(|time| next_wave(machine, time).0), [1, 4, 20, 100, 2]);
+        assert_eq!(next_wave(machine, 1_250_000).1, refusals);
+    }
+}
+
+#[test]
+fn reader_waits_behind_a_larger_group_only_if_the_last_barrier_was_quick() {
+    for (round_trip, barriers) in [(2_000, 0), (2_001, 1)] {
+        let machine = &mut Hosts::of(1)[1];
+        let first = join(machine, 1);
+        machine.now.mono += round_trip;
+        end_barrier(machine, first, Outcome::Applied(7));
+        machine.join_barrier(2);
+        let second = join(machine, 3);
+        machine.node.options.gathering = 1_000;
+        machine.join_barrier(4);
+        machine.send_barrier();
+        assert_eq!(machine.last_number, second + barriers);
+    }
 }

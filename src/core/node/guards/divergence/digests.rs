@@ -193,7 +193,13 @@ impl<S: StateMachine> Node<S> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::sync::Arc;
+
     use super::*;
+    use crate::node::{Addresses, Config};
+    use crate::raft::DiskId;
+    use crate::replica::testing::Tape;
+    use crate::time::Now;
 
     fn sample(index: LogIndex) -> Sample {
         Sample { index, digest: 7, blank: 0 }
@@ -237,5 +243,40 @@ mod tests {
         let mut digests = Digests::default();
         (1..2_000).for_each(|index| digests.sample(sample(index)));
         assert_eq!(digests.samples.len(), SAMPLES);
+    }
+
+    #[test]
+    fn lower_index_drops_the_samples_of_an_earlier_state() {
+        let mut digests = Digests::default();
+        digests.sample(sample(9));
+        digests.sample(sample(3));
+        assert_eq!((digests.at(9), digests.last_index()), (None, 3));
+    }
+
+    /// Returns whether node 1 of four voters halts if so many peers claim `digest`, and so many have other replies.
+    fn halts(digest: u128, claims: u64, other_replies: u64, has_founded: bool) -> bool {
+        let addresses = Addresses { peer: "a:1".into(), client: "a:2".into() };
+        let config = Config::new(NodeId(1), [(NodeId(1), addresses)].into(), DiskId(7), 42);
+        let mut node = Node::<Tape>::blank(config, Now::new(0, 0));
+        Arc::make_mut(&mut node.roster).configuration.voters = (1..=4).map(NodeId).collect();
+        node.startup.has_founded = has_founded;
+        for id in 2..2 + claims {
+            node.divergence.digests.claims.record(10, NodeId(id), digest);
+        }
+        node.divergence
+            .differences
+            .extend((2..2 + other_replies).map(|id| ((Kind::Replies, NodeId(id)), 10)));
+        node.compare_digests(sample(10), &mut Actions::new());
+        node.verdict == Some(FileName::Diverged { index: 10 })
+    }
+
+    #[test]
+    fn half_of_the_voters_halt_no_node() {
+        assert_eq!([2, 3].map(|claims| halts(8, claims, 0, false)), [false, true]);
+    }
+
+    #[test]
+    fn blank_claims_halt_only_a_founder_whose_replies_differ_from_a_majority_too() {
+        assert_eq!([halts(0, 3, 3, true), halts(0, 3, 2, true), halts(0, 3, 3, false)], [true, false, false]);
     }
 }

@@ -1,0 +1,97 @@
+//! Tests of the clerk's queues, of the window of its session, and of the limits on a batch.
+
+use super::*;
+use crate::replica::ENTRY_OVERHEAD;
+
+/// Like `opened`, but only one write is in flight at a time, and its first attempt gets the whole timeout.
+fn narrow() -> Clerk {
+    let mut clerk = opened();
+    clerk.config.attempt_timeout = clerk.config.call_timeout;
+    clerk.writes = Lane::new(clerk.config.call_timeout, false, 1);
+    clerk
+}
+
+#[test]
+fn call_may_take_exactly_the_bytes_that_are_left() {
+    let mut clerk = Clerk::new(Config { max_calls: 5, max_bytes: 10, ..Config::new([NodeId(1)], 42) });
+    let actions = clerk.step(0, Event::Call { tag: 1, call: Call::Read("just right".into()) });
+    assert_eq!(requests(actions), [Request::Read("just right".into())]);
+    assert_eq!(clerk.room(), Room { writes: 4, reads: 4, bytes: 0 });
+}
+
+#[test]
+fn queued_call_fails_as_busy_only_if_another_has_succeeded_after_a_quarter_of_its_timeout() {
+    for (success, error) in [(2_499_999, CallError::TimedOut), (2_500_000, CallError::Refused(Refused::Busy))]
+    {
+        let mut clerk = narrow();
+        for tag in 1..=3 {
+            write(&mut clerk, tag);
+        }
+        clerk.step(success, Event::Answer { attempt: 3, outcome: reply() });
+        assert_eq!(endings(clerk.step(9_999_999, Event::Wake)), []);
+        assert_eq!(endings(clerk.step(10_000_000, Event::Wake)), [failed(3, error)]);
+    }
+}
+
+#[test]
+fn after_an_undetermined_write_the_next_needs_more_than_an_eighth_of_its_timeout() {
+    for (left, sent) in [(1_250_000, 0), (1_250_001, 1)] {
+        let mut clerk = narrow();
+        write(&mut clerk, 1);
+        clerk.step(GRACE + left, Event::Call { tag: 2, call: Call::Write("w".into()) });
+        let actions = clerk.step(10_000_000 + GRACE, Event::Wake);
+        assert_eq!(writes(&actions).len(), sent);
+        assert_eq!(actions.contains(&failed(2, CallError::TimedOut)), sent == 0);
+    }
+}
+
+/// Lets all writes succeed, and returns how many of ten new writes are then sent at once.
+fn window(clerk: &mut Clerk) -> usize {
+    for _ in 0..clerk.pending() {
+        let (attempt, _) = clerk.sent.iter().next().unwrap();
+        answer(clerk, attempt, reply());
+    }
+    (0..10).map(|tag| writes(&write(clerk, tag)).len()).sum()
+}
+
+#[test]
+fn window_grows_again_after_a_full_reply_cache_but_never_beyond_that_of_the_session() {
+    for (error, windows) in [(SessionError::RepliesFull, [2, 3, 4]), (SessionError::BeyondWindow, [2, 2, 2])]
+    {
+        let mut clerk = opened();
+        for tag in 1..=3 {
+            write(&mut clerk, tag);
+        }
+        answer(&mut clerk, 5, Outcome::Session(error));
+        assert_eq!([(); 3].map(|()| window(&mut clerk)), windows, "{error:?}");
+    }
+}
+
+#[test]
+fn batch_is_full_when_its_entries_reach_the_limit() {
+    let fitting = 1_000 - 3 * ENTRY_OVERHEAD - 2;
+    for (len, sent) in [(fitting - 1, 0), (fitting, 1)] {
+        let actions = batching(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });
+        assert_eq!(requests(actions).len(), sent);
+    }
+}
+
+#[test]
+fn each_run_of_replies_to_a_batch_is_a_sample_of_the_round_trip() {
+    let mut clerk = batching(false);
+    clerk.forget_round_trips();
+    clerk.step(900, Event::Call { tag: 3, call: Call::Write("w".into()) });
+    seal(&mut clerk);
+    clerk.take_answers(1_000, [(5, reply()), (4, reply())].into_iter(), |_, _| {}, &mut Vec::new());
+    assert_eq!(clerk.load(WRITES).round_trip, 100);
+}
+
+#[test]
+fn new_call_does_not_overtake_a_queued_call() {
+    let (mut clerk, mut out) = (narrow(), Vec::new());
+    write(&mut clerk, 1);
+    write(&mut clerk, 2);
+    let late = Event::Call { tag: 3, call: Call::Write("late".into()) };
+    clerk.step_into(0, [Event::Answer { attempt: 3, outcome: reply() }, late], &mut out);
+    assert_eq!(requests(out), [Request::Once { session: SESSION, seq: 3, ack: 3, command: "w".into() }]);
+}

@@ -1,0 +1,88 @@
+//! Tests of the node that gets the next attempt, and of the last attempt of a call.
+
+use super::*;
+
+fn reading() -> Clerk {
+    let mut clerk = clerk();
+    read(&mut clerk);
+    clerk
+}
+
+#[test]
+fn no_attempt_begins_at_the_deadline() {
+    let lost = Event::Lost { attempt: 1 };
+    assert_eq!(requests(reading().step(9_999_999, lost.clone())), [Request::Read("r".into())]);
+    assert_eq!(reading().step(10_000_000, lost), [failed(9, CallError::TimedOut)]);
+}
+
+#[test]
+fn panic_of_a_query_is_an_error_and_is_not_retried() {
+    let panic = Outcome::Reply(b"\xff\x00the query has panicked: oh"[..].into());
+    assert_eq!(answer(&mut reading(), 1, panic), [failed(9, CallError::Panicked("oh".into()))]);
+}
+
+#[test]
+fn rejection_moves_the_clerk_to_the_next_node_unless_that_would_deny_the_call_too() {
+    for (error, node) in [(CallError::Denied("no".into()), 1), (CallError::UnreadableCommand("?".into()), 2)]
+    {
+        let mut clerk = opened();
+        write(&mut clerk, 1);
+        clerk.step(0, Event::Rejected { attempt: 3, error });
+        assert_eq!(writes(&write(&mut clerk, 2)), [(node, SESSION, 3, 3)]);
+    }
+}
+
+#[test]
+fn closed_clerk_tries_each_node_once_to_close_its_session() {
+    let (mut clerk, close) = (opened(), [Request::CloseSession { session: SESSION }]);
+    assert_eq!(requests(clerk.step(0, Event::Close)), close);
+    assert_eq!(requests(clerk.step(0, Event::Unsent { attempt: 3 })), close);
+    clerk.step(0, Event::Unsent { attempt: 4 });
+    assert_eq!(requests(wake(&mut clerk)), close);
+    clerk.step(0, Event::Unsent { attempt: 5 });
+    assert_eq!(clerk.pending(), 0);
+}
+
+#[test]
+fn batched_read_without_an_answer_is_refused_only_if_the_clerk_is_closed() {
+    for (is_closed, error) in [(false, CallError::TimedOut), (true, CallError::Refused(Refused::Stopping))] {
+        let mut clerk = clerk();
+        clerk.config.batch_bytes = 1_000;
+        read(&mut clerk);
+        clerk.seal(READS, &mut Vec::new());
+        if is_closed {
+            clerk.step(0, Event::Close);
+        }
+        assert_eq!(wake(&mut clerk), [failed(9, error)]);
+    }
+}
+
+#[test]
+fn closed_clerk_repeats_neither_a_close_that_was_lost_nor_an_unsent_opening() {
+    let mut opening = clerk();
+    write(&mut opening, 1);
+    for (mut clerk, event) in
+        [(opened(), Event::Lost { attempt: 3 }), (opening, Event::Unsent { attempt: 1 })]
+    {
+        clerk.step(0, Event::Close);
+        assert_eq!((clerk.step(0, event), clerk.pending()), (vec![], 0));
+    }
+}
+
+#[test]
+fn clerk_keeps_its_target_while_that_is_among_the_nodes() {
+    for (nodes, target) in [([4, 5, 1], 1), ([4, 5, 6], 4)] {
+        let mut clerk = opened();
+        clerk.set_nodes(nodes.map(NodeId));
+        assert_eq!(writes(&write(&mut clerk, 1)), [(target, SESSION, 2, 2)]);
+    }
+}
+
+#[test]
+fn write_that_times_out_behind_the_opening_of_the_session_gets_its_last_refusal() {
+    let mut clerk = clerk();
+    write(&mut clerk, 1);
+    clerk.step(9_900_000, Event::Answer { attempt: 1, outcome: Outcome::Refused(Refused::NoLeader) });
+    let actions = clerk.step(10_000_000, Event::Wake);
+    assert_eq!(endings(actions), [failed(1, CallError::Refused(Refused::NoLeader))]);
+}

@@ -1,0 +1,340 @@
+//! Tests of the comparisons of states, replies and digests. The test makes the claims of the peers.
+
+use super::builds::{Command, Sum, Sums, write};
+use super::health::Database;
+use super::*;
+use crate::codec::letter::Content;
+use crate::node::Actions;
+use crate::node::files::checkups::Checkups;
+use crate::node::files::job::Work;
+use crate::raft::{Change, LogIndex, MemberChange};
+use crate::replica::{Fingerprint, Range, Recheck, Sample};
+use crate::storage::{DiskOp, FileName};
+use crate::typed::Typed;
+
+type SumNode = Node<Typed<Sum>>;
+
+/// Returns two nodes that have just applied a write, and the index of that write.
+fn written() -> (Sums, LogIndex) {
+    let mut hosts = Sums::founded(2);
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    let index = hosts[1].applied();
+    (hosts, index)
+}
+
+fn claim(node: &mut SumNode, id: u64, index: LogIndex, content: u64) {
+    let claim = (Fingerprint::of_content(content, 0), false);
+    node.fingerprint_claimed(NodeId(id), index, claim, &mut Actions::new());
+}
+
+/// Lets the states of the nodes 1 and 2 be compared at `index`.
+fn compare(node: &mut SumNode, index: LogIndex, agree: bool) {
+    claim(node, 1, index, 1);
+    claim(node, 2, index, if agree { 1 } else { 2 });
+}
+
+/// Lets node 2 claim other replies for the entry at `index`.
+fn contradict_reply(node: &mut SumNode, index: LogIndex) {
+    node.replies_claimed(NodeId(2), (index - 1, index), 7, &mut Actions::new());
+}
+
+fn differences<S: StateMachine>(node: &Node<S>) -> String {
+    node.differences().collect()
+}
+
+fn letters(out: Actions<Typed<Sum>>) -> Vec<Content> {
+    let letter = |it| if let PeerMessage::Letter(letter) = it { Some(letter.0) } else { None };
+    messages(out).into_iter().filter_map(letter).collect()
+}
+
+#[test]
+fn only_an_agreement_that_is_no_older_ends_a_difference() {
+    let node = &mut Sums::founded(2)[1].node;
+    for (index, is_ended) in [(100, true), (101, true), (99, false)] {
+        compare(node, 100, false);
+        assert!(differences(node).starts_with("differs from node 2 in its state at index 100"));
+        compare(node, index, true);
+        assert_eq!(node.divergence.lasting().is_empty(), is_ended, "{index}");
+    }
+}
+
+#[test]
+fn alignment_ends_the_differences_before_its_index_whenever_they_are_reported() {
+    let node = &mut Sums::founded(2)[1].node;
+    for (index, is_late) in [99, 100, 101].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        node.divergence = Default::default();
+        claim(node, 1, 100, 1);
+        if is_late {
+            node.forget_differences(100, &mut Actions::new());
+            compare(node, index, false);
+        } else {
+            compare(node, index, false);
+            node.forget_differences(100, &mut Actions::new());
+        }
+        assert_eq!(node.divergence.lasting().len(), usize::from(index >= 100), "{index} {is_late}");
+    }
+}
+
+#[test]
+fn leader_announces_an_alignment_and_forgets_what_it_has_not_hashed_since() {
+    let (mut hosts, index) = written();
+    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    node.divergence.recall(&[(NodeId(2), index)]);
+    node.announce_alignment(&mut out);
+    assert_eq!((letters(out), differences(node)), (vec![Content::Aligned(index)], String::new()));
+}
+
+#[test]
+fn replies_count_only_for_entries_after_an_alignment() {
+    let (mut hosts, index) = written();
+    let node = &mut hosts[1].node;
+    node.forget_differences(index - 1, &mut Actions::new());
+    contradict_reply(node, index);
+    assert!(differences(node).starts_with("differs from node 2 in its replies"));
+    assert_eq!(node.divergence.lasting(), []);
+    claim(node, 1, index, 1);
+    node.forget_differences(index, &mut Actions::new());
+    contradict_reply(node, index);
+    assert_eq!(differences(node), "");
+}
+
+#[test]
+fn other_replies_of_a_database_without_fingerprints_outlast_a_restart() {
+    let (mut hosts, index) = written();
+    let node = &mut hosts[1].node;
+    node.disk.copies = Some(Box::default());
+    contradict_reply(node, index);
+    assert_eq!(node.divergence.lasting(), [(NodeId(2), index)]);
+    assert!(differences(node).starts_with("differs from node 2 in its replies"));
+}
+
+#[test]
+fn fingerprints_are_kept_for_eight_indexes() {
+    for (newest, is_kept) in [(107, true), (108, false)] {
+        let node = &mut Sums::founded(2)[1].node;
+        for index in 100..=newest {
+            claim(node, 1, index, 1);
+        }
+        claim(node, 2, 100, 2);
+        assert_eq!(node.divergence.lasting().len(), usize::from(is_kept));
+    }
+}
+
+/// Lets node 1 take a view of its state, and returns that as a sample of an older index.
+fn sample(hosts: &mut Sums) -> Sample {
+    let (now, index) = (hosts.clock(), hosts[1].applied());
+    hosts[1].node.fingerprint_at(index, &mut Actions::new());
+    for _ in 0..3 {
+        for action in hosts[1].step(now) {
+            if let Action::Run(task) = action {
+                hosts[1].report(Event::TaskDone(task.run()));
+            } else if let Action::Node(node::Action::Job(job)) = action
+                && let Work::Fingerprint(mut sample) = *job.work
+            {
+                sample.index -= 1;
+                return sample;
+            }
+        }
+    }
+    panic!("the node takes no sample");
+}
+
+#[test]
+fn leader_rests_between_two_comparisons_in_proportion_to_their_cost() {
+    const SECOND: Micros = 1_000_000;
+    for (cost, has_database, has_restarted, rest) in [
+        (Some(SECOND / 10), false, false, 50 * SECOND),
+        (Some(SECOND / 10), false, true, 2 * SECOND),
+        (Some(10 * SECOND), false, false, 600 * SECOND),
+        (Some(10 * SECOND), true, false, 5_000 * SECOND),
+        // The database has given up its fingerprint.
+        (None, true, false, 600 * SECOND),
+    ] {
+        let (mut hosts, index) = written();
+        let mut sample = sample(&mut hosts);
+        let node = &mut hosts[1].node;
+        node.divergence = Default::default();
+        if has_database {
+            node.disk.copies = Some(Box::default());
+            node.checkups = Some(Checkups::of(Arc::new(Database::default())));
+        }
+        sample.fingerprint = cost.map(|it| Fingerprint::of_content(1, it * 1_000));
+        node.sample_hashed(&sample, &mut Actions::new());
+        node.divergence.peer_connected(NodeId(2), has_restarted);
+        for (time, expected) in [(rest - 1, vec![]), (1, vec![Content::Compare(index)])] {
+            let mut out = Actions::new();
+            node.now.mono += time;
+            node.timers.is_replica_due = false;
+            node.ask_for_fingerprints(&mut out);
+            assert_eq!((node.timers.is_replica_due, letters(out)), (time == 1, expected), "{rest}");
+        }
+    }
+}
+
+#[test]
+fn node_without_fingerprints_takes_no_sample_and_names_its_digest() {
+    let mut hosts = Hosts::of(2);
+    let (index, mut out) = (hosts[1].applied(), Actions::new());
+    let node = &mut hosts[1].node;
+    node.fingerprint_at(index, &mut out);
+    assert!(!node.timers.is_replica_due);
+    node.digest_claimed(NodeId(2), index, 7, &mut out);
+    assert!(differences(node).starts_with("differs from node 2 in the digest"));
+}
+
+#[test]
+fn housekeeping_adds_the_latest_replies_to_the_results_for_a_replay() {
+    let (mut hosts, _) = written();
+    let results = |node: &SumNode| node.replica().unwrap().recheck.results().clone();
+    let node = &mut hosts[1].node;
+    let before = results(node);
+    node.housekeep_builds(&mut Actions::new());
+    assert_ne!(results(node), before);
+}
+
+/// A build before link level 5 halts when a majority tells it of a digest, even if it has none itself.
+#[test]
+fn only_voter_tells_its_digest_to_no_older_build() {
+    for (is_alone, level, is_told) in [(true, 4, false), (true, 5, true), (false, 4, true)] {
+        let (mut hosts, mut out) = (Hosts::of(2), Actions::new());
+        let demotion = Request::Reconfigure(Change::one(MemberChange::Demote(NodeId(2))));
+        let call = if is_alone { Call::Other(demotion) } else { Call::Write("a".into()) };
+        assert!(hosts.call(1, call).is_ok());
+        set_link_level(&mut hosts[1].node, 2, level);
+        hosts[1].node.housekeep_comparisons(&mut out);
+        assert_eq!(messages(out).iter().any(|it| matches!(it, PeerMessage::Digest { .. })), is_told);
+    }
+}
+
+/// Runs the housekeeping of the comparisons, and returns the claims that it sends.
+fn housekeep<S: StateMachine>(node: &mut Node<S>) -> Vec<PeerMessage> {
+    let mut out = Actions::new();
+    node.housekeep_comparisons(&mut out);
+    messages(out)
+}
+
+#[test]
+fn leader_announces_new_replies_and_its_new_digest_once() {
+    let (mut hosts, index) = written();
+    let claims = housekeep(&mut hosts[1].node);
+    let [PeerMessage::Replies { last, .. }, PeerMessage::Digest { index: at, .. }] = claims[..] else {
+        panic!("{claims:?}");
+    };
+    assert_eq!([last, at], [index; 2]);
+    assert_eq!(housekeep(&mut hosts[1].node), []);
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    let claims = housekeep(&mut hosts[1].node);
+    assert!(matches!(claims[..], [PeerMessage::Replies { after, .. }, _] if after == index), "{claims:?}");
+    assert_eq!(housekeep(&mut hosts[1].node), []);
+}
+
+#[test]
+fn follower_announces_replies_only_after_the_leader_has_had_a_second_for_them() {
+    let (mut hosts, index) = written();
+    hosts.run_until(|hosts| hosts[2].applied() == index);
+    hosts[2].node.divergence = Default::default();
+    assert_eq!(housekeep(&mut hosts[2].node), []);
+    assert!(
+        matches!(housekeep(&mut hosts[2].node)[..], [PeerMessage::Replies { last, .. }] if last == index)
+    );
+}
+
+#[test]
+fn claims_about_the_next_entry_are_answered_as_soon_as_it_is_applied() {
+    let (mut hosts, index) = written();
+    contradict_reply(&mut hosts[1].node, index + 1);
+    hosts[1].node.digest_claimed(NodeId(2), index + 1, 7, &mut Actions::new());
+    assert_eq!(hosts[1].node.counters.disagreements, 0);
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    assert_eq!(hosts[1].node.counters.disagreements, 2);
+}
+
+#[test]
+fn digest_of_a_peer_that_is_gone_does_not_help_to_halt_a_node() {
+    let mut hosts = Hosts::of(3);
+    let (index, node) = (hosts[1].applied(), &mut hosts[1].node);
+    node.digest_claimed(NodeId(2), index, 7, &mut Actions::new());
+    node.divergence.peer_lost(NodeId(2));
+    for (peer, is_condemned) in [(3, false), (2, true)] {
+        node.digest_claimed(NodeId(peer), index, 7, &mut Actions::new());
+        assert_eq!(node.verdict.is_some(), is_condemned);
+    }
+}
+
+#[test]
+fn difference_from_a_former_member_is_forgotten() {
+    let node = &mut Hosts::of(2)[1].node;
+    node.divergence.recall(&[(NodeId(2), 5), (NodeId(9), 5)]);
+    housekeep(node);
+    assert_eq!(node.divergence.lasting(), [(NodeId(2), 5)]);
+}
+
+fn ask(node: &mut SumNode) -> Vec<Content> {
+    let mut out = Actions::new();
+    node.ask_for_fingerprints(&mut out);
+    letters(out)
+}
+
+#[test]
+fn only_the_leader_asks_for_fingerprints_and_only_while_it_lacks_any() {
+    let (mut hosts, index) = written();
+    assert_eq!(ask(&mut hosts[2].node), []);
+    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    compare(node, index, true);
+    assert_eq!(ask(node), []);
+    node.divergence.peer_lost(NodeId(2));
+    let own = Content::Fingerprint { index, fingerprint: Fingerprint::of_content(1, 0), has_changed: false };
+    assert_eq!(ask(node), [Content::Compare(index), own.clone()]);
+    node.repeat_fingerprint(&mut out);
+    assert_eq!(letters(out), [own]);
+}
+
+/// Makes `node` await the replay of the index 100, at which its state had the fingerprint 0.
+fn await_replay(node: &mut SumNode) -> &mut Recheck {
+    let recheck = &mut node.member.as_mut().unwrap().replica.recheck;
+    *recheck = Recheck::default();
+    recheck.add_state(100, Fingerprint::default());
+    *recheck = Recheck::new(recheck.results().clone(), Range { after: 0, last: 100 });
+    recheck
+}
+
+#[test]
+fn node_is_not_ready_until_it_has_compared_its_replay_and_logs_a_change_once() {
+    let node = &mut Sums::founded(1)[1].node;
+    await_replay(node);
+    assert_eq!(node.why_not_ready().unwrap(), "it compares its state with that from before its restart");
+    await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
+    for warnings in [1, 0] {
+        let mut out = Actions::with_warnings();
+        node.store_results(&mut out);
+        assert_eq!(out.iter().filter(|it| matches!(it, node::Action::Warn(_))).count(), warnings);
+    }
+}
+
+#[test]
+fn changed_replay_is_accepted_once_a_majority_of_unchanged_peers_has_the_same_later_state() {
+    let node = &mut Sums::founded(3)[1].node;
+    for (index, content, has_changed, is_accepted) in
+        [(99, 1, false, false), (101, 2, false, false), (102, 1, true, false), (100, 1, false, true)]
+    {
+        await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
+        compare(node, index, true);
+        assert!(node.changed_replay().is_some());
+        let claim = (Fingerprint::of_content(content, 0), has_changed);
+        node.fingerprint_claimed(NodeId(3), index, claim, &mut Actions::new());
+        assert_eq!(node.changed_replay().is_none(), is_accepted, "{index}");
+    }
+}
+
+#[test]
+fn file_of_results_is_created_again_after_it_was_deleted() {
+    let mut hosts = Sums::founded(1);
+    for is_deleted in [false, true] {
+        if is_deleted {
+            assert!(hosts.disk(1).perform(DiskOp::Remove { file: FileName::Results }).is_ok());
+        }
+        assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+        hosts.run_for(2_000_000);
+        assert!(hosts.disk(1).names().any(|it| it == FileName::Results));
+    }
+}

@@ -1,0 +1,172 @@
+//! Tests of the leader's questions whether the voters can read a command.
+
+use core::cell::RefCell;
+
+use bytes::Bytes;
+
+use super::builds::Sums;
+use super::*;
+use crate::raft::{CLUSTER_VERSION, Change, MemberChange};
+use crate::replica::batch::{Batch, Member};
+use crate::replica::{self, Demands, Outline, Program};
+
+thread_local! {
+    /// The cluster version by whose rules each command was decoded.
+    static DECODINGS: RefCell<Vec<u16>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A program whose commands have their demands and their skeleton in their first two bytes.
+const PROGRAM: Program = Program {
+    outline: Outline::default,
+    check: |_, _| Ok(()),
+    demands: |command, version| {
+        DECODINGS.with_borrow_mut(|it| it.push(version.cluster));
+        Ok(Demands { all: vec![variant(command)], follow_from_skeleton: true, sample_len: command.len() })
+    },
+    name: |_| None,
+    skeleton: |command| Some(variant(command)),
+};
+
+fn variant(command: &[u8]) -> u64 {
+    u16::from_le_bytes([command[0], command[1]]).into()
+}
+
+fn command(variant: u16, len: usize) -> Bytes {
+    let mut bytes = variant.to_le_bytes().to_vec();
+    bytes.resize(len, 0);
+    bytes.into()
+}
+
+fn write(variant: u16) -> Request {
+    Request::Write(command(variant, 2))
+}
+
+/// What has become of some requests.
+#[derive(Debug, PartialEq)]
+struct Judged {
+    passed: usize,
+    held: usize,
+    /// The id of each question that was sent to a voter.
+    questions: Vec<u64>,
+}
+
+fn judge<S: StateMachine>(node: &mut Node<S>, requests: impl IntoIterator<Item = Request>) -> Judged {
+    let event = |request| replica::Event::Request { tag: u64::MAX, client: 0, deadline: TIMEOUT, request };
+    node.inbox = requests.into_iter().map(event).collect();
+    let mut out = node::Actions::new();
+    node.check_readers(PROGRAM, &mut out);
+    let id = |it| if let PeerMessage::CanRead { id, .. } = it { Some(id) } else { None };
+    Judged {
+        passed: node.inbox.drain(..).count(),
+        held: node.space.waiting.drain(..).count(),
+        questions: messages(out).into_iter().filter_map(id).collect(),
+    }
+}
+
+/// Lets node 2 of two voters approve a `variant`.
+fn approve(node: &mut Node<Tape>, variant: u16) {
+    let id = judge(node, [write(variant)]).questions[0];
+    node.builds.readers.take_answer(NodeId(2), id, None);
+    assert_eq!(judge(node, [write(variant)]), Judged { passed: 1, held: 0, questions: vec![] });
+}
+
+#[test]
+fn undecided_write_holds_back_later_writes_but_no_read() {
+    let node = &mut Hosts::of(2)[1].node;
+    approve(node, 1);
+    node.space.have_waited = false;
+    let judged = judge(node, [write(1), write(2), write(1), Request::Read("all".into())]);
+    assert_eq!((judged.passed, judged.held, judged.questions.len()), (2, 2, 1));
+    assert!(node.space.have_waited, "the held writes must be checked against refusals of their pipeline");
+}
+
+#[test]
+fn stopping_leader_refuses_an_undecided_write() {
+    let node = &mut Hosts::of(2)[1].node;
+    node.phase = node::Phase::Stopping;
+    let judged = judge(node, [write(1)]);
+    assert_eq!((judged.passed, judged.held), (0, 0));
+}
+
+#[test]
+fn learner_is_not_asked() {
+    let mut hosts = Hosts::of(3);
+    let demotion = Request::Reconfigure(Change::one(MemberChange::Demote(NodeId(3))));
+    assert!(hosts.call(1, Call::Other(demotion)).is_ok());
+    assert_eq!(judge(&mut hosts[1].node, [write(1)]).questions.len(), 1);
+}
+
+#[test]
+fn command_with_an_approved_skeleton_is_not_decoded_until_the_version_changes() {
+    let node = &mut Hosts::of_first_version()[1].node;
+    assert_eq!(judge(node, vec![write(1); 5]).passed, 5);
+    assert_eq!(DECODINGS.take(), [1, 1]);
+    assert_eq!((judge(node, [write(1)]).passed, DECODINGS.take()), (1, vec![]));
+    // A leader that has applied no entry of its term does not know the version.
+    node.term += 1;
+    assert_eq!((judge(node, [write(1)]).passed, DECODINGS.take()), (1, vec![CLUSTER_VERSION]));
+}
+
+#[test]
+fn long_command_is_asked_about_only_when_it_waits_behind_no_other() {
+    let batch = |payloads: [Bytes; 2]| {
+        let members = payloads.map(|payload| Member { id: 1, deadline: TIMEOUT, payload }).into();
+        let numbers = Some(replica::batch::Numbers { session: 1, seq: 1, ack: 1 });
+        vec![Request::Batch(Arc::new(Batch { numbers, members, bytes: 0 }))]
+    };
+    let node = &mut Hosts::of(2)[1].node;
+    for (lens, questions) in [([4_097, 4_096], 2), ([2, 4_097], 1)] {
+        let commands = [command(1, lens[0]), command(2, lens[1])];
+        for requests in [batch(commands.clone()), commands.map(Request::Write).into()] {
+            node.builds.readers.forget();
+            assert_eq!(judge(node, requests).questions.len(), questions, "{lens:?}");
+        }
+    }
+}
+
+#[test]
+fn questions_about_waiting_writes_are_limited() {
+    let node = &mut Hosts::of(2)[1].node;
+    assert_eq!(judge(node, (0..300).map(write)).questions.len(), 256);
+    assert_eq!(judge(node, [write(299)]).questions.len(), 1);
+}
+
+#[test]
+fn approval_outlasts_that_of_another_command() {
+    let node = &mut Hosts::of(2)[1].node;
+    approve(node, 1);
+    approve(node, 2);
+    assert_eq!(judge(node, [write(1)]).passed, 1);
+}
+
+#[test]
+fn silent_voter_is_awaited_for_two_seconds_after_a_veto_and_asked_again_after_ten() {
+    let node = &mut Sums::founded(3)[1].node;
+    let id = judge(node, [write(1)]).questions[0];
+    node.builds.readers.take_answer(NodeId(2), id, Some("unknown".into()));
+    for seconds in 1..=10 {
+        node.housekeep_builds(&mut node::Actions::new());
+        let (judged, is_new) = (judge(node, [write(1)]), seconds == 10);
+        assert_eq!((judged.held == 1, !judged.questions.is_empty()), (seconds == 1 || is_new, is_new));
+    }
+}
+
+#[test]
+fn veto_of_all_voters_is_forgotten_after_two_seconds() {
+    let node = &mut Sums::founded(2)[1].node;
+    let id = judge(node, [write(1)]).questions[0];
+    node.builds.readers.take_answer(NodeId(2), id, Some("unknown".into()));
+    for (held, questions) in [(0, vec![]), (1, vec![id])] {
+        node.housekeep_builds(&mut node::Actions::new());
+        assert_eq!(judge(node, [write(1)]), Judged { passed: 0, held, questions });
+    }
+}
+
+#[test]
+fn open_question_is_repeated_only_after_a_link_has_changed() {
+    let node = &mut Hosts::of(2)[1].node;
+    let questions = judge(node, [write(1)]).questions;
+    assert!(judge(node, [write(1)]).questions.is_empty());
+    node.builds.readers.ask_again();
+    assert_eq!(judge(node, [write(1)]).questions, questions);
+}
