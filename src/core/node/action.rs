@@ -190,4 +190,13 @@ mod tests {
             assert!(bytes <= 128, "{name} has {bytes} bytes");
         }
     }
+
+    #[test]
+    fn warning_is_a_note_unless_the_driver_handles_warnings() {
+        let are_warnings = [node::Actions::<Tape>::new(), node::Actions::with_warnings()].map(|mut out| {
+            out.warn("text".into());
+            matches!(out.iter().next(), Some(node::Action::Warn(_)))
+        });
+        assert_eq!(are_warnings, [false, true]);
+    }
 }

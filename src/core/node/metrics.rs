@@ -181,3 +181,48 @@ impl Page {
         let _ = writeln!(self.text, "{}{suffix}{labels} {value}", self.name);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::tests::lone::{Lone, write};
+
+    fn samples(page: &Page) -> Vec<&str> {
+        page.text.lines().filter(|line| !line.starts_with('#')).collect()
+    }
+
+    #[test]
+    fn samples_have_the_text_format_of_prometheus() {
+        let mut page = Page::default();
+        page.refusals([("a\"b", 1)]);
+        page.certificates([("peer", 9)], true);
+        page.family("call_duration_seconds", "Calls.");
+        page.histogram(&[("kind", "read")], [(500_000, 2)].into_iter(), 3, 1_500_000);
+        let expected = [
+            r#"quorate_writes_refused{reason="a\"b"} 1"#,
+            r#"quorate_tls_certificate_not_after_seconds{use="peer"} 9"#,
+            "quorate_tls_reload_failing 1",
+            r#"call_duration_seconds_bucket{kind="read",le="0.5"} 2"#,
+            r#"call_duration_seconds_bucket{kind="read",le="+Inf"} 3"#,
+            r#"call_duration_seconds_sum{kind="read"} 1.5"#,
+            r#"call_duration_seconds_count{kind="read"} 3"#,
+        ];
+        assert_eq!(samples(&page), expected);
+        assert!(page.text.contains("# TYPE call_duration_seconds histogram\n"));
+    }
+
+    #[test]
+    fn leader_reports_its_members_and_the_lag_of_each_follower() {
+        let (mut leader, mut page) = (Lone::leader(), Page::default());
+        leader.ask(1, write("a"));
+        page.ready(true);
+        page.node(&leader.node.status(), &Vitals::default(), false);
+        let (lags, others): (Vec<_>, Vec<_>) =
+            samples(&page).into_iter().partition(|it| it.contains("_lag_"));
+        let lag = |id| format!("quorate_raft_follower_lag_entries{{node=\"{id}\"}} 1");
+        assert_eq!(lags, Vec::from_iter(leader.node.links.peers().map(lag)));
+        for sample in ["quorate_ready 1", "quorate_raft_is_leader 1", "quorate_members_connected 3"] {
+            assert!(others.contains(&sample), "{sample}");
+        }
+    }
+}

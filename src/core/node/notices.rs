@@ -127,6 +127,8 @@ impl Notices {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::tests::lone::Lone;
+    use crate::replica::testing::Tape;
 
     #[test]
     fn disconnects_and_reconnects_are_logged_but_flapping_is_throttled() {
@@ -144,5 +146,45 @@ mod tests {
             assert_eq!(look(second, [second % 2 == 0, true]), []);
         }
         assert_eq!(look(24, [false, true]), [(NodeId(2), false)]);
+    }
+
+    #[test]
+    fn warning_is_repeated_only_after_sixteen_others() {
+        let mut notices = Notices::default();
+        let mut is_logged = |number: usize| {
+            let mut out = Actions::<Tape>::new();
+            notices.warn_once(format!("{number}"), &mut out);
+            !out.is_empty()
+        };
+        assert!((0..16).all(&mut is_logged));
+        assert_eq!([0, 16, 0].map(is_logged), [false, true, true]);
+    }
+
+    #[test]
+    fn thirty_ticks_that_change_nothing_cause_one_warning() {
+        let mut notices = Notices::default();
+        let warnings = [29, 30, 31].map(|ticks| {
+            let mut out = Actions::<Tape>::new();
+            notices.warn_of_idle_ticks(ticks, &mut out);
+            out.iter().count()
+        });
+        assert_eq!(warnings, [0, 1, 0]);
+    }
+
+    #[test]
+    fn return_of_a_lost_member_is_logged() {
+        let (mut follower, mut notices) = (Lone::follower(), Notices::default());
+        notices.presence.0.insert(follower.peer, (false, 0));
+        let output = follower.call(|node, out| notices.log_connections(&node.links, 1, out));
+        assert_eq!(output.notes, [format!("reconnected to node {}", follower.peer)]);
+    }
+
+    #[test]
+    fn missing_founders_are_logged_once() {
+        let (mut founder, mut notices) = (Lone::starting(3, Default::default()), Notices::default());
+        founder.settle();
+        let mut log =
+            || founder.call(|node, out| notices.log_missing_founders(node.founding(), out)).notes.len();
+        assert_eq!([log(), log()], [1, 0]);
     }
 }

@@ -163,6 +163,8 @@ mod reads;
 mod receipts;
 mod redis;
 mod refusals;
+#[cfg(test)]
+mod tests;
 mod uploads;
 mod writes;
 

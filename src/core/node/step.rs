@@ -443,3 +443,52 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::Vitals;
+    use crate::node::tests::lone::{Lone, write};
+    use crate::raft::DiskTrouble;
+
+    #[test]
+    fn transfer_to_a_node_that_will_decline_it_is_not_logged() {
+        let mut leader = Lone::leader();
+        leader.step(Event::Vitals(Box::default()));
+        for (is_disk_full, is_busy, notes) in [(false, false, 1), (true, false, 0), (false, true, 0)] {
+            let (to, busy_with) = (leader.peer, is_busy.then(|| ("SORT".into(), 1)));
+            leader.node.take_vitals(to, Vitals { is_disk_full, busy_with, ..Vitals::default() });
+            let action = replica::Action::HandingOver { to, trouble: DiskTrouble::Hangs };
+            assert_eq!(leader.call(|node, out| node.perform(action, out)).notes.len(), notes);
+        }
+    }
+
+    #[test]
+    fn each_change_of_role_or_leader_is_logged_and_each_won_election_is_counted() {
+        let mut follower = Lone::follower();
+        let (own, peer) = (Some(follower.node.config.raft.id), Some(follower.peer));
+        for (role, leader, notes, won) in [
+            (Role::Follower, peer, 0, 0),
+            (Role::Candidate, None, 1, 0),
+            (Role::Leader, own, 1, 1),
+            (Role::Leader, own, 0, 1),
+            (Role::Follower, peer, 1, 1),
+        ] {
+            let output =
+                follower.call(|node, out| node.role_changed(RoleChange { role, term: 9, leader }, out));
+            assert_eq!((output.count_notes("in term 9"), follower.node.counters.elections_won), (notes, won));
+        }
+    }
+
+    /// Rule 2 of `requests.rs`.
+    #[test]
+    fn held_write_goes_to_the_replica_when_the_leadership_ends() {
+        let mut leader = Lone::leader();
+        leader.node.startup.awaits_raise = true;
+        leader.ask(1, write("a"));
+        for (role, held) in [(Role::Leader, 1), (Role::Follower, 0)] {
+            leader.call(|node, out| node.role_changed(RoleChange { role, ..node.role() }, out));
+            assert_eq!((leader.node.space.waiting.len(), leader.node.inbox.len()), (held, 1 - held));
+        }
+    }
+}

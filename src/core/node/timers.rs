@@ -151,3 +151,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::node::tests::lone::{ELECTION, Lone};
+
+    #[test]
+    fn step_that_is_an_election_timeout_late_counts_as_a_stall() {
+        let mut only = Lone::only();
+        let asked = only.node.timers.asked.unwrap();
+        for (late, stalls) in [(ELECTION - 1, 0), (ELECTION, 1)] {
+            only.call(|node, out| node.note_stall(asked + late, out));
+            assert_eq!(only.node.counters.stalls, stalls);
+        }
+    }
+}

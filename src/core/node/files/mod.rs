@@ -19,4 +19,6 @@ pub(super) mod reserve;
 pub(super) mod scrub;
 pub(super) mod space;
 pub(super) mod stored_log;
+#[cfg(test)]
+mod tests;
 pub(super) mod transfers;

@@ -8,4 +8,6 @@
 
 pub(super) mod startup;
 pub(super) mod stop;
+#[cfg(test)]
+mod tests;
 pub(super) mod upgrade;

@@ -6,4 +6,6 @@
 //! | `tracking.rs` | invalidations for `CLIENT TRACKING` |
 
 pub(super) mod subscriptions;
+#[cfg(test)]
+mod tests;
 pub(super) mod tracking;

@@ -278,3 +278,39 @@ impl<S: StateMachine> Node<S> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a table in which each of `clients` has read `key`, and skips its own writes if its flag is set.
+    fn read_by(clients: &[(u64, bool)], key: &Bytes) -> Tracking {
+        let mut tracking = Tracking::default();
+        for &(connection, skips_own) in clients {
+            tracking.clients.insert(connection, (Vec::new(), skips_own));
+            tracking.register(&(key.clone(), connection));
+        }
+        tracking
+    }
+
+    #[test]
+    fn change_is_told_once_to_each_open_reader_except_a_writer_that_skips_its_own() {
+        let key = Bytes::from("key");
+        let mut tracking = read_by(&[(1, true), (2, false), (3, false)], &key);
+        tracking.clients.remove(&3);
+        for (writer, told) in [(1, vec![2]), (2, vec![1]), (2, vec![])] {
+            let expected = told.into_iter().map(|connection| (connection, vec![key.clone()])).collect();
+            assert_eq!(tracking.affected([(key.clone(), Some(writer))].into()), Some(expected));
+        }
+    }
+
+    #[test]
+    fn invalidations_that_exceed_the_work_of_a_step_are_given_up() {
+        let longest = (MOST_WORK / 16 - WORK_OF_PUSH - 1) * 64;
+        let clients = Vec::from_iter((0..16).map(|connection| (connection, false)));
+        for (len, is_told) in [(longest, true), (longest + 64, false)] {
+            let key = Bytes::from(vec![0; len]);
+            assert_eq!(read_by(&clients, &key).affected([(key, None)].into()).is_some(), is_told);
+        }
+    }
+}

@@ -320,6 +320,7 @@ impl<S: StateMachine> Node<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::tests::lone::Lone;
     use crate::replica::testing::Tape;
 
     #[test]
@@ -330,6 +331,82 @@ mod tests {
             long.views.insert(reader, Kept { view: Box::new(Vec::new()), taken_at: 0, is_of_write: true });
             long.discard::<Tape>(reader..=reader, &mut Actions::new());
             assert_eq!((long.checked_at, long.is_in_use()), (checked_at, false));
+        }
+    }
+
+    /// A view without data that claims to keep this many bytes alive.
+    struct Retaining(u64);
+
+    impl View for Retaining {
+        fn read(&mut self, _: usize, _: &mut Vec<u8>) -> bool {
+            true
+        }
+
+        fn retained_bytes(&self) -> u64 {
+            self.0
+        }
+    }
+
+    const OLD: u64 = LONG_REPLIES + 1;
+    const HALF: u64 = LONG_REPLIES / 2;
+
+    /// The age of a view, the bytes that it keeps alive, and whether it answers a write.
+    type Row = (u64, u64, bool);
+
+    fn set_views(node: &mut Node<Tape>, views: &[Row]) {
+        node.requests.long.views.clear();
+        for (id, &(age, bytes, is_of_write)) in (0..).zip(views) {
+            let kept =
+                Kept { view: Box::new(Retaining(bytes)), taken_at: node.turnover() - age, is_of_write };
+            node.requests.long.views.insert(Reader::Peer(1, id), kept);
+        }
+    }
+
+    #[test]
+    fn oldest_views_of_reads_are_dropped_beyond_the_budget_and_views_of_writes_never() {
+        let cases: [(&[Row], &[u64], bool); 6] = [
+            (&[(OLD + 1, HALF, false), (OLD, HALF, false)], &[0, 1], false),
+            (&[(OLD + 1, HALF + 1, false), (OLD, HALF, false)], &[1], false),
+            (&[(OLD, u64::MAX, false)], &[0], false),
+            (&[(OLD, LONG_REPLIES, true), (OLD - 1, u64::MAX, false)], &[0, 1], false),
+            (&[(OLD + 1, LONG_REPLIES, true), (OLD, 1, false)], &[0], false),
+            (&[(OLD, HALF, true), (OLD, HALF + 1, true)], &[0, 1], true),
+        ];
+        let mut only = Lone::only();
+        for (views, kept, keeps_old_data) in cases {
+            only.node.counters.log_bytes += 2 * OLD;
+            set_views(&mut only.node, views);
+            let output = only.call(Node::bound_views);
+            let expected = kept.iter().map(|id| Reader::Peer(1, *id));
+            assert!(only.node.requests.long.views.keys().copied().eq(expected), "{views:?}");
+            assert_eq!(only.node.keeps_old_data(), keeps_old_data);
+            let warnings = views.len() - kept.len();
+            assert_eq!((output.notes.len(), output.count_notes("gave up 1 long")), (warnings, warnings));
+        }
+        only.call(|node, out| node.drop_chunks_of_link(1, out));
+        assert!(!only.node.keeps_old_data());
+    }
+
+    #[test]
+    fn views_are_checked_again_after_a_sixteenth_of_the_budget_is_written() {
+        let mut only = Lone::only();
+        only.node.counters.log_bytes += OLD;
+        only.call(Node::bound_views);
+        set_views(&mut only.node, &[(OLD, u64::MAX, true)]);
+        for (written, is_noticed) in [(LONG_REPLIES / 16 - 1, false), (1, true)] {
+            only.node.counters.log_bytes += written;
+            only.call(Node::bound_views);
+            assert_eq!(only.node.keeps_old_data(), is_noticed);
+        }
+    }
+
+    #[test]
+    fn node_wakes_at_once_only_if_readers_are_left_after_a_step() {
+        for readers in [CHUNKS_PER_STEP, CHUNKS_PER_STEP + 1] {
+            let mut only = Lone::only();
+            only.node.requests.long.asked.extend(vec![Reader::Peer(1, 1); readers]);
+            only.call(Node::read_chunks);
+            assert_eq!(only.node.requests.expires_at() == Some(only.now()), readers > CHUNKS_PER_STEP);
         }
     }
 }

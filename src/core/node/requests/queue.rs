@@ -177,3 +177,35 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::tests::lone::{Lone, write_of_len};
+
+    fn asked(number: usize, request: Request) -> Asked {
+        let id = RequestId { connection: 1, number: number as u64 };
+        Asked { id, epoch: 0, deadline: 0, since: 0, request }
+    }
+
+    #[test]
+    fn queue_gives_up_its_newest_request_beyond_either_limit() {
+        let mut queue = Queue::default();
+        (1..=2).for_each(|number| queue.push(asked(number, write_of_len(10))));
+        assert_eq!(
+            [20, 19, 19].map(|most| queue.pop_excess(most).map(|it| it.id.number)),
+            [None, Some(2), None]
+        );
+        (2..=MAX_QUEUED + 1).for_each(|number| queue.push(asked(number, Request::Barrier)));
+        assert_eq!([(); 2].map(|()| queue.pop_excess(10).is_some()), [true, false]);
+    }
+
+    #[test]
+    fn node_is_congested_once_both_queues_together_exceed_the_budget() {
+        let node = &mut Lone::only().node;
+        node.requests.writes.queue.push(asked(1, write_of_len(budget::CONGESTED)));
+        assert!(!node.is_congested());
+        node.requests.reads.queue.push(asked(2, Request::Read("a".into())));
+        assert!(node.is_congested());
+    }
+}

@@ -88,4 +88,11 @@ mod tests {
         assert_eq!(refusals.0.len(), MAX_CONNECTIONS);
         assert!(refusals.contain(MAX_CONNECTIONS as u64 * 2 - 1, 0, 1));
     }
+
+    #[test]
+    fn further_refusal_does_not_free_the_writes_between_the_two() {
+        let mut refusals = Refusals::default();
+        [5, 9].into_iter().for_each(|number| refusals.note(1, 0, number));
+        assert!(refusals.contain(1, 0, 7));
+    }
 }

@@ -5,6 +5,8 @@
 //! `cluster/driver.rs`). `cluster/members.rs` lets nodes join and leave.
 
 #[cfg(test)]
+mod copy_tests;
+#[cfg(test)]
 mod database_tests;
 mod driver;
 #[cfg(test)]

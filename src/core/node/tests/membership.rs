@@ -461,3 +461,16 @@ fn newly_joined_node_rejects_a_peer_with_the_wrong_disk_id() {
     let Some(Fault::Fenced(text)) = &world.machines[&lost].halted else { panic!("it is not fenced") };
     assert!(text.contains("is known with disk"), "{text}");
 }
+
+#[test]
+fn added_node_initializes_its_directory_once_however_many_messages_arrive_meanwhile() {
+    let mut world = World::running(1);
+    world.add(2, joiner(2, 77, &[1]));
+    world.start(2);
+    world.run_for(100_000);
+    world.machine(2).jobs_stall = true;
+    assert!(changed(&change(&mut world, vec![add(2, 77)])));
+    world.run_until(5_000_000, |world| world.node(2).startup.is_forming());
+    world.run_for(300_000);
+    assert_eq!(world.machines[&2].notes.iter().filter(|note| note.starts_with("joining cluster")).count(), 1);
+}

@@ -14,6 +14,8 @@
 //! | `disks` | stalled and full disks |
 //! | `divergence` | digests that differ, and the verdict that a node stores |
 //! | `failovers` | client requests while the leader or a connection to it fails |
+//! | `installs` | installing a snapshot with little memory, or in a directory of an older format |
+//! | `lone` | no tests: a single node whose peer, disk and clock a test plays |
 //! | `long_requests` | requests that are too long for one log entry |
 //! | `membership` | adding and removing members, and leadership transfers |
 //! | `memory` | how much log stays in memory, and memory pressure |
@@ -37,6 +39,8 @@ mod disks;
 mod divergence;
 mod failovers;
 mod headroom;
+mod installs;
+pub(super) mod lone;
 mod long_requests;
 mod membership;
 mod memory;

@@ -219,3 +219,23 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::tests::lone::Lone;
+
+    #[test]
+    fn messages_of_an_entry_arrive_in_order_unless_some_are_missing() {
+        let channel = Topic::new(Scope::Channel, b"news");
+        let messages = ["a", "b"].map(|it| Message { channel: channel.clone(), payload: it.into() });
+        for (has_gap, delivered, dismissed) in [(false, messages.to_vec(), vec![]), (true, vec![], vec![7])] {
+            let output = Lone::only().call(|node, out| {
+                node.listen(7, channel.clone(), true, out);
+                node.deliver_all(vec![Published { index: 9, messages: messages.to_vec(), has_gap }], out);
+            });
+            let arrived = Vec::from_iter(output.deliveries.into_iter().map(|(_, it)| it.message));
+            assert_eq!((arrived, output.dismissed), (delivered, dismissed));
+        }
+    }
+}

@@ -131,3 +131,95 @@ impl<S: StateMachine> Node<S> {
             || write.deadline.saturating_sub(now) >= window.flight.saturating_mul(2).min(timeout / 2)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::RequestId;
+    use crate::node::tests::lone::*;
+    use crate::replica::Refused;
+
+    fn asked(since: Micros, deadline: Micros) -> Asked {
+        Asked { id: RequestId { connection: 1, number: 1 }, epoch: 0, deadline, since, request: write("a") }
+    }
+
+    #[test]
+    fn write_that_arrives_after_the_window_was_full_has_not_waited_for_room() {
+        let mut window = Window::default();
+        window.hold(100);
+        assert_eq!([100, 101].map(|since| window.has_held(&asked(since, 0))), [true, false]);
+    }
+
+    #[test]
+    fn window_of_a_leader_shrinks_for_one_timeout_once_forwarded_writes_fill_half_a_window() {
+        let node = &mut Lone::only().node;
+        node.config.raft.max_uncommitted_bytes = 1_600;
+        for (forwarded, time, window) in [(100, 0, 800), (101, 0, 200), (0, TIMEOUT - 1, 200), (0, 1, 800)] {
+            node.requests.delegated_bytes = forwarded;
+            node.now.mono += time;
+            node.share_window();
+            assert_eq!((node.window_bytes(true), node.window_bytes(false)), (window, 200));
+        }
+    }
+
+    /// Each write has a timeout of 1,600 µs, of which a sixteenth is 100 µs.
+    #[test]
+    fn held_write_is_sent_only_with_enough_time_left() {
+        let node = &mut Lone::only().node;
+        let now = node.now.mono;
+        for (flight, ended_ago, left, is_sent) in [
+            (200, 100, 400, true),
+            (200, 100, 399, false),
+            (200, 101, 1, true),
+            (900, 0, 800, true),
+            (900, 0, 799, false),
+        ] {
+            node.requests.writes.window =
+                Window { flight, flight_ended_at: now - ended_ago, ..Window::default() };
+            let mut write = asked(now + left - 1_600, now + left);
+            assert_eq!(node.leave_queue(&mut write), is_sent, "{flight}, {ended_ago}, {left}");
+        }
+    }
+
+    #[test]
+    fn flight_is_measured_only_for_a_plain_write_that_has_run_while_others_wait() {
+        let node = &mut Lone::only().node;
+        let now = node.now.mono;
+        for (is_queued, request, outcome, flight) in [
+            (false, write("a"), reply("1"), 0),
+            (true, block(), reply("1"), 0),
+            (true, write("a"), refused(Refused::DiskFull), 0),
+            (true, write("a"), reply("1"), 70),
+        ] {
+            if is_queued {
+                node.requests.writes.queue.push(asked(now, now));
+            }
+            node.note_flight(&Asked { request, ..asked(now - 70, now) }, &outcome);
+            assert_eq!(node.requests.writes.window.flight, flight);
+        }
+    }
+
+    #[test]
+    fn flight_is_forgotten_on_a_new_route_but_not_for_a_retry() {
+        let mut follower = Lone::follower();
+        let tag = follower.ask(1, write("a")).forwards[0].id;
+        follower.answer(tag, refused(Refused::Busy));
+        follower.node.requests.writes.window.flight = 70;
+        follower.node.now.mono += HEARTBEAT;
+        let tag = follower.steps(Vec::new()).forwards[0].id;
+        follower.answer(tag, reply("1"));
+        assert_eq!(follower.node.requests.writes.window.flight, 70);
+        follower.node.term += 1;
+        follower.ask(2, write("b"));
+        assert_eq!(follower.node.requests.writes.window.flight, 0);
+    }
+
+    #[test]
+    fn held_write_does_not_expire_in_the_queue_before_its_renewed_deadline() {
+        let mut only = Lone::only();
+        let (now, writes) = (only.now(), &mut only.node.requests.writes);
+        writes.queue.push(asked(0, now));
+        writes.window = Window { held_before: 1, renewed_until: now + 1, ..Window::default() };
+        assert_eq!(only.call(Node::expire_queued).replies, []);
+    }
+}

@@ -249,3 +249,30 @@ fn tests_detect_planted_bugs_in_founding_and_repairing_a_database() {
     );
     assert_fails("used-database-gets-no-copy", used_database_gets_a_copy_from_a_leader_with_a_complete_log);
 }
+
+#[test]
+fn verdict_of_divergence_ends_with_a_new_database() {
+    let (mut world, file) = (World::new(3, 0), FileName::Diverged { index: 3 });
+    world.restart(PATIENT, Some(Content::default()), |disk| _ = disk.perform(DiskOp::Create { file }));
+    world.cluster.settle();
+    assert_eq!(world.cluster.fault(PATIENT), None);
+}
+
+#[test]
+fn damaged_or_empty_directory_halts_a_used_database_without_self_repair() {
+    let mut world = World::new(1, 0);
+    world.cluster.options = Options::default();
+    for (change, advice) in [(damage as fn(&mut MemoryDisk), "needs a new database"), (wipe, "database")] {
+        world.restart(FIRST, None, change);
+        world.cluster.settle();
+        assert!(matches!(world.cluster.fault(FIRST), Some(Fault::Directory(text)) if text.contains(advice)));
+    }
+}
+
+#[test]
+fn start_removes_the_spare_snapshot_because_it_can_be_as_long_as_the_database() {
+    let (mut world, file) = (World::new(1, 0), FileName::SpareSnapshot);
+    world.restart(FIRST, None, |disk| _ = disk.perform(DiskOp::Create { file }));
+    world.cluster.settle();
+    assert!(world.files(FIRST).iter().all(|(name, _)| *name != file));
+}

@@ -13,6 +13,8 @@ use crate::raft::NodeId;
 pub(in crate::node::testing) enum Flaw {
     None,
     NoneWithReader,
+    /// The export ends with 3 MiB of padding, and cannot be imported.
+    NoneWithLongExport,
     WritesOutsideTheTransaction,
     KeepsDeletedRecords,
     NeverSyncs,
@@ -129,10 +131,16 @@ impl Durable for Adder {
             Flaw::ExportsLaterCommits => Arc::clone(&self.content),
             _ => Arc::new(Mutex::new(self.content.lock().unwrap().clone())),
         };
-        Ok(Box::new(std::iter::once_with(move || {
+        let padding = (0..self.export_len().unwrap_or(0) >> 20).map(|_| Ok(vec![0; 1 << 20]));
+        let data = std::iter::once_with(move || {
             let content = content.lock().unwrap();
             Ok([content.sum, content.level].map(u64::to_le_bytes).concat())
-        })))
+        });
+        Ok(Box::new(data.chain(padding)))
+    }
+
+    fn export_len(&self) -> Option<u64> {
+        (self.flaw == Flaw::NoneWithLongExport).then_some(3 << 20)
     }
 
     fn import(&mut self, step: Import<'_>) -> Result<(), StateError> {

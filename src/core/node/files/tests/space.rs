@@ -1,0 +1,109 @@
+//! Tests of writes that wait or fail for lack of space, and of the log that a node keeps for its followers.
+
+use super::*;
+use crate::node::RequestId;
+use crate::node::files::database::Copies;
+use crate::node::files::stored_log::needed_index;
+use crate::raft::{Entries, Entry, EntryKind};
+use crate::replica::{ENTRY_OVERHEAD, Request};
+
+#[test]
+fn node_without_file_descriptors_behaves_as_on_a_full_disk() {
+    let mut only = Lone::only();
+    only.step(Event::Descriptors(false));
+    assert!(only.node.looks_full() && only.node.lacks_files());
+    assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
+    only.step(Event::Descriptors(true));
+    assert!(!only.node.looks_full() && !only.node.lacks_files());
+    only.ask(2, write("b"));
+    assert_eq!(only.settle().replies, [(2, reply("1"))]);
+}
+
+#[test]
+fn leader_with_a_full_disk_refuses_writes_even_if_it_would_otherwise_hold_them_back() {
+    let mut only = Lone::only();
+    only.node.startup.awaits_raise = true;
+    only.step(Event::DiskRoom(false));
+    assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
+}
+
+#[test]
+fn held_writes_are_limited_to_the_uncommitted_bytes_but_the_oldest_always_stays() {
+    let mut only = Lone::only();
+    only.node.startup.awaits_raise = true;
+    only.steps((1..=3).map(|number| Event::request(number, write(""))).collect());
+    for (limit, held) in [(3 * ENTRY_OVERHEAD, 3), (3 * ENTRY_OVERHEAD - 1, 2), (0, 1)] {
+        only.node.config.raft.max_uncommitted_bytes = limit;
+        only.call(Node::bound_waiting_writes);
+        assert_eq!(only.node.space.waiting.len(), held);
+    }
+}
+
+#[test]
+fn write_needs_space_if_it_does_not_fit_and_the_replica_does_not_know_that() {
+    let mut only = Lone::only();
+    drop_spares(&mut only);
+    let needs_space = |only: &Lone, request| {
+        only.node.needs_space(&replica::Event::Request { tag: 1, client: 1, deadline: 0, request })
+    };
+    let most = only.node.member.as_ref().unwrap().log.room().unwrap() as usize - ENTRY_OVERHEAD;
+    assert_eq!([most, most + 1].map(|len| needs_space(&only, write_of_len(len))), [false, true]);
+    only.ask(1, write_of_len(most));
+    assert_eq!([read(), write("")].map(|it| needs_space(&only, it)), [false, true]);
+    only.node.space.is_full = true;
+    assert!(!needs_space(&only, write("")), "the replica refuses it");
+}
+
+#[test]
+fn log_behind_a_copy_is_kept_within_twice_its_length_and_while_the_disk_has_room() {
+    let mut only = Lone::only();
+    // These entries change nothing, so the log becomes much longer than the snapshot.
+    only.steps((0..100).map(|number| Event::request(number, Request::MARKER)).collect());
+    only.settle();
+    save(&mut only);
+    let (config, member) = (&only.node.config, only.node.member.as_ref().unwrap());
+    let (log, enough) = (&member.log, 2 * member.log.snapshot_len() + 2 * config.segment_bytes);
+    let half = log.covered_bytes(3).unwrap().div_ceil(2);
+    assert!(half > log.snapshot_len());
+    let offered = Some(snapshot(2, 0).id);
+    for (making, offered, len, free, expected) in [
+        (None, offered, half, enough, Some(3)),
+        (None, offered, half - 1, enough, Some(50)),
+        (Some(2), None, 0, enough, Some(3)),
+        (Some(2), None, 0, enough - 1, None),
+    ] {
+        let mut copies = Copies::default();
+        (copies.making, copies.offered, copies.len, copies.kept_from) = (making, offered, len, 50);
+        assert_eq!(needed_index(log, member.replica.raft(), config, free, Some(&copies)), expected);
+    }
+}
+
+#[test]
+fn held_write_does_not_run_after_an_earlier_one_of_its_pipeline_has_timed_out() {
+    let mut only = Lone::only();
+    only.node.startup.awaits_raise = true;
+    let (id, deadline) = (RequestId { connection: 1, number: 1 }, Some(only.now() + 100));
+    only.steps(vec![Event::Request { id, epoch: 0, deadline, request: write("a") }, piped(2, write("b"))]);
+    assert_eq!(only.after(100).replies, [(1, refused(Refused::Busy))]);
+    only.node.startup.awaits_raise = false;
+    assert_eq!(only.steps(Vec::new()).replies, [(2, refused(Refused::AfterRefusal))]);
+}
+
+#[test]
+fn node_without_a_next_segment_takes_only_entries_that_fit_and_looks_full_near_the_end() {
+    let entries = |len| {
+        let (id, data) = (LogId::new(1, 9), vec![0; len].into());
+        Entries::from_iter([Entry { id, kind: EntryKind::Command, stamp: Default::default(), data }])
+    };
+    let (mut only, [short, long]) = (Lone::only(), [100 << 10, 300 << 10].map(entries));
+    let condition = |Lone { node, .. }: &Lone| {
+        (node.lacks_segment(), node.lacks_space_for(&short), node.lacks_space_for(&long), node.looks_full())
+    };
+    drop_spares(&mut only);
+    assert_eq!(condition(&only), (false, false, false, false), "the next segment may still come");
+    only.disk.full = true;
+    commit(&mut only, write("a"));
+    assert_eq!(condition(&only), (true, false, true, false));
+    commit(&mut only, write_of_len(200 << 10));
+    assert_eq!(condition(&only), (true, true, true, true));
+}

@@ -1,0 +1,15 @@
+//! Tests of Pub/Sub and of `CLIENT TRACKING` on a single node.
+
+mod subscriptions;
+mod tracking;
+
+use bytes::Bytes;
+
+use crate::node::tests::lone::*;
+use crate::node::{Event, Node};
+use crate::redis::pubsub::Interest;
+use crate::replica::{Outcome, Request};
+
+fn observe(lone: &mut Lone, connection: u64, interest: Interest) -> Output {
+    lone.call(|node, out| node.observe(connection, interest, out))
+}

@@ -1,0 +1,193 @@
+//! Tests of which requests a node refuses, and of when it counts as busy.
+
+use alloc::sync::Arc;
+
+use super::*;
+use crate::raft::LogId;
+use crate::replica::batch::{Batch, Member, Numbers};
+use crate::replica::testing::Tape;
+
+fn in_inbox(request: Request) -> replica::Event<Tape> {
+    replica::Event::Request { tag: 1, client: 1, deadline: 0, request }
+}
+
+#[test]
+fn nonce_of_a_session_has_at_most_64_bytes() {
+    let mut follower = Lone::follower();
+    let open = |len| Request::OpenSession { nonce: vec![0; len].into() };
+    assert_eq!(follower.ask(1, open(64)).forwarded(), [open(64)]);
+    assert_eq!(follower.ask(2, open(65)).replies, [(2, refused(Refused::TooLarge))]);
+}
+
+/// An older leader would close the link on which such a request arrives.
+#[test]
+fn request_that_needs_a_newer_cluster_version_is_not_forwarded() {
+    let mut follower = Lone::old_follower();
+    for (number, request) in [(1, Request::Amend("user".into())), (2, block())] {
+        let output = follower.ask(number, request);
+        assert_eq!((output.replies, output.forwards), (vec![(number, refused(Refused::NotRaised))], vec![]));
+    }
+}
+
+#[test]
+fn long_request_is_too_large_for_an_old_cluster_only_once_the_node_has_caught_up() {
+    let mut follower = Lone::old_follower();
+    let node = &mut follower.node;
+    node.config.raft.max_entry_bytes = 1_000;
+    node.defer_heavy_work(u64::MAX);
+    let long = write_of_len(1_000);
+    assert_eq!(node.check_request(&long), Some(Refused::TooLarge));
+    let leader = node.leader.take();
+    assert_eq!(node.check_request(&long), Some(Refused::Busy), "it knows no leader");
+    (node.leader, node.term) = (leader, node.term + 1);
+    assert_eq!(node.check_request(&long), Some(Refused::Busy), "it has applied nothing of this term");
+}
+
+#[test]
+fn only_commands_and_queries_may_be_longer_than_an_entry() {
+    let mut only = Lone::only();
+    only.node.config.raft.max_entry_bytes = 1_000;
+    only.node.defer_heavy_work(u64::MAX);
+    let long = || Bytes::from(vec![0; 1_000]);
+    let requests = [Request::Write(long()), Request::Read(long()), Request::Amend(long())];
+    assert_eq!(requests.map(|it| only.node.check_request(&it)), [None, None, Some(Refused::TooLarge)]);
+}
+
+#[test]
+fn node_refuses_requests_until_it_has_applied_the_newest_change_of_users() {
+    let mut follower = Lone::follower();
+    follower.node.awaited_amendment = Some(LogId::new(follower.node.term, 99));
+    assert_eq!(follower.ask(1, write("a")).replies, [(1, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn log_space_of_a_batch_counts_writes_but_not_the_fragments_of_long_ones() {
+    let limits = raft::Config { max_entry_bytes: 10 + ENTRY_OVERHEAD, ..raft::Config::new(NodeId(1), 0) };
+    assert_eq!(
+        [write("a"), block(), read()].map(|it| write_of(&in_inbox(it)).is_some()),
+        [true, false, false]
+    );
+    for (request, len, space) in [
+        (write_of_len(10), 10 + ENTRY_OVERHEAD, 10 + ENTRY_OVERHEAD),
+        (write_of_len(11), 11 + ENTRY_OVERHEAD, ENTRY_OVERHEAD),
+        (read(), 0, 0),
+        (block(), 0, 0),
+    ] {
+        assert_eq!((write_len(&request), write_bytes(&[in_inbox(request)], &limits)), (len, space));
+    }
+}
+
+#[test]
+fn writes_are_stepped_singly_only_near_a_limit_of_the_replica() {
+    let limits = raft::Config { max_uncommitted_bytes: 200, ..raft::Config::new(NodeId(1), 0) };
+    let events = [write("a"), write("b")].map(in_inbox);
+    for (writes, pending, held, is_needed) in
+        [(2, 10, 100, false), (2, 11, 100, true), (2, 10, 101, true), (1, 11, 101, false)]
+    {
+        let requests = Requests { batched: pending, ..Requests::default() };
+        assert_eq!(requests.needs_single_steps(&events[..writes], &limits, 10, held), is_needed);
+    }
+}
+
+#[test]
+fn refusals_of_a_closed_connection_are_kept_while_a_write_is_unanswered() {
+    let mut follower = Lone::follower();
+    let tag = follower.ask(2, write("a")).forwards[0].id;
+    follower.node.requests.refusals.note(1, 0, 5);
+    follower.step(Event::ConnectionClosed { connection: 1 });
+    assert!(follower.node.has_requests() && follower.node.requests.refusals.contain(1, 0, 6));
+    follower.answer(tag, reply("1"));
+    follower.step(Event::ConnectionClosed { connection: 1 });
+    assert!(!follower.node.has_requests() && !follower.node.requests.refusals.contain(1, 0, 6));
+}
+
+fn batch(numbers: Option<Numbers>) -> Request {
+    let members = vec![Member { id: 7, deadline: Micros::MAX, payload: "a".into() }];
+    Request::Batch(Arc::new(Batch { numbers, members, bytes: 1 }))
+}
+
+#[test]
+fn outcomes_of_batched_calls_go_to_the_clerk() {
+    let mut only = Lone::only();
+    only.ask(1, batch(None));
+    assert_eq!(only.node.requests.for_clerk, [(7, reply("0"))]);
+}
+
+/// The protocol between nodes has no frame for a batch.
+#[test]
+fn follower_refuses_a_batch_of_calls_instead_of_forwarding_it() {
+    let output = Lone::follower().ask(1, batch(Some(Numbers { session: 1, seq: 1, ack: 0 })));
+    assert_eq!((output.replies, output.forwards), (vec![(1, refused(Refused::NoLeader))], vec![]));
+}
+
+#[test]
+fn queued_request_is_refused_at_its_deadline_with_the_reason_for_its_wait() {
+    for (has_leader, request, why) in [
+        (true, write("a"), Refused::Busy),
+        (false, write("a"), Refused::NoLeader),
+        (false, read(), Refused::TimedOut),
+    ] {
+        let mut follower = Lone::follower();
+        let (id, deadline) = (RequestId { connection: 1, number: 1 }, Some(follower.now() + 100));
+        follower.node.leader.take_if(|_| !has_leader);
+        follower.call(|node, out| node.client_request(id, 0, deadline, request, out));
+        for (time, expected) in [(99, vec![]), (1, vec![(1, refused(why))])] {
+            follower.node.now.mono += time;
+            assert_eq!(follower.call(Node::expire_queued).replies, expected);
+        }
+    }
+}
+
+#[test]
+fn pause_of_the_leader_extends_the_deadlines_at_its_followers() {
+    let mut leader = Lone::leader();
+    assert_eq!(leader.call(|node, out| node.postpone_deadlines(7, out)).sent, [PeerMessage::Paused(7)]);
+
+    let mut follower = Lone::follower();
+    follower.node.defer_heavy_work(u64::MAX);
+    follower.ask(1, write("a"));
+    follower.node.leader_paused(NodeId(9), 500);
+    follower.receive(&PeerMessage::Paused(ELECTION));
+    assert_eq!(follower.node.leader_work(), ELECTION, "only the leader's report counts");
+    assert_eq!(follower.steps(Vec::new()).sent, [], "a follower does not pass the report on");
+    assert_eq!(follower.expire_after(TIMEOUT + HEARTBEAT + ELECTION - 1).replies, []);
+    assert_eq!(follower.expire_after(1).replies, [(1, Outcome::Undetermined)]);
+}
+
+#[test]
+fn refusal_of_anything_but_a_write_does_not_end_its_pipeline() {
+    let mut follower = Lone::follower();
+    let output = follower.step(piped(1, Request::Transfer(None)));
+    assert_eq!(output.replies, [(1, refused(Refused::NotLeader(follower.peer)))]);
+    assert_eq!(follower.step(piped(2, write("a"))).forwarded(), [write("a")]);
+}
+
+/// A deposed leader sends refusals too.
+#[test]
+fn only_a_reply_counts_as_a_sign_of_life_from_the_leader() {
+    let mut follower = Lone::follower();
+    let from = (follower.peer, follower.link);
+    for (outcome, contacts) in [(refused(Refused::NoLeader), 0), (reply("1"), 1)] {
+        follower.call(|node, out| node.answered(from, vec![Answered { id: 99, outcome }], out));
+        assert_eq!(follower.node.inbox.len(), contacts);
+    }
+}
+
+#[test]
+fn request_that_waits_for_a_leader_has_a_timer() {
+    let mut follower = Lone::follower();
+    follower.node.leader = None;
+    follower.ask(1, write("a"));
+    assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + 4 * ELECTION));
+}
+
+#[test]
+fn halting_node_refuses_the_requests_for_chunks() {
+    let replies = Lone::only()
+        .steps(vec![
+            Event::request(1, Request::NextPiece),
+            Event::DiskDone { batch: u64::MAX, result: Err(crate::storage::DiskError::Io(None, 5)) },
+        ])
+        .replies;
+    assert_eq!(replies, [(1, refused(Refused::Stopping))]);
+}

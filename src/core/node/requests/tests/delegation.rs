@@ -1,0 +1,222 @@
+//! Tests of the leader's answers to the requests that a follower has forwarded.
+
+use super::receipts::{Fallback, LONG};
+use super::*;
+use crate::budget::UNREAD_REPLIES;
+use crate::codec::forward::{ANSWERED_HEADER, Forwarded};
+use crate::codec::peer::{BUILDS_LEVEL, MAX_HEADER};
+use crate::raft::{Change, ChangeRefused, MemberChange, Message};
+use crate::storage::DiskError;
+
+fn reply_of_len(len: usize) -> Outcome {
+    Outcome::Reply(vec![0; len].into())
+}
+
+/// Forwards `request`, lets the replica end it with `outcome`, and returns what the leader answers.
+fn answer_to(leader: &mut Lone, request: Request, outcome: Outcome) -> Outcome {
+    leader.forward(leader.node.requests.tags_used() + 1, request);
+    let tag = leader.node.requests.tags_used();
+    assert!(leader.node.requests.is_delegated(tag));
+    let mut output = leader.call(|node, out| {
+        node.finish(tag, outcome, out);
+        node.flush_answers(out);
+    });
+    assert!(!leader.node.requests.is_delegated(tag));
+    output.answers.remove(0).1
+}
+
+/// Lets `peer` forward a write, without a step of the replica. Returns the leader's tag for that write.
+fn delegate(leader: &mut Lone, peer: NodeId, process: u64, id: u64) -> Tag {
+    let link = leader.node.links.link_of(peer).unwrap();
+    let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget: TIMEOUT, request: write("a") }];
+    leader.call(|node, out| node.forwarded((peer, link), node.term, Some(process), requests, out));
+    leader.node.requests.tags_used()
+}
+
+fn other_follower(leader: &Lone) -> NodeId {
+    leader.node.links.peers().find(|it| *it != leader.peer).unwrap()
+}
+
+#[test]
+fn write_that_arrives_twice_enters_the_log_once() {
+    let mut leader = Lone::leader();
+    let before = leader.node.counters.log_entries;
+    for _ in 0..2 {
+        assert_eq!(leader.forward(7, write("a")).answers, []);
+    }
+    assert_eq!(leader.node.counters.log_entries, before + 1);
+}
+
+#[test]
+fn leader_remembers_the_latest_process_of_each_follower() {
+    let mut leader = Lone::leader();
+    let (one, other) = (leader.peer, other_follower(&leader));
+    let writes = [delegate(&mut leader, one, 5, 1), delegate(&mut leader, other, 6, 1)];
+    let are_refused = |leader: &Lone| {
+        let Requests { senders, delegated, .. } = &leader.node.requests;
+        writes.map(|tag| senders.refuse(delegated.get(tag).unwrap()))
+    };
+    assert_eq!(are_refused(&leader), [false, false]);
+    // The refusals of the earlier process are forgotten, so its write might leave a gap in its pipeline.
+    delegate(&mut leader, one, 7, 1);
+    assert_eq!(are_refused(&leader), [true, false]);
+}
+
+/// Returns whether the leader begins to confirm a read of its own client.
+fn starts_a_read(leader: &mut Lone) -> bool {
+    let frames = leader.node.counters.frames_out;
+    leader.ask(1, read());
+    leader.node.counters.frames_out > frames
+}
+
+#[test]
+fn reads_wait_for_the_writes_of_a_restarted_follower_and_for_no_others() {
+    for (is_sender, request, waits) in
+        [(true, write("a"), true), (false, write("a"), false), (true, Request::NextPiece, false)]
+    {
+        let mut leader = Lone::leader();
+        leader.forward(7, request);
+        let tag = leader.node.requests.tags_used();
+        leader.node.await_orphans(if is_sender { leader.peer } else { other_follower(&leader) });
+        assert_eq!(starts_a_read(&mut leader), !waits);
+        if waits {
+            leader.call(|node, out| node.finish(tag, Outcome::Undetermined, out));
+            let frames = leader.node.counters.frames_out;
+            leader.steps(Vec::new());
+            assert!(
+                leader.node.counters.frames_out > frames + 1,
+                "the answer, and the heartbeat for the read"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_writes_can_be_orphans_of_their_sender() {
+    let mut leader = Lone::leader();
+    let (one, other) = (leader.peer, other_follower(&leader));
+    let write = delegate(&mut leader, one, 5, 1);
+    delegate(&mut leader, other, 6, 1);
+    leader.forward(2, read());
+    let Requests { senders, delegated, next: read, .. } = &leader.node.requests;
+    let cases = [(one, write), (other, write), (one, *read)];
+    assert_eq!(
+        cases.map(|(id, tag)| senders.has_sent(id, delegated.get(tag).unwrap())),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn node_that_does_not_lead_names_the_leader_to_a_forwarding_peer() {
+    let mut follower = Lone::follower();
+    assert_eq!(follower.forward(7, write("a")).answers, [(7, refused(Refused::NotLeader(follower.peer)))]);
+}
+
+/// A stopping follower would otherwise name a leader, and a stopping leader would wait for new requests.
+#[test]
+fn stopping_node_says_so_to_a_forwarding_peer() {
+    for mut lone in [Lone::leader(), Lone::follower()] {
+        lone.step(Event::Stop);
+        assert_eq!(lone.forward(7, write("a")).answers, [(7, refused(Refused::Stopping))]);
+    }
+}
+
+#[test]
+fn halting_leader_refuses_forwarded_reads_but_not_writes_that_may_still_commit() {
+    let mut leader = Lone::leader();
+    leader.forward(7, write("a"));
+    leader.forward(8, read());
+    let output = leader.step(Event::DiskDone { batch: u64::MAX, result: Err(DiskError::Io(None, 5)) });
+    assert_eq!(output.answers, [(7, Outcome::Undetermined), (8, refused(Refused::Stopping))]);
+}
+
+#[test]
+fn older_follower_gets_a_refusal_in_place_of_an_outcome_that_it_cannot_decode() {
+    let mut leader = Lone::leader();
+    let unreadable = Outcome::Unreadable("field".into());
+    for (level, expected) in
+        [(BUILDS_LEVEL, unreadable.clone()), (BUILDS_LEVEL - 1, refused(Refused::NotRaised))]
+    {
+        leader.set_peer_level(level);
+        assert_eq!(answer_to(&mut leader, write("a"), unreadable.clone()), expected);
+    }
+}
+
+#[test]
+fn reply_that_fits_into_no_frame_is_left_to_the_follower() {
+    let mut leader = Lone::leader();
+    leader.node.config.raft.max_entry_bytes = 1_000;
+    let most = leader.node.config.max_frame_bytes() - MAX_HEADER - ANSWERED_HEADER;
+    assert!(answer_to(&mut leader, read(), reply_of_len(most)) == reply_of_len(most));
+    assert!(answer_to(&mut leader, read(), reply_of_len(most + 1)) == Outcome::Undetermined);
+}
+
+#[test]
+fn answers_for_a_closed_link_are_dropped() {
+    let mut leader = Lone::leader();
+    leader.step(Event::LinkClosed { link: leader.link, error: None });
+    leader.node.answer_peer(leader.link, 7, reply("1"));
+    assert_eq!(leader.call(Node::flush_answers).answers, []);
+}
+
+#[test]
+fn long_replies_are_withheld_while_the_budget_is_unconfirmed() {
+    let mut leader = Lone::leader();
+    assert_eq!(leader.node.withhold(leader.link, UNREAD_REPLIES, Fallback::Log), None);
+    // A follower of level 3 would pass the refusal on to its client.
+    for (level, request, len, expected) in [
+        (4, read(), LONG - 1, reply_of_len(LONG - 1)),
+        (4, read(), LONG, refused(Refused::NoLeader)),
+        (4, write("a"), LONG, Outcome::Undetermined),
+        (3, read(), LONG, reply_of_len(LONG)),
+    ] {
+        leader.set_peer_level(level);
+        assert!(answer_to(&mut leader, request, reply_of_len(len)) == expected, "{level}, {len}");
+    }
+}
+
+#[test]
+fn leader_asks_for_a_receipt_after_a_mebibyte_and_its_pong_frees_the_budget() {
+    let mut leader = Lone::leader();
+    let link = leader.link;
+    let mut send = |len| {
+        assert_eq!(leader.node.withhold(link, len, Fallback::Log), None);
+        leader.call(|node, out| node.ask_for_receipt(link, out)).sent
+    };
+    assert_eq!(send((1 << 20) - 1), []);
+    let [PeerMessage::Ping(number)] = send(1)[..] else { panic!("it asks for a receipt") };
+    send(UNREAD_REPLIES - (1 << 20));
+    assert_eq!(leader.node.withhold(link, 1, Fallback::Log), Some(Outcome::Undetermined));
+    leader.receive(&PeerMessage::Pong(number));
+    assert_eq!(leader.node.withhold(link, 1, Fallback::Log), None);
+}
+
+/// A leader that wakes from a pause could otherwise deny a member that its successor has added.
+#[test]
+fn refusal_that_rests_on_the_membership_waits_for_a_round_of_heartbeats() {
+    let mut leader = Lone::leader();
+    let mut output = leader.ask(2, Request::Reconfigure(promotion()));
+    assert_eq!(output.replies, []);
+    output.sent.extend(leader.after(HEARTBEAT).sent);
+    let round = output.sent.iter().rev().find_map(|it| match it {
+        PeerMessage::Raft(Message::Heartbeat { round, .. } | Message::TimedHeartbeat { round, .. }) => {
+            Some(*round)
+        }
+        _ => None,
+    });
+    let (term, round, wall) = (leader.node.term, round.unwrap(), leader.node.now.wall);
+    let output = leader.receive(&PeerMessage::Raft(Message::HeartbeatReply { term, round, wall }));
+    assert_eq!(output.replies, [(2, refused(Refused::Change(ChangeRefused::NotMember(NodeId(9)))))]);
+}
+
+#[test]
+fn temporary_refusal_of_a_change_does_not_wait() {
+    let mut leader = Lone::leader();
+    leader.ask(1, Request::Reconfigure(Change::one(MemberChange::Remove(leader.peer))));
+    let replies = leader.ask(2, Request::Reconfigure(promotion())).replies;
+    assert!(matches!(replies[..], [(2, Outcome::Refused(Refused::Change(ChangeRefused::UnderWay { .. })))]));
+}
+
+fn promotion() -> Change {
+    Change::one(MemberChange::Promote(NodeId(9)))
+}

@@ -1,0 +1,141 @@
+//! Tests of when a follower forwards its reads, and of what follows from the leader's answers.
+
+use super::*;
+
+/// Returns a follower that has been too slow for the read 1, and the tag under which it has forwarded that read.
+fn slow_follower() -> (Lone, Tag) {
+    let mut follower = Lone::follower();
+    follower.ask(1, read());
+    assert_eq!(follower.expire_after(ELECTION / 2 - 1).forwards, []);
+    let output = follower.expire_after(1);
+    assert_eq!(output.forwarded(), [read()]);
+    (follower, output.forwards[0].id)
+}
+
+/// Returns how many reads wait in the follower's own replica, and how many at the leader.
+fn places(follower: &Lone) -> (usize, usize) {
+    (follower.node.requests.reads.local.len(), follower.node.requests.reads.sent.len())
+}
+
+#[test]
+fn slow_follower_forwards_reads_for_eight_election_timeouts_and_then_takes_all_back() {
+    let (mut follower, _) = slow_follower();
+    for (number, time, expected) in [(2, 8 * ELECTION - 1, (0, 2)), (3, 1, (3, 0))] {
+        follower.node.now.mono += time;
+        follower.call(|node, out| {
+            node.handle_event(Event::request(number, read()), out);
+            node.dispatch(out);
+        });
+        assert_eq!(places(&follower), expected);
+    }
+}
+
+#[test]
+fn forwarded_read_times_out_a_heartbeat_after_its_deadline() {
+    let (mut follower, _) = slow_follower();
+    assert_eq!(follower.expire_after(TIMEOUT - ELECTION / 2 + HEARTBEAT - 1).replies, []);
+    assert_eq!(follower.expire_after(1).replies, [(1, refused(Refused::TimedOut))]);
+}
+
+#[test]
+fn answer_of_the_leader_ends_a_read_unless_this_node_can_do_better() {
+    for (defers_heavy_work, outcome, is_retried) in [
+        (true, reply("0"), false),
+        (true, refused(Refused::Stopping), true),
+        // The reply fits into no frame.
+        (true, Outcome::Undetermined, true),
+        (false, Outcome::Undetermined, false),
+    ] {
+        let (mut follower, tag) = slow_follower();
+        follower.node.options.heavy_work = defers_heavy_work.then_some(u64::MAX);
+        let replies = follower.answer(tag, outcome.clone()).replies;
+        let expected = if is_retried { (vec![], (1, 0)) } else { (vec![(1, outcome)], (0, 0)) };
+        assert_eq!((replies, places(&follower)), expected);
+    }
+}
+
+#[test]
+fn query_that_fits_into_no_frame_brings_all_reads_back_to_the_follower() {
+    let (mut follower, _) = slow_follower();
+    follower.node.config.raft.max_entry_bytes = 1_000;
+    follower.node.defer_heavy_work(u64::MAX);
+    assert_eq!(follower.ask(2, Request::Read(vec![0; 1_000].into())).forwards, []);
+    assert_eq!(places(&follower), (2, 0));
+    assert_eq!(follower.expire_after(ELECTION).forwards, [], "they stay, however slow they are");
+}
+
+#[test]
+fn barrier_fails_at_once_only_if_the_follower_is_slow_and_its_disk_is_full() {
+    let (mut follower, _) = slow_follower();
+    assert_eq!(follower.ask(2, Request::Barrier).replies, []);
+    follower.step(Event::DiskRoom(false));
+    assert_eq!(follower.ask(3, Request::Barrier).replies, [(3, refused(Refused::TimedOut))]);
+}
+
+#[test]
+fn barrier_stays_at_a_follower_that_forwards_its_reads() {
+    let mut follower = Lone::follower();
+    follower.ask(1, Request::Barrier);
+    assert_eq!(follower.expire_after(0).forwards, []);
+    follower.ask(2, read());
+    let barrier = follower.node.requests.reads.local.first().unwrap().0;
+    assert_eq!(follower.expire_after(ELECTION / 2).forwarded(), [read()]);
+    assert!(follower.node.requests.reads.local.get(barrier).is_some());
+}
+
+#[test]
+fn forwarded_read_is_retried_if_the_same_leader_has_a_new_term() {
+    let (mut follower, _) = slow_follower();
+    let (leader, term) = (follower.peer, follower.node.term);
+    for (term, sent) in [(term, 1), (term + 1, 0)] {
+        follower.call(|node, out| node.leader_changed(leader, term, out));
+        assert_eq!(places(&follower).1, sent);
+    }
+}
+
+#[test]
+fn follower_that_takes_no_chunks_tells_the_leader_to_drop_its_view() {
+    let (mut follower, tag) = slow_follower();
+    follower.node.options.replies_in_chunks = false;
+    let output = follower.answer(tag, Outcome::Piece(Bytes::new()));
+    assert_eq!(output.forwarded(), [Request::DropPieces]);
+    assert_eq!(output.replies, [(1, Outcome::Undetermined)]);
+}
+
+#[test]
+fn follower_reports_read_keys_every_ten_milliseconds_or_once_it_has_1024() {
+    let mut follower = Lone::follower();
+    for (time, keys, reported) in [(0, 1, 1), (9_999, 1, 0), (1, 0, 1), (0, 1023, 0), (0, 1, 1024)] {
+        follower.node.now.mono += time;
+        follower.node.member.as_mut().unwrap().replica.unreported_reads().extend(vec![7; keys]);
+        let expected = (reported > 0).then(|| PeerMessage::Reads(vec![7; reported]));
+        assert_eq!(follower.call(Node::report_reads).sent, expected.as_slice());
+    }
+}
+
+#[test]
+fn halting_follower_refuses_its_local_and_its_forwarded_reads() {
+    let (mut follower, _) = slow_follower();
+    follower.ask(2, Request::Barrier);
+    follower.node.phase = Phase::Halted;
+    let replies = follower.call(|node, out| node.end_requests(true, out)).replies;
+    assert_eq!(replies, [1, 2].map(|number| (number, refused(Refused::Stopping))));
+}
+
+#[test]
+fn further_chunks_of_a_forwarded_read_come_from_the_leader_until_the_last() {
+    let (mut follower, tag) = slow_follower();
+    follower.answer(tag, Outcome::Piece(Bytes::new()));
+    assert_eq!(follower.ask(1, Request::NextPiece).forwarded(), [Request::NextPiece]);
+    assert_eq!(follower.answer(tag, reply("end")).replies, [(1, reply("end"))]);
+    assert_eq!(follower.ask(1, Request::NextPiece).replies, [(1, Outcome::Undetermined)]);
+}
+
+#[test]
+fn slow_read_stays_in_the_replica_of_a_leader() {
+    let mut leader = Lone::leader();
+    leader.ask(1, read());
+    leader.node.now.mono += ELECTION;
+    leader.node.forward_slow_reads();
+    assert_eq!(places(&leader), (1, 0));
+}

@@ -1,0 +1,286 @@
+//! Tests of single transitions of a follower's writes: when each is sent, sent again or given up. The numbered rules
+//! are those of `requests.rs`.
+
+use super::*;
+use crate::node::tests::lone::*;
+use crate::node::{Event, RequestId};
+use crate::replica::ENTRY_OVERHEAD;
+
+/// Returns a follower that has forwarded `request` as its number 1, and the tag of that attempt.
+fn sent(request: Request) -> (Lone, Tag) {
+    let mut follower = Lone::follower();
+    let tag = follower.step(piped(1, request)).forwards[0].id;
+    (follower, tag)
+}
+
+/// Makes the writes in flight look as if they had been sent on a link that has since been replaced.
+fn replace_link(follower: &mut Lone) {
+    follower.node.requests.writes.route.as_mut().unwrap().to = Destination::Link(follower.link + 100);
+}
+
+/// Sets the blocking command `tag` aside, as if it had been sent `terms_ago`.
+fn set_aside(follower: &mut Lone, tag: Tag, terms_ago: Term, marker: Option<Tag>) {
+    let writes = &mut follower.node.requests.writes;
+    let (route, asked) = (writes.route.unwrap(), writes.close(tag).unwrap());
+    writes.enter(State::Stray { tag, route: Route { term: route.term - terms_ago, ..route }, marker }, asked);
+}
+
+#[test]
+fn follower_has_at_most_an_eighth_of_the_uncommitted_bytes_in_flight() {
+    let mut follower = Lone::follower();
+    follower.node.config.raft.max_uncommitted_bytes = 8 * 2 * (1 + ENTRY_OVERHEAD);
+    let output = follower.steps(vec![piped(1, write("a")), piped(2, write("b")), piped(3, write("c"))]);
+    assert_eq!(output.forwarded(), [write("a"), write("b")]);
+    assert_eq!(follower.node.requests.writer(output.forwards[0].id), Some(1));
+    assert_eq!(follower.answer(output.forwards[0].id, reply("1")).forwarded(), [write("c")]);
+}
+
+#[test]
+fn follower_has_at_most_8192_writes_in_flight() {
+    let output = Lone::follower().steps((0..=8192).map(|number| piped(number, write(""))).collect());
+    assert_eq!(output.forwards.len(), 8192);
+}
+
+#[test]
+fn queued_write_is_refused_once_an_earlier_write_of_its_pipeline_is() {
+    let mut follower = Lone::follower();
+    follower.node.config.raft.max_uncommitted_bytes = 8;
+    let tag = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards[0].id;
+    let output = follower.answer(tag, refused(Refused::DiskFull));
+    assert_eq!(output.replies, [(1, refused(Refused::DiskFull)), (2, refused(Refused::AfterRefusal))]);
+    assert_eq!(output.forwards, []);
+}
+
+#[test]
+fn refused_writes_are_sent_again_in_a_new_epoch_after_all_answers_and_a_backoff() {
+    let mut follower = Lone::follower();
+    let first = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards;
+    follower.answer(first[0].id, refused(Refused::Busy));
+    assert_eq!(follower.expire_after(HEARTBEAT).forwards, [], "the second write is still in flight");
+    assert_eq!(follower.answer(first[1].id, refused(Refused::AfterRefusal)).replies, []);
+    assert_eq!(follower.step(piped(3, write("c"))).forwards, []);
+    assert_eq!(follower.expire_after(HEARTBEAT - 1).forwards, []);
+    follower.node.now.mono += 1;
+    let again = follower.steps(Vec::new());
+    assert_eq!(again.forwarded(), [write("a"), write("b"), write("c")]);
+    assert!(again.forwards.iter().all(|it| it.epoch > first[0].epoch && it.id > first[1].id));
+}
+
+#[test]
+fn write_behind_one_that_awaits_its_retry_must_not_run() {
+    let mut follower = Lone::follower();
+    let sent = follower.steps((1..=3).map(|number| Event::request(number, write("a"))).collect()).forwards;
+    follower.answer(sent[1].id, refused(Refused::Busy));
+    let requests = &follower.node.requests;
+    assert_eq!(
+        [0, 2].map(|at| requests.writes.follows_refusal(sent[at].id, &requests.refusals)),
+        [false, true]
+    );
+}
+
+#[test]
+fn refused_write_is_retried_only_before_its_deadline() {
+    let (mut follower, tag) = sent(write("a"));
+    follower.node.now.mono += TIMEOUT - 1;
+    let link = follower.link;
+    let refuse = |follower: &mut Lone, tag| {
+        follower.call(|node, out| _ = node.write_answered(link, tag, refused(Refused::NoLeader), out)).replies
+    };
+    assert_eq!(refuse(&mut follower, tag), []);
+    assert_eq!(follower.expire_after(1).replies, [(1, refused(Refused::Busy))]);
+
+    let (mut follower, tag) = sent(write("a"));
+    follower.node.now.mono += TIMEOUT;
+    assert_eq!(refuse(&mut follower, tag), [(1, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn answer_counts_only_on_the_link_that_carried_the_write() {
+    let (mut follower, tag) = sent(write("a"));
+    replace_link(&mut follower);
+    assert_eq!(follower.answer(tag, reply("1")).replies, []);
+}
+
+/// Rule 4.
+#[test]
+fn refused_marker_is_sent_again_after_a_backoff_and_settles_writes_only_once_applied() {
+    let (mut follower, _) = sent(write("a"));
+    replace_link(&mut follower);
+    let first = follower.steps(Vec::new());
+    assert_eq!(first.forwarded(), [Request::MARKER]);
+    assert_eq!(follower.answer(first.forwards[0].id, refused(Refused::Busy)).forwards, []);
+    let second = follower.expire_after(HEARTBEAT);
+    assert_eq!(second.forwarded(), [Request::MARKER]);
+    assert_eq!(follower.answer(second.forwards[0].id, Outcome::SessionClosed).forwards, []);
+    follower.call(|node, out| node.marker_applied(second.forwards[0].id, out));
+    assert_eq!(follower.steps(Vec::new()).forwarded(), [write("a")]);
+}
+
+/// Rule 3: the first entry of the new term settles the write, and a marker could not.
+#[test]
+fn write_of_an_earlier_term_gets_no_marker() {
+    let (mut follower, _) = sent(write("a"));
+    replace_link(&mut follower);
+    follower.node.term += 1;
+    assert_eq!(follower.call(Node::dispatch).forwards, []);
+}
+
+/// Rule 7.
+#[test]
+fn last_write_before_a_snapshot_counts_as_covered_by_it() {
+    let mut follower = Lone::follower();
+    let sent = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards;
+    follower.node.requests.writes.covered_up_to = sent[0].id;
+    assert_eq!(follower.call(Node::undo_open_writes).replies, [(1, Outcome::Undetermined)]);
+    assert_eq!(follower.expire_after(HEARTBEAT).forwarded(), [write("b")]);
+}
+
+#[test]
+fn stray_takes_any_certain_answer_from_the_link_that_carried_it() {
+    for (is_its_link, outcome, expected) in [
+        (true, reply("popped"), Some(reply("popped"))),
+        (true, refused(Refused::NoLeader), Some(reply(""))),
+        (true, Outcome::Undetermined, None),
+        (false, reply("popped"), None),
+    ] {
+        let (mut follower, tag) = sent(block());
+        if !is_its_link {
+            replace_link(&mut follower);
+        }
+        set_aside(&mut follower, tag, 0, None);
+        assert_eq!(follower.answer(tag, outcome).replies, expected.map(|it| (1, it)).as_slice());
+    }
+}
+
+#[test]
+fn stray_has_not_run_once_its_marker_is_applied_unless_a_snapshot_covers_it() {
+    for (is_covered, expected) in [(false, reply("")), (true, Outcome::Undetermined)] {
+        let (mut follower, tag) = sent(block());
+        set_aside(&mut follower, tag, 0, Some(70));
+        follower.node.requests.writes.covered_up_to = if is_covered { tag } else { tag - 1 };
+        assert_eq!(follower.call(|node, out| node.marker_applied(71, out)).replies, []);
+        assert_eq!(follower.call(|node, out| node.marker_applied(70, out)).replies, [(1, expected)]);
+    }
+}
+
+/// Rule 3.
+#[test]
+fn applied_entry_settles_only_the_writes_of_earlier_terms() {
+    let mut follower = Lone::follower();
+    let requests = [(1, block()), (2, block()), (3, write("a"))];
+    let [old, current, open] = requests.map(|(number, it)| follower.ask(number, it).forwards[0].id);
+    set_aside(&mut follower, old, 1, None);
+    set_aside(&mut follower, current, 0, None);
+    assert_eq!(follower.call(|node, out| node.follow_log(0, out)).replies, [(1, reply(""))]);
+    assert_eq!(follower.node.requests.writes.state_of(open), Some(State::Open(open)));
+}
+
+#[test]
+fn blocking_command_is_set_aside_after_an_election_timeout_with_a_leader_and_then_has_a_deadline() {
+    let (mut follower, tag) = sent(block());
+    // The Raft core keeps its own timeout, and so goes on hearing its leader.
+    follower.node.config.raft.election_timeout = 1_000;
+    replace_link(&mut follower);
+    assert_eq!(follower.ask(2, write("a")).forwarded(), [Request::MARKER]);
+    assert_eq!(follower.expire_after(999).forwards, []);
+    assert_eq!(follower.expire_after(1).forwarded(), [write("a")]);
+    assert!(matches!(follower.node.requests.writes.state_of(tag), Some(State::Stray { .. })));
+    assert_eq!(follower.expire_after(TIMEOUT - 1).replies, []);
+    assert_eq!(follower.expire_after(1).replies, [(1, Outcome::Undetermined)]);
+}
+
+#[test]
+fn blocking_command_is_not_set_aside_while_no_leader_is_heard() {
+    let (mut follower, tag) = sent(block());
+    replace_link(&mut follower);
+    follower.steps(Vec::new());
+    follower.expire_after(2 * ELECTION);
+    assert_eq!(follower.node.requests.writes.state_of(tag), Some(State::Open(tag)));
+}
+
+#[test]
+fn stray_takes_its_outcome_from_the_log() {
+    let (mut follower, tag) = sent(block());
+    set_aside(&mut follower, tag, 0, None);
+    assert_eq!(
+        follower.call(|node, out| node.finish(tag, reply("popped"), out)).replies,
+        [(1, reply("popped"))]
+    );
+}
+
+#[test]
+fn only_a_forwarded_write_with_a_deadline_needs_a_timer_of_the_node() {
+    for (mut lone, request, has_timer) in [
+        (Lone::follower(), write("a"), true),
+        (Lone::follower(), block(), false),
+        (Lone::only(), write("a"), false),
+    ] {
+        lone.ask(1, request);
+        lone.node.requests.wake_by(lone.now());
+        lone.expire_after(0);
+        assert_eq!(lone.node.requests.expires_at(), has_timer.then(|| lone.now() + TIMEOUT + HEARTBEAT));
+    }
+}
+
+/// In the queue, the write is refused early if no leader can be expected.
+#[test]
+fn refused_write_returns_to_the_queue_after_its_backoff_even_without_a_leader() {
+    let (mut follower, tag) = sent(write("a"));
+    follower.answer(tag, refused(Refused::NoLeader));
+    follower.node.leader = None;
+    follower.expire_after(HEARTBEAT);
+    assert_eq!(follower.node.requests.writes.queue.len(), 1);
+    assert!(follower.node.requests.expires_at() > Some(follower.now()));
+}
+
+#[test]
+fn leader_gathers_writes_for_a_limited_time_while_an_earlier_one_is_being_written() {
+    let mut only = Lone::only();
+    only.node.gather_writes(1_000);
+    assert_eq!([1, 2].map(|number| only.ask(number, write("a")).log_writes), [1, 0]);
+    assert_eq!([999, 1].map(|time| only.after(time).log_writes), [0, 1]);
+}
+
+#[test]
+fn write_is_not_gathered_behind_an_entry_for_which_no_client_of_the_leader_waits() {
+    let mut leader = Lone::leader();
+    leader.node.gather_writes(1_000);
+    leader.forward(7, write("a"));
+    assert_eq!(leader.ask(1, write("b")).log_writes, 1);
+}
+
+#[test]
+fn waiting_write_gets_a_new_timeout_when_an_earlier_one_completes_unless_its_driver_has_set_the_deadline() {
+    for (is_fixed, outcome, is_renewed) in
+        [(false, reply("1"), true), (true, reply("1"), false), (false, Outcome::Undetermined, false)]
+    {
+        let (mut follower, tag) = sent(write("a"));
+        follower.node.config.raft.max_uncommitted_bytes = 8;
+        // The deadline of a read has no bearing on writes.
+        let id = RequestId { connection: 3, number: 3 };
+        follower.step(Event::Request {
+            id,
+            epoch: 0,
+            deadline: Some(Micros::MAX),
+            request: Request::ReadIndex,
+        });
+        let (id, deadline) =
+            (RequestId { connection: 2, number: 2 }, is_fixed.then(|| follower.now() + TIMEOUT));
+        follower.step(Event::Request { id, epoch: 0, deadline, request: write("b") });
+        follower.node.now.mono += 1_000;
+        follower.call(|node, out| node.finish(tag, outcome, out));
+        // A pause moves all deadlines alike.
+        follower.call(|node, out| node.postpone_deadlines(7, out));
+        let budget = follower.call(Node::dispatch).forwards[0].budget;
+        assert_eq!(budget, if is_renewed { TIMEOUT + 7 } else { TIMEOUT + 7 - 1_000 });
+    }
+}
+
+#[test]
+fn blocking_command_is_followed_in_the_log_but_does_not_count_as_a_write_in_progress() {
+    let (mut follower, tag) = sent(block());
+    let condition = |it: &Lone| (it.node.requests.writes.len(), it.node.requests.writes.has_work());
+    assert_eq!(condition(&follower), (0, true));
+    follower.answer(tag, reply("popped"));
+    assert_eq!(condition(&follower), (0, false));
+}
