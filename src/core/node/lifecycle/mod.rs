@@ -2,7 +2,7 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `startup.rs` | recovery, formation and the start of the replica |
+//! | `startup.rs`, `startup/` | recovery, formation and the start of the replica |
 //! | `stop.rs` | draining and graceful shutdown |
 //! | `upgrade.rs` | upgrades of the cluster version |
 
