@@ -257,3 +257,19 @@ fn each_election_is_an_incident_with_its_likely_cause() {
     (20..60).for_each(|term| node.note_election(NodeId(1), term));
     assert_eq!(node.reports().incidents.len(), 32);
 }
+
+#[test]
+fn only_the_headroom_of_a_peer_that_is_heard_limits_a_write() {
+    for (id, silence, tape) in [(2, 0, "refused,"), (2, 1_900_000, "take 2,"), (1, 0, "take 2,")] {
+        let mut hosts = Hosts::of(2);
+        let node = &mut hosts[1].node;
+        node.take_vitals(NodeId(id), Vitals { headroom: Some((1 << 20, 0)), ..Vitals::default() });
+        if silence > 0 {
+            node.now.mono += silence;
+            report(node);
+        }
+        hosts.now += silence;
+        assert_eq!(hosts.call(1, Call::Other(Request::Write("take 2".into()))), reply("1"));
+        assert_eq!(hosts.call(1, Call::Read("all".into())), reply(tape), "{id} {silence}");
+    }
+}

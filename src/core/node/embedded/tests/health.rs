@@ -239,6 +239,12 @@ fn follower_whose_leader_is_gone_is_not_ready() {
     hosts.crash(1);
     hosts.run_for(0);
     assert!(hosts[2].health().not_ready.unwrap().starts_with("it reaches no leader"));
+    let node = &mut hosts[2].node;
+    for time in [0, 3 * node.config.raft.election_timeout] {
+        node.now.mono += time;
+        node.sighted(NodeId(3), true, &mut node::Actions::new());
+    }
+    assert_eq!(node.why_not_ready().unwrap(), "only other nodes reach the leader");
 }
 
 #[test]
@@ -273,4 +279,13 @@ fn ailment_is_logged_at_its_beginning_and_at_its_end_and_explains_a_full_disk() 
         let is_explained = [Full, Hangs].map(|it| node.describe_trouble(it).contains("no file descriptor"));
         assert_eq!(is_explained, [lacks_descriptors, false]);
     }
+}
+
+#[test]
+fn node_that_stops_says_so_although_no_cluster_has_added_it() {
+    let mut hosts = Hosts::of(1);
+    hosts.start(founder(2, 1), MemoryDisk::default());
+    hosts.run_for(0);
+    hosts[2].node.phase = node::Phase::Stopping;
+    assert_eq!(hosts[2].node.why_not_ready().unwrap(), "it stops");
 }

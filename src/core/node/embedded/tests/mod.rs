@@ -16,7 +16,7 @@
 //! | `promises.rs` | the guards against rolled-back and copied directories |
 //! | `readers.rs` | the questions whether the voters can read a command |
 //! | `reads.rs` | local reads, the age of the state, and shared barriers |
-//! | `steps.rs` | what a driver learns between two steps, and the timers of an alignment |
+//! | `steps.rs` | what a driver learns between two steps, and the timers of calls |
 
 mod builds;
 mod diagnosis;

@@ -256,3 +256,13 @@ fn greeting_of_an_outdated_learner_ends_only_the_order_that_adds_it() {
     let outdated = Refused::Raise(RaiseRefused::Outdated(NodeId(2), Version::FIRST));
     assert_eq!(endings(tend_members(machine, 0)), [(2, refused(outdated))]);
 }
+
+#[test]
+fn order_may_fill_the_longest_header() {
+    let machine = &mut Hosts::of(2)[2];
+    let order = |len| Order::AddLearner { id: NodeId(3), address: "3".repeat(len) };
+    begin(machine, order(MAX_HEADER / 2));
+    let overhead = machine.output(link(machine)).map(|it| it.len()).sum::<usize>() - MAX_HEADER / 2;
+    let endings = [0, 1].map(|excess| begin(machine, order(MAX_HEADER - overhead + excess)));
+    assert_eq!(endings, [None, Some(refused(Refused::TooLarge))]);
+}

@@ -1,4 +1,4 @@
-//! Tests of what a driver learns between two steps, and of the timers of an alignment.
+//! Tests of what a driver learns between two steps, and of the timers of calls.
 
 use super::*;
 use crate::clerk::batches::{READS, WRITES};
@@ -133,4 +133,15 @@ fn round_trips_are_measured_again_under_a_new_leader() {
     assert_ne!(hosts[1].clerk.load(WRITES).round_trip, Micros::MAX);
     assert_eq!(hosts.call(1, Call::Other(Request::Transfer(None))), Ok(Outcome::Transferred));
     assert_eq!(hosts[1].clerk.load(WRITES).round_trip, Micros::MAX);
+}
+
+#[test]
+fn snapshot_is_requested_again_only_after_a_pause() {
+    let machine = &mut Hosts::of(1)[1];
+    machine.snapshot(1);
+    for (time, requests) in [(0, 1), (19_999, 1), (1, 2)] {
+        machine.now.mono += time;
+        machine.tend_saving(&mut Vec::new());
+        assert_eq!(machine.events.iter().filter(|it| matches!(it, Event::TakeSnapshot)).count(), requests);
+    }
 }
