@@ -214,7 +214,7 @@ impl Raft {
             Sending::Probe { .. } | Sending::Replicate(_) => peer.probe(agreement + 1),
             // Abandon the snapshot only if the possible match point is still in the leader's log, so that
             // appends are enough.
-            Sending::Snapshot(_) if agreement >= base && hint.index >= base => peer.probe(agreement + 1),
+            Sending::Snapshot(_) if agreement >= base => peer.probe(agreement + 1),
             Sending::Snapshot(_) => {}
         }
     }
