@@ -453,4 +453,21 @@ mod tests {
             }
         }
     }
+
+    #[test]
+    fn refusal_is_temporary_or_rests_on_the_membership_or_neither() {
+        use ChangeRefused::*;
+        let node = NodeId(2);
+        for (refusal, expected) in [
+            (TooEarly, (true, false)),
+            (UnderWay { index: 3 }, (true, false)),
+            (Unreachable(node), (true, false)),
+            (NoChange, (false, true)),
+            (NotMember(node), (false, true)),
+            (CouldNotCommit { reachable: 1, needed: 2 }, (false, false)),
+            (PermanentLearner(node), (false, false)),
+        ] {
+            assert_eq!((refusal.is_temporary(), refusal.rests_on_the_membership()), expected, "{refusal:?}");
+        }
+    }
 }

@@ -502,3 +502,6 @@ impl Raft {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -328,6 +328,7 @@ mod tests {
             Configuration::from_cbor(&c.to_cbor())
         };
         assert_eq!(with(|c| c.voters.reverse()), Err(ConfigurationError::Unordered));
+        assert_eq!(with(|c| c.voters.push(NodeId(2))), Err(ConfigurationError::Unordered));
         assert_eq!(with(|c| c.voters.clear()), Err(ConfigurationError::NoVoters));
         assert_eq!(with(|c| c.outgoing.push(NodeId(9))), Err(ConfigurationError::Stranger(NodeId(9))));
     }
@@ -375,5 +376,14 @@ mod tests {
         membership.compact(5);
         assert_eq!(membership.at(4), None);
         assert_eq!(membership.latest(), &voters([1, 2]));
+    }
+
+    #[test]
+    fn change_counter_increases_when_a_configuration_is_committed() {
+        for (before, commit, changes) in [(3, 4, 0), (4, 5, 1), (4, 6, 1), (5, 6, 0)] {
+            let mut membership = Membership::new(5, voters([1]));
+            membership.committed(before, commit);
+            assert_eq!(membership.changes(), changes, "from {before} to {commit}");
+        }
     }
 }

@@ -201,6 +201,8 @@ mod tests {
         }
         clock.advance_to(1_400_000, at(30, 0));
         assert_eq!(clock.stamp(at(31, 0), None).unix_ms, 1_500_031);
+        clock.advance_to(1_500_031, at(40, 0));
+        assert_eq!(clock.time(at(40, 0)), 1_500_040, "an old time does not stop the clock");
     }
 
     #[test]

@@ -218,4 +218,35 @@ mod tests {
         assert!(!newer.covers(&other) && !other.covers(&newer));
         assert_eq!(newer.common(other), Version::new(2, 1));
     }
+
+    /// Released logs and clusters depend on these numbers, so none of them may ever change.
+    #[test]
+    fn each_feature_begins_at_its_cluster_version() {
+        type Feature = fn(Version) -> bool;
+        let features: [(u16, &[Feature]); 9] = [
+            (2, &[Version::halts_at_unknown_entries]),
+            (3, &[Version::has_steady_time]),
+            (4, &[Version::has_catalog]),
+            (5, &[Version::has_secret, Version::has_scripts]),
+            (
+                6,
+                &[
+                    Version::has_identities,
+                    Version::has_origins,
+                    Version::has_session_budget,
+                    Version::has_priorities,
+                ],
+            ),
+            (7, &[Version::has_scaled_sessions, Version::has_parts]),
+            (8, &[Version::has_repair]),
+            (9, &[Version::has_bars, Version::has_exact_types]),
+            (10, &[Version::has_seats, Version::has_unique_sessions, Version::has_exact_variants]),
+        ];
+        for (first, features) in features {
+            for has in features {
+                let around = [first - 1, first, first + 1].map(|cluster| has(Version::new(cluster, 0)));
+                assert_eq!(around, [false, true, true], "version {first}");
+            }
+        }
+    }
 }

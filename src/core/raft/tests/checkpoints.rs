@@ -106,3 +106,42 @@ fn core_resumes_only_at_an_entry_of_its_log_and_applies_only_later_entries() {
     let out = one.step(Event::Wake);
     assert!(out.contains(&Action::Apply(entries(4, &[2, 2]))), "{out:?}");
 }
+
+#[test]
+fn stalled_transfer_is_given_up_if_it_is_incomplete_and_the_entries_after_it_are_gone() {
+    for (written, first_on_disk, is_given_up) in [(2, 25, true), (4, 25, false), (2, 23, false)] {
+        let (mut leader, _) = checkpointed_leader();
+        let offered = snapshot_at(&leader, 22);
+        leader.raft.offer_snapshot(Some(offered.clone()));
+        leader.step(Event::Unreachable { peer: N3 });
+        report_of_node_3(&mut leader, offered.id, SnapshotProgress::Written(written));
+        leader.raft.set_stored_log(first_on_disk, first_on_disk);
+        commit_with_node_2(&mut leader, 2);
+        let point = leader.raft.snapshot_point(24).expect("entry 24 is applied").into();
+        leader.step(Event::Checkpointed { point });
+        assert_eq!(sends_a_snapshot(&pass_hearing(&mut leader, ET, &[2, 3])), !is_given_up);
+        assert_eq!(leader.raft.is_snapshot_awaited(), is_given_up);
+    }
+}
+
+#[test]
+fn checkpoint_replaces_a_snapshot_at_its_position_but_no_checkpoint_and_nothing_later() {
+    let mut leader = leader_with(usual());
+    commit_with_node_2(&mut leader, 1);
+    save(&mut leader, 3);
+    let is_recorded = [2, 3, 3].map(|index| {
+        let point = leader.raft.snapshot_point(index).expect("the entry is in memory").into();
+        leader.step(Event::Checkpointed { point }).iter().any(|it| matches!(it, Action::Persist(_)))
+    });
+    assert_eq!(is_recorded, [false, true, false]);
+}
+
+#[test]
+fn offer_ends_only_if_its_own_file_is_unreadable() {
+    let (mut leader, offered) = (leader_with(usual()), meta(at(1, 2), &[1, 2, 3]));
+    leader.raft.offer_snapshot(Some(offered.clone()));
+    leader.step(Event::SnapshotUnreadable { snapshot: SnapshotId { checksum: 8, ..offered.id } });
+    assert_eq!(leader.raft.offered_snapshot(), Some(&offered));
+    leader.step(Event::SnapshotUnreadable { snapshot: offered.id });
+    assert_eq!(leader.raft.offered_snapshot(), None);
+}

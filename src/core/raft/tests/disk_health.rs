@@ -93,3 +93,27 @@ fn leader_with_a_full_disk_starts_a_transfer_at_the_next_heartbeat() {
     one.step(Event::DiskRoom(false));
     assert!(one.pass(50_000).contains(&Action::HandingOver { to: N2, trouble: DiskTrouble::Full }));
 }
+
+#[test]
+fn leader_with_a_full_disk_tries_the_next_successor_after_ten_election_timeouts() {
+    for (pause, successor) in [(10 * ET - 1, None), (10 * ET, Some(N3))] {
+        let mut one = leader_with(usual());
+        one.step(Event::DiskRoom(false));
+        one.pass(BEAT);
+        assert_eq!(one.raft.transferring(), Some(N2));
+        pass_hearing(&mut one, pause, &[2, 3]);
+        assert_eq!(one.raft.transferring(), successor);
+    }
+}
+
+#[test]
+fn successor_of_a_leader_with_a_full_disk_has_the_whole_log_and_answers() {
+    let mut one = super::membership::leader(&[1, 2, 3, 4, 5], &[]);
+    one.step(proposal());
+    for peer in [3, 4, 5] {
+        accepted(&mut one, peer, 3);
+    }
+    one.step(Event::DiskRoom(false));
+    pass_hearing(&mut one, ET, &[2, 4, 5]);
+    assert_eq!(one.raft.transferring(), Some(NodeId(4)));
+}

@@ -306,3 +306,149 @@ fn leader_corrects_the_clock_once_it_has_been_wrong_for_a_second() {
     });
     assert_eq!(corrected_at.unwrap() - wrong_since.unwrap(), 1_000_000);
 }
+
+/// Lets both peers report a wall clock that is `ahead` milliseconds ahead of log time.
+fn report_clocks(one: &mut One, ahead: i64) {
+    let (round, wall) = (leading(&mut one.raft).round, time(one).saturating_add_signed(ahead));
+    for peer in [2, 3] {
+        one.receive(peer, Message::HeartbeatReply { term: 1, round, wall });
+    }
+}
+
+#[test]
+fn leader_tolerates_an_error_of_50_ms_and_a_round_trip_more_for_clocks_that_seem_behind() {
+    for (ahead, is_wrong) in [(50, false), (51, true), (-60, false), (-61, true)] {
+        let mut one = steady();
+        one.pass(BEAT);
+        one.now += 10_000;
+        report_clocks(&mut one, ahead);
+        assert_eq!(one.raft.better_offset(), is_wrong.then_some(ahead));
+    }
+}
+
+#[test]
+fn full_disk_transfer_or_reserved_timestamp_postpones_a_correction() {
+    type Obstacle = fn(&mut Raft);
+    let cases: [(Obstacle, bool); 4] = [
+        (|_| {}, true),
+        (|it| it.on_disk_room(false), false),
+        (|it| it.begin_handover(N2, false, None), false),
+        (|it| it.reserve_stamp(Some(it.log.last_stamp())), false),
+    ];
+    for (row, (obstacle, is_corrected)) in cases.into_iter().enumerate() {
+        let mut one = steady();
+        report_clocks(&mut one, 900);
+        one.pass(BEAT);
+        one.now += 1_000_000;
+        report_clocks(&mut one, 900);
+        obstacle(&mut one.raft);
+        let mut out = Actions::new();
+        one.raft.correct_clock(&mut out);
+        let correction = Action::ClockCorrected(ClockCorrection { by_ms: 900, after: None });
+        assert_eq!(out.is_empty(), !is_corrected, "row {row}");
+        assert!(out.iter().all(|it| *it == correction), "{out:?}");
+    }
+}
+
+#[test]
+fn lease_serves_a_read_only_while_its_timestamp_is_at_most_two_heartbeats_old() {
+    for (age, is_served) in [(2 * BEAT, true), (2 * BEAT + 1_000, false)] {
+        let mut one = steady();
+        one.raft.config.lease = Some(4 * BEAT);
+        let (round, _) = beat(&one.pass(BEAT));
+        answer(&mut one, round);
+        one.receive(2, Message::LeaseGranted { term: 1, round });
+        one.now += age;
+        let out = one.step(Event::Read { read: 9 });
+        assert_eq!(out.contains(&Action::ReadReady { read: 9, index: 2 }), is_served);
+    }
+}
+
+#[test]
+fn reserved_timestamp_holds_back_reads_and_goes_to_the_next_entry() {
+    let mut one = steady();
+    let (_, stamp) = one.raft.next_entry().unwrap();
+    one.raft.reserve_stamp(Some(stamp));
+    let (round, _) = beat(&one.pass(BEAT));
+    answer(&mut one, round);
+    assert_eq!(one.raft.read_time().time, stamp.unix_ms);
+    one.raft.use_reserved_stamp();
+    assert_eq!(one.raft.next_entry(), Some((at(1, 3), stamp)));
+    one.step(proposal());
+    assert_eq!(one.raft.stamp_of(at(1, 3)), Some(stamp));
+    one.raft.reserve_stamp(None);
+    assert_eq!(one.raft.next_entry().unwrap().1.unix_ms, stamp.unix_ms + 50);
+}
+
+/// Older members cannot decode a heartbeat with a time.
+#[test]
+fn heartbeats_carry_the_time_only_from_the_upgrade_to_version_3_on() {
+    for cluster in [2, 3] {
+        let mut one = leader_with(usual());
+        one.step(Event::Raise { proposal: 1, version: Version::new(cluster, 0) });
+        let is_timed = sent(&one.pass(BEAT)).iter().any(|it| matches!(it.1, Message::TimedHeartbeat { .. }));
+        assert_eq!(is_timed, cluster == 3);
+    }
+}
+
+#[test]
+fn next_entry_gets_the_time_of_the_present_step() {
+    let mut one = steady();
+    one.step(proposal());
+    one.pass(7_000);
+    assert_eq!(one.raft.next_entry().unwrap().1.unix_ms, one.raft.log.last_stamp().unix_ms + 7);
+}
+
+#[test]
+fn observations_are_comparable_from_the_first_time_heard_of_the_last_entrys_leader() {
+    for (term, since) in [(1, 5_000), (2, 9_000)] {
+        let mut one = following();
+        one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 5_000, read: 0 });
+        let entries = Entry { stamp: Stamp { unix_ms: 9_000, cluster_ms: 0 }, ..entry(2, term) }.into();
+        one.receive(2, Message::Append { term, previous: at(0, 1), entries, commit: 0 });
+        assert_eq!(one.raft.last_clock_since(), since);
+    }
+}
+
+#[test]
+fn leader_compares_the_clocks_four_times_per_second() {
+    let mut one = steady();
+    report_clocks(&mut one, 0);
+    one.pass(BEAT);
+    report_clocks(&mut one, 900);
+    let is_noticed = [4 * BEAT, BEAT].map(|micros| {
+        one.pass(micros);
+        leading(&mut one.raft).wrong_since.is_some()
+    });
+    assert_eq!(is_noticed, [false, true]);
+}
+
+#[test]
+fn heartbeats_give_reads_no_timestamp_before_the_leaders_first_commit() {
+    let mut one = One::leader_of(3);
+    one.raft.settle_offset(1, 0);
+    let (round, _) = beat(&one.pass(BEAT));
+    answer(&mut one, round);
+    assert_eq!(one.raft.read_time().time, 0);
+}
+
+#[test]
+fn reply_that_is_slower_than_the_next_heartbeat_still_advances_the_read_timestamp() {
+    let mut one = steady();
+    let (round, time) = beat(&one.pass(BEAT));
+    one.pass(BEAT);
+    answer(&mut one, round);
+    assert_eq!(one.raft.read_time().time, time);
+}
+
+/// A follower that lacks an entry which extends a TTL would otherwise report that key as expired.
+#[test]
+fn follower_gets_the_read_timestamp_only_with_the_entries_before_it() {
+    let mut one = steady();
+    commit_with_node_2(&mut one, 1);
+    let (round, read) = beat(&one.pass(BEAT));
+    answer(&mut one, round);
+    let (round, time) = (round + 1, read + 50);
+    let heartbeat = |commit, read| Message::TimedHeartbeat { term: 1, round, commit, time, read };
+    assert_eq!(sent(&one.pass(BEAT)), [(N2, heartbeat(3, read)), (N3, heartbeat(2, 0))]);
+}

@@ -204,3 +204,78 @@ fn leaving_a_joint_configuration_needs_a_reachable_majority_of_the_new_voters() 
         assert_eq!(appends_change(&joint(), peers, Vec::new()), is_appended, "{peers:?}");
     }
 }
+
+#[test]
+fn median_of_the_wall_clocks_is_known_only_with_the_clocks_of_a_quorum() {
+    assert_needs_a_quorum(|members, peers| {
+        let mut one = settled(members, None);
+        for (_, peer) in leading(&mut one.raft).peers.iter_mut() {
+            peer.clock = None;
+        }
+        answer_round(&mut one, peers);
+        let now = one.clock();
+        leading(&mut one.raft).median(ME, now, members) == Some(now.wall)
+    });
+}
+
+#[test]
+fn leader_sleeps_without_its_unreachable_peers_only_if_the_others_are_a_quorum() {
+    assert_needs_a_quorum(|members, peers| {
+        let mut one = settled(members, None);
+        one.raft.sleep_after(Some(0));
+        for id in (2..=6).filter(|id| !peers.contains(id)) {
+            one.step(Event::Unreachable { peer: NodeId(id) });
+        }
+        one.pass(BEAT);
+        let reply = Message::Asleep { term: 1, round: round(&one), wall: WALL };
+        receive_from(&mut one, peers, &reply);
+        one.raft.is_asleep()
+    });
+}
+
+#[test]
+fn leader_with_a_failing_disk_hands_over_only_if_a_quorum_without_it_has_stored_more() {
+    for (members, peers, hands_over) in [
+        (five(), &[2, 3, 6][..], false),
+        (five(), &[2, 3, 5], true),
+        (joint(), &[2, 3, 4], false),
+        (joint(), &[2, 4, 5], false),
+        (joint(), &[2, 3, 4, 5], true),
+    ] {
+        for is_full in [false, true] {
+            let mut one = settled(&members, None);
+            one.step(proposal());
+            one.step(Event::DiskRoom(!is_full));
+            receive_from(&mut one, peers, &Message::AppendAccepted { term: 1, matched: 3 });
+            pass_hearing(&mut one, if is_full { BEAT } else { 10 * ET }, &[2, 3, 4, 5]);
+            assert_eq!(one.raft.transferring().is_some(), hands_over, "{peers:?} {is_full}");
+        }
+    }
+}
+
+#[test]
+fn read_asks_the_smallest_quorum_first_unless_the_configuration_is_joint() {
+    let asked = |out: &[Action]| Vec::from_iter(sent(out).iter().map(|(to, _)| to.0));
+    for (members, first, later) in
+        [(five(), &[2, 3][..], &[2, 3, 4, 5, 6][..]), (joint(), &[2, 3, 4, 5, 6], &[])]
+    {
+        let mut one = settled(&members, None);
+        one.pass(usual().commit_delay);
+        assert_eq!(asked(&one.step(Event::Read { read: 9 })), first);
+        assert_eq!(asked(&one.pass(BEAT / 8 - 1)), []);
+        assert_eq!(asked(&one.pass(1)), later);
+    }
+}
+
+#[test]
+fn thrifty_leader_sends_the_next_write_to_the_whole_quorum_that_has_committed_the_last() {
+    for (members, peers) in [(five(), &[3, 5][..]), (joint(), &[2, 3, 5])] {
+        let mut one = started(&members, None);
+        one.raft.set_thrifty(true);
+        one.lead();
+        for peers in [peers, &[2, 3, 4, 5, 6]] {
+            receive_from(&mut one, peers, &Message::AppendAccepted { term: 1, matched: 2 });
+        }
+        assert_eq!(Vec::from_iter(sent(&one.step(proposal())).iter().map(|(to, _)| to.0)), peers);
+    }
+}

@@ -22,10 +22,6 @@ fn holding(config: Config) -> One {
     one
 }
 
-fn usual() -> Config {
-    Config::new(ME, 1)
-}
-
 fn accept(one: &mut One, from: NodeId) {
     one.receive(from.0, Message::AppendAccepted { term: 1, matched: one.raft.status().last.index });
 }
@@ -181,4 +177,42 @@ fn leadership_transfer_or_lost_connection_flushes_deferred_entries() {
     for event in [Event::Transfer { transfer: 1, to: Some(N2) }, Event::Unreachable { peer: N2 }] {
         assert_eq!(appends(&holding(usual()).step(event)), [(N2, 1)]);
     }
+}
+
+#[test]
+fn leader_holds_back_as_many_bytes_as_fit_into_one_append() {
+    let two = 2 * (PACKED_HEADER + 1);
+    for (max_append_bytes, expected) in [(two, &[(N3, 1)][..]), (two - 1, &[(N2, 1), (N2, 1), (N3, 1)])] {
+        let mut one = holding(Config { max_append_bytes, ..usual() });
+        commit(&mut one, N3);
+        assert_eq!(propose(&mut one, 1), expected);
+    }
+}
+
+#[test]
+fn batch_is_full_only_above_128_kib() {
+    for (bytes, expected) in [(128 << 10, &[][..]), ((128 << 10) + 1, &[(N2, 1)])] {
+        let mut one = leader(usual());
+        propose(&mut one, bytes - PACKED_HEADER);
+        assert_eq!(appends(&one.sync()), expected);
+    }
+}
+
+#[test]
+fn leader_that_needs_all_its_peers_sets_no_timer_for_held_entries() {
+    let mut one = One::of(&[1, 2], &[], 0, &[]);
+    one.raft.set_thrifty(true);
+    one.lead();
+    accept(&mut one, N2);
+    assert_eq!(propose(&mut one, 1), [(N2, 1)]);
+    assert_eq!(leading(&mut one.raft).thrift.wake_at(), None);
+}
+
+#[test]
+fn commit_of_an_earlier_write_does_not_make_concurrent_writes_look_sequential() {
+    let mut one = holding(usual());
+    propose(&mut one, 1);
+    one.sync();
+    accepted(&mut one, 3, 3);
+    assert_eq!(propose(&mut one, 1), [(N2, 1), (N3, 1)]);
 }

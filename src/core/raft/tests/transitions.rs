@@ -56,6 +56,25 @@ fn read_waits_for_the_commit_of_the_entry_that_holds_reads_back() {
 }
 
 #[test]
+fn commit_of_an_earlier_entry_frees_no_read_that_is_held_back() {
+    let mut one = leader(&[1, 2, 3], &[]);
+    one.batch(vec![proposal(), proposal()]);
+    one.sync();
+    one.raft.hold_reads_until(4);
+    one.step(Event::Read { read: 9 });
+    accepted(&mut one, 2, 3);
+    assert_eq!(confirm(&mut one), None);
+}
+
+#[test]
+fn read_that_needs_every_peer_is_not_asked_for_twice() {
+    let mut one = leader(&[1, 2], &[]);
+    one.pass(usual().commit_delay);
+    assert_eq!(sent(&one.step(Event::Read { read: 9 })).len(), 1);
+    assert_eq!(sent(&one.pass(BEAT / 8)), []);
+}
+
+#[test]
 fn entry_that_is_committed_or_missing_holds_no_read_back() {
     for index in [2, 3] {
         let mut one = leader(&[1, 2, 3], &[]);
@@ -191,13 +210,6 @@ fn transfer_moves_on_from_a_retiring_successor_unless_it_names_that_node() {
     }
 }
 
-/// Returns a follower of node 2 in term 1.
-fn following() -> One {
-    let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.receive(2, Message::Heartbeat { term: 1, round: 0, commit: 1 });
-    one
-}
-
 fn is_written(out: &[Action]) -> bool {
     out.iter().any(|it| matches!(it, Action::WriteSnapshotChunk { .. }))
 }
@@ -211,6 +223,7 @@ fn chunk_is_written_only_if_it_and_its_snapshot_are_valid() {
         (valid, b"abcde", false),
         (meta(at(1, 9), &[]), b"ab", false),
         (meta(at(2, 9), &[1, 2, 3]), b"ab", false),
+        (meta(at(1, LogIndex::MAX / 2), &[1, 2, 3]), b"ab", true),
         (meta(at(1, LogIndex::MAX / 2 + 1), &[1, 2, 3]), b"ab", false),
     ] {
         assert_eq!(
@@ -306,29 +319,79 @@ fn disk_hangs_once_a_write_has_taken_ten_election_timeouts() {
 }
 
 #[test]
-fn check_of_the_invariants_notices_each_damage_to_a_leader() {
-    fn lead(raft: &mut Raft) -> &mut role::Leading {
-        let State::Leader(lead) = &mut raft.state else { panic!("node 1 does not lead") };
-        lead
+fn another_file_of_the_same_position_does_not_replace_an_incoming_snapshot() {
+    let (mut one, meta) = (following(), meta(at(1, 9), &[1, 2, 3]));
+    one.receive(2, chunk(1, &meta, 0, b"ab"));
+    let other = SnapshotMeta { id: SnapshotId { checksum: 8, ..meta.id }, ..meta };
+    assert_eq!(one.receive(2, chunk(1, &other, 0, b"ab")), []);
+}
+
+#[test]
+fn loaded_snapshot_is_dropped_if_the_commit_index_has_just_reached_it() {
+    let (mut one, meta) = (following(), meta(at(1, 3), &[1, 2, 3]));
+    installing(&mut one, 1, &meta);
+    one.receive(2, append(1, at(0, 1), &[1, 1], 3));
+    let out = one.step(Event::SnapshotInstalled { snapshot: meta.id });
+    assert_eq!(out, [Action::DropSnapshot { snapshot: meta.id }]);
+}
+
+/// The node may have granted a lease before its restart.
+#[test]
+fn restarted_node_obeys_a_request_to_campaign_after_exactly_an_election_timeout() {
+    for (now, role) in [(ET - 1, Role::Follower), (ET, Role::PreCandidate)] {
+        let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
+        one.now = now;
+        one.step(Event::Campaign);
+        assert_eq!(one.role(), role);
+        one.pass(ET - now);
+        assert_eq!(one.role(), Role::PreCandidate);
     }
-    type Damage = fn(&mut Raft);
-    let cases: [(Damage, &str); 12] = [
-        (|it| it.applied += 1, "applied before it was committed"),
-        (|it| it.commit += 1, "past the log"),
-        (|it| it.hard.term = 0, "later term"),
-        (|it| it.vote_is_new = true, "unwritten"),
-        (|it| it.log.push(Entry { stamp: it.log.last_stamp(), ..entry(3, 1) }), "unwritten"),
-        (|it| it.leader = None, ""),
-        (|it| it.hard.vote = Some(N2), ""),
-        (|it| lead(it).uncommitted += 1, ""),
-        (|it| lead(it).widen_at = Some(Micros::MAX), ""),
-        (|it| lead(it).peers.get_mut(N2).unwrap().next = 2, ""),
-        (|it| lead(it).peers.get_mut(N2).unwrap().next = 4, ""),
-        (|it| lead(it).peers.get_mut(N2).unwrap().round = 99, ""),
-    ];
-    for (row, (damage, text)) in cases.into_iter().enumerate() {
-        let mut raft = leader(&[1, 2, 3], &[]).raft;
-        damage(&mut raft);
-        assert!(raft.broken_invariant().is_some_and(|it| it.contains(text)), "row {row}");
+}
+
+#[test]
+fn candidate_requests_its_votes_only_once() {
+    let mut one = One::with(Config { pre_vote: false, ..usual() }, &[1, 2, 3], &[], 0, &[]);
+    one.pass(2 * ET);
+    assert_eq!([one.sync(), one.sync()].map(|out| sent(&out).len()), [2, 0]);
+}
+
+#[test]
+fn candidate_with_a_slow_disk_waits_twice_as_long_as_its_write_took_up_to_a_limit() {
+    for (took, least) in [(ET / 4, ET), (2 * ET, 4 * ET), (99 * ET, 16 * ET)] {
+        let mut one = One::with(Config { pre_vote: false, ..usual() }, &[1, 2, 3], &[], 0, &[]);
+        one.pass(2 * ET);
+        one.now += took;
+        one.sync();
+        assert!((least..2 * least).contains(&(one.raft.election_at - one.now)), "{took}");
     }
+}
+
+#[test]
+fn election_keeps_no_reply_of_a_node_without_a_vote() {
+    let mut one = One::of(&[1, 2, 3], &[4], 0, &[]);
+    one.pass(2 * ET);
+    one.receive(4, Message::PreVoteReply { term: 1, granted: true });
+    assert!(matches!(&one.raft.state, State::PreCandidate(it) if !it.votes.has(NodeId(4))));
+    one.receive(2, Message::PreVoteReply { term: 1, granted: true });
+    one.receive(4, Message::VoteGranted { term: 1, wall: WALL, time: 9 * WALL, age: 0 });
+    assert!(matches!(&one.raft.state, State::Candidate(it) if it.heard.is_none()));
+}
+
+#[test]
+fn vote_that_waits_for_the_disk_is_not_granted_in_a_later_term() {
+    let mut one = One::follower_of(3);
+    one.receive(2, Message::Vote { term: 1, last: at(0, 1), transfer: false });
+    one.receive(3, Message::Heartbeat { term: 2, round: 0, commit: 0 });
+    assert_eq!(sent(&one.sync()), []);
+}
+
+#[test]
+fn joint_configuration_refuses_a_change_with_the_index_of_the_change_in_progress() {
+    let mut one = leader(&[1, 2, 3], &[]);
+    let steps = vec![MemberChange::Demote(N2), MemberChange::Demote(N3)];
+    one.step(Event::Reconfigure { proposal: 1, change: Change { auto_leave: false, ..Change::all(steps) } });
+    acknowledge(&mut one);
+    let out = one.step(Event::Reconfigure { proposal: 2, change: Change::one(MemberChange::Promote(N2)) });
+    let reason = Refusal::Change(ChangeRefused::UnderWay { index: 3 });
+    assert_eq!(out, [Action::ProposalRefused { proposal: 2, reason }]);
 }

@@ -1,0 +1,112 @@
+//! Tests of nodes that are about to stop, and of leaders that have lost their vote.
+
+use super::super::*;
+use super::membership::{acknowledge, change};
+use super::one::*;
+
+const TO_ANY: Event = Event::Transfer { transfer: 7, to: None };
+
+fn retiring() -> One {
+    let mut one = leader_with(usual());
+    one.raft.retire(None);
+    one
+}
+
+/// Returns a leader whose removal is committed, and that has told node 2 to take over.
+fn removed() -> One {
+    let mut one = leader_with(usual());
+    one.step(change(vec![MemberChange::Remove(ME)]));
+    assert!(sent(&acknowledge(&mut one)).contains(&(N2, Message::TimeoutNow { term: 1 })));
+    one
+}
+
+fn timed_out(successor: NodeId) -> Action {
+    Action::TransferEnded { transfer: 7, outcome: Err(TransferFailed::TimedOut(successor)) }
+}
+
+#[test]
+fn only_a_retiring_leader_gives_each_successor_one_election_timeout() {
+    let (mut staying, mut going) = (leader_with(usual()), retiring());
+    staying.step(TO_ANY);
+    assert!(pass_hearing(&mut staying, ET, &[2, 3]).contains(&timed_out(N2)));
+    going.step(TO_ANY);
+    assert!(sent(&pass_hearing(&mut going, ET, &[2, 3])).contains(&(N3, Message::TimeoutNow { term: 1 })));
+    assert!(pass_hearing(&mut going, ET, &[2, 3]).contains(&timed_out(N3)));
+    assert_eq!((staying.raft.has_successor(), going.raft.has_successor()), (true, false));
+}
+
+#[test]
+fn departing_leader_moves_on_from_a_lost_successor_only_if_that_cannot_be_campaigning() {
+    for (mut one, was_told, lost, successor) in [
+        (retiring(), false, &[N2][..], N3),
+        (retiring(), false, &[], N2),
+        (retiring(), false, &[N3, N2], N2),
+        (retiring(), true, &[N2], N2),
+        (leader_with(usual()), false, &[N2], N2),
+    ] {
+        if !was_told {
+            // The successor is told only when it has this entry.
+            one.step(proposal());
+        }
+        one.step(TO_ANY);
+        for &peer in lost {
+            one.step(Event::Unreachable { peer });
+        }
+        assert_eq!(one.raft.transferring(), Some(successor), "{was_told} {lost:?}");
+    }
+}
+
+#[test]
+fn only_a_removed_leader_takes_a_closed_link_for_the_campaign_of_its_successor() {
+    let mut member = retiring();
+    assert!(!member.raft.awaits_successor());
+    member.step(TO_ANY);
+    for (mut one, is_member) in [(member, true), (removed(), false)] {
+        assert!(one.raft.awaits_successor());
+        one.step(Event::Unreachable { peer: N2 });
+        assert_eq!(one.raft.awaits_successor(), is_member);
+        one.raft.retire(None);
+        pass_hearing(&mut one, ET, &[2, 3]);
+        assert_eq!(one.raft.transferring(), is_member.then_some(N3));
+    }
+}
+
+#[test]
+fn retiring_follower_obeys_only_a_leader_that_it_has_not_informed() {
+    for (informed, role) in [(None, Role::Candidate), (Some(0), Role::Candidate), (Some(1), Role::Follower)] {
+        let mut one = following();
+        one.raft.retire(informed);
+        one.receive(2, Message::TimeoutNow { term: 1 });
+        assert_eq!((one.role(), one.raft.is_changing_leader()), (role, role == Role::Candidate));
+    }
+}
+
+#[test]
+fn retiring_successor_passes_the_leadership_on_to_a_third_node() {
+    let mut one = following();
+    one.raft.retire(None);
+    one.receive(2, Message::TimeoutNow { term: 1 });
+    one.sync();
+    one.receive(2, Message::VoteReply { term: 2, granted: true, wall: 0 });
+    assert!(one.raft.is_changing_leader() && !one.raft.has_successor());
+    acknowledge(&mut one);
+    assert!(!one.raft.is_changing_leader() && one.raft.has_successor());
+    one.step(TO_ANY);
+    assert_eq!((one.raft.transferring(), one.raft.is_changing_leader()), (Some(N3), true));
+}
+
+#[test]
+fn retiring_follower_starts_no_pre_vote() {
+    let mut one = following();
+    one.raft.retire(None);
+    assert_eq!((sent(&one.pass(2 * ET)), one.role()), (vec![], Role::Follower));
+}
+
+#[test]
+fn commit_of_its_removal_does_not_redirect_the_transfer_of_a_leader() {
+    let mut one = leader_with(usual());
+    one.step(change(vec![MemberChange::Remove(ME)]));
+    one.step(Event::Transfer { transfer: 7, to: Some(N3) });
+    acknowledge(&mut one);
+    assert_eq!(one.raft.transferring(), Some(N3));
+}
