@@ -310,4 +310,25 @@ mod tests {
         put_fields(&mut bytes, &[b"a", b"1"]);
         assert!(Catalog::decode(&bytes).is_none());
     }
+
+    #[test]
+    fn user_keeps_its_identity_until_it_is_deleted() {
+        let mut catalog = Catalog::default();
+        for (rules, identity) in [("on", 1), ("off", 1), ("", 0), ("on", 4)] {
+            let seen = catalog.clone();
+            assert_eq!(amend(&mut catalog, &seen, &[("user/ann", rules)]), Amended::Done);
+            assert_eq!(
+                (catalog.identity(b"ann"), catalog.iter().count()),
+                (identity, 2 * usize::from(identity > 0))
+            );
+        }
+    }
+
+    #[test]
+    fn catalog_may_have_exactly_its_maximum_size() {
+        let (empty, fitting) = (Catalog::default(), Catalog::MAX_BYTES - HEADER - 4 - "a".len() - 4);
+        for (len, verdict) in [(fitting, Amended::Done), (fitting + 1, Amended::Refused)] {
+            assert_eq!(amend(&mut empty.clone(), &empty, &[("a", &"x".repeat(len))]), verdict);
+        }
+    }
 }

@@ -123,3 +123,18 @@ impl Owner {
         self.short == other.short && self.long.zip(other.long).is_none_or(|(ours, theirs)| ours == theirs)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_user_keeps_its_nonce_and_each_other_user_gets_its_own() {
+        assert_eq!(Owner::default().nonce(b"n", || 7), "n");
+        for owner in [Owner::named(b"ann"), Owner::identified(b"ann", 3)] {
+            assert_eq!(Owner::of_nonce(&owner.nonce(b"n", || 7)), owner);
+            assert_eq!(owner.nonce(b"n", || 7), owner.nonce(b"n", || 8));
+            assert_ne!(owner.nonce(b"", || 7), owner.nonce(b"", || 8));
+        }
+    }
+}

@@ -93,3 +93,16 @@ impl Fingerprint {
         self.content == other.content && (self.order == other.order || self.lists != other.lists)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn type_with_too_many_names_counts_as_unknown() {
+        assert_eq!(
+            [MAX_NAMES, MAX_NAMES + 1].map(|len| Outline::new(&vec!["a"; len], &[]).is_unknown()),
+            [false, true]
+        );
+    }
+}

@@ -185,4 +185,10 @@ mod tests {
         let first = run(&Results::default(), 0, 0).results;
         assert_eq!(run(&first, 0, 100).changed(), Some(Range { after: 98, last: 100 }));
     }
+
+    #[test]
+    fn change_in_the_first_range_after_a_snapshot_is_checked_again() {
+        let changed = run(&run(&Results::default(), 0, 0).results, 0, 91).results;
+        assert!(run(&changed, 90, 0).has_passed());
+    }
 }

@@ -139,4 +139,13 @@ mod tests {
             assert_eq!(replica.tick_at(now).is_some(), is_due, "{index}@{term}");
         }
     }
+
+    #[test]
+    fn tick_is_forgotten_only_when_its_own_proposal_is_refused() {
+        let mut tick = Tick { proposal: Some(2), ..Tick::default() };
+        for (refused, left) in [(1, Some(2)), (2, None)] {
+            tick.refused(refused);
+            assert_eq!(tick.proposal, left);
+        }
+    }
 }

@@ -203,4 +203,12 @@ mod tests {
         assert_eq!(parse(&[&bytes[..], b"x"].concat(), 3), Err(RestoreError::Length));
         assert!(matches!(parse(&bytes[1..], 3), Err(RestoreError::Malformed(_))));
     }
+
+    #[test]
+    fn parser_refuses_a_chunk_of_more_than_1_gib_before_its_bytes_arrive() {
+        for (len, is_accepted) in [(1_u32 << 30, true), ((1 << 30) + 1, false)] {
+            let bytes = [&MAGIC[..], &[0; 16], &len.to_le_bytes()].concat();
+            assert_eq!(Chunks::default().push(&bytes, None).is_ok(), is_accepted);
+        }
+    }
 }

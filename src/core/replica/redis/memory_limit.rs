@@ -89,3 +89,24 @@ impl MemoryLimit {
         self.bytes > 0 && used.saturating_sub(self.bytes) > 64 << 10
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_policy_keeps_its_name_and_all_but_noeviction_make_a_cache() {
+        for name in CHOICES.map(|(name, _)| name).into_iter().chain(["volatile-ttl", "noeviction"]) {
+            let limit = MemoryLimit::named(1, name.as_bytes());
+            assert_eq!((limit.policy(), limit.is_cache()), (name, name != "noeviction"));
+        }
+        assert_eq!(MemoryLimit::named(1, b"of a later build"), MemoryLimit::new(1, false));
+    }
+
+    #[test]
+    fn data_is_far_above_a_limit_only_beyond_64_kib() {
+        for (bytes, used, expected) in [(1, 65_537, false), (1, 65_538, true), (0, u64::MAX, false)] {
+            assert_eq!(MemoryLimit::new(bytes, true).is_far_below(used), expected);
+        }
+    }
+}

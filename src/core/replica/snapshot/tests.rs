@@ -168,3 +168,51 @@ fn restored_sessions_expire_at_the_same_time_as_the_originals() {
     }
     assert_eq!(a.len(), 0);
 }
+
+#[test]
+fn snapshot_has_the_oldest_format_that_holds_its_cluster_version() {
+    for (cluster, form, header) in [(1, 1, 44), (2, 2, 56), (3, 3, 80), (4, 4, 84), (CLUSTER_VERSION, 4, 84)]
+    {
+        let mut machine = Machine::<Tape>::empty();
+        machine.version = Version::new(cluster, 0);
+        let bytes = written(&machine, 100);
+        assert_eq!((bytes[0], bytes.len()), (form, header + size_of::<u128>()));
+        assert_eq!(restore(&[&bytes]).unwrap().version, machine.version);
+    }
+}
+
+#[test]
+fn snapshot_of_a_newer_cluster_version_or_feature_level_is_rejected() {
+    for version in [Version::new(CLUSTER_VERSION + 1, 0), Version::new(2, 1)] {
+        let mut machine = machine();
+        machine.version = version;
+        assert_eq!(
+            restore(&[&written(&machine, 100)]).err(),
+            Some(RestoreError::Version(version.cluster.into()))
+        );
+    }
+}
+
+#[test]
+fn fragments_of_an_unfinished_request_survive_a_snapshot_in_any_chunks() {
+    let mut machine = machine();
+    machine.version = Version::new(7, 0);
+    machine.sessions.has_budget = true;
+    machine.parts.add(0, "abc".into());
+    machine.parts.add(3, "de".into());
+    let whole = written(&machine, 1);
+    for len in [1, 2, 3, whole.len()] {
+        let restored = restore(&Vec::from_iter(whole.chunks(len))).unwrap();
+        assert_same(&restored, &machine);
+        assert_eq!((restored.parts.len, restored.parts.list.concat()), (5, b"abcde".to_vec()));
+    }
+}
+
+#[test]
+fn session_record_needs_an_id_above_0_and_a_nonce_of_at_most_64_bytes() {
+    for (id, len, is_valid) in [(1, MAX_NONCE, true), (1, MAX_NONCE + 1, false), (0, 0, false)] {
+        let mut machine = machine();
+        machine.sessions.open(id, 9, LIMITS, &vec![7; len], 0).unwrap();
+        assert_eq!(restore(&[&written(&machine, 100)]).is_ok(), is_valid);
+    }
+}

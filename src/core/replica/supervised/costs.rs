@@ -48,4 +48,13 @@ mod tests {
         }
         assert!(!costs.is_slow(kind, 0) && costs.is_slow(kind, 11_000_000));
     }
+
+    #[test]
+    fn work_is_slow_only_above_the_threshold() {
+        let (mut costs, kind) = (Costs::new(10), Kind::of_command(b"q"));
+        costs.note(kind, 10);
+        assert_eq!([10, 11].map(|estimate| costs.is_slow(kind, estimate)), [false, true]);
+        costs.note(kind, 11);
+        assert!(costs.is_slow(kind, 0));
+    }
 }

@@ -3,6 +3,8 @@
 //! | file | content |
 //! | --- | --- |
 //! | `cluster.rs` | the in-memory cluster that the tests run on |
+//! | `solo.rs` | a single replica whose disk, threads and peers are played by the test |
+//! | `shelf.rs` | a state machine with the hooks that `Tape` lacks |
 //! | `one.rs` | a single node: batching, sessions, snapshots, and every way in which a request can end |
 //! | `three.rs` | three nodes: leader changes, retries, and catching up from a snapshot |
 //! | `seams.rs` | the interface to the Raft core, driven by handcrafted actions |
@@ -13,15 +15,33 @@
 //! | `ticks.rs` | expiry without client writes |
 //! | `time.rs` | log time and Unix time |
 //! | `versions.rs` | upgrades of the cluster version and the feature level |
+//! | `entries.rs` | entries that a version or a build refuses, and the check of a replay |
+//! | `queue.rs` | the leader's write queue, scripts, and requests in fragments |
+//! | `blocked.rs` | blocked commands |
+//! | `cache.rs` | evictions and Pub/Sub messages |
+//! | `tasks.rs` | heavy and slow work on other threads |
+//! | `visits.rs` | inspections and backups |
+//! | `compaction.rs` | the snapshot at a stop, and a state that is dropped for a leader's snapshot |
+//! | `durable/` | a state on disk |
 
 mod ahead;
+mod blocked;
+mod cache;
 mod cluster;
+mod compaction;
+mod durable;
+mod entries;
 mod lag;
 mod one;
+mod queue;
 mod seams;
+mod shelf;
 mod sleep;
+mod solo;
+mod tasks;
 mod three;
 mod ticks;
 mod time;
 mod versions;
+mod visits;
 mod work;

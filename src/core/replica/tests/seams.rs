@@ -1,11 +1,10 @@
 //! Tests of the interface between the replica and the Raft core. The tests inject handcrafted core actions, to
 //! reach cases that a real single-node core rarely or never produces.
 
-use core::any::Any;
-
 use bytes::{Bytes, BytesMut};
 
 use super::cluster::{config, read, reply, write};
+use super::shelf::Shelf;
 use crate::raft::{
     self, Configuration, DiskId, Entries, Entry, EntryKind, Fault, LogId, Member, NodeId, Recovered, Refusal,
     SnapshotId, SnapshotMeta, Stamp,
@@ -14,8 +13,8 @@ use crate::replica::apply::Machine;
 use crate::replica::envelope::Envelope;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Actions, Config, Context, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer,
-    RestoreError, Restorer, StateMachine, Tag, View, Whole,
+    Action, Actions, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Restorer,
+    StateMachine, Tag, View,
 };
 use crate::time::Now;
 
@@ -288,6 +287,7 @@ fn config_validation_rejects_zero_and_oversized_limits() {
         config.validate().is_err()
     };
     assert!(!refused(|_| {}));
+    assert!(!refused(|c| c.session_reply_bytes = 1 << 30));
     assert!(refused(|c| c.session_window = 0));
     assert!(refused(|c| c.session_reply_bytes = 0));
     assert!(refused(|c| c.read_reply_bytes = 0));
@@ -305,59 +305,13 @@ fn write_with_a_malformed_log_entry_has_an_unknown_outcome() {
     assert_eq!(ends(actions), [(1, Outcome::Undetermined)]);
 }
 
-/// A state machine that keeps only its latest command, and returns the earlier commands from `take_garbage`.
-#[derive(Debug, Default)]
-struct Shedder {
-    held: Vec<u8>,
-    shed: Vec<Vec<u8>>,
-}
-
-impl TryFrom<Vec<u8>> for Shedder {
-    type Error = RestoreError;
-
-    fn try_from(held: Vec<u8>) -> Result<Self, RestoreError> {
-        Ok(Self { held, shed: Vec::new() })
-    }
-}
-
-impl StateMachine for Shedder {
-    type View = Vec<u8>;
-    type Restorer = Whole<Self>;
-
-    fn empty(_: u128) -> Self {
-        Self::default()
-    }
-
-    fn apply(&mut self, _: Context, command: &[u8], _: &mut Vec<u8>) {
-        self.shed.push(core::mem::replace(&mut self.held, command.to_vec()));
-    }
-
-    fn query(&self, _: Context, _: &[u8], _: &mut Vec<u8>) {}
-
-    fn view(&self) -> Vec<u8> {
-        self.held.clone()
-    }
-
-    fn restorer() -> Whole<Self> {
-        Whole::default()
-    }
-
-    fn digest(&self) -> u128 {
-        0
-    }
-
-    fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
-        if self.shed.is_empty() { None } else { Some(Box::new(core::mem::take(&mut self.shed))) }
-    }
-}
-
 #[test]
 fn state_machine_garbage_is_freed_after_the_batch_not_between_commands() {
-    let mut replica = replica::<Shedder>(config(1));
+    let mut replica = replica::<Shelf>(config(1));
     let mut out = Actions::new();
-    replica.perform(apply([entry(1, 1, b"a"), entry(1, 2, b"b")]), &mut out).expect("no fault");
+    replica.perform(apply([entry(1, 1, b"shed a"), entry(1, 2, b"shed b")]), &mut out).expect("no fault");
     assert!(!out.drain().any(|action| matches!(action, Action::Discard(_))), "not between two commands");
-    let discarded = |replica: &mut Replica<Shedder>| {
+    let discarded = |replica: &mut Replica<Shelf>| {
         let mut out = Actions::new();
         replica.step_into(NOW, [], &mut out);
         let shed = out.drain().filter_map(|action| match action {
@@ -366,6 +320,6 @@ fn state_machine_garbage_is_freed_after_the_batch_not_between_commands() {
         });
         shed.map(|shed| *shed).collect::<Vec<_>>()
     };
-    assert_eq!(discarded(&mut replica), [[b"".to_vec(), b"a".to_vec()]]);
+    assert_eq!(discarded(&mut replica), [[b"shed a", b"shed b"]]);
     assert!(discarded(&mut replica).is_empty());
 }

@@ -239,4 +239,12 @@ mod tests {
         let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), 3_000, Vec::new(), 9_000 - lines.bytes));
         assert_eq!(added, [true, true, false]);
     }
+
+    #[test]
+    fn command_counts_its_length_and_its_topics_against_the_budget() {
+        let needed = (5 + OVERHEAD + PLACE) + ("key".len() + OVERHEAD);
+        let mut lines = Lines::default();
+        let added = [needed - 1, needed].map(|room| lines.add((0, 1), (), 5, vec![("key".into(), 0)], room));
+        assert_eq!((added, lines.bytes), ([false, true], needed));
+    }
 }

@@ -1,0 +1,122 @@
+//! Tests of the snapshot that a stopping replica saves, and of a state that is dropped for a leader's snapshot.
+
+use super::cluster::{config, write};
+use super::solo::{File, Solo, file};
+use crate::raft::SnapshotMeta;
+use crate::replica::{Action, Config, Event, Fingerprint, Garbage, Phase, Range, Recheck};
+
+/// Returns the snapshot of a node that has applied `commands` after the two founding entries.
+fn snapshot(commands: &[&str]) -> File {
+    let mut node: Solo = Solo::follower(config(1));
+    node.follow(commands);
+    file(node.view().unwrap())
+}
+
+fn discarded_states(node: &Solo) -> usize {
+    node.actions.iter().filter(|it| matches!(it, Action::Discard(Garbage::State(_)))).count()
+}
+
+#[test]
+fn state_is_not_dropped_for_a_snapshot_that_the_next_entry_reaches() {
+    let mut node: Solo = Solo::follower(config(1));
+    let (near, far) = (snapshot(&["a"]).0, snapshot(&["a", "b"]).0);
+    assert!(node.drop_state(&near).is_none() && !node.is_state_lent());
+    assert!(node.drop_state(&far).is_some() && node.is_state_lent());
+    assert_eq!([near, far].map(|it| node.awaits_state_of(it.id)), [false, true]);
+}
+
+#[test]
+fn dropped_state_is_replaced_by_the_snapshot_even_if_the_log_has_overtaken_that() {
+    for (meanwhile, items) in [(&[][..], "a,b"), (&["a"], "a,b"), (&["a", "b", "c"], "a,b,c")] {
+        let (mut node, file): (Solo, _) = (Solo::follower(config(1)), snapshot(&["a", "b"]));
+        let installed = node.download(&file);
+        node.drop_state(&file.0).unwrap();
+        node.follow(meanwhile);
+        assert_eq!((node.applied().index, node.is_state_dropped()), (2, true));
+        node.tell([installed]);
+        assert_eq!((&*node.items(), node.switches()), (items, 1));
+        assert!(!node.is_state_dropped() && !node.is_state_lent());
+    }
+}
+
+#[test]
+fn halted_replica_discards_a_loaded_snapshot_and_stays_halted_at_a_stop() {
+    let mut node: Solo = Solo::follower(config(1));
+    let installed = node.download(&snapshot(&["a", "b"]));
+    node.receive(vec![b"\xee"[..].into()]);
+    assert!(matches!(node.actions.last(), Some(Action::Halt(_))));
+    node.tell([Event::Stop, installed]);
+    assert_eq!((node.phase, discarded_states(&node), node.aside.len()), (Phase::Halted, 1, 0));
+}
+
+fn saving() -> Config {
+    Config { snapshot_log_bytes: Some(1 << 30), ..config(1) }
+}
+
+/// Stops the replica, and returns whether it begins to save a snapshot.
+fn saves_at_stop(node: &mut Solo) -> bool {
+    let before = node.saved();
+    node.save_at_stop();
+    node.tell([Event::Stop]);
+    assert_eq!(node.is_saving_for_stop(), node.saved() > before);
+    node.saved() > before
+}
+
+fn used(config: Config) -> Solo {
+    let mut node = Solo::leader(config);
+    node.ask(write("a"));
+    node
+}
+
+fn take_snapshot(node: &mut Solo) -> Box<SnapshotMeta> {
+    node.tell([Event::TakeSnapshot]);
+    Box::new(file(node.view().unwrap()).0)
+}
+
+#[test]
+fn stop_saves_a_snapshot_only_if_snapshots_are_on_and_the_cluster_was_used() {
+    assert!(!saves_at_stop(&mut Solo::leader(saving())));
+    assert!(!saves_at_stop(&mut used(config(1))));
+    let mut node = used(saving());
+    assert!(saves_at_stop(&mut node) && node.is_snapshot_pressing());
+    node.tell([Event::SnapshotNotSaved]);
+    assert_eq!((node.is_saving_for_stop(), node.saved()), (false, 1));
+}
+
+#[test]
+fn stop_saves_no_snapshot_that_would_equal_the_last() {
+    let mut node = used(saving());
+    let snapshot = take_snapshot(&mut node);
+    node.tell([Event::SnapshotSaved { snapshot }]);
+    assert!(!saves_at_stop(&mut node));
+}
+
+#[test]
+fn stop_waits_for_a_running_snapshot_and_then_saves_the_later_entries() {
+    let mut node = used(saving());
+    let snapshot = take_snapshot(&mut node);
+    node.ask(write("b"));
+    node.save_at_stop();
+    node.tell([Event::Stop]);
+    assert_eq!((node.is_saving_for_stop(), node.saved()), (true, 1));
+    node.tell([Event::SnapshotSaved { snapshot }]);
+    assert_eq!((node.is_saving_for_stop(), node.saved()), (true, 2));
+}
+
+/// The earlier build can restore the past only as long as no snapshot has kept the change.
+#[test]
+fn stop_saves_no_snapshot_of_a_replay_that_has_differed() {
+    let (mut node, mut before) = (used(saving()), Recheck::default());
+    before.add_state(1, Fingerprint::of_content(1, 0));
+    node.recheck = Recheck::new(before.results().clone(), Range { after: 0, last: 1 });
+    node.recheck.add_state(1, Fingerprint::of_content(2, 0));
+    assert!(!saves_at_stop(&mut node));
+}
+
+#[test]
+fn stop_does_not_wait_for_a_snapshot_of_a_dropped_state() {
+    let mut node: Solo = Solo::follower(saving());
+    node.follow(&["a"]);
+    node.drop_state(&snapshot(&["a", "b", "c"]).0).unwrap();
+    assert!(!saves_at_stop(&mut node));
+}

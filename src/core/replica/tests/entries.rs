@@ -1,0 +1,176 @@
+//! Tests of single entries: which a cluster version admits, which halt a node, and how a replay checks them.
+
+use bytes::{Bytes, BytesMut};
+
+use super::cluster::{Cluster, config, once, open, reply, write};
+use super::seams::{entry, replica};
+use super::shelf::Shelf;
+use super::solo::{Solo, refused};
+use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, NodeId, Stamp, Version};
+use crate::replica::apply::{Effect, Machine};
+use crate::replica::batch::{Batch, Member, Numbers};
+use crate::replica::envelope::Envelope;
+use crate::replica::failed_entry::Progress;
+use crate::replica::{
+    Config, Fingerprint, Origin, Outcome, Range, Recheck, Refused, Replay, Replayed, Request, Results,
+    SessionError, Signed, member_nonce,
+};
+
+fn machine(cluster: u16) -> Machine<Shelf> {
+    let mut machine = Machine::empty();
+    machine.version = Version::new(cluster, 0);
+    machine
+}
+
+fn push(machine: &mut Machine<Shelf>, kind: EntryKind, data: Bytes) -> Result<Effect, Fault> {
+    let id = LogId::new(1, machine.applied.index + 1);
+    machine.apply(&Entry { id, kind, stamp: Stamp::default(), data }, &mut Vec::new())
+}
+
+fn run(machine: &mut Machine<Shelf>, envelope: Envelope<'_>) -> Result<Effect, Fault> {
+    push(machine, EntryKind::Command, envelope.encode(&mut BytesMut::new()))
+}
+
+const OUTDATED: Result<Effect, Fault> = Err(Fault::Outdated { version: None });
+
+#[test]
+fn entry_with_an_origin_is_unknown_before_cluster_version_6() {
+    let signed =
+        Signed { owner: None, origin: Some(Origin { process: 1, tag: 1 }), request: Request::MARKER };
+    let data = Envelope::Write(b"push").encode_signed(&signed, &mut BytesMut::new());
+    for (cluster, effect) in [(1, Ok(Effect::Nothing)), (5, OUTDATED), (6, Ok(Effect::Written))] {
+        assert_eq!(push(&mut machine(cluster), EntryKind::Command, data.clone()), effect);
+    }
+}
+
+#[test]
+fn command_that_the_build_neither_understands_nor_tolerates_halts_the_node() {
+    let mut machine = machine(10);
+    assert_eq!(
+        (run(&mut machine, Envelope::Write(b"old")), machine.refused_entry()),
+        (Ok(Effect::Written), None)
+    );
+    assert_eq!(run(&mut machine, Envelope::Write(b"alien")), OUTDATED);
+    assert_eq!(
+        machine.refused_entry().unwrap(),
+        "this build cannot read the log entry at index 2: it is alien"
+    );
+}
+
+#[test]
+fn fragments_run_only_if_they_add_up_to_the_joined_length() {
+    for (len, items) in [(4, None), (5, Some(1)), (6, None)] {
+        let mut machine = machine(7);
+        run(&mut machine, Envelope::Part { offset: 0, bytes: b"\x01push" }).unwrap();
+        assert_eq!(run(&mut machine, Envelope::Join { len }).ok().map(|_| machine.state.items), items);
+    }
+}
+
+#[test]
+fn state_hears_of_each_cluster_version_once() {
+    let mut machine = machine(1);
+    for cluster in [2, 2, 3] {
+        push(&mut machine, EntryKind::Version, Version::new(cluster, 0).to_cbor().into()).unwrap();
+    }
+    assert_eq!(machine.state.raises, [2, 3]);
+}
+
+#[test]
+fn catalog_cannot_be_changed_before_cluster_version_4() {
+    let mut cluster = Cluster::new(1, config);
+    let leader = cluster.elect();
+    assert_eq!(cluster.ask(leader, Request::Amend(Bytes::new())), refused(Refused::NotRaised));
+}
+
+#[test]
+fn member_gets_a_new_session_each_time_even_beyond_the_limit() {
+    let nonce = Bytes::from([member_nonce(NodeId(2)), b"start".to_vec()].concat());
+    for (cluster, sessions) in [(9, 2), (10, 1)] {
+        let mut node: Solo = Solo::leader(Config { max_sessions: 0, ..config(1) });
+        node.machine.version = Version::new(cluster, 0);
+        assert_eq!(node.ask(open("client")), Outcome::Session(SessionError::TooMany));
+        for _ in 0..2 {
+            assert_eq!(
+                node.ask(Request::OpenSession { nonce: nonce.clone() }),
+                Outcome::SessionOpened(node.last())
+            );
+        }
+        assert_eq!(node.load().0, sessions, "from version 10 on, the new session closes the earlier one");
+    }
+}
+
+#[test]
+fn members_of_a_batch_are_numbered_in_order_and_their_outcomes_bypass_the_actions() {
+    let mut node: Solo = Solo::leader(config(1));
+    let Outcome::SessionOpened(session) = node.ask(open("n")) else { panic!("no session") };
+    let member = |id| Member { id, deadline: u64::MAX, payload: "a".into() };
+    let numbers = Some(Numbers { session, seq: 5, ack: 0 });
+    let batch = Request::Batch(Batch { numbers, members: vec![member(8), member(9)], bytes: 2 }.into());
+    let [before, tag] = node.send_all([(1, write("b")), (1, batch)]);
+    assert_eq!((node.ends(), node.open_members()), (vec![(tag, reply(""))], 2));
+    node.settle();
+    assert_eq!((node.ends(), node.open_members()), (vec![(before, reply("1"))], 0));
+    assert_eq!(*node.ended_members(), [(8, reply("2")), (9, reply("3"))]);
+    assert_eq!((node.ask(once(session, 6, 0, "a")), node.items()), (reply("3"), "b,a,a".into()));
+}
+
+#[test]
+fn interrupted_entry_is_the_one_that_has_begun_and_not_finished() {
+    let (mut replica, mut replay) = (replica::<Shelf>(config(1)), Replay::<Shelf>::new(None, None).unwrap());
+    for machine in [&mut replica.machine, &mut replay.machine] {
+        run(machine, Envelope::Tick).unwrap();
+        assert_eq!(machine.interrupted_entry(), None);
+        machine.progress = Progress::Begun;
+    }
+    assert_eq!([replica.interrupted_entry(), replay.interrupted_entry()], [Some(1); 2]);
+}
+
+#[test]
+fn replay_finds_a_command_only_in_a_command_entry() {
+    let replay = Replay::<Shelf>::new(None, None).unwrap();
+    let entries =
+        [entry(1, 1, b"a"), entry(1, 1, b""), Entry { kind: EntryKind::Clock, ..entry(1, 1, b"a") }];
+    assert_eq!(entries.map(|it| replay.command_of(&it)), [Some("a".into()), None, None]);
+}
+
+/// Replays two commands as a start does, and compares them with the `results` of an earlier process.
+fn replayed(results: Results, second: &str) -> Recheck {
+    let (replay, configuration) = (Replay::<Shelf>::new(None, None).unwrap(), Configuration::default());
+    let recheck = Recheck::new(results, Range { after: 0, last: 2 });
+    let mut replayed = Replayed { replay, configuration, bytes: 0, recheck };
+    replayed.apply(&[entry(1, 1, b"push"), entry(1, 2, second.as_bytes())].into_iter().collect()).unwrap();
+    replayed.recheck
+}
+
+#[test]
+fn replay_at_a_start_is_compared_with_the_stored_replies_and_the_stored_fingerprint() {
+    let (mut of_replies, mut of_state) = (replayed(Results::default(), "push"), Recheck::default());
+    of_replies.end_range(0, 2);
+    of_state.add_state(2, Fingerprint::of_content(2, 0));
+    for stored in [of_replies.results(), of_state.results()] {
+        assert!(replayed(stored.clone(), "push").has_passed());
+        assert_eq!(replayed(stored.clone(), "pop").changed(), Some(Range { after: 0, last: 2 }));
+    }
+}
+
+/// Returns the index and the fingerprint of the next sample, and finishes that sample.
+fn sample(node: &mut Solo<Shelf>) -> Option<(u64, Option<Fingerprint>)> {
+    let mut sample = node.take_sample()?;
+    assert!(node.has_copy());
+    sample.run();
+    node.sample_done(&sample);
+    assert!(!node.has_copy());
+    Some((sample.index, sample.fingerprint))
+}
+
+#[test]
+fn sample_shows_the_state_at_the_earliest_requested_index_that_has_not_passed() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    for index in [5, 4, 1] {
+        node.ask_for_sample(index);
+    }
+    node.follow(&["push"; 4]);
+    node.settle();
+    assert_eq!(sample(&mut node), Some((4, Some(Fingerprint::of_content(2, 0)))));
+    assert_eq!((sample(&mut node), node.applied().index), (None, 6));
+}

@@ -1,0 +1,220 @@
+//! Tests of the leader's write queue: its limits, the space of the log, scripts, and requests in fragments.
+
+use bytes::Bytes;
+
+use super::cluster::{Cluster, config, reply, write};
+use super::solo::{Solo, TIMEOUT, local, refused, write_of};
+use crate::defrag::{Pass, Walk};
+use crate::raft::{CLUSTER_VERSION, Version};
+use crate::redis::pubsub::Audience;
+use crate::replica::queue::LogSpace;
+use crate::replica::testing::Tape;
+use crate::replica::{
+    Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Kill, Ran, Refused, Request, Runner,
+    StateMachine,
+};
+
+/// Runs `script NAME` as the command `NAME`, with the work of that command. `script long` needs more time.
+#[derive(Default)]
+struct Echo {
+    was_long: bool,
+}
+
+impl Runner<Tape> for Echo {
+    fn run(&mut self, fork: &mut Tape, at: Context, _: &Audience, script: &Bytes, out: &mut Vec<u8>) -> Ran {
+        let effects = script.slice("script ".len()..);
+        fork.apply(at, &effects, out);
+        self.was_long = effects == "long";
+        Ran { work: fork.work(&effects), effects, is_aborted: self.was_long }
+    }
+
+    fn needs_more_time(&self) -> bool {
+        self.was_long
+    }
+
+    fn kill(&self, query: &Bytes) -> Option<Kill> {
+        let kill = Kill { reply: "OK".into(), error: "killed".into(), effects: "killed".into() };
+        (query == "script kill").then_some(kill)
+    }
+}
+
+fn scripting() -> Solo {
+    let mut node = Solo::leader(config(1));
+    node.run_scripts(Box::new(Echo::default()));
+    node
+}
+
+/// Returns a leader whose queue waits for an uncommitted write with the tag 1.
+fn held(config: Config) -> Solo {
+    let mut node = Solo::leader(config);
+    node.send(write("first"));
+    node.hold_queue_behind_log();
+    node
+}
+
+#[test]
+fn queue_that_is_too_long_or_too_large_refuses_its_newest_requests() {
+    for (max_pending, bytes) in [(2, 1 << 20), (9, 1_000)] {
+        let mut config = Config { max_pending, ..config(1) };
+        config.raft.max_uncommitted_bytes = bytes;
+        let mut node = held(config);
+        let [.., last] = node.send_all([(1, write_of(500)), (2, write_of(500)), (3, write_of(1))]);
+        assert_eq!((node.ends(), node.load()), (vec![(last, refused(Refused::Busy))], (0, 3)));
+    }
+}
+
+#[test]
+fn queued_request_that_times_out_takes_the_later_requests_of_its_client_along() {
+    let mut node = held(config(1));
+    let late = node.send(write("late"));
+    node.now += 1;
+    let [behind, _] = node.send_all([(1, write("behind")), (2, write("other"))]);
+    node.now += TIMEOUT - 1;
+    node.tell([]);
+    assert_eq!(node.ends(), [late, behind].map(|tag| (tag, refused(Refused::Busy))));
+    node.settle();
+    assert_eq!(node.items(), "first,other");
+}
+
+#[test]
+fn stop_keeps_queued_writes_out_of_the_log() {
+    let mut node = held(config(1));
+    let (last, tags) = (node.last(), node.send_all([(1, write("a")), (2, write("b"))]));
+    node.tell([Event::Stop]);
+    assert_eq!(node.ends()[..2], tags.map(|tag| (tag, refused(Refused::Stopping))));
+    assert_eq!(node.last(), last);
+}
+
+#[test]
+fn effects_that_do_not_fit_on_the_disk_wait_only_while_its_space_grows() {
+    let needed = ("abc".len() + ENTRY_OVERHEAD) as u64;
+    let mut node = scripting();
+    node.set_log_space(LogSpace { bytes: needed - 1, grows: false });
+    assert_eq!(node.ask(write("script abc")), refused(Refused::DiskFull));
+    node.set_log_space(LogSpace { bytes: needed - 1, grows: true });
+    let tag = node.send(write("script abc"));
+    node.settle();
+    assert_eq!((node.ends(), node.awaits_log_space()), (vec![], true));
+    node.set_log_space(LogSpace { bytes: needed, grows: true });
+    node.tell([]);
+    node.settle();
+    assert_eq!((node.ends(), node.items()), (vec![(tag, reply("1"))], "abc".into()));
+}
+
+#[test]
+fn fork_is_freed_in_the_background_only_after_more_than_a_millisecond_of_work() {
+    for (script, is_garbage) in [("script toil 1000000", false), ("script toil 1000001", true)] {
+        let mut node = scripting();
+        node.ask(write(script));
+        assert!(node.scripts.ahead.is_none());
+        let garbage = node.actions.iter().any(|it| matches!(it, Action::Discard(Garbage::Leftovers(_))));
+        assert_eq!(garbage, is_garbage);
+    }
+}
+
+#[test]
+fn defragmentation_pauses_while_a_fork_or_a_task_has_the_memory_of_the_state() {
+    let mut node = scripting();
+    node.defer_heavy_work(1_000);
+    node.send(write("script a"));
+    assert_eq!(node.defragment(&mut Pass::default()), Walk::Paused);
+    node.settle();
+    assert_eq!(node.defragment(&mut Pass::default()), Walk::Finished);
+    node.send(write("toil 1000"));
+    node.settle();
+    assert_eq!(node.defragment(&mut Pass::default()), Walk::Paused);
+}
+
+#[test]
+fn kill_that_is_not_committed_times_out_at_its_deadline() {
+    let mut node = scripting();
+    node.send(write("script long"));
+    node.settle();
+    let [kill] = node.send_all([(2, local("script kill"))]);
+    node.pass(TIMEOUT - 1);
+    assert_eq!(node.ends(), []);
+    node.pass(1);
+    assert_eq!(node.ends()[0], (kill, refused(Refused::TimedOut)));
+}
+
+/// The length of a fragment. The entries of the envelope's header and of three fragments fill the window exactly.
+const PART: usize = 165;
+
+fn fragmenting(id: u64) -> Config {
+    let mut config = config(id);
+    config.raft.max_entry_bytes = 2 * PART;
+    config
+}
+
+fn sender() -> Solo {
+    let mut node = Solo::leader(fragmenting(1));
+    node.defer_heavy_work(u64::MAX);
+    node
+}
+
+#[test]
+fn command_is_split_only_if_it_might_not_fit_into_one_entry() {
+    // The four entries are the envelope's header, two fragments, and the entry that joins them.
+    for (len, entries) in [(2 * PART - ENTRY_OVERHEAD, 1), (2 * PART - ENTRY_OVERHEAD + 1, 4)] {
+        let mut node = sender();
+        let before = node.last();
+        assert_eq!(node.ask(write_of(len)), reply("1"));
+        assert_eq!((node.last() - before, node.items().len()), (entries, len));
+    }
+}
+
+#[test]
+fn fragments_wait_for_a_commit_when_the_window_is_full_and_count_as_stuck_after_eight_timeouts() {
+    let mut node = sender();
+    let before = node.last();
+    node.send(write_of(10 * PART));
+    node.pass(0);
+    assert_eq!((node.last() - before, node.is_impatient()), (4, false));
+    node.pass(8 * node.config.raft.election_timeout - 1);
+    assert!(node.is_long_write_advancing());
+    node.pass(1);
+    assert!(!node.is_long_write_advancing());
+}
+
+#[test]
+fn fragments_wait_while_the_space_of_the_log_grows() {
+    let mut node = sender();
+    node.set_log_space(LogSpace { bytes: (PART + ENTRY_OVERHEAD) as u64, grows: true });
+    let (before, tag) = (node.last(), node.send(write_of(3 * PART)));
+    node.settle();
+    assert_eq!((node.last() - before, node.awaits_log_space(), node.ends()), (1, true, vec![]));
+    node.set_log_space(LogSpace { bytes: u64::MAX, grows: false });
+    node.tell([]);
+    node.settle();
+    assert_eq!(node.ends(), [(tag, reply("1"))]);
+}
+
+#[test]
+fn full_disk_ends_a_request_in_fragments_and_the_later_requests_of_its_client() {
+    for has_room in [true, false] {
+        let mut node = sender();
+        let before = node.last();
+        let [long, other, behind] =
+            node.send_all([(1, write_of(3 * PART)), (2, write("a")), (1, write("b"))]);
+        node.set_log_space(LogSpace { bytes: if has_room { 0 } else { u64::MAX }, grows: !has_room });
+        node.tell([Event::DiskRoom(has_room)]);
+        let expected =
+            [(long, Refused::DiskFull), (behind, Refused::AfterRefusal), (other, Refused::DiskFull)];
+        assert_eq!(
+            (node.ends(), node.last()),
+            (expected.map(|(tag, why)| (tag, refused(why))).into(), before)
+        );
+    }
+}
+
+#[test]
+fn leader_that_hands_over_begins_no_request_in_fragments_and_tries_no_waiter() {
+    let mut cluster = Cluster::new(3, fragmenting);
+    cluster.nodes.values_mut().flat_map(|it| &mut it.replica).for_each(|it| it.defer_heavy_work(u64::MAX));
+    let leader = cluster.elect();
+    cluster.ask(leader, Request::Raise(Version::new(CLUSTER_VERSION, 0)));
+    cluster.request(leader, Request::Transfer(None));
+    let long = cluster.request(leader, write_of(3 * PART));
+    let waiter = cluster.request(leader, Request::Block { command: "a".into(), is_query: false, waited: 0 });
+    assert_eq!((cluster.end(long), cluster.end(waiter)), (Some(&refused(Refused::Transferring)), None));
+}
