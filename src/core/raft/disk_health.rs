@@ -74,6 +74,11 @@ impl Raft {
         self.state_health = health;
     }
 
+    #[cfg(test)]
+    pub(crate) fn state_health(&self) -> StateHealth {
+        self.state_health
+    }
+
     /// Returns how long the oldest log write in progress has taken, if the disk counts as hanging.
     pub(crate) fn disk_stall(&self) -> Option<Micros> {
         let time = self.now.mono.saturating_sub(self.writes.oldest_since()?);

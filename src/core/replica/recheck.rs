@@ -191,4 +191,16 @@ mod tests {
         let changed = run(&run(&Results::default(), 0, 0).results, 0, 91).results;
         assert!(run(&changed, 90, 0).has_passed());
     }
+
+    #[test]
+    fn fingerprint_is_stored_only_from_the_start_on_and_not_after_a_change() {
+        let mut changed = run(&run(&Results::default(), 0, 0).results, 0, 91);
+        changed.add_state(100, Fingerprint::default());
+        assert_eq!(changed.results.state, None);
+        for (index, is_stored) in [(4, false), (5, true)] {
+            changed.start_at(5);
+            changed.add_state(index, Fingerprint::default());
+            assert_eq!(changed.results.state.is_some(), is_stored);
+        }
+    }
 }

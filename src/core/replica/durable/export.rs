@@ -202,6 +202,7 @@ mod tests {
         (0..bytes.len()).for_each(|len| assert_eq!(parse(&bytes[..len], 3), Err(RestoreError::Length)));
         assert_eq!(parse(&[&bytes[..], b"x"].concat(), 3), Err(RestoreError::Length));
         assert!(matches!(parse(&bytes[1..], 3), Err(RestoreError::Malformed(_))));
+        assert!(matches!(parse(&[b"QDB2", &bytes[4..]].concat(), 3), Err(RestoreError::Malformed(_))));
     }
 
     #[test]

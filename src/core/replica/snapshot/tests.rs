@@ -150,7 +150,7 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
     assert!(refused(&[(10, good.clone())]), "opened after the snapshot");
     assert!(refused(&[(1, Session { used_ms: 51, ..good.clone() })]), "used after the snapshot");
     assert!(refused(&[(1, Session { floor: 6, ..good.clone() })]), "a reply below the floor");
-    let replies = vec![(300, KeptReply::new(b""))];
+    let replies = vec![(good.floor + LIMITS.window, KeptReply::new(b""))];
     assert!(refused(&[(1, Session { replies, ..good.clone() })]), "a reply beyond the window");
     let replies = vec![(7, KeptReply::new(b"")), (7, KeptReply::new(b""))];
     assert!(refused(&[(1, Session { replies, ..good })]), "one number twice");
@@ -215,4 +215,23 @@ fn session_record_needs_an_id_above_0_and_a_nonce_of_at_most_64_bytes() {
         machine.sessions.open(id, 9, LIMITS, &vec![7; len], 0).unwrap();
         assert_eq!(restore(&[&written(&machine, 100)]).is_ok(), is_valid);
     }
+}
+
+#[test]
+fn session_id_may_exceed_the_index_by_a_base_from_cluster_version_10_on() {
+    for (cluster, base, is_valid) in [(9, 1, false), (10, 1 << 47, true), (10, (1 << 47) + 1, false)] {
+        let mut machine = machine();
+        machine.version = Version::new(cluster, 0);
+        machine.sessions.open(machine.applied.index + base, 9, LIMITS, b"", 0).unwrap();
+        assert_eq!(restore(&[&written(&machine, 100)]).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn session_record_with_a_byte_after_its_fields_is_rejected() {
+    let ((id, session), mut record) = (machine().sessions.view().remove(0), Vec::new());
+    write_session(id, &session, &mut record);
+    assert!(read_session(&record[4..]).is_ok());
+    record.push(0);
+    assert!(read_session(&record[4..]).is_err());
 }

@@ -185,3 +185,12 @@ fn next_entry_waits_until_all_woken_readers_have_had_their_turn() {
     node.settle();
     assert_eq!(node.ends(), [(second, reply("1")), (pop, reply("popped"))]);
 }
+
+#[test]
+fn write_waits_until_each_new_waiter_has_been_tried() {
+    let mut node = Solo::<Shelf>::leader(Config { step_work: 1_060, ..config(1) });
+    node.send_all([(1, blocked("pop")), (2, blocked("pop")), (3, write("other"))]);
+    assert_eq!(node.unapplied(), 0);
+    node.pass(1);
+    assert_eq!(node.unapplied(), 1);
+}

@@ -152,3 +152,25 @@ fn memory_for_the_messages_of_an_entry_follows_the_budget() {
     node.set_allowance(budget);
     assert_eq!(node.state().message_bytes, budget.most_for_messages());
 }
+
+#[test]
+fn growth_of_an_applied_step_stops_counting_while_a_later_step_is_unapplied() {
+    let mut node = leader();
+    node.machine.state.cache.work = node.config.step_work;
+    node.send(write("push"));
+    node.send(write("other"));
+    node.sync();
+    assert_eq!(demand(&mut node), Some((5, true)));
+}
+
+#[test]
+fn only_a_key_that_the_command_has_written_is_invalidated_under_its_tag() {
+    let mut node = Solo::<Shelf>::leader(config(1));
+    node.keep_invalidated(true);
+    let tag = node.send(write("push"));
+    node.sync();
+    assert_eq!(
+        node.take_invalidated(),
+        [(Some("written".into()), Some(tag)), (Some("expired".into()), None)]
+    );
+}

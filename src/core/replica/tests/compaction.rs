@@ -1,6 +1,7 @@
 //! Tests of the snapshot that a stopping replica saves, and of a state that is dropped for a leader's snapshot.
 
 use super::cluster::{config, write};
+use super::shelf::Shelf;
 use super::solo::{File, Solo, file};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Action, Config, Event, Fingerprint, Garbage, Phase, Range, Recheck};
@@ -78,6 +79,7 @@ fn stop_saves_a_snapshot_only_if_snapshots_are_on_and_the_cluster_was_used() {
     assert!(!saves_at_stop(&mut Solo::leader(saving())));
     assert!(!saves_at_stop(&mut used(config(1))));
     let mut node = used(saving());
+    assert!(!node.is_snapshot_pressing());
     assert!(saves_at_stop(&mut node) && node.is_snapshot_pressing());
     node.tell([Event::SnapshotNotSaved]);
     assert_eq!((node.is_saving_for_stop(), node.saved()), (false, 1));
@@ -111,6 +113,8 @@ fn stop_saves_no_snapshot_of_a_replay_that_has_differed() {
     node.recheck = Recheck::new(before.results().clone(), Range { after: 0, last: 1 });
     node.recheck.add_state(1, Fingerprint::of_content(2, 0));
     assert!(!saves_at_stop(&mut node));
+    node.accept_state();
+    assert!(saves_at_stop(&mut node));
 }
 
 #[test]
@@ -119,4 +123,47 @@ fn stop_does_not_wait_for_a_snapshot_of_a_dropped_state() {
     node.follow(&["a"]);
     node.drop_state(&snapshot(&["a", "b", "c"]).0).unwrap();
     assert!(!saves_at_stop(&mut node));
+}
+
+#[test]
+fn cluster_whose_log_has_been_cut_counts_as_used() {
+    let mut node = Solo::leader(saving());
+    node.withhold_first_entry();
+    assert!(saves_at_stop(&mut node));
+}
+
+/// The next build of the program would have to replay that entry.
+#[test]
+fn program_applies_no_entry_after_the_snapshot_of_its_stop() {
+    let mut node = Solo::<Shelf>::follower(saving());
+    node.follow(&["push"]);
+    node.save_at_stop();
+    node.tell([Event::Stop]);
+    node.follow(&["push"]);
+    assert_eq!((node.saved(), node.state().items), (1, 1));
+}
+
+#[test]
+fn replica_may_save_again_an_election_timeout_after_a_failure() {
+    let mut node = used(saving());
+    node.tell([Event::TakeSnapshot]);
+    assert!(!node.may_save());
+    node.tell([Event::SnapshotNotSaved]);
+    node.pass(node.config.raft.election_timeout - 1);
+    assert!(!node.may_save());
+    node.pass(1);
+    assert!(node.may_save());
+}
+
+#[test]
+fn state_that_was_as_large_as_the_log_limit_is_saved_once_it_has_shrunk() {
+    for (peak, saved) in [((1 << 30) - 1, 0), (1 << 30, 1)] {
+        let mut node = Solo::<Shelf>::leader(saving());
+        node.measure_log_by_restart(0);
+        for bytes in [peak, 1_000] {
+            node.machine.state.usage.bytes = Some(bytes);
+            node.tell([]);
+        }
+        assert_eq!(node.saved(), saved);
+    }
 }

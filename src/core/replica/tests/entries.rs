@@ -9,11 +9,11 @@ use super::solo::{Solo, refused};
 use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, NodeId, Stamp, Version};
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::batch::{Batch, Member, Numbers};
-use crate::replica::envelope::Envelope;
+use crate::replica::envelope::{Envelope, last_amendment};
 use crate::replica::failed_entry::Progress;
 use crate::replica::{
-    Config, Fingerprint, Origin, Outcome, Range, Recheck, Refused, Replay, Replayed, Request, Results,
-    SessionError, Signed, member_nonce,
+    Config, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused, Replay, Replayed,
+    Request, Results, SessionError, Signed, member_nonce,
 };
 
 fn machine(cluster: u16) -> Machine<Shelf> {
@@ -73,6 +73,15 @@ fn state_hears_of_each_cluster_version_once() {
         push(&mut machine, EntryKind::Version, Version::new(cluster, 0).to_cbor().into()).unwrap();
     }
     assert_eq!(machine.state.raises, [2, 3]);
+}
+
+#[test]
+fn state_in_log_time_gets_the_offset_0_at_cluster_version_3() {
+    let mut machine = machine(1);
+    for (cluster, offsets) in [(2, &[][..]), (3, &[0]), (4, &[0])] {
+        push(&mut machine, EntryKind::Version, Version::new(cluster, 0).to_cbor().into()).unwrap();
+        assert_eq!(machine.state.offsets, offsets);
+    }
 }
 
 #[test]
@@ -173,4 +182,62 @@ fn sample_shows_the_state_at_the_earliest_requested_index_that_has_not_passed() 
     node.settle();
     assert_eq!(sample(&mut node), Some((4, Some(Fingerprint::of_content(2, 0)))));
     assert_eq!((sample(&mut node), node.applied().index), (None, 6));
+}
+
+#[test]
+fn halted_replica_applies_no_later_entry_and_names_the_refused_one() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.follow(&["alien", "push"]);
+    node.pass(0);
+    assert_eq!(node.state().items, 0);
+    assert!(node.refused_entry().unwrap().ends_with("at index 3: it is alien"));
+}
+
+#[test]
+fn replay_names_the_entry_that_it_has_refused() {
+    let mut replay = Replay::<Shelf>::new(None, None).unwrap();
+    assert!(replay.apply_entry(&entry(1, 1, b"alien"), false).is_err());
+    assert!(replay.refused_entry().unwrap().ends_with("at index 1: it is alien"));
+}
+
+/// No node could decode that entry, so all would halt at it.
+#[test]
+fn nonce_that_is_too_long_stays_out_of_the_log() {
+    let mut node: Solo = Solo::leader(config(1));
+    let (last, nonce) = (node.last(), vec![1; MAX_NONCE + 1].into());
+    assert_eq!((node.ask(Request::OpenSession { nonce }), node.last()), (refused(Refused::TooLarge), last));
+}
+
+#[test]
+fn deleting_a_user_closes_the_sessions_of_that_user_alone() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.ask(node.amendment(&[(b"user/ann", "on"), (b"user/bob", "on")]));
+    for name in [b"ann", b"bob"] {
+        let nonce = Owner::identified(name, node.catalog().identity(name)).nonce(b"n", || 0);
+        node.ask(Request::OpenSession { nonce });
+    }
+    assert_eq!(node.load().0, 2);
+    node.ask(node.amendment(&[(b"user/ann", "")]));
+    assert_eq!(node.load().0, 1);
+}
+
+#[test]
+fn forwarded_write_is_recognized_by_its_process_and_not_before_its_term_or_tag() {
+    let mut node: Solo = Solo::follower(config(1));
+    node.await_forwarded(Some((Origin { process: 7, tag: 5 }, 2)));
+    for (process, tag, term, is_own) in
+        [(7, 5, 2, true), (7, 6, 3, true), (8, 5, 2, false), (7, 4, 2, false), (7, 5, 1, false)]
+    {
+        let signed = Signed { owner: None, origin: Some(Origin { process, tag }), request: Request::MARKER };
+        let data = Envelope::Write(b"a").encode_signed(&signed, &mut BytesMut::new());
+        assert_eq!(node.forwarded_for(&Entry { data, ..entry(term, 3, b"") }), is_own.then_some(tag));
+    }
+}
+
+#[test]
+fn last_amendment_is_found_only_among_command_entries() {
+    let amend =
+        |index| Entry { data: Envelope::Amend(b"").encode(&mut BytesMut::new()), ..entry(1, index, b"") };
+    let entries = [amend(1), amend(2), entry(1, 3, b"a"), Entry { kind: EntryKind::Clock, ..amend(4) }];
+    assert_eq!(last_amendment(entries.iter()), Some(LogId::new(1, 2)));
 }

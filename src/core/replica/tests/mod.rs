@@ -20,6 +20,10 @@
 //! | `blocked.rs` | blocked commands |
 //! | `cache.rs` | evictions and Pub/Sub messages |
 //! | `tasks.rs` | heavy and slow work on other threads |
+//! | `stalls.rs` | a state that does not come back from its task |
+//! | `headroom.rs` | the memory that is promised to unapplied writes |
+//! | `reads.rs` | the order of reads, barriers, and the budget for replies |
+//! | `defaults.rs` | the optional methods of a state machine that overrides none |
 //! | `visits.rs` | inspections and backups |
 //! | `compaction.rs` | the snapshot at a stop, and a state that is dropped for a leader's snapshot |
 //! | `durable/` | a state on disk |
@@ -29,15 +33,19 @@ mod blocked;
 mod cache;
 mod cluster;
 mod compaction;
+mod defaults;
 mod durable;
 mod entries;
+mod headroom;
 mod lag;
 mod one;
 mod queue;
+mod reads;
 mod seams;
 mod shelf;
 mod sleep;
 mod solo;
+mod stalls;
 mod tasks;
 mod three;
 mod ticks;

@@ -5,16 +5,23 @@ use bytes::Bytes;
 use super::cluster::{Cluster, config, reply, write};
 use super::solo::{Solo, TIMEOUT, local, refused, write_of};
 use crate::defrag::{Pass, Walk};
-use crate::raft::{CLUSTER_VERSION, Version};
+use crate::raft::{CLUSTER_VERSION, LogId, Message, NodeId, Version};
 use crate::redis::pubsub::Audience;
+use crate::replica::pending::Waiter;
 use crate::replica::queue::LogSpace;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Kill, Ran, Refused, Request, Runner,
+    Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Kill, Outcome, Ran, Refused, Request, Runner,
     StateMachine,
 };
 
-/// Runs `script NAME` as the command `NAME`, with the work of that command. `script long` needs more time.
+/// Runs `script NAME` as the command `NAME`, with the work of that command. These names are special:
+///
+/// | name | meaning |
+/// | --- | --- |
+/// | `long` | needs more time |
+/// | `abort` | is aborted after a write that is not among its effects |
+/// | `count` | appends the number of items that it finds |
 #[derive(Default)]
 struct Echo {
     was_long: bool,
@@ -22,10 +29,15 @@ struct Echo {
 
 impl Runner<Tape> for Echo {
     fn run(&mut self, fork: &mut Tape, at: Context, _: &Audience, script: &Bytes, out: &mut Vec<u8>) -> Ran {
-        let effects = script.slice("script ".len()..);
+        let mut effects = script.slice("script ".len()..);
+        if effects == "count" {
+            effects = fork.items().len().to_string().into();
+        } else if effects == "abort" {
+            fork.apply(at, b"partial", out);
+        }
         fork.apply(at, &effects, out);
         self.was_long = effects == "long";
-        Ran { work: fork.work(&effects), effects, is_aborted: self.was_long }
+        Ran { work: fork.work(&effects), is_aborted: self.was_long || effects == "abort", effects }
     }
 
     fn needs_more_time(&self) -> bool {
@@ -39,7 +51,7 @@ impl Runner<Tape> for Echo {
 }
 
 fn scripting() -> Solo {
-    let mut node = Solo::leader(config(1));
+    let mut node = Solo::leader_of_learner(config(1));
     node.run_scripts(Box::new(Echo::default()));
     node
 }
@@ -94,6 +106,7 @@ fn effects_that_do_not_fit_on_the_disk_wait_only_while_its_space_grows() {
     node.set_log_space(LogSpace { bytes: needed - 1, grows: true });
     let tag = node.send(write("script abc"));
     node.settle();
+    node.set_log_space(LogSpace { bytes: needed - 1, grows: true });
     assert_eq!((node.ends(), node.awaits_log_space()), (vec![], true));
     node.set_log_space(LogSpace { bytes: needed, grows: true });
     node.tell([]);
@@ -131,10 +144,91 @@ fn kill_that_is_not_committed_times_out_at_its_deadline() {
     node.send(write("script long"));
     node.settle();
     let [kill] = node.send_all([(2, local("script kill"))]);
+    assert_eq!(node.wake_for_scripts(), Some(node.now + TIMEOUT));
     node.pass(TIMEOUT - 1);
     assert_eq!(node.ends(), []);
     node.pass(1);
     assert_eq!(node.ends()[0], (kill, refused(Refused::TimedOut)));
+}
+
+#[test]
+fn kill_succeeds_only_once_its_entry_is_applied_and_can_be_repeated_at_the_next_leader() {
+    fn depose(node: &mut Solo) {
+        let message = Message::AppendRejected { term: 9, probed: 0, hint: LogId::ZERO };
+        node.tell([Event::Receive { from: NodeId(2), message }]);
+    }
+    type Case = (fn(&mut Solo), Outcome);
+    let cases: [Case; 3] = [
+        (Solo::sync, reply("OK")),
+        (depose, refused(Refused::NoLeader)),
+        (|node| node.tell([Event::Stop]), refused(Refused::Stopping)),
+    ];
+    for (end, outcome) in cases {
+        let mut node = scripting();
+        node.send(write("script long"));
+        node.settle();
+        let [kill] = node.send_all([(2, local("script kill"))]);
+        end(&mut node);
+        assert!(node.ends().contains(&(kill, outcome)) && !node.has_long_write());
+    }
+}
+
+#[test]
+fn client_of_a_long_script_goes_after_other_clients_but_before_the_next_long_script() {
+    let mut node = scripting();
+    node.send(write("script long"));
+    node.settle();
+    let [own, next_long, other, _] = node.send_all([
+        (1, write("a")),
+        (2, write("script long")),
+        (3, write("b")),
+        (4, local("script kill")),
+    ]);
+    node.queue.turns.note_long(Waiter { tag: next_long, client: 2, deadline: 0 });
+    node.sync();
+    assert_eq!(Vec::from_iter(node.queue.requests.iter().map(|it| it.0.tag)), [other, own, next_long]);
+}
+
+#[test]
+fn script_does_not_see_the_writes_of_an_aborted_script() {
+    let mut node = scripting();
+    node.send_all([(1, write("script abort")), (2, write("script count"))]);
+    node.settle();
+    assert_eq!(node.items(), "abort,1");
+}
+
+#[test]
+fn refused_script_leaves_no_trace_and_takes_the_later_requests_of_its_client_along() {
+    let mut node = scripting();
+    node.config.raft.max_entry_bytes = 5;
+    let [large, behind, other] =
+        node.send_all([(1, write("script too large")), (1, write("a")), (2, write("script count"))]);
+    node.settle();
+    let expected =
+        [(large, refused(Refused::TooLarge)), (behind, refused(Refused::AfterRefusal)), (other, reply("1"))];
+    assert_eq!((node.ends(), node.items()), (expected.into(), "0".into()));
+}
+
+#[test]
+fn long_read_only_script_times_out_at_its_deadline_with_the_reads_behind_it() {
+    let mut node = scripting();
+    let tags = node.send_all([(1, local("script long")), (1, local("all"))]);
+    assert_eq!(node.wake_for_scripts(), Some(node.now + TIMEOUT));
+    node.pass(TIMEOUT - 1);
+    assert_eq!(node.ends(), []);
+    node.pass(1);
+    assert_eq!(
+        (node.ends(), node.load()),
+        (tags.map(|tag| (tag, refused(Refused::TimedOut))).into(), (0, 0))
+    );
+}
+
+#[test]
+fn runner_can_be_handed_to_another_replica() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.run_scripts(scripting().take_runner().unwrap());
+    node.ask(write("script a"));
+    assert_eq!(node.items(), "a");
 }
 
 /// The length of a fragment. The entries of the envelope's header and of three fragments fill the window exactly.
@@ -217,4 +311,11 @@ fn leader_that_hands_over_begins_no_request_in_fragments_and_tries_no_waiter() {
     let long = cluster.request(leader, write_of(3 * PART));
     let waiter = cluster.request(leader, Request::Block { command: "a".into(), is_query: false, waited: 0 });
     assert_eq!((cluster.end(long), cluster.end(waiter)), (Some(&refused(Refused::Transferring)), None));
+}
+
+#[test]
+fn request_in_fragments_may_exceed_the_size_limit_of_the_queue() {
+    let mut node = sender();
+    node.config.raft.max_uncommitted_bytes = 8 * PART;
+    assert_eq!(node.ask(write_of(9 * PART)), reply("1"));
 }

@@ -36,10 +36,13 @@ pub(super) struct Shelf {
     pub(super) cache: Cache,
     /// The cluster versions that were announced.
     pub(super) raises: Vec<u16>,
+    /// The offsets to Unix time that were announced.
+    pub(super) offsets: Vec<i64>,
     /// The flags of `notify-keyspace-events` while messages are kept, and the memory for those messages.
     pub(super) events: Option<Vec<u8>>,
     pub(super) message_bytes: usize,
     pub(super) keeps_changes: bool,
+    keeps_invalidated: bool,
     has_changed: bool,
     published: Vec<Message>,
     has_dropped: bool,
@@ -92,6 +95,7 @@ impl StateMachine for Shelf {
     type View = Vec<u8>;
     type Restorer = Whole<Self>;
 
+    const LOG_TIME: bool = true;
     const WRITES_EVERY_REPLY: bool = true;
     const PROGRAM: Option<Program> = Some(Program {
         outline: Outline::default,
@@ -174,6 +178,22 @@ impl StateMachine for Shelf {
 
     fn cluster_raised(&mut self, cluster: u16, _: u128) {
         self.raises.push(cluster);
+    }
+
+    fn correct_unix_time(&mut self, offset: i64) -> bool {
+        self.offsets.push(offset);
+        true
+    }
+
+    fn keep_invalidated(&mut self, keeps: bool) {
+        self.keeps_invalidated = keeps;
+    }
+
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        if self.keeps_invalidated {
+            visit(Some("written".into()), true);
+            visit(Some("expired".into()), false);
+        }
     }
 
     fn is_script(command: &[u8]) -> bool {

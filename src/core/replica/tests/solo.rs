@@ -100,6 +100,21 @@ impl<S: StateMachine> Solo<S> {
         solo
     }
 
+    /// Returns the only voter of a cluster in which node 2 is a learner.
+    pub(super) fn leader_of_learner(config: Config) -> Self {
+        let mut solo = Self::of(Replica::new(config, founded(&[1], &[2]), None, START).unwrap());
+        solo.lead();
+        solo
+    }
+
+    /// Cuts the log, and reports that node 2 has no entry.
+    pub(super) fn make_learner_await_a_snapshot(&mut self) {
+        self.withhold_first_entry();
+        let message = Message::AppendRejected { term: 1, probed: 2, hint: LogId::ZERO };
+        self.tell([Event::Receive { from: NodeId(2), message }]);
+        assert!(self.raft.is_snapshot_awaited());
+    }
+
     /// Returns a follower of node 2 in term 1, which has applied the two founding entries.
     pub(super) fn follower(config: Config) -> Self {
         let mut solo = Self::of(Replica::new(config, founded(&[1, 2, 3], &[]), None, START).unwrap());
@@ -199,6 +214,11 @@ impl<S: StateMachine> Solo<S> {
     /// Returns the index of the last entry in the log.
     pub(super) fn last(&self) -> LogIndex {
         self.raft.last_id().index
+    }
+
+    /// Returns the number of entries in the log that are not applied yet.
+    pub(super) fn unapplied(&self) -> u64 {
+        self.last() - self.applied().index
     }
 
     /// Receives committed entries with this data from the leader, and does not sync them yet.

@@ -3,9 +3,11 @@
 use core::cell::Cell;
 
 use super::cluster::{config, reply, write};
+use super::seams::entry;
 use super::shelf::{HEAVY, Shelf};
 use super::solo::{Solo, TIMEOUT, local, refused};
 use crate::replica::{Config, Event, Refused, Supervisor};
+use crate::time::Now;
 
 fn deferring(config: Config) -> Solo<Shelf> {
     let mut node = Solo::leader(config);
@@ -28,7 +30,7 @@ fn heavy_query_runs_on_a_fork_and_delays_only_the_reads_of_its_client() {
     assert_eq!(node.ends(), [(heavy, reply("0"))]);
     assert_eq!(Vec::from_iter(node.pending.waiters().map(|it| it.deadline)), [node.now + TIMEOUT]);
     node.settle();
-    assert_eq!(node.ends(), [(behind, reply("1"))]);
+    assert_eq!((node.ends(), node.load()), (vec![(behind, reply("1"))], (0, 0)));
 }
 
 #[test]
@@ -68,6 +70,7 @@ fn task_names_its_entry_and_the_replica_has_no_view_meanwhile() {
     node.settle();
     assert_eq!(node.task().unwrap().entry(), Some(node.last()));
     assert!(node.view().is_none());
+    assert_eq!((node.busy_with(), node.busy_reading_until(node.now)), (Some((None, node.now)), node.now));
 }
 
 #[test]
@@ -112,4 +115,91 @@ fn slow_query_that_has_timed_out_is_not_answered_again_by_its_task() {
     node.pass(TIMEOUT);
     node.finish_task();
     assert_eq!(node.ends(), [(tag, refused(Refused::TimedOut))]);
+}
+
+#[test]
+fn next_heavy_entry_waits_for_one_step_and_does_not_begin_at_a_stopping_node() {
+    for is_stopping in [false, true] {
+        let mut node = Solo::<Shelf>::follower(config(1));
+        node.defer_heavy_work(HEAVY);
+        node.follow(&["heavy"; 2]);
+        node.finish_task();
+        assert!(node.task().is_none());
+        node.tell([if is_stopping { Event::Stop } else { Event::Wake }]);
+        assert_eq!(node.task().is_none(), is_stopping);
+    }
+}
+
+#[test]
+fn task_of_a_supervised_state_extends_deadlines_only_if_the_driver_defers_heavy_work() {
+    for defers in [false, true] {
+        let mut node = Solo::<Shelf>::follower(config(1));
+        node.supervise(MILLISECOND);
+        if defers {
+            node.defer_heavy_work(HEAVY);
+        }
+        node.follow(&["heavy"]);
+        let (now, interval) = (node.now, node.config.raft.heartbeat_interval);
+        let extensions = [interval - 1, interval].map(|time| node.begin_step(Now::new(now + time, 0)));
+        assert_eq!(extensions, [None, defers.then_some(interval)]);
+    }
+}
+
+#[test]
+fn pause_of_the_leader_extends_deadlines_unless_the_follower_counts_a_pause_of_its_own() {
+    for (defers, command, is_extended) in
+        [(true, "push", true), (true, "heavy", false), (false, "push", false)]
+    {
+        let mut node = Solo::<Shelf>::follower(config(1));
+        if defers {
+            node.defer_heavy_work(HEAVY);
+        }
+        node.follow(&[command]);
+        node.note_pause(TIMEOUT);
+        let now = Now::new(node.now, 0);
+        assert_eq!(node.begin_step(now), is_extended.then_some(TIMEOUT));
+    }
+}
+
+#[test]
+fn unapplied_light_writes_may_add_up_to_sixteen_heavy_ones() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.defer_heavy_work(1_000);
+    node.ask(write("toil 800"));
+    node.send_all([(); 22].map(|()| (1, write("toil 800"))));
+    assert_eq!(node.unapplied(), 20);
+}
+
+#[test]
+fn new_leader_holds_writes_back_only_if_an_unapplied_entry_precedes_its_own() {
+    for (entries, is_held) in [(1, false), (2, true)] {
+        let mut node = deferring(config(1));
+        for _ in 0..entries {
+            node.send(write("push"));
+        }
+        node.await_inherited_entries();
+        assert_eq!(node.is_queue_held(), is_held);
+    }
+}
+
+#[test]
+fn supervised_follower_stores_first_if_eight_entries_or_32_kib_are_committed_at_once() {
+    let mut node: Solo = Solo::follower(config(1));
+    node.supervise(MILLISECOND);
+    let long = (32 << 10) - entry(1, 1, b"").packed_len();
+    for (count, len, waits) in [(7, 1, false), (8, 1, true), (1, long - 1, false), (1, long, true)] {
+        let entries = (1..=count).map(|index| entry(1, index, &vec![0; len])).collect();
+        assert_eq!(node.may_postpone(&entries), waits);
+    }
+}
+
+#[test]
+fn sample_of_a_supervised_state_is_taken_by_a_task() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.supervise(MILLISECOND);
+    node.ask_for_sample(2);
+    node.tell([]);
+    assert!(node.take_sample().is_none());
+    node.finish_task();
+    assert_eq!(node.take_sample().map(|it| (it.index, it.pause)), Some((2, 1_000_000)));
 }

@@ -8,7 +8,7 @@ use super::solo::{Solo, TIMEOUT, local};
 use super::tasks::MILLISECOND;
 use crate::raft::LogIndex;
 use crate::replica::testing::Tape;
-use crate::replica::{Config, Event, Frozen, Kind, Refused, StateMachine, Visit};
+use crate::replica::{Config, Event, Frozen, Kind, Refused, StateMachine, Supervisor, Visit};
 
 /// The applied index that a visit has seen, or its refusal.
 type Seen = Result<LogIndex, Refused>;
@@ -111,10 +111,14 @@ fn first_visit_of_a_kind_runs_as_a_task_and_later_visits_share_the_budget_of_a_s
 #[test]
 fn visit_is_refused_at_once_if_it_would_wait_for_more_than_half_of_its_time() {
     let (mut node, visitor) = (Solo::follower(config(1)), Visitor::new());
+    node.supervise(Supervisor::LOCKSTEP);
+    let kind = Kind::of_type::<Visitor>();
+    // A look counts only while others are waiting.
+    node.note_cost(kind, 99_000_000);
     visitor.look(&mut node);
     // Each look moves the average an eighth of the way: from 0 to 800 µs, and then to 900 µs.
-    node.visits.note_look(6_400_000);
-    node.visits.note_look(1_600_000);
+    node.note_cost(kind, 6_400_000);
+    node.note_cost(kind, 1_600_000);
     visitor.look_within(1_799, &mut node);
     visitor.look_within(1_800, &mut node);
     node.tell([]);

@@ -247,4 +247,13 @@ mod tests {
         let added = [needed - 1, needed].map(|room| lines.add((0, 1), (), 5, vec![("key".into(), 0)], room));
         assert_eq!((added, lines.bytes), ([false, true], needed));
     }
+
+    #[test]
+    fn no_check_stays_due_once_the_last_command_has_left() {
+        let mut lines = Lines::default();
+        add(&mut lines, (0, 1), &[("a", 0)]);
+        lines.change(None);
+        lines.remove(1);
+        assert!(!lines.has_turns());
+    }
 }

@@ -4,12 +4,13 @@ use bytes::{Bytes, BytesMut};
 
 use super::database::fail;
 use super::*;
-use crate::raft::Fault;
+use crate::raft::{DiskTrouble, Fault, StateHealth};
 use crate::replica::envelope::Envelope;
 use crate::replica::tests::solo::{TIMEOUT, write_of};
+use crate::replica::tests::stalls::health_after;
 use crate::replica::tests::tasks::MILLISECOND;
 use crate::replica::tests::visits::Visitor;
-use crate::replica::{Actions, Failure, Fingerprint};
+use crate::replica::{Actions, Catalog, Failure, Fingerprint};
 
 /// The length of the replies at which a batch ends.
 const REPLY_BYTES: usize = 4 << 20;
@@ -275,4 +276,39 @@ fn batch_ends_at_the_index_of_a_sample_unless_another_sample_is_open() {
     node.tend_samples(&mut Actions::new());
     assert!(node.take_sample().is_none(), "only a batch may touch the database");
     assert_eq!((node.run_batch().unwrap(), node.take_sample().unwrap().index), (String::new(), 6));
+}
+
+#[test]
+fn catalog_is_stored_by_the_batch_that_changes_it() {
+    let mut node = leader();
+    assert_eq!(disk(|it| it.records.len()), 1);
+    node.commit(node.amendment(&[(Catalog::MAXMEMORY, "9")]));
+    assert_eq!(disk(|it| it.records.len()), 2);
+}
+
+#[test]
+fn stalled_batch_makes_its_node_unfit_but_a_visit_only_once_too_many_entries_wait() {
+    let stalled = StateHealth::Unfit(DiskTrouble::DatabaseStalls);
+    for (has_visit, expected) in [(false, stalled), (true, StateHealth::Slow)] {
+        let mut node = follower();
+        node.follow(&["a"]);
+        if has_visit {
+            Visitor::new().look(&mut node);
+        }
+        let _batch = node.begin().unwrap();
+        assert_eq!((node.busy_with(), node.is_state_behind()), (None, false));
+        assert_eq!(health_after(node.patience(), &mut node), expected);
+        node.config.raft.max_uncommitted_bytes = 1;
+        assert_eq!(health_after(0, &mut node), stalled);
+    }
+}
+
+#[test]
+fn node_with_a_database_takes_no_more_entries_while_too_many_wait() {
+    let mut node = follower();
+    node.config.raft.max_uncommitted_bytes = 1;
+    node.follow(&["a"]);
+    assert!(node.is_state_behind());
+    node.run_batch();
+    assert!(!node.is_state_behind());
 }

@@ -2,8 +2,9 @@
 
 use super::database::fail;
 use super::*;
-use crate::raft::{LogId, Message, SnapshotMeta};
+use crate::raft::{SnapshotMeta, StateHealth};
 use crate::replica::tests::cluster::open;
+use crate::replica::tests::stalls::health_after;
 use crate::replica::{Imported, Importer, Restorer, StateError, Unpacker, View};
 
 /// Returns a leader whose log has been cut, and whose learner has no entry.
@@ -13,10 +14,7 @@ fn awaited() -> Solo {
     node.sync();
     node.sync();
     node.run_batch();
-    node.withhold_first_entry();
-    let message = Message::AppendRejected { term: 1, probed: 2, hint: LogId::ZERO };
-    node.tell([Event::Receive { from: NodeId(2), message }]);
-    assert!(node.raft.is_snapshot_awaited());
+    node.make_learner_await_a_snapshot();
     node
 }
 
@@ -182,11 +180,25 @@ fn import_stops_at_the_first_error_and_does_not_begin_at_a_stopping_node() {
 fn import_replaces_the_records_of_the_sessions() {
     let mut exporter = leader();
     let Outcome::SessionOpened(session) = exporter.commit(open("n")) else { panic!("no session") };
+    exporter.commit(open("so that the head has two chunks"));
     let file = file(exporter.export().unwrap());
     let mut node = follower();
-    disk(|it| it.records.extend([2, session, 99].map(|key| (key, b"outdated".to_vec()))));
+    disk(|it| it.records.extend([1, 2, session, 99].map(|key| (key, b"outdated".to_vec()))));
     switch(&mut node, &file);
     finish_import(&mut node, &file);
-    assert_eq!(disk(|it| Vec::from_iter(it.records.keys().copied())), [0, 1, session]);
+    assert_eq!(disk(|it| Vec::from_iter(it.records.keys().copied())), [0, 1, session, session + 1]);
     assert_eq!(handed().cluster_of(HOME.node), Some(HOME.cluster));
+}
+
+#[test]
+fn long_export_leaves_the_leader_in_office_and_a_long_import_is_no_stall() {
+    let mut node = awaited();
+    let _export = node.begin().unwrap();
+    assert_eq!((health_after(node.patience(), &mut node), node.stall().is_some()), (StateHealth::Slow, true));
+
+    let (file, _) = copy(&["a", "b"]);
+    let mut node = follower();
+    switch(&mut node, &file);
+    let _import = node.next_import(|_| true).unwrap();
+    assert_eq!((health_after(node.patience(), &mut node), node.stall()), (StateHealth::Slow, None));
 }

@@ -1,0 +1,57 @@
+//! Tests of the default methods of the traits that users implement. Programs rely on what these return.
+
+use bytes::Bytes;
+
+use crate::raft::Version;
+use crate::redis::pubsub::Audience;
+use crate::replica::{Context, NoRestorer, Ran, Runner, StateMachine, View};
+
+/// A state machine and a runner with only the required methods.
+struct Bare;
+
+impl StateMachine for Bare {
+    type View = Vec<u8>;
+    type Restorer = NoRestorer<Self>;
+
+    fn empty(_: u128) -> Self {
+        Self
+    }
+
+    fn apply(&mut self, _: Context, _: &[u8], _: &mut Vec<u8>) {}
+
+    fn query(&self, _: Context, _: &[u8], _: &mut Vec<u8>) {}
+
+    fn view(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn restorer() -> NoRestorer<Self> {
+        NoRestorer::default()
+    }
+}
+
+impl Runner<Self> for Bare {
+    fn run(&mut self, _: &mut Self, _: Context, _: &Audience, _: &Bytes, _: &mut Vec<u8>) -> Ran {
+        unreachable!()
+    }
+}
+
+#[test]
+fn state_by_default_knows_every_command_and_accepts_every_offset() {
+    assert!(Bare.understands(b"a") && !Bare.tolerates(b"a", Version::FIRST));
+    assert!(Bare.correct_unix_time(-1) && Bare::prolongs(b"a"));
+}
+
+#[test]
+fn state_by_default_has_no_timers_forks_scripts_or_waiters() {
+    assert!(Bare.next_deadline().is_none() && Bare.fork_state().is_none() && Bare.evictor().is_none());
+    assert!(!Bare::is_script(b"a") && Bare.is_ready(b"a", true) && !Bare.has_dropped_published());
+    assert_eq!(Bare.view().fingerprint(), None);
+}
+
+#[test]
+fn runner_by_default_finishes_every_script_on_the_state_within_its_step() {
+    let script = Bytes::new();
+    assert!(!Bare.needs_more_time());
+    assert_eq!((Bare.kill(&script), Bare.run_stateless(&Audience::default(), &script)), (None, None));
+}

@@ -1,0 +1,58 @@
+//! Tests of reads: their order, barriers, the budget for their replies, and when they count as delayed.
+
+use super::cluster::{config, read, reply, write};
+use super::solo::{Solo, local};
+use super::tasks::MILLISECOND;
+use crate::replica::pending::{Pending, Waiter};
+use crate::replica::{Config, Outcome};
+
+#[test]
+fn local_read_of_a_supervised_state_does_not_overtake_reads_that_are_ready() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.supervise(MILLISECOND);
+    let [first, second] = node.send_all([(1, read()), (1, read())]);
+    let third = node.send(local("all"));
+    node.finish_task();
+    node.settle();
+    assert_eq!(node.ends(), [first, second, third].map(|tag| (tag, reply(""))));
+}
+
+/// A read that has given way to other clients has the index 0, because its own index is applied already.
+#[test]
+fn barrier_reports_its_read_index_or_else_the_applied_index() {
+    for is_supervised in [false, true] {
+        for (index, reported) in [(1, 1), (0, 2)] {
+            let mut node: Solo = Solo::follower(config(1));
+            if is_supervised {
+                node.supervise(MILLISECOND);
+            }
+            let round = node.pending.open_round();
+            node.pending.read(round, Waiter { tag: 7, client: 1, deadline: u64::MAX }, None);
+            node.pending.round_ready(round, index);
+            node.tell([]);
+            assert_eq!(node.ends(), [(7, Outcome::Applied(reported))]);
+        }
+    }
+}
+
+#[test]
+fn only_linearizable_reads_count_as_delayed_when_their_replies_reach_the_limit_of_a_step() {
+    for (request, is_delayed) in [(local("all"), false), (read(), true)] {
+        let mut node: Solo = Solo::leader(Config { read_reply_bytes: "a,".len(), ..config(1) });
+        node.ask(write("a"));
+        node.send_all([(); 3].map(|()| (1, request.clone())));
+        assert_eq!(node.ends().len(), 1);
+        node.pass(1);
+        assert_eq!((node.ends().len(), node.busy_reading_until(node.now) == node.now), (1, is_delayed));
+    }
+}
+
+#[test]
+fn timeout_puts_only_the_entries_of_the_writes_that_it_ends_in_doubt() {
+    let mut pending = Pending::default();
+    for (index, deadline) in [(5, 4_999), (6, 5_000), (7, 5_001)] {
+        let id = pending.propose(Waiter { tag: index, client: 1, deadline });
+        pending.appended(id, index, 1);
+    }
+    assert_eq!(pending.expire(5_000, &mut Vec::new()), 6);
+}
