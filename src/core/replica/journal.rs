@@ -102,3 +102,14 @@ impl<S: StateMachine> Replica<S> {
         self.journal.iter_mut().for_each(|it| it.push(Journaled::Gap(self.machine.applied.index)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn change_counts_the_memory_of_its_command_and_of_its_reply() {
+        let change = Journaled::Command(Context::at(1, 0), "abc".into(), "de".into());
+        assert_eq!(change.memory(), Journaled::Gap(1).memory() + 5);
+    }
+}

@@ -292,3 +292,23 @@ fn log_stays_in_memory_for_a_follower_that_awaits_a_snapshot_unless_the_disk_can
         );
     }
 }
+
+#[test]
+fn heavy_entry_waits_only_for_a_running_snapshot_and_only_if_its_copies_might_not_fit() {
+    let mut policy = SnapshotPolicy::new(None, 0, 0);
+    policy.memory_budget.limit = Some(64 << 20);
+    let most = policy.memory_budget.headroom().unwrap() / COPIED_PER_NANOSECOND;
+    assert!(!policy.holds_back(most + 1));
+    policy.taken();
+    let found = [most, most + 1].map(|work| (policy.holds_back(work), policy.stops_applying()));
+    assert_eq!(found, [(false, false), (true, true)]);
+}
+
+#[test]
+fn log_beyond_the_threshold_stays_only_on_disk_after_a_failed_snapshot() {
+    let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
+    assert_eq!(policy.held_bytes(false, true), Some(32 << 20));
+    policy.taken();
+    policy.not_saved();
+    assert_eq!(policy.held_bytes(false, true), Some(100));
+}

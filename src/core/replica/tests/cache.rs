@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use super::cluster::{config, reply, write};
-use super::shelf::Shelf;
+use super::shelf::{HEAVY, Shelf};
 use super::solo::{Solo, local};
 use crate::budget::MemoryBudget;
 use crate::redis::pubsub::{Audience, Scope, Topic};
@@ -173,4 +173,19 @@ fn only_a_key_that_the_command_has_written_is_invalidated_under_its_tag() {
         node.take_invalidated(),
         [(Some("written".into()), Some(tag)), (Some("expired".into()), None)]
     );
+}
+
+#[test]
+fn state_that_returns_from_a_task_learns_of_the_subscribers_that_came_meanwhile() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.defer_heavy_work(HEAVY);
+    node.follow(&["heavy"]);
+    node.set_audience(audience("c"), true);
+    node.finish_task();
+    assert_eq!(node.state().events.as_deref(), Some(&[][..]));
+}
+
+#[test]
+fn evictor_is_left_alone_without_an_eviction_policy() {
+    assert_eq!(demand(&mut Solo::leader(config(1))), None);
 }

@@ -3,8 +3,10 @@
 use super::cluster::{config, write};
 use super::shelf::Shelf;
 use super::solo::{File, Solo, file};
+use super::tasks::MILLISECOND;
+use crate::budget::Pressure;
 use crate::raft::SnapshotMeta;
-use crate::replica::{Action, Config, Event, Fingerprint, Garbage, Phase, Range, Recheck};
+use crate::replica::{Action, Config, Event, Fingerprint, Garbage, Journaled, Phase, Range, Recheck};
 
 /// Returns the snapshot of a node that has applied `commands` after the two founding entries.
 fn snapshot(commands: &[&str]) -> File {
@@ -157,13 +159,52 @@ fn replica_may_save_again_an_election_timeout_after_a_failure() {
 
 #[test]
 fn state_that_was_as_large_as_the_log_limit_is_saved_once_it_has_shrunk() {
-    for (peak, saved) in [((1 << 30) - 1, 0), (1 << 30, 1)] {
+    for (follows_size, peak, saved) in [(true, (1 << 30) - 1, 0), (true, 1 << 30, 1), (false, 1 << 30, 0)] {
         let mut node = Solo::<Shelf>::leader(saving());
-        node.measure_log_by_restart(0);
+        if follows_size {
+            node.measure_log_by_restart(0);
+        }
         for bytes in [peak, 1_000] {
             node.machine.state.usage.bytes = Some(bytes);
             node.tell([]);
         }
         assert_eq!(node.saved(), saved);
+    }
+}
+
+#[test]
+fn writes_wait_under_critical_memory_pressure_only_while_a_snapshot_is_saved() {
+    let mut node = used(saving());
+    node.policy.memory_budget.pressure = Pressure::Critical;
+    assert!(!node.is_snapshot_behind(0));
+    node.tell([Event::TakeSnapshot]);
+    assert!(node.is_snapshot_behind(0));
+}
+
+#[test]
+fn switch_to_a_snapshot_leaves_a_gap_in_the_journal() {
+    let mut node: Solo = Solo::follower(config(1));
+    node.keep_journal(true);
+    let installed = node.download(&snapshot(&["a", "b"]));
+    node.tell([installed]);
+    assert_eq!(node.take_journal().unwrap(), [Journaled::Gap(4)]);
+}
+
+/// A view that counted for ever would prevent all further samples.
+#[test]
+fn switch_to_a_snapshot_forgets_a_sample_only_while_a_task_is_taking_it() {
+    let mut leader = Solo::<Shelf>::follower(config(1));
+    leader.follow(&["push"; 2]);
+    for is_taken in [false, true] {
+        let mut node = Solo::<Shelf>::follower(config(1));
+        node.supervise(MILLISECOND);
+        let installed = node.download(&file(leader.view().unwrap()));
+        node.ask_for_sample(2);
+        node.tell([]);
+        if is_taken {
+            node.finish_task();
+        }
+        node.tell([installed]);
+        assert_eq!((node.state().items, node.has_copy()), (2, is_taken));
     }
 }

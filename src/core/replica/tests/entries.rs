@@ -7,13 +7,14 @@ use super::seams::{entry, replica};
 use super::shelf::Shelf;
 use super::solo::{Solo, refused};
 use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, NodeId, Stamp, Version};
-use crate::replica::apply::{Effect, Machine};
+use crate::replica::apply::{EXPIRED_BY_ENTRY, Effect, Machine, prolongs};
 use crate::replica::batch::{Batch, Member, Numbers};
-use crate::replica::envelope::{Envelope, last_amendment};
+use crate::replica::envelope::{Envelope, last_amendment, owner_of};
 use crate::replica::failed_entry::Progress;
+use crate::replica::testing::Tape;
 use crate::replica::{
-    Config, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused, Replay, Replayed,
-    Request, Results, SessionError, Signed, member_nonce,
+    Action, Catalog, Config, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused, Replay,
+    Replayed, Request, Results, SessionError, Signed, member_nonce,
 };
 
 fn machine(cluster: u16) -> Machine<Shelf> {
@@ -240,4 +241,95 @@ fn last_amendment_is_found_only_among_command_entries() {
         |index| Entry { data: Envelope::Amend(b"").encode(&mut BytesMut::new()), ..entry(1, index, b"") };
     let entries = [amend(1), amend(2), entry(1, 3, b"a"), Entry { kind: EntryKind::Clock, ..amend(4) }];
     assert_eq!(last_amendment(entries.iter()), Some(LogId::new(1, 2)));
+}
+
+#[test]
+fn entry_with_an_owner_is_unknown_before_cluster_version_6_and_may_also_have_an_origin() {
+    let encode = |origin| {
+        let signed = Signed { owner: Some(9), origin, request: Request::MARKER };
+        Envelope::CloseSession { session: 1 }.encode_signed(&signed, &mut BytesMut::new())
+    };
+    for (cluster, effect) in [(5, OUTDATED), (6, Ok(Effect::Outcome(Outcome::SessionClosed)))] {
+        assert_eq!(push(&mut machine(cluster), EntryKind::Command, encode(None)), effect);
+    }
+    assert_eq!(owner_of(&encode(Some(Origin { process: 1, tag: 1 }))), Some(9));
+}
+
+#[test]
+fn restored_state_in_log_time_gets_its_offset_from_cluster_version_3_on() {
+    for (cluster, offsets) in [(2, &[][..]), (3, &[-5])] {
+        let mut machine = machine(cluster);
+        machine.unix.correct(0, -5);
+        assert_eq!(Machine::restored(machine.into_restored()).state.offsets, offsets);
+    }
+}
+
+#[test]
+fn budget_of_the_sessions_follows_maxmemory() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.ask(node.amendment(&[(Catalog::MAXMEMORY, "9")]));
+    assert_eq!(node.machine.sessions.maxmemory, 9);
+}
+
+#[test]
+fn tick_expires_more_items_than_a_command_does() {
+    for (envelope, expired) in [(Envelope::Write(b"a"), EXPIRED_BY_ENTRY), (Envelope::Tick, 20)] {
+        let mut machine = Machine::<Tape>::empty();
+        for index in 1..=20 {
+            machine.apply(&entry(1, index, format!("alarm {index}").as_bytes()), &mut Vec::new()).unwrap();
+        }
+        let (data, stamp) = (envelope.encode(&mut BytesMut::new()), Stamp { unix_ms: 99, cluster_ms: 0 });
+        machine.apply(&Entry { data, stamp, ..entry(1, 21, b"") }, &mut Vec::new()).unwrap();
+        assert_eq!(machine.state.items().iter().filter(|it| it.starts_with(b"rang")).count(), expired);
+    }
+}
+
+#[test]
+fn only_a_command_of_a_state_in_log_time_may_prolong_a_key() {
+    let cases = [(Envelope::Write(b"a"), true), (Envelope::Join { len: 1 }, true), (Envelope::Tick, false)];
+    for (envelope, expected) in cases {
+        let data = envelope.encode(&mut BytesMut::new());
+        assert_eq!((prolongs::<Shelf>(&data), prolongs::<Tape>(&data)), (expected, false));
+    }
+}
+
+/// `Tape` streams the reply to `long` only if somebody waits for it.
+#[test]
+fn state_is_told_that_a_client_awaits_the_reply_in_a_step_and_in_a_task() {
+    for is_heavy in [false, true] {
+        let mut node: Solo = Solo::leader(config(1));
+        node.defer_heavy_work(u64::from(!is_heavy));
+        let tag = node.send(write("long"));
+        assert_eq!([node.last() - 1, node.last()].map(|index| node.pending.awaits(index)), [false, true]);
+        node.settle();
+        if is_heavy {
+            node.finish_task();
+        }
+        assert!(matches!(node.actions[..], [Action::LongReply { tag: own, .. }] if own == tag));
+    }
+}
+
+#[test]
+fn state_without_a_digest_is_compared_by_the_replies_of_its_sessions() {
+    let mut node: Solo = Solo::leader(config(1));
+    let (blank, Outcome::SessionOpened(session)) = (node.blank_digest(), node.ask(open("n"))) else {
+        panic!("no session")
+    };
+    node.choose_reply_hashing(blank);
+    for (request, is_compared) in [(write("a"), false), (once(session, 1, 0, "a"), true)] {
+        node.ask(request);
+        let hash = node.reply_hashes().unwrap().between(node.last() - 1, node.last());
+        assert_eq!(hash.map(|it| it != 0), Some(is_compared));
+    }
+    node.choose_reply_hashing(blank + 1);
+    assert!(node.reply_hashes().is_none());
+}
+
+#[test]
+fn fingerprint_from_before_a_restart_is_checked_when_the_log_reaches_its_index() {
+    let (mut node, mut before) = (Solo::<Shelf>::follower(config(1)), Recheck::default());
+    before.add_state(3, Fingerprint::of_content(1, 0));
+    node.set_recheck(Recheck::new(before.results().clone(), Range { after: 2, last: 4 }));
+    node.follow(&["push"; 2]);
+    assert!(sample(&mut node).is_some() && node.recheck.has_passed());
 }

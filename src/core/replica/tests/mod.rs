@@ -24,6 +24,7 @@
 //! | `headroom.rs` | the memory that is promised to unapplied writes |
 //! | `reads.rs` | the order of reads, barriers, and the budget for replies |
 //! | `defaults.rs` | the optional methods of a state machine that overrides none |
+//! | `sharing.rs` | readers on other threads |
 //! | `visits.rs` | inspections and backups |
 //! | `compaction.rs` | the snapshot at a stop, and a state that is dropped for a leader's snapshot |
 //! | `durable/` | a state on disk |
@@ -42,6 +43,7 @@ mod one;
 mod queue;
 mod reads;
 mod seams;
+mod sharing;
 mod shelf;
 mod sleep;
 mod solo;

@@ -14,6 +14,7 @@ use crate::replica::{
     Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Kill, Outcome, Ran, Refused, Request, Runner,
     StateMachine,
 };
+use crate::time::Now;
 
 /// Runs `script NAME` as the command `NAME`, with the work of that command. These names are special:
 ///
@@ -112,6 +113,7 @@ fn effects_that_do_not_fit_on_the_disk_wait_only_while_its_space_grows() {
     node.tell([]);
     node.settle();
     assert_eq!((node.ends(), node.items()), (vec![(tag, reply("1"))], "abc".into()));
+    assert!(!node.awaits_log_space());
 }
 
 #[test]
@@ -224,6 +226,12 @@ fn long_read_only_script_times_out_at_its_deadline_with_the_reads_behind_it() {
 }
 
 #[test]
+fn script_is_an_ordinary_command_without_a_runner() {
+    let mut node: Solo = Solo::leader(config(1));
+    assert_eq!((node.ask(write("script a")), node.items()), (reply("1"), "script a".into()));
+}
+
+#[test]
 fn runner_can_be_handed_to_another_replica() {
     let mut node: Solo = Solo::leader(config(1));
     node.run_scripts(scripting().take_runner().unwrap());
@@ -268,6 +276,8 @@ fn fragments_wait_for_a_commit_when_the_window_is_full_and_count_as_stuck_after_
     assert!(node.is_long_write_advancing());
     node.pass(1);
     assert!(!node.is_long_write_advancing());
+    let later = Now::new(node.now + TIMEOUT, 0);
+    assert_eq!(node.begin_step(later), None, "the deadlines are not extended any more");
 }
 
 #[test]
@@ -318,4 +328,13 @@ fn request_in_fragments_may_exceed_the_size_limit_of_the_queue() {
     let mut node = sender();
     node.config.raft.max_uncommitted_bytes = 8 * PART;
     assert_eq!(node.ask(write_of(9 * PART)), reply("1"));
+}
+
+#[test]
+fn queue_stops_waiting_for_space_once_it_is_empty() {
+    let mut node = scripting();
+    node.set_log_space(LogSpace { bytes: 0, grows: true });
+    let tag = node.send(write("script a"));
+    node.pass(TIMEOUT);
+    assert_eq!((node.ends(), node.awaits_log_space()), (vec![(tag, refused(Refused::Busy))], false));
 }

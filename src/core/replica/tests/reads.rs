@@ -1,10 +1,10 @@
 //! Tests of reads: their order, barriers, the budget for their replies, and when they count as delayed.
 
 use super::cluster::{config, read, reply, write};
-use super::solo::{Solo, local};
+use super::solo::{Solo, TIMEOUT, local};
 use super::tasks::MILLISECOND;
 use crate::replica::pending::{Pending, Waiter};
-use crate::replica::{Config, Outcome};
+use crate::replica::{Config, Outcome, Request};
 
 #[test]
 fn local_read_of_a_supervised_state_does_not_overtake_reads_that_are_ready() {
@@ -55,4 +55,25 @@ fn timeout_puts_only_the_entries_of_the_writes_that_it_ends_in_doubt() {
         pending.appended(id, index, 1);
     }
     assert_eq!(pending.expire(5_000, &mut Vec::new()), 6);
+}
+
+#[test]
+fn leader_can_hold_reads_until_the_entry_of_a_write_that_has_timed_out_is_committed() {
+    for (holds, seen) in [(false, ""), (true, "a,")] {
+        let mut node: Solo = Solo::leader(config(1));
+        if holds {
+            node.hold_reads_behind_doubts();
+        }
+        let doubted = node.send(write("a"));
+        node.pass(TIMEOUT);
+        assert_eq!(node.ends(), [(doubted, Outcome::Undetermined)]);
+        assert_eq!(node.ask(read()), reply(seen));
+    }
+}
+
+#[test]
+fn every_kind_of_read_counts_as_a_request_in_progress() {
+    let mut node: Solo = Solo::follower(config(1));
+    node.send_all([read(), Request::Barrier, Request::ReadIndex].map(|it| (1, it)));
+    assert_eq!(node.load(), (0, 3));
 }

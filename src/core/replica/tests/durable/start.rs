@@ -196,3 +196,25 @@ fn survivor_commits_the_rest_of_the_log_in_as_many_batches_as_the_database_wants
         survivor.apply(&[unknown]).unwrap_err().to_string().contains("cannot read the log entry at index 7")
     );
 }
+
+#[test]
+fn founding_entry_does_not_replace_the_database_by_an_empty_state() {
+    assert_eq!(follower().state().seed(), 0);
+}
+
+#[test]
+fn entries_that_the_database_held_before_a_restart_count_toward_the_next_checkpoint() {
+    let mut node = follower();
+    node.follow(&["a"]);
+    node.run_batch();
+    node.follow(&["b"]);
+    let mut log = founded(&[1, 2, 3], &[]);
+    log.vote.term = 1;
+    log.entries = node.raft.entries(1, u64::MAX).cloned().collect();
+    let applied_bytes = node.raft.entries(1, 3).map(Entry::packed_len).sum::<usize>() as u64;
+    for (interval, calls) in [(applied_bytes + 1, None), (applied_bytes, Some("sync"))] {
+        let config = Config { snapshot_log_bytes: Some(8 * interval), ..config(1) };
+        let replica = Replica::with_database(config, log.clone(), None, (handed(), HOME), START).unwrap();
+        assert_eq!(Solo::of(replica).run_batch().as_deref(), calls);
+    }
+}
