@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::problem::Problem;
+use super::quick::{self, Written};
 use super::{builds, cbor, shape};
 use crate::replica::{Fingerprint, RestoreError, StateError, View};
 
@@ -52,6 +53,8 @@ impl Rules {
 pub struct Writer<T> {
     value: Option<T>,
     rules: Rules,
+    /// Whether even a plain value is decoded as a check.
+    is_checked: bool,
     bytes: Vec<u8>,
     /// The number of bytes that `read` has already returned.
     offset: usize,
@@ -61,16 +64,26 @@ pub struct Writer<T> {
 impl<T: Serialize + DeserializeOwned> Writer<T> {
     /// Creates a writer for `value`, without serializing it yet.
     pub const fn new(value: T, rules: Rules) -> Self {
-        Self { value: Some(value), rules, bytes: Vec::new(), offset: 0, error: None }
+        Self { value: Some(value), rules, is_checked: true, bytes: Vec::new(), offset: 0, error: None }
+    }
+
+    /// Unless `is_checked`, the writer decodes its bytes only if they could stand for another value too.
+    pub(super) const fn checked(mut self, is_checked: bool) -> Self {
+        self.is_checked = is_checked;
+        self
     }
 
     /// Returns a writer that yields no bytes, because the state has this `problem`.
     pub(super) fn failed(problem: &Problem) -> Self {
         let error = Some(format!("the state does not survive serialization: {problem}"));
-        Self { value: None, rules: Rules::Strict, bytes: Vec::new(), offset: 0, error }
+        Self { value: None, rules: Rules::Strict, is_checked: true, bytes: Vec::new(), offset: 0, error }
     }
 
     fn encode(&mut self, value: T) -> Result<(), Problem> {
+        if !self.is_checked && quick::append(&value, &mut self.bytes) == Written::Plainly {
+            return Ok(());
+        }
+        self.bytes.clear();
         if self.rules == Rules::Lenient {
             shape::of(&value).and_then(|_| cbor::write(&value, &mut self.bytes))?;
             drop(value);

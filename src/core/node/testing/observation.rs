@@ -111,17 +111,28 @@ impl Observer {
         state: &S,
         context: Context,
     ) -> Result<Observation, String> {
+        let snapshot = if self.comparers.is_some() { save(state)? } else { Vec::new() };
+        Ok(self.observe_saved(state, snapshot, context))
+    }
+
+    /// Observes a state whose `snapshot` the caller has saved.
+    pub(super) fn observe_saved<S: StateMachine>(
+        &self,
+        state: &S,
+        snapshot: Vec<u8>,
+        context: Context,
+    ) -> Observation {
         let answer = |query: &Bytes| {
             let mut reply = Vec::new();
             state.query(context, query, &mut reply);
             reply
         };
-        Ok(Observation {
-            snapshot: if self.comparers.is_some() { save(state)? } else { Vec::new() },
+        Observation {
+            snapshot,
             answers: self.queries.iter().map(answer).collect(),
             digest: state.digest(),
             deadline: self.comparers.as_ref().and_then(|_| state.next_deadline()),
-        })
+        }
     }
 
     /// Describes the first difference, with the value of `one` before that of `other`.

@@ -11,8 +11,8 @@ use core::fmt::Debug;
 
 use bytes::Bytes;
 
-use crate::node::testing::observation::{self, Observation, Observer};
-use crate::replica::{Context, Durable, StateMachine, View};
+use crate::node::testing::observation::{self, Observation, Observer, drain};
+use crate::replica::{Context, Durable, View};
 use crate::rng::Rng;
 use crate::time::Millis;
 use crate::typed::{self, TypedMachine};
@@ -24,11 +24,19 @@ pub(super) trait State: Any + Send + Debug {
     fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
     fn raise(&mut self, level: u64);
     fn deadline(&self) -> Option<Millis>;
-    fn boxed_view(&self) -> Box<dyn View>;
-    fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String>;
+    fn boxed_view(&self, saving: Saving) -> Box<dyn View>;
+    fn observe(&self, observer: &Observer, context: Context, saving: Saving) -> Result<Observation, String>;
 }
 
-impl<S: StateMachine + Debug> State for S {
+/// Whether a snapshot is read back when it is saved. Reading takes several times as long as writing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Saving {
+    Checked,
+    /// For a state that should be equal to another, whose snapshot has been checked.
+    Unchecked,
+}
+
+impl<S: TypedMachine + Debug> State for S {
     fn run_command(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         assert!(self.try_apply(context, command, out), "this build does not understand the command");
     }
@@ -49,12 +57,12 @@ impl<S: StateMachine + Debug> State for S {
         self.next_deadline()
     }
 
-    fn boxed_view(&self) -> Box<dyn View> {
-        Box::new(self.view())
+    fn boxed_view(&self, saving: Saving) -> Box<dyn View> {
+        self.view_in_test(saving == Saving::Checked)
     }
 
-    fn observe(&self, observer: &Observer, context: Context) -> Result<Observation, String> {
-        observer.observe(self, context)
+    fn observe(&self, observer: &Observer, context: Context, saving: Saving) -> Result<Observation, String> {
+        Ok(observer.observe_saved(self, drain(&mut *self.boxed_view(saving))?, context))
     }
 }
 

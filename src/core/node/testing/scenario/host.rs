@@ -59,6 +59,20 @@ pub(super) fn sleep(time: Millis) {
     std::thread::sleep(Duration::from_millis(time));
 }
 
+/// A point in real time.
+pub(super) struct Moment(Instant);
+
+impl Moment {
+    pub(super) fn now() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Sleeps until the moment is `age` old.
+    pub(super) fn sleep_until_aged(&self, age: Millis) {
+        std::thread::sleep(Duration::from_millis(age).saturating_sub(self.0.elapsed()));
+    }
+}
+
 /// Calls code of the user outside a run, and returns `None` if it panics.
 pub(super) fn quietly<T>(call: impl FnOnce() -> T) -> Option<T> {
     let mut result = None;

@@ -100,9 +100,10 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 ///
 /// # Slow code
 ///
-/// Each even seed makes a further run, whose first move is `start the stopwatch with seed N`. From that move on, the
-/// nodes work [like those of the drivers](super::Cluster::like_drivers), and your code seems to take a random time of
-/// up to 352 ms. A node then lends its state to tasks, while calls and faults go on. No real time passes.
+/// Even seeds make a further run, whose first move is `start the stopwatch with seed N`. From that move on, the nodes
+/// work [like those of the drivers](super::Cluster::like_drivers), and your code seems to take a random time of up to
+/// 352 ms. A node then lends its state to tasks, while calls and faults go on. No real time passes. A state that has
+/// solo runs gets one such run for every 16 seeds, but at least eight.
 ///
 /// # Solo runs
 ///

@@ -39,6 +39,8 @@ pub(super) struct Run {
     /// Whether the moves are over.
     pub(super) is_ending: bool,
     is_upgraded: bool,
+    /// The end of the last move.
+    moved: host::Moment,
 }
 
 fn start(
@@ -62,7 +64,15 @@ impl Run {
         let mut cluster =
             Cluster::started_by(Box::new(start), Referee::enter, 3, Options::embedded(), configure);
         cluster.checker.is_typed = true;
-        Self { is_upgraded: referee.builds.len() == 1, referee, cluster, lines: Vec::new(), is_ending: false }
+        let is_upgraded = referee.builds.len() == 1;
+        Self {
+            is_upgraded,
+            referee,
+            cluster,
+            lines: Vec::new(),
+            is_ending: false,
+            moved: host::Moment::now(),
+        }
     }
 
     /// Runs the commands with which a build begins.
@@ -133,13 +143,14 @@ impl Run {
             }
             Line::Upgrade(node) => self.upgrade(node),
             Line::FinishUpgrade => self.finish_upgrade(),
-            Line::Sleep => host::sleep(1_001),
+            Line::Sleep => self.moved.sleep_until_aged(1_001),
             Line::Stopwatch(seed) => {
                 self.referee.stopwatch.replace(Some(Stopwatch::new(seed)));
                 self.cluster.supervise(SUPERVISOR);
             }
         }
         self.cluster.assert_none_has_halted();
+        self.moved = host::Moment::now();
     }
 
     fn write(&mut self, node: NodeId, command: Bytes, waits: bool) {

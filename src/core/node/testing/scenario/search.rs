@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
-use core::cell::RefCell;
+use core::cell::{LazyCell, RefCell};
 use core::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -131,11 +131,6 @@ impl Search {
                 explore("the first runs", seed, Chooser::of_seed(seed, number), stage(number))
             })
         };
-        let with_late_node = || {
-            let (mut chooser, mut tail) = (Chooser::without_faults(), LATE_NODE.into_iter());
-            let found = self.run(false, &mut |run| chooser.next(run).or_else(|| tail.next()))?;
-            Some(self.shrink(found, &chooser, progress))
-        };
         let with_stopwatch = |seed| {
             explore(
                 "the run with slow code",
@@ -146,10 +141,25 @@ impl Search {
         };
         let at_length = |seed| explore("the long run", seed, Chooser::long(seed), Stage::Solo);
         let every = |share| seeds.clone().filter(move |it| it.is_multiple_of(share));
-        // New kinds of runs come last, because a user's test may expect the seed or the script of a failure.
+        let long_runs = LazyCell::new(|| every(long::SHARE).take_while(|_| solos > 0).find_map(at_length));
+        let with_late_node = || {
+            let (mut chooser, mut tail) = (Chooser::without_faults(), LATE_NODE.into_iter());
+            let found = self.run(false, &mut |run| {
+                chooser.next(run).or_else(|| {
+                    // The long runs use the second for which this run has to wait.
+                    LazyCell::force(&long_runs);
+                    tail.next()
+                })
+            })?;
+            Some(self.shrink(found, &chooser, progress))
+        };
+        // A state in memory cannot tell where a batch ends, so it needs fewer runs with slow code.
+        let slow_runs =
+            if solos > 0 { (seeds.end.saturating_sub(seeds.start) / 16).max(8) } else { u64::MAX };
+        // New kinds of runs are reported last, because a user's test may expect the seed or the script of a failure.
         (seeds.clone().find_map(with_seed).or_else(with_late_node))
-            .or_else(|| every(2).find_map(with_stopwatch))
-            .or_else(|| every(long::SHARE).take_while(|_| solos > 0).find_map(at_length))
+            .or_else(|| every(2).zip(0..slow_runs).find_map(|(seed, _)| with_stopwatch(seed)))
+            .or_else(|| long_runs.clone())
     }
 
     pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::build::State;
+use super::build::{Saving, State};
 use super::referee::{Depth, Referee};
 use super::script::Line;
 use super::subject::Subject;
@@ -83,7 +83,7 @@ impl Solo {
         if let Some(command) = line.command() {
             self.write(command);
         } else if *line == RELOAD {
-            let snapshot = self.referee.save(&self.subject);
+            let snapshot = self.referee.save(&self.subject, Saving::Checked);
             self.snapshot_len = snapshot.len();
             self.twin = Some(Subject { node: TWIN, ..Subject::new(self.referee.load(0, &snapshot)) });
         } else if self.referee.clock.borrow_mut().jump(line, self.state().deadline(), 2 * self.index + 1)

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::build::State;
+use super::build::{Saving, State};
 use super::host::referee;
 use super::referee::{Cause, Change, Doing};
 use crate::raft::NodeId;
@@ -86,7 +86,7 @@ impl StateMachine for Subject {
     }
 
     fn view(&self) -> Vec<u8> {
-        referee().save(self)
+        referee().save(self, Saving::Checked)
     }
 
     fn restorer() -> Whole<Self> {

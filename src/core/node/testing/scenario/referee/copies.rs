@@ -13,7 +13,7 @@ use core::any::Any;
 use super::{Cause, Change, Doing, Referee};
 use crate::node::testing::notation::show;
 use crate::node::testing::observation::{CAUSES, Observation, drain};
-use crate::node::testing::scenario::build::State;
+use crate::node::testing::scenario::build::{Saving, State};
 use crate::node::testing::scenario::host;
 use crate::node::testing::scenario::subject::Subject;
 use crate::replica::{Context, Durable, Export, Import, StateError, View};
@@ -48,10 +48,14 @@ impl Referee {
         self.is_slow.then(|| [&*subject.state, copy].map(|it| format!("{it:#?}")))
     }
 
-    pub(super) fn before_change(&self, subject: &Subject) -> Before {
-        let snapshot = self.save(subject);
+    pub(super) fn before_change(&self, subject: &Subject, change: &Change) -> Before {
+        let precedents = self.precedents.borrow();
+        let previous = precedents.range(..change.position()).next_back();
+        let was_checked = previous.is_some_and(|(_, it)| it.observed[subject.build].is_some());
+        let snapshot = self.save(subject, if was_checked { Saving::Unchecked } else { Saving::Checked });
         let copy = self.load(subject.build, &snapshot);
-        Before { described: self.describe(subject, &*copy), view: subject.state.boxed_view(), snapshot, copy }
+        let view = subject.state.boxed_view(Saving::Unchecked);
+        Before { described: self.describe(subject, &*copy), view, snapshot, copy }
     }
 
     /// Makes `change` to the copy in `before`, and expects the node's `reply` and what was `found` afterwards.
@@ -78,7 +82,7 @@ impl Referee {
                 host::sleep(1);
             }
             let reply = self.blame(Doing::Change(*node, change.clone()), || change.make(&mut *copy));
-            (reply, self.observe(*node, *build, &*copy, change))
+            (reply, self.observe(*node, *build, &*copy, change, Saving::Unchecked))
         };
         let compare = |reply: &[u8], found, (other, observed): &(Vec<u8>, _)| {
             let replies =
@@ -98,7 +102,9 @@ impl Referee {
 
         let copy = self.load(*build, &found.snapshot);
         self.loaded.set(self.describe(subject, &*copy));
-        if let Some(difference) = observer.difference(found, &self.observe(*node, *build, &*copy, change)) {
+        if let Some(difference) =
+            observer.difference(found, &self.observe(*node, *build, &*copy, change, Saving::Unchecked))
+        {
             panic!(
                 "determinism: after {change}, the state of node {node} differs before and after a snapshot: \
                  {difference}. {CAUSES}"
@@ -127,7 +133,7 @@ impl Referee {
             import((storage.durable_mut)(&mut **copy), export)?;
             let observer = &self.builds[*build].observer;
             if let Some(difference) =
-                observer.difference(&expected, &copy.observe(observer, earlier.context)?)
+                observer.difference(&expected, &copy.observe(observer, earlier.context, Saving::Checked)?)
             {
                 panic!(
                     "determinism: after {earlier}, node {node} and a node that imports its export differ: {difference}. \

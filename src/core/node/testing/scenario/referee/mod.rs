@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use self::copies::Spare;
 use self::upgrades::UPGRADE_RULES;
-use super::build::{Build, State};
+use super::build::{Build, Saving, State};
 use super::clock::Clock;
 use super::failure::lost_field;
 use super::host;
@@ -176,8 +176,8 @@ impl Referee {
         self.loaded.take().and_then(|[original, copy]| lost_field(&original, &copy))
     }
 
-    pub(super) fn save(&self, subject: &Subject) -> Vec<u8> {
-        drain(&mut *subject.state.boxed_view())
+    pub(super) fn save(&self, subject: &Subject, saving: Saving) -> Vec<u8> {
+        drain(&mut *subject.state.boxed_view(saving))
             .unwrap_or_else(|why| panic!("snapshot: node {}: {why}", subject.node))
     }
 
@@ -205,7 +205,7 @@ impl Referee {
         let has_invariants =
             depth == Depth::Invariants && !self.precedents.borrow().contains_key(&change.position());
         let before = (is_checked && !is_on_disk && depth == Depth::Copies && self.is_first(subject, &change))
-            .then(|| self.before_change(subject));
+            .then(|| self.before_change(subject, &change));
         let reply =
             self.blame(Doing::Change(subject.node, change.clone()), || change.make(&mut *subject.state));
         self.check_reply(subject, &change, &reply);
@@ -254,10 +254,17 @@ impl Referee {
     }
 
     /// Observes a state after `change`, and checks the user's invariants.
-    fn observe(&self, node: NodeId, build: usize, state: &dyn State, change: &Change) -> Observation {
+    fn observe(
+        &self,
+        node: NodeId,
+        build: usize,
+        state: &dyn State,
+        change: &Change,
+        saving: Saving,
+    ) -> Observation {
         let observer = &self.builds[build].observer;
         let found = self
-            .blame(Doing::Queries(node, change.clone()), || state.observe(observer, change.context))
+            .blame(Doing::Queries(node, change.clone()), || state.observe(observer, change.context, saving))
             .unwrap_or_else(|why| {
                 panic!("snapshot: node {node} cannot save its state after {change}: {why}")
             });
@@ -285,7 +292,8 @@ impl Referee {
     /// Checks a node's state after `change`, and compares it with that of the other nodes.
     pub(super) fn check(&self, subject: &Subject, change: &Change) -> Observation {
         let Subject { node, build, .. } = *subject;
-        let found = self.observe(node, build, &*subject.state, change);
+        let saving = if self.is_first(subject, change) { Saving::Checked } else { Saving::Unchecked };
+        let found = self.observe(node, build, &*subject.state, change, saving);
         let mut precedents = self.precedents.borrow_mut();
         let observed = &mut precedents.get_mut(&change.position()).expect("the change was made").observed;
         if let Some((first, expected)) = &observed[build] {

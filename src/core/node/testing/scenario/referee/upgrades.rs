@@ -2,6 +2,7 @@
 
 use super::{Cause, Change, Referee};
 use crate::node::testing::observation::Observation;
+use crate::node::testing::scenario::build::Saving;
 use crate::node::testing::scenario::subject::Subject;
 use crate::raft::NodeId;
 
@@ -51,7 +52,8 @@ impl Referee {
         if build.storage.is_some() {
             return;
         }
-        let loaded = old.map(|old| self.observe(subject.node, 1, &*self.load(1, &old.snapshot), change));
+        let loaded = old
+            .map(|old| self.observe(subject.node, 1, &*self.load(1, &old.snapshot), change, Saving::Checked));
         if let Some(difference) =
             loaded.zip(new).and_then(|(loaded, new)| build.observer.difference(&loaded, new))
         {
