@@ -415,3 +415,17 @@ impl core::fmt::Display for RaiseRefused {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_of_a_forwarded_write_can_be_replaced() {
+        let forwarded =
+            |command: &'static str| Request::Write(command.into()).traced(Origin { process: 1, tag: 2 });
+        let mut request = forwarded("a");
+        *request.command_mut().unwrap() = "b".into();
+        assert_eq!((request, Request::Barrier.command_mut()), (forwarded("b"), None));
+    }
+}

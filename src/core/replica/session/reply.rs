@@ -50,3 +50,19 @@ impl Deref for KeptReply {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_reply_is_kept_without_an_allocation() {
+        for (len, is_short) in [(SHORT, true), (SHORT + 1, false)] {
+            let kept = KeptReply::new(&vec![7; len]);
+            assert_eq!(
+                (matches!(kept, KeptReply::Short(..)), kept.to_bytes()),
+                (is_short, vec![7; len].into())
+            );
+        }
+    }
+}

@@ -150,6 +150,8 @@ fn snapshot_with_inconsistent_session_records_is_rejected() {
     assert!(refused(&[(10, good.clone())]), "opened after the snapshot");
     assert!(refused(&[(1, Session { used_ms: 51, ..good.clone() })]), "used after the snapshot");
     assert!(refused(&[(1, Session { floor: 6, ..good.clone() })]), "a reply below the floor");
+    let replies = vec![(good.floor + LIMITS.window - 1, KeptReply::new(b""))];
+    assert!(!refused(&[(1, Session { replies, ..good.clone() })]), "a reply at the end of the window");
     let replies = vec![(good.floor + LIMITS.window, KeptReply::new(b""))];
     assert!(refused(&[(1, Session { replies, ..good.clone() })]), "a reply beyond the window");
     let replies = vec![(7, KeptReply::new(b"")), (7, KeptReply::new(b""))];

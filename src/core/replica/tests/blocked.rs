@@ -90,7 +90,8 @@ fn step_tries_only_as_many_waiters_as_its_budget_allows() {
     // A try counts 1,000, and 20 for each byte of the command.
     let mut node = Solo::<Shelf>::leader(Config { step_work: 1_060, ..config(1) });
     node.send_all([(1, blocked("pop")), (2, blocked("pop"))]);
-    assert!(node.is_impatient());
+    node.tell([]);
+    assert!(node.is_impatient(), "only a later time or a wake-up renews the budget");
     node.pass(1);
     assert!(!node.is_impatient());
 }

@@ -2,7 +2,7 @@
 
 use super::cluster::{config, write};
 use super::shelf::Shelf;
-use super::solo::{File, Solo, file};
+use super::solo::{File, Solo, file, write_of};
 use super::tasks::MILLISECOND;
 use crate::budget::Pressure;
 use crate::raft::SnapshotMeta;
@@ -206,5 +206,23 @@ fn switch_to_a_snapshot_forgets_a_sample_only_while_a_task_is_taking_it() {
         }
         node.tell([installed]);
         assert_eq!((node.state().items, node.has_copy()), (2, is_taken));
+    }
+}
+
+#[test]
+fn replicated_entries_leave_the_memory_early_only_if_the_node_is_supervised_and_its_log_is_stored() {
+    for (is_supervised, is_stored) in [(true, true), (true, false), (false, true)] {
+        let mut node: Solo = Solo::leader(config(1));
+        for _ in 0..3 {
+            node.ask(write_of(256 << 10));
+        }
+        if is_supervised {
+            node.supervise(MILLISECOND);
+        }
+        if is_stored {
+            node.set_stored_log(1, 1);
+        }
+        node.tell([]);
+        assert_eq!(node.raft.entries(1, 1).next().is_none(), is_supervised && is_stored);
     }
 }

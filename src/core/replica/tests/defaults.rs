@@ -4,13 +4,14 @@ use bytes::Bytes;
 
 use crate::raft::Version;
 use crate::redis::pubsub::Audience;
-use crate::replica::{Context, NoRestorer, Ran, Runner, StateMachine, View};
+use crate::replica::apply::Machine;
+use crate::replica::{Context, NoRestorer, Ran, Runner, StateError, StateMachine, View};
 
-/// A state machine and a runner with only the required methods.
+/// A state machine and a runner with only the required methods. As a view, it fails at once.
 struct Bare;
 
 impl StateMachine for Bare {
-    type View = Vec<u8>;
+    type View = Self;
     type Restorer = NoRestorer<Self>;
 
     fn empty(_: u128) -> Self {
@@ -21,12 +22,22 @@ impl StateMachine for Bare {
 
     fn query(&self, _: Context, _: &[u8], _: &mut Vec<u8>) {}
 
-    fn view(&self) -> Vec<u8> {
-        Vec::new()
+    fn view(&self) -> Self {
+        Self
     }
 
     fn restorer() -> NoRestorer<Self> {
         NoRestorer::default()
+    }
+}
+
+impl View for Bare {
+    fn read(&mut self, _: usize, _: &mut Vec<u8>) -> bool {
+        false
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        Some("it has failed".into())
     }
 }
 
@@ -54,4 +65,9 @@ fn runner_by_default_finishes_every_script_on_the_state_within_its_step() {
     let script = Bytes::new();
     assert!(!Bare.needs_more_time());
     assert_eq!((Bare.kill(&script), Bare.run_stateless(&Audience::default(), &script)), (None, None));
+}
+
+#[test]
+fn view_of_a_replica_reports_the_error_of_the_view_of_its_state() {
+    assert_eq!(Machine::<Bare>::empty().view().take_error().unwrap().to_string(), "it has failed");
 }

@@ -333,3 +333,24 @@ fn fingerprint_from_before_a_restart_is_checked_when_the_log_reaches_its_index()
     node.follow(&["push"; 2]);
     assert!(sample(&mut node).is_some() && node.recheck.has_passed());
 }
+
+#[test]
+fn owner_of_a_write_counts_against_the_size_of_its_entry() {
+    let mut node: Solo = Solo::leader(config(1));
+    let request = Owner::identified(b"ann", 1).sign(Request::CloseSession { session: 1 });
+    // The envelope has 9 bytes, and the owner has 17.
+    for (limit, outcome) in [(25, refused(Refused::TooLarge)), (26, Outcome::SessionClosed)] {
+        node.config.raft.max_entry_bytes = limit;
+        assert_eq!(node.ask(request.clone()), outcome);
+    }
+}
+
+#[test]
+fn restored_cluster_adds_its_base_to_session_ids_from_cluster_version_10_on() {
+    for (cluster, base) in [(9, 0), (10, 1_000)] {
+        let mut node: Solo = Solo::leader(config(1));
+        node.machine.version = Version::new(cluster, 0);
+        node.session_base = 1_000;
+        assert_eq!(node.ask(open("n")), Outcome::SessionOpened(node.last() + base));
+    }
+}

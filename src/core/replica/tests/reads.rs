@@ -1,10 +1,12 @@
 //! Tests of reads: their order, barriers, the budget for their replies, and when they count as delayed.
 
 use super::cluster::{config, read, reply, write};
+use super::shelf::Shelf;
 use super::solo::{Solo, TIMEOUT, local};
 use super::tasks::MILLISECOND;
+use crate::raft::{self, Message, NodeId};
 use crate::replica::pending::{Pending, Waiter};
-use crate::replica::{Config, Outcome, Request};
+use crate::replica::{Actions, Config, Event, Outcome, Request};
 
 #[test]
 fn local_read_of_a_supervised_state_does_not_overtake_reads_that_are_ready() {
@@ -76,4 +78,28 @@ fn every_kind_of_read_counts_as_a_request_in_progress() {
     let mut node: Solo = Solo::follower(config(1));
     node.send_all([read(), Request::Barrier, Request::ReadIndex].map(|it| (1, it)));
     assert_eq!(node.load(), (0, 3));
+}
+
+/// An unapplied entry may prolong a key that would count as expired at the later time.
+#[test]
+fn reads_use_a_time_from_the_leader_only_once_its_index_is_applied() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.backlog.is_postponed = true;
+    for (commit, read) in [(3, 800), (4, 850)] {
+        node.follow(&["heavy"]);
+        let message = Message::TimedHeartbeat { term: 1, round: commit, commit, time: 900, read };
+        node.tell([Event::Receive { from: NodeId(2), message }]);
+        if commit == 3 {
+            // The replica remembers the time of each confirmed round, because the next time may need a later index.
+            for read in [1, 2] {
+                node.perform(raft::Action::ReadReady { read, index: commit }, &mut Actions::new()).unwrap();
+            }
+        }
+    }
+    assert_eq!(node.read_times.len(), 1);
+    for expected in [(2, 0), (3, 800), (4, 850)] {
+        node.see_time();
+        assert_eq!((node.applied().index, node.machine.read_time), expected);
+        node.pass(0);
+    }
 }

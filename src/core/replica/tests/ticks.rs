@@ -137,3 +137,15 @@ fn log_time_keeps_advancing_after_wall_clocks_jump_backward() {
     assert_eq!(last_item(&cluster, leader), format!("rang {at}").as_bytes());
     assert_eq!(cluster.entries_on_disk(leader), entries + 2, "one tick for it");
 }
+
+#[test]
+fn tick_that_has_expired_an_item_does_not_count_as_in_vain() {
+    let mut cluster = Cluster::new(1, config);
+    let leader = cluster.elect();
+    let at = clock(&cluster) + 10;
+    cluster.ask(leader, alarm(at));
+    cluster.ask(leader, alarm(at + 10));
+    cluster.advance(100_000);
+    assert_eq!(last_item(&cluster, leader), format!("rang {}", at + 10).as_bytes());
+    assert_eq!(cluster.replica(leader).ticks_in_vain(), 0);
+}
