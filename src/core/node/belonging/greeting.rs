@@ -25,7 +25,7 @@ use super::choice::{cluster_called, is_akin, names_conflict};
 use super::standing::Standing;
 use crate::codec::card::Card;
 use crate::codec::peer::{Facts, Severity};
-use crate::raft::{DiskId, LogIndex};
+use crate::raft::{DiskId, LogIndex, NodeId};
 
 /// What this node's log says about a peer.
 #[derive(Debug)]
@@ -156,10 +156,9 @@ impl Standing {
                     Severity::Identity
                 },
                 format!(
-                    "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
-                     restore its directory (the original, never an older copy), or remove node {id} and add it again with its new disk: {}",
+                    "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; {}",
                     facts.disk,
-                    advice.replace_and_start(id)
+                    self.remedy_for_loss(id)
                 ),
             );
         }
@@ -168,6 +167,19 @@ impl Standing {
         } else {
             Ok(())
         }
+    }
+
+    /// Says what to do for node `id`, which has lost its data. Removing a node would undo its self-repair.
+    fn remedy_for_loss(&self, id: NodeId) -> String {
+        let settings = &self.settings;
+        if settings.repairs && settings.name().is_some() {
+            return "it repairs itself, which needs no command".into();
+        }
+        format!(
+            "unless its log says that it repairs itself, restore its directory (the original, never an older copy), or \
+             remove node {id} and add it again with its new disk: {}",
+            settings.advice.replace_and_start(id)
+        )
     }
 
     /// Checks that another empty node is one with which this node may found (rule 4).

@@ -67,6 +67,16 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
     }
 }
 
+/// Whoever followed the advice for a replacement by hand would remove a node that has just repaired itself.
+#[test]
+fn node_of_a_named_cluster_advises_no_command_for_a_peer_that_has_lost_its_disk() {
+    let mut settings = Settings { repairs: true, ..Settings::new(NodeId(1), BTreeMap::new()) };
+    let remedy = |settings: &Settings| Standing::new(settings.clone()).remedy_for_loss(NodeId(3));
+    assert!(remedy(&settings).starts_with("unless its log says that it repairs itself"));
+    settings.enrolment.name = Some("shop".into());
+    assert_eq!(remedy(&settings), "it repairs itself, which needs no command");
+}
+
 fn known() -> Known {
     let member = Some(Some(DiskId(33)));
     Known {
