@@ -194,11 +194,13 @@ async fn new_command_is_refused_until_the_whole_cluster_is_upgraded() {
         new.push(site.start::<1>(node.id().0));
         value(&new[new.len() - 1]).await;
     }
-    if old[2].role().borrow().role == Role::Leader {
-        old[2].transfer_leadership(None).await.unwrap();
+    for leader in [3, 1] {
+        new[0].transfer_leadership(Some(NodeId(leader))).await.unwrap();
+        let Err(CallError::Refused(Refused::Raise(why))) = new[0].upgrade().await else {
+            panic!("under {leader}")
+        };
+        assert!(matches!(why, RaiseRefused::Outdated(NodeId(3), _)), "{why}");
     }
-    let refused = new[leader(&new).await].upgrade().await;
-    assert!(matches!(refused, Err(CallError::Refused(Refused::Raise(RaiseRefused::Outdated(NodeId(3), _))))));
     assert_eq!(new[0].write(Command::Clear).await, Err(CallError::NotUpgraded { needed: 1, cluster: 0 }));
 
     old[2].shutdown().await.unwrap();

@@ -303,6 +303,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 return Some(Receipt::Transferred);
             }
             Receipt::Refused(why) => {
+                let why = self.blame_old_leader(&open.order, why);
                 open.refusal = why;
                 match why {
                     Refused::NotLeader(named) => {
@@ -321,6 +322,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Receipt::Reconfigured(_) | Receipt::Transferred | Receipt::Raised(_) => return Some(receipt),
         };
         self.observed_success(open).or((!may_help).then(|| open.failure()))
+    }
+
+    /// A leader with an older build takes its own version for the newest. Names that leader as the obstacle instead.
+    fn blame_old_leader(&self, order: &Order, why: Refused) -> Refused {
+        match (order, why) {
+            (Order::Raise(wanted), Refused::Raise(RaiseRefused::Newest(version)))
+                if !version.covers(&self.node.can_do().common(*wanted)) =>
+            {
+                let outdated = |leader| Refused::Raise(RaiseRefused::Outdated(leader, version));
+                self.node.leader().map_or(Refused::NoLeader, outdated)
+            }
+            _ => why,
+        }
     }
 
     /// Returns the result of an order in doubt, if its aim is known to be reached.

@@ -100,6 +100,15 @@ fn repeated_upgrade_succeeds_if_the_cluster_has_the_newest_version() {
 }
 
 #[test]
+fn upgrade_fails_if_the_leader_knows_no_newer_version() {
+    let (machine, old) = (&mut Hosts::of(2)[2], Version::new(7, 0));
+    begin(machine, Order::Raise(Version::new(8, 0)));
+    let newest = Receipt::Refused(Refused::Raise(RaiseRefused::Newest(old)));
+    let outdated = Refused::Raise(RaiseRefused::Outdated(NodeId(1), old));
+    assert_eq!(answer(machine, newest), Some(Err(CallError::Refused(outdated))));
+}
+
+#[test]
 fn order_in_doubt_succeeds_without_another_attempt_once_its_node_sees_the_effect() {
     type Effect = fn(&mut Node<Tape>);
     let cases: [(Order, Effect); 3] = [
