@@ -76,8 +76,9 @@ impl Health {
     /// Returns whether the cluster keeps its majority without this node: enough other voters are ready, and reach each
     /// other. That is never so in a cluster of one or two voters, and always for a learner.
     ///
-    /// A rolling restart asks this before it stops each node, one node at a time. The answer rests on reports that the
-    /// members send once a second, so a voter that has lost its power may count for another three seconds.
+    /// A rolling restart asks this before it stops each node, one node at a time. The answer is also `false` while the
+    /// node [has diverged](Self::has_diverged), so that a build with other results reaches no further node. It rests on
+    /// reports that the members send once a second, so a voter that has lost its power may count for another three seconds.
     pub const fn can_stop(&self) -> bool {
         self.needed.is_none()
     }
@@ -113,14 +114,17 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let status = node.status_without_state();
         let diagnosis = Diagnosis::new(&status, node.reports(), node.looks_full());
         let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
+        let difference = node.differences().next();
         Health {
             not_ready: self.why_not_ready(),
-            needed: diagnosis.why_needed(),
+            needed: diagnosis
+                .why_needed()
+                .or_else(|| difference.as_ref().map(|it| format!("this node {it}"))),
             lag: node.replica().map_or(0, |it| it.status().commit.saturating_sub(self.applied())),
             age: self.local.confirmed_at().map(since),
             last_contact: self.contact_at.map(since),
             failed_snapshots: node.counters.snapshots_failed,
-            has_diverged: node.differences().next().is_some(),
+            has_diverged: difference.is_some(),
             warnings: node.warnings().into_iter().chain(moved).chain(repair).chain(of_cluster).collect(),
         }
     }

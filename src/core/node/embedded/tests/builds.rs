@@ -119,6 +119,8 @@ fn different_state_causes_a_warning_that_outlasts_a_restart_and_ends_with_an_ali
     assert_eq!(diverged(&hosts), [false; 3]);
     assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
     hosts.run_until(|hosts| diverged(hosts) == [true; 3]);
+    hosts.run_for(2_000_000);
+    assert!(hosts[1].health().needed.is_some_and(|why| why.contains("differs from node 3")));
     let disk = hosts.crash(2);
     hosts.muted.insert(2);
     hosts.start(founder(2, 3), disk);
@@ -130,6 +132,7 @@ fn different_state_causes_a_warning_that_outlasts_a_restart_and_ends_with_an_ali
     assert!(hosts.finish(1).is_ok());
     hosts.run_for(2_000_000);
     assert_eq!((diverged(&hosts), sum(&mut hosts, 3)), ([false; 3], 1));
+    assert!(hosts[1].health().can_stop());
 }
 
 #[test]
