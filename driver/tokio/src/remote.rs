@@ -87,7 +87,7 @@ pub fn connect_over<I: Interface>(config: ClientConfig, transport: impl Transpor
 
 fn start_client<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
     let waker = Arc::new(TaskWaker::default());
-    let host = ClientHost::new(config, Arc::clone(&waker).into())?;
+    let host = ClientHost::new::<I>(config, Arc::clone(&waker).into())?;
     let client = Client::of(&host);
     let links = Links::new(transport, ClientHost::LACKS_TLS, Arc::clone(&waker).into());
     tokio::spawn(run(host, links, waker).in_current_span());

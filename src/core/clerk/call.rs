@@ -36,7 +36,7 @@ impl Call {
     }
 
     #[inline]
-    pub(super) fn payload(&self) -> &[u8] {
+    pub(crate) fn payload(&self) -> &[u8] {
         match self {
             Self::Write(bytes) | Self::WriteUntilKnown(bytes) | Self::Read(bytes) => bytes,
             Self::Other(request) => request.payload(),

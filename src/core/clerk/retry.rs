@@ -96,6 +96,11 @@ impl<T> Clerk<T> {
         }
     }
 
+    /// Returns the call of an attempt that is in flight.
+    pub(crate) fn call_of(&self, id: AttemptId) -> Option<&Call> {
+        self.sent.get(id).map(|it| &it.call)
+    }
+
     /// Ends a call with `error`, unless an earlier attempt may have run, and a node with a newer build could tell.
     pub(super) fn reject(&mut self, id: AttemptId, error: CallError, out: &mut Vec<Action<T>>) {
         let Some(pending) = self.sent.get_mut(id) else { return };

@@ -98,6 +98,8 @@ pub(super) enum Answer {
     Outcome(Outcome),
     /// The request has not run, and asking again would not help.
     Rejected(CallError),
+    /// Like `Rejected`, for a command or a query that the node's build does not know. Has the cluster's feature level.
+    Unreadable(u64, String),
 }
 
 /// Why a door ends a connection.
@@ -270,7 +272,7 @@ impl Answer {
             Self::Outcome(Outcome::Session(why)) => message(6, &[session_code(why)], Bytes::new()),
             Self::Outcome(Outcome::Refused(why)) => message(7, &[refused_code(why)], Bytes::new()),
             Self::Rejected(CallError::Denied(why)) => message(9, &[], why.into()),
-            Self::Rejected(CallError::UnreadableCommand(why)) => message(10, &[], why.into()),
+            Self::Unreadable(level, why) => message(10, &[level], why.into()),
             Self::Rejected(CallError::NotUpgraded { needed, cluster }) => {
                 message(11, &[needed, cluster], Bytes::new())
             }
@@ -288,10 +290,10 @@ impl Answer {
             6 => Self::Outcome(Outcome::Session(session_error(number()?)?)),
             7 => Self::Outcome(Outcome::Refused(refused(number()?)?)),
             8 => Self::Outcome(Outcome::Undetermined),
+            10 => Self::Unreadable(number()?, text(&from)),
             11 => Self::Rejected(CallError::NotUpgraded { needed: number()?, cluster: number()? }),
             3 => Self::Outcome(Outcome::Reply(from)),
             9 => Self::Rejected(CallError::Denied(text(&from))),
-            10 => Self::Rejected(CallError::UnreadableCommand(text(&from))),
             12 => Self::Rejected(CallError::Panicked(text(&from))),
             _ => return None,
         })

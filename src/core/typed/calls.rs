@@ -17,18 +17,32 @@ pub trait Interface: 'static {
     type Query: Serialize + DeserializeOwned;
     /// See [`Model::Reply`].
     type Reply: Serialize + DeserializeOwned;
+
+    /// See [`Model::level`]. A tuple knows no levels, and returns 0.
+    fn level_of(command: &Self::Command) -> u64 {
+        let _ = command;
+        0
+    }
 }
 
 impl<M: Model> Interface for M {
     type Command = M::Command;
     type Query = M::Query;
     type Reply = M::Reply;
+
+    fn level_of(command: &M::Command) -> u64 {
+        <M as Model>::level(command)
+    }
 }
 
 impl<D: Database> Interface for OnDisk<D> {
     type Command = D::Command;
     type Query = D::Query;
     type Reply = D::Reply;
+
+    fn level_of(command: &D::Command) -> u64 {
+        <D as Database>::level(command)
+    }
 }
 
 impl<C, Q, R> Interface for (C, Q, R)

@@ -111,7 +111,8 @@ impl<I: Interface> Client<I> {
     /// [`CallError::may_have_run`] tells whether the command may still take effect. If so, the next [`read`](Self::read) of
     /// this client that succeeds shows the final outcome. Beside the errors of a node's own calls, there are
     /// [`Denied`](CallError::Denied), [`Unreachable`](CallError::Unreachable) and [`OtherCluster`](CallError::OtherCluster).
-    /// A command that the node's build does not know fails as [`UnreadableCommand`](CallError::UnreadableCommand).
+    /// A command above the cluster's level fails as [`NotUpgraded`](CallError::NotUpgraded), and any other command that the
+    /// node's build does not know as [`UnreadableCommand`](CallError::UnreadableCommand).
     pub async fn write(&self, command: I::Command) -> Result<I::Reply, CallError> {
         let call = Call::Write(typed::encode_checked(&{ command })?);
         read_reply(&self.0.ask(Request::Call(call)).await?)

@@ -9,6 +9,7 @@ use quorate_core::clerk::{Call, CallError};
 use quorate_core::remote::{self, Action};
 use quorate_core::replica::Refused;
 use quorate_core::time::Micros;
+use quorate_core::typed::calls::Interface;
 
 use super::{ClientConfig, invalid};
 use crate::driver::{Channel, Guest, Sockets};
@@ -101,8 +102,8 @@ impl std::fmt::Debug for ClientHost {
 
 impl ClientHost {
     /// `waker` is woken whenever a turn is needed.
-    pub fn new(config: ClientConfig, waker: Waker) -> io::Result<Self> {
-        let machine = remote::Client::new(config.core, random()?)
+    pub fn new<I: Interface>(config: ClientConfig, waker: Waker) -> io::Result<Self> {
+        let machine = remote::Client::new(config.core.with_levels_of::<I>(), random()?)
             .map_err(|error| invalid(format!("no client was started: {}", error.0)))?;
         let inbox = Mutex::new(Inbox { awaiting_end: Some(Vec::new()), ..Inbox::default() });
         let mailbox = Arc::new(Mailbox { inbox, waker });

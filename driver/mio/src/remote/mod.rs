@@ -45,7 +45,7 @@ pub fn serve<S: TypedMachine>(
 pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
     let poller = Poller::new()?;
     let sockets = poller.sockets(config.over_tcp()?, ClientHost::LACKS_TLS)?;
-    let host = ClientHost::new(config, poller.waker())?;
+    let host = ClientHost::new::<I>(config, poller.waker())?;
     let client = AsyncClient::of(&host);
     run(host, poller, sockets, tracing::Span::current())?;
     Ok(client.into())

@@ -8,6 +8,7 @@ use crate::clerk;
 use crate::raft::{ConfigError, NodeId};
 use crate::remote::wire::MAX_TOKEN;
 use crate::time::Micros;
+use crate::typed::{self, calls::Interface};
 
 /// The most writes in flight, which is also what a door takes from one connection.
 const WINDOW: usize = 1 << 10;
@@ -24,6 +25,8 @@ pub struct Config {
     pub token: String,
     /// How long a call is retried before it fails, in microseconds. The default is 10 s, and the minimum is 1 ms.
     pub call_timeout: Micros,
+    /// Returns the feature level of an encoded command.
+    pub(in crate::remote) level_of: fn(&[u8]) -> u64,
 }
 
 impl fmt::Debug for Config {
@@ -40,7 +43,20 @@ impl Config {
     /// Returns the default settings for a client of the cluster with the name `cluster`.
     pub fn new(cluster: impl Into<String>, addresses: impl IntoIterator<Item = impl ToString>) -> Self {
         let addresses = addresses.into_iter().map(|it| it.to_string()).collect();
-        Self { cluster: cluster.into(), addresses, token: String::new(), call_timeout: 10_000_000 }
+        Self {
+            cluster: cluster.into(),
+            addresses,
+            token: String::new(),
+            call_timeout: 10_000_000,
+            level_of: |_| 0,
+        }
+    }
+
+    /// Tells the client the [levels](Interface::level_of) of its commands. A command above the cluster's level then fails as
+    /// [`NotUpgraded`](clerk::CallError::NotUpgraded) even at a node whose build cannot read it.
+    #[must_use]
+    pub fn with_levels_of<I: Interface>(self) -> Self {
+        Self { level_of: |command| typed::decode_checked(command).map_or(0, |it| I::level_of(&it)), ..self }
     }
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {

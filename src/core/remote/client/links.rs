@@ -136,6 +136,15 @@ impl<T> Client<T> {
                         }
                         Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
                         Answer::Rejected(error) => Event::Rejected { attempt, error },
+                        Answer::Unreadable(cluster, why) => {
+                            let command = self.clerk.call_of(attempt).filter(|it| it.is_command());
+                            // The caller sees the same error during an upgrade, whichever build its node runs.
+                            let error = match command.map_or(0, |it| (self.level_of)(it.payload())) {
+                                needed if needed > cluster => CallError::NotUpgraded { needed, cluster },
+                                _ => CallError::UnreadableCommand(why),
+                            };
+                            Event::Rejected { attempt, error }
+                        }
                     });
                 }
                 (_, true) => return Err(Failure::Passing("its answer is malformed".into())),
@@ -168,7 +177,7 @@ impl Kind {
             Answer::Outcome(Outcome::SessionOpened(_)) => matches!(self, Self::Open),
             Answer::Outcome(Outcome::SessionClosed) => matches!(self, Self::Close),
             Answer::Outcome(Outcome::Reply(_)) => matches!(self, Self::Call | Self::Watch),
-            Answer::Outcome(_) | Answer::Rejected(_) => true,
+            Answer::Outcome(_) | Answer::Rejected(_) | Answer::Unreadable(..) => true,
         }
     }
 }

@@ -56,6 +56,7 @@ pub struct Client<T = u64> {
     clerk_actions: Vec<clerk::Action<T>>,
     clerk_wake: Option<Micros>,
 
+    level_of: fn(&[u8]) -> u64,
     addresses: Vec<Address>,
     links: BTreeMap<LinkId, Link>,
     last_link: LinkId,
@@ -114,6 +115,7 @@ impl<T> Client<T> {
             load: Load { total: 0, open: 0, flying: 0, round_trip: 0 },
             answered: 0,
             actions: Vec::new(),
+            level_of: config.level_of,
             addresses: config.addresses.into_iter().map(Address::new).collect(),
             greeting: Greeting { version: wire::VERSION, cluster: config.cluster, token: config.token },
         })

@@ -12,6 +12,7 @@ use super::watches::Watch;
 use crate::clerk::{Call, CallError};
 use crate::codec::frame::FrameError;
 use crate::node::LinkId;
+use crate::node::embedded::Standing;
 use crate::remote::Action;
 use crate::remote::pipe::CHUNK;
 use crate::remote::wire::{Answer, Ask, MAX_REPLY, Notice, Question};
@@ -95,7 +96,7 @@ impl Door {
         match identity.as_ref().map_err(Clone::clone).and_then(|(user, owner)| self.check(ask, user, *owner))
         {
             Ok((call, purpose)) => self.call(connection, id, call, purpose),
-            Err(error) => self.send(connection, Notice::Answer(id, answer_of(Err(error)))),
+            Err(error) => self.send(connection, Notice::Answer(id, answer_of(Err(error), &self.standing))),
         }
     }
 
@@ -196,12 +197,12 @@ impl Door {
             result =
                 Err(if has_effect { CallError::Undetermined } else { CallError::Refused(Refused::Busy) });
         }
-        self.send(connection, Notice::Answer(call.id, answer_of(result)));
+        self.send(connection, Notice::Answer(call.id, answer_of(result, &self.standing)));
     }
 }
 
 /// Turns a result of the node's clerk back into the outcome of one attempt, which the client's clerk needs.
-pub(super) fn answer_of(result: Result<Outcome, CallError>) -> Answer {
+pub(super) fn answer_of(result: Result<Outcome, CallError>, standing: &Standing) -> Answer {
     Answer::Outcome(match result {
         Ok(outcome) => outcome,
         // Another node may forward what this one does not.
@@ -209,12 +210,10 @@ pub(super) fn answer_of(result: Result<Outcome, CallError>) -> Answer {
         Err(CallError::Refused(why)) => Outcome::Refused(why),
         Err(CallError::TimedOut) => Outcome::Refused(Refused::TimedOut),
         Err(CallError::Session(why)) => Outcome::Session(why),
-        Err(
-            error @ (CallError::Denied(_)
-            | CallError::UnreadableCommand(_)
-            | CallError::NotUpgraded { .. }
-            | CallError::Panicked(_)),
-        ) => return Answer::Rejected(error),
+        Err(CallError::UnreadableCommand(why)) => return Answer::Unreadable(standing.version.machine, why),
+        Err(error @ (CallError::Denied(_) | CallError::NotUpgraded { .. } | CallError::Panicked(_))) => {
+            return Answer::Rejected(error);
+        }
         Err(_) => Outcome::Undetermined,
     })
 }

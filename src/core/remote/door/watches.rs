@@ -85,7 +85,7 @@ impl Door {
     ) {
         if let Err(error) = user.map_err(Clone::clone).and_then(|user| self.judge.query(user, &watch.query)) {
             self.end_watch(connection, &watch);
-            return self.send(connection, Notice::Answer(watch.id, answer_of(Err(error))));
+            return self.send(connection, Notice::Answer(watch.id, answer_of(Err(error), &self.standing)));
         }
         let watch = Watch { applied: self.standing.applied, read_at: self.now, ..watch };
         self.call(connection, watch.id, Call::Read(watch.query.clone()), Purpose::Watch(Box::new(watch)));

@@ -3,6 +3,7 @@ use alloc::format;
 
 use super::*;
 use crate::remote::{Client, Config};
+use crate::typed::calls::Interface;
 
 /// A client whose doors the test plays.
 struct Caller {
@@ -118,10 +119,37 @@ fn doubted_write_that_an_older_node_cannot_read_goes_on_to_a_newer_node() {
     it.client.closed(it.links["a"], "reset");
     it.run(200_000);
     it.welcome("b", 7);
-    it.answer("b", Answer::Rejected(CallError::UnreadableCommand("why".into())));
+    it.answer("b", Answer::Unreadable(0, "why".into()));
     it.run(10_000);
     it.welcome("a", 7);
     assert_eq!((it.question("a").ask, it.results.len()), (first, 0));
+}
+
+#[test]
+fn command_above_the_level_of_the_cluster_is_not_upgraded_even_if_its_node_cannot_read_it() {
+    struct Levels;
+    impl Interface for Levels {
+        type Command = u8;
+        type Query = u8;
+        type Reply = u8;
+
+        fn level_of(command: &u8) -> u64 {
+            (*command).into()
+        }
+    }
+    let cases = [
+        (1, CallError::NotUpgraded { needed: 2, cluster: 1 }),
+        (2, CallError::UnreadableCommand("why".into())),
+    ];
+    for (level, error) in cases {
+        let config = Config::new("shop", ["a"]).with_levels_of::<Levels>();
+        let mut it = Caller { client: Client::new(config, 1).expect("valid settings"), ..Caller::new() };
+        it.call(Call::Write(number(2)));
+        it.welcome("a", 7);
+        it.answer("a", Answer::Outcome(Outcome::SessionOpened(9)));
+        it.answer("a", Answer::Unreadable(level, "why".into()));
+        assert_eq!(it.results, [Err(error)]);
+    }
 }
 
 #[test]

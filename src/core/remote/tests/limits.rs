@@ -101,7 +101,7 @@ fn long_requests_take_turns_and_short_ones_pass_them() {
     assert_eq!(rig.at_node.len(), 1);
 
     assert!(offer(&mut rig, 0, request.len()));
-    assert!(matches!(rig.only_answer(links[0]), Answer::Rejected(CallError::UnreadableCommand(_))));
+    assert!(matches!(rig.only_answer(links[0]), Answer::Unreadable(..)));
     assert_eq!([4, 5].map(|at| offer(&mut rig, at, MIB)), [true, false]);
     rig.wait(13);
     assert!(offer(&mut rig, 5, MIB), "the stalled senders have been dropped");

@@ -27,7 +27,6 @@ fn notices() -> Vec<Notice> {
         );
     let errors = [
         CallError::Denied("why".into()),
-        CallError::UnreadableCommand("why".into()),
         CallError::NotUpgraded { needed: 2, cluster: 1 },
         CallError::Panicked("why".into()),
     ];
@@ -36,7 +35,11 @@ fn notices() -> Vec<Notice> {
         .into_iter()
         .chain(reasons.map(|it| Notice::Farewell(it, "why".into())))
         .chain(
-            outcomes.map(Answer::Outcome).chain(errors.map(Answer::Rejected)).map(|it| Notice::Answer(1, it)),
+            outcomes
+                .map(Answer::Outcome)
+                .chain(errors.map(Answer::Rejected))
+                .chain([Answer::Unreadable(1, "why".into())])
+                .map(|it| Notice::Answer(1, it)),
         )
         .collect()
 }
