@@ -98,11 +98,12 @@ impl fmt::Display for HistoryError {
                  the initial state must keep their effect"
             ),
             Self::NothingCompared => f.write_str(
-                "nothing was compared, because no snapshot follows a command; set Config::history, and call snapshot \
-                 before you copy the directory. A state that is no Model also needs a digest",
+                "nothing was compared, because no snapshot follows a command; use the directory of a node that \
+                 has shut down, or set Config::history and call snapshot before you copy it. A state that is no Model also needs a digest",
             ),
             Self::OutOfRange(range) => {
-                write!(f, "the directories have only the states at the indexes {range:?}; add those of other nodes")
+                write!(f, "the directories have only the states at the indexes {range:?}; add those of other nodes. With \
+                 Config::history, a node keeps more")
             }
         }
     }

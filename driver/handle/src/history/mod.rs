@@ -17,6 +17,7 @@ use quorate_core::replica::{Journaled, StateMachine};
 use quorate_core::storage::salvage::Base;
 use quorate_core::typed::{self, TypedMachine};
 use quorate_files::recovery::{Cursor, RecoveryError, Until};
+use quorate_files::{Files, LockError};
 
 pub use self::error::HistoryError;
 use crate::recover::Directories;
@@ -90,7 +91,16 @@ impl<S: StateMachine> History<S> {
     ///
     /// As for [`Recovery::read`], which also refuses a state on disk.
     pub fn open(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self, HistoryError> {
-        let directories = Directories::open::<S>(directories).map_err(HistoryError::Files)?;
+        let paths: Vec<_> = directories.into_iter().collect();
+        for path in paths.iter().map(AsRef::as_ref) {
+            // The usual advice is to stop the node, whose last snapshot would then replace a part of the history.
+            if let Err(LockError::Held { .. }) = Files::open_to_read(path) {
+                let text =
+                    format!("the data directory {} is in use; copy it, and open the copy", path.display());
+                return Err(RecoveryError::Directory(text).into());
+            }
+        }
+        let directories = Directories::open::<S>(paths).map_err(HistoryError::Files)?;
         let bases = directories.salvage.plan.bases.clone();
         Self::starting_from(directories, bases)
     }

@@ -170,6 +170,8 @@ async fn mistakes_are_explained_and_write_nothing() {
 
     let running = alone(&other, 1, false);
     refuses(&[&other], &new, 1, "is in use");
+    let error = quorate_tokio::History::<State>::open([&other]).map(drop).unwrap_err();
+    assert!(error.to_string().contains("open the copy"), "{error}");
     running.shutdown().await.unwrap();
 
     set_aside(&other);
