@@ -14,28 +14,34 @@ const UNIX_TIMES: Range<Millis> = 1_000_000_000_000..10_000_000_000_000;
 /// The wrong units, each with its count in a millisecond.
 const UNITS: [(&str, u64); 2] = [("milliseconds", 1), ("nanoseconds", 1_000_000)];
 
-/// The number of intervals in a row that must fit a unit, and the least length of each, which hides rounding.
+/// The number of intervals in a row that must fit a unit, and the least length of each.
 const SERIES: u32 = 8;
 const INTERVAL: Millis = 20;
 
+/// How far two real clocks may move apart within a series, by rounding. A simulated clock that runs about a thousand times
+/// too fast does not stay so close.
+const ROUNDING: Millis = 2;
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Clocks {
-    since: Now,
-    /// For each unit, the number of the latest intervals that have fitted it.
-    fits: [u32; 2],
+    /// The wall clock at the end of the last interval.
+    last: Millis,
+    /// For each unit, the start and the number of the latest intervals that have fitted it.
+    series: [(Now, u32); 2],
 }
 
 impl Clocks {
     pub(super) fn check(&mut self, now: Now) -> Result<(), Violation> {
-        let (wall, mono) = (now.wall.abs_diff(self.since.wall), now.mono.saturating_sub(self.since.mono));
-        if wall < INTERVAL || !UNIX_TIMES.contains(&now.wall) {
+        if now.wall.abs_diff(self.last) < INTERVAL || !UNIX_TIMES.contains(&now.wall) {
             return Ok(());
         }
-        self.since = now;
-        for ((unit, rate), fits) in UNITS.into_iter().zip(&mut self.fits) {
-            *fits = if (mono / rate).abs_diff(wall) <= wall / 8 { *fits + 1 } else { 0 };
+        self.last = now.wall;
+        for ((unit, rate), series) in UNITS.into_iter().zip(&mut self.series) {
+            let (start, length) = *series;
+            let (wall, mono) = (now.wall.abs_diff(start.wall), now.mono.saturating_sub(start.mono));
+            *series = if (mono / rate).abs_diff(wall) <= ROUNDING { (start, length + 1) } else { (now, 0) };
             require!(
-                *fits < SERIES,
+                series.1 < SERIES,
                 ClockUnit,
                 "`Now::mono` seems to count {unit}: it grew by {mono} in {wall} ms"
             );

@@ -175,7 +175,7 @@ fn wrong_events_of_links_are_named_by_their_rule() {
 fn monotonic_clock_in_a_wrong_unit_is_named() {
     const UNIX: u64 = 1_700_000_000_000;
     type Clocks = fn(u64) -> Now;
-    let cases: [(Clocks, _); 6] = [
+    let cases: [(Clocks, _); 7] = [
         (|ms| Now::new(ms * 1_000, UNIX + ms), None),
         (|ms| Now::new(ms, UNIX + ms), Some(Rule::ClockUnit)),
         (|ms| Now::new(ms * 1_000_000, UNIX + ms), Some(Rule::ClockUnit)),
@@ -183,6 +183,8 @@ fn monotonic_clock_in_a_wrong_unit_is_named() {
         (|ms| Now::new(ms * 1_000, ms * 1_000), None),
         (|ms| Now::new(ms * 1_000, UNIX), None),
         (|ms| Now::new(ms * 1_000, UNIX + ms + ms / 70 * 70_000), None),
+        // A paused runtime skips its idle time, so its clock may run about a thousand times too fast.
+        (|ms| Now::new(ms * 1_075_000, UNIX + ms), None),
     ];
     for (number, (clocks, rule)) in cases.into_iter().enumerate() {
         let mut monitor = Monitor::new();
