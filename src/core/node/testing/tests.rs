@@ -162,7 +162,7 @@ fn play(seed: u64) -> Stores {
 
 #[test]
 fn random_faults_raise_no_false_alarms_in_the_test_cluster() {
-    let seeds = std::env::var("QUORATE_SEEDS").map_or(40, |it| it.parse().unwrap());
+    let seeds = crate::effort::seed_count(8, 40);
     let (mut terms, mut installed) = (0, 0);
     for cluster in (0..seeds).map(play) {
         terms += cluster.node(FIRST).role().term;

@@ -6,6 +6,7 @@ use alloc::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::world::World;
+use crate::effort::seed_count;
 use crate::node::RequestId;
 use crate::replica::{Outcome, Request};
 use crate::rng::Rng;
@@ -187,7 +188,8 @@ impl Run {
 #[test]
 fn client_replies_agree_with_the_log_under_random_faults() {
     let mut total = [0; 4];
-    for seed in 0..40 {
+    let seeds = seed_count(4, 40);
+    for seed in 0..seeds {
         let mut run = Run::new(seed);
         run.steps();
         run.heal();
@@ -195,12 +197,12 @@ fn client_replies_agree_with_the_log_under_random_faults() {
         total.iter_mut().zip(seen).for_each(|(total, seen)| *total += seen);
     }
     // Make sure that the runs produced enough acknowledged, refused and undetermined writes to be meaningful.
-    assert!(total[0] > 2_000 && total[1] > 200 && total[2] > 20, "{total:?}");
+    assert!(seeds < 40 || total[0] > 2_000 && total[1] > 200 && total[2] > 20, "{total:?}");
 }
 
 #[test]
 fn node_that_does_not_crash_answers_every_request_exactly_once() {
-    for seed in 100..120 {
+    for seed in 100..100 + seed_count(4, 20) {
         let mut run = Run::new(seed);
         for _ in 0..100 {
             if run.rng.chance(1, 4) {

@@ -282,7 +282,7 @@ fn raft_safety_properties_hold_under_random_faults_and_the_cluster_recovers() {
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let seeds = match number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("RUNS").unwrap_or(150),
+        None => 0..number("RUNS").unwrap_or(if crate::effort::is_thorough() { 150 } else { 30 }),
     };
     let mut reached = BTreeMap::new();
     for seed in seeds.clone() {

@@ -74,8 +74,11 @@ fn shop<const MISTAKE: u8>() -> Scenario<Typed<Shop<MISTAKE>>> {
 fn moves_to_fail<S>(scenario: fn() -> Scenario<S>, seed: u64, check: &str) -> usize {
     let failure = scenario().seeds(seed..seed + 1).find().expect("the mistake is found");
     assert_eq!(failure.check(), check, "{failure}");
-    assert!(panic_of(|| scenario().replay(&failure.script())).starts_with(check));
-    failure.script().lines().count()
+    let moves = failure.script().lines().count();
+    if moves < 100 || crate::effort::is_thorough() {
+        assert!(panic_of(|| scenario().replay(&failure.script())).starts_with(check));
+    }
+    moves
 }
 
 #[test]

@@ -6,6 +6,8 @@
 
 mod calls;
 mod database;
+#[path = "../effort/mod.rs"]
+mod effort;
 mod gallery;
 mod long;
 mod reports;
@@ -58,5 +60,5 @@ fn finds<S>(scenario: Scenario<S>, check: &str, words: &str) -> Failure {
 
 #[track_caller]
 fn passes<S>(scenario: Scenario<S>) {
-    scenario.seeds(0..std::env::var("QUORATE_SEEDS").map_or(12, |it| it.parse().unwrap())).run();
+    scenario.seeds(0..effort::seed_count(2, 12)).run();
 }

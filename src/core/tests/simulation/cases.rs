@@ -5,13 +5,17 @@ use quorate_core::planted::assert_fails;
 use quorate_core::time::Micros;
 
 use crate::calls::{Op, Record};
+use crate::effort::is_thorough;
 use crate::program::CLONE_COST;
 use crate::world::{Input, World};
 use crate::{MS, SECOND};
 
+/// Runs `test`. A thorough run also expects it to fail with each of the planted `bugs`.
 pub fn check(bugs: &[&str], test: fn()) {
     test();
-    bugs.iter().for_each(|bug| assert_fails(bug, test));
+    if is_thorough() {
+        bugs.iter().for_each(|bug| assert_fails(bug, test));
+    }
 }
 
 /// Returns a world whose nodes have opened their sessions, with its leader and its two followers.
@@ -112,10 +116,12 @@ fn overload(op: Op, choose: std::ops::Range<usize>) {
 #[test]
 fn overloaded_cluster_keeps_its_rate_and_refuses_the_excess_at_once() {
     check(&["overloaded-clerk-takes-all"], || overload(Op::Write(20 * MS), 0..1));
-    overload(Op::Write(20 * MS), 1..2);
-    overload(Op::Write(20 * MS), 0..3);
-    overload(Op::Read(20 * MS), 0..1);
-    overload(Op::Read(20 * MS), 1..2);
+    if is_thorough() {
+        overload(Op::Write(20 * MS), 1..2);
+        overload(Op::Write(20 * MS), 0..3);
+        overload(Op::Read(20 * MS), 0..1);
+        overload(Op::Read(20 * MS), 1..2);
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use quorate_core::sim_parts::journal::{BadPage, Readers, Style};
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, offer};
+use crate::effort::is_thorough;
 use crate::program::Build;
 use crate::random::seeds;
 use crate::world::World;
@@ -102,7 +103,7 @@ fn two_damaged_nodes_are_repaired_in_turn() {
 #[test]
 fn queries_that_meet_the_same_damage_at_any_stage_of_its_repair_halt_nothing() {
     check(&["second-finding-of-damage-halts"], || {
-        for later in (0..12).map(|power| 50 << power) {
+        for later in (0..12).step_by(if is_thorough() { 1 } else { 4 }).map(|power| 50 << power) {
             let (mut world, [_, damaged, _]) = cluster(World::empty(1));
             spoil(&world, damaged, BadPage { is_in_use: true, is_found: false });
             world.call(damaged, Op::Read(10 * MS));

@@ -4,8 +4,11 @@ use quorate_core::storage::DiskOp;
 use quorate_core::time::Micros;
 
 use crate::SECOND;
+use quorate_core::planted::assert_fails;
+
 use crate::calls::Op;
 use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::effort::is_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::random::seeds;
@@ -91,7 +94,10 @@ fn roll(seed: u64) {
 
 #[test]
 fn rolling_restart_that_obeys_health_keeps_the_majority() {
-    check(&["any-connected-voter-counts"], || seeds(12).for_each(roll));
+    seeds(12).for_each(roll);
+    if is_thorough() {
+        assert_fails("any-connected-voter-counts", || (0..12).for_each(roll));
+    }
 }
 
 #[test]

@@ -42,6 +42,8 @@ mod cases;
 mod damage;
 mod departures;
 mod deployments;
+#[path = "../effort/mod.rs"]
+mod effort;
 mod faults;
 mod health;
 mod members;

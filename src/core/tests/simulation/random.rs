@@ -7,17 +7,18 @@ use std::panic::catch_unwind;
 use quorate_core::planted;
 
 use crate::calls::Op;
+use crate::effort::{is_thorough, seed_count};
 use crate::faults::Fault;
 use crate::program::{Build, CLONE_COST};
 use crate::world::{Input, World};
 use crate::{MS, SECOND};
 
-/// Returns the seeds that the environment asks for, or else the first `usual` seeds.
+/// Returns the seeds that the environment asks for, or else the first seed, or in a thorough run the first `usual` seeds.
 pub fn seeds(usual: u64) -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().expect("a number"));
     match number("QUORATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => number("QUORATE_FIRST_SEED").unwrap_or(0)..number("QUORATE_SEEDS").unwrap_or(usual),
+        None => number("QUORATE_FIRST_SEED").unwrap_or(0)..seed_count(1, usual),
     }
 }
 
@@ -137,6 +138,9 @@ fn needs(faults: &[Fault], build: Build, bug: &str) {
     let fails = |seed: &u64| planted::with(bug, || catch_unwind(|| run(*seed, build, &few))).0.is_err();
     let found = (0..20).find(fails).expect("some seed finds the bug");
     println!("{fault:?} finds {} at seed {found}", bug.name);
+    if !is_thorough() {
+        return;
+    }
     run(found, build, &few);
     planted::with(bug, || run(found, build, &[Fault::Kill, Fault::Snapshot]));
 

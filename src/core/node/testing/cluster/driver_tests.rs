@@ -196,7 +196,7 @@ fn play_accepts_a_node_at_any_stage_of_leaving() {
         },
     ];
     for stage in stages {
-        for count in (0..300).step_by(15) {
+        for count in (0..300).step_by(if crate::effort::is_thorough() { 15 } else { 120 }) {
             let mut rng = crate::rng::Rng::new(count);
             let moves = Vec::from_iter((0..count).map(|_| rng.next_u64() as u8));
             let mut cluster = Sums::of(3).like_drivers();

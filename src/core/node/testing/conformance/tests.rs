@@ -217,7 +217,7 @@ fn write_to_a_database_runs_once_despite_a_lost_reply_and_a_crash_of_all_nodes()
 
 #[test]
 fn random_faults_raise_no_false_alarms_for_a_database() {
-    for seed in 0..std::env::var("QUORATE_SEEDS").map_or(4, |it| it.parse().unwrap()) {
+    for seed in 0..crate::effort::seed_count(1, 4) {
         let mut rng = Rng::new(seed);
         let moves: Vec<u8> = (0..1_000).map(|_| rng.next_u64() as u8).collect();
         cluster().play(&moves, &[1, 20, 300], &[()]);
