@@ -6,7 +6,7 @@ use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
-use crate::{model, panic_of, passes};
+use crate::{model, panic_of};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Command {
@@ -108,5 +108,5 @@ fn unsaved_counter_that_acts_once_is_found_by_the_twin() {
 
 #[test]
 fn correct_state_passes_the_long_runs() {
-    passes(shop::<NONE>());
+    shop::<NONE>().seeds(0..crate::effort::seed_count(1, 12)).run();
 }

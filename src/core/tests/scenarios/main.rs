@@ -60,5 +60,6 @@ fn finds<S>(scenario: Scenario<S>, check: &str, words: &str) -> Failure {
 
 #[track_caller]
 fn passes<S>(scenario: Scenario<S>) {
-    scenario.seeds(0..effort::seed_count(2, 12)).run();
+    // Seed 0 has the longest run.
+    scenario.seeds(u64::from(!effort::is_thorough())..effort::seed_count(3, 12)).run();
 }

@@ -33,6 +33,18 @@ fn is_sound(world: &World, host: usize) -> bool {
     world.hosts[host].database.lock().bad_page.is_none()
 }
 
+/// Writes at `hosts` for the `seconds` within which all databases must be repaired. A quick run stops a second after that.
+fn write_through_repairs(world: &mut World, hosts: &[usize], seconds: u64) {
+    for _ in 0..seconds {
+        let is_over = (0..3).all(|host| is_sound(world, host));
+        offer(world, hosts, Op::Write(0), 1, 1);
+        if is_over && !is_thorough() {
+            break;
+        }
+    }
+    assert!((0..3).all(|host| is_sound(world, host)));
+}
+
 const UNSEEN: BadPage = BadPage { is_in_use: false, is_found: false };
 const FOUND: BadPage = BadPage { is_found: true, ..UNSEEN };
 
@@ -67,8 +79,7 @@ fn damaged_leader_hands_over_and_gets_a_copy() {
     check(&["damaged-database-leads"], || {
         let (mut world, hosts) = cluster(World::empty(1));
         spoil(&world, hosts[0], FOUND);
-        offer(&mut world, &hosts[1..], Op::Write(0), 1, 20);
-        assert!(is_sound(&world, hosts[0]));
+        write_through_repairs(&mut world, &hosts[1..], 20);
         world.judge();
         assert!(world.calls.all.iter().all(is_done));
     });
@@ -80,7 +91,7 @@ fn damaged_node_serves_on_while_the_majority_needs_it() {
         let (mut world, [leader, damaged, absent]) = cluster(World::empty(1));
         world.kill(absent);
         spoil(&world, damaged, FOUND);
-        offer(&mut world, &[leader, damaged], Op::Write(0), 1, 20);
+        offer(&mut world, &[leader, damaged], Op::Write(0), 1, if is_thorough() { 20 } else { 8 });
         world.finish_calls();
         assert!(world.calls.all.iter().all(|it| is_done(it) && it.took < 100 * MS));
         assert!(world.node(damaged).health().warnings.concat().contains("has a damaged database"));
@@ -94,8 +105,7 @@ fn damaged_node_serves_on_while_the_majority_needs_it() {
 fn two_damaged_nodes_are_repaired_in_turn() {
     let (mut world, hosts) = cluster(World::empty(1));
     hosts[..2].iter().for_each(|host| spoil(&world, *host, FOUND));
-    offer(&mut world, &hosts[2..], Op::Write(0), 1, 40);
-    assert!(hosts.iter().all(|host| is_sound(&world, *host)));
+    write_through_repairs(&mut world, &hosts[2..], 40);
     world.judge();
     assert!(world.calls.all.iter().all(is_done));
 }

@@ -136,7 +136,8 @@ fn needs(faults: &[Fault], build: Build, bug: &str) {
     let fault = faults[0];
     let few = [fault, Fault::Snapshot];
     let fails = |seed: &u64| planted::with(bug, || catch_unwind(|| run(*seed, build, &few))).0.is_err();
-    let found = (0..20).find(fails).expect("some seed finds the bug");
+    // Each bug shows at seed 0 or 6, and the other seeds are for a change of the runs.
+    let found = [0, 6].into_iter().chain(7..25).find(fails).expect("some seed finds the bug");
     println!("{fault:?} finds {} at seed {found}", bug.name);
     if !is_thorough() {
         return;

@@ -8,6 +8,7 @@ use quorate_core::replica::SessionError;
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, ready};
+use crate::effort::is_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::random::seeds;
@@ -133,7 +134,7 @@ fn random_runs_find_a_door_or_a_client_without_one_of_its_rules() {
         "door-ignores-a-denial",
         "client-takes-any-cluster",
     ];
-    for name in bugs {
+    for name in bugs.into_iter().take(if is_thorough() { usize::MAX } else { 1 }) {
         let bug = planted::find(name).expect("the bug is in the catalogue");
         assert!(
             (0..6).any(|seed| planted::with(bug, || catch_unwind(|| run(seed))).0.is_err()),
