@@ -95,7 +95,7 @@ impl<T> Clerk<T> {
 
     /// Returns the fence if a call needs one, and no write in flight would lose its session to it.
     pub(super) fn fence(&mut self) -> Option<Request> {
-        let doubt = self.doubts.open.filter(|_| !self.doubts.is_fencing && self.session.is_idle())?;
+        let doubt = self.doubts.open.filter(|_| self.session.is_idle())?;
         if self.unnumbered.is_empty() {
             self.reads.queue.front().filter(|read| read.ordinal >= doubt.lowest_ordinal)?;
         }

@@ -392,6 +392,7 @@ mod tests {
             |id, len| Readdress { id: NodeId(id), peer_address: "p".into(), client_address: "x".repeat(len) };
         let cases = [
             (vec![add(3)], AlreadyMember(NodeId(3))),
+            (vec![add(5), add(5)], AlreadyMember(NodeId(5))),
             (vec![add(0)], Invalid(Stranger(NodeId(0)))),
             (vec![Remove(NodeId(3)), add(3)], AlreadyMember(NodeId(3))),
             (vec![Promote(NodeId(9))], NotMember(NodeId(9))),

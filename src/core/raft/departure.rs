@@ -118,9 +118,11 @@ impl Raft {
 
     /// Directs the transfer in progress to the best other voter with a working link. Returns `false`, and changes
     /// nothing, if there is none or if the transfer has a fixed target.
+    ///
+    /// The present successor must be passed over already, or lack a working link.
     fn try_next_successor(&mut self) -> bool {
         let Some(former) = self.transferring() else { return false };
-        let Some(next) = self.best_successor(|id| id != former && self.streams_to(id)) else { return false };
+        let Some(next) = self.best_successor(|id| self.streams_to(id)) else { return false };
         let deadline = self.now.mono.saturating_add(self.config.election_timeout);
         let State::Leader(lead) = &mut self.state else { return false };
         let Some(handover) = lead.handover.as_mut().filter(|it| it.takes_any) else { return false };

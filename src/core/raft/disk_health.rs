@@ -147,7 +147,7 @@ impl Raft {
             // Acknowledgements say nothing about a state, so the successor judges its own.
             DiskTrouble::DatabaseStalls | DiskTrouble::StateStalls | DiskTrouble::DatabaseDamaged => true,
         };
-        let is_fit = |id: &NodeId| *id != me && matched(*id) >= others && self.can_succeed(*id);
+        let is_fit = |id: &NodeId| matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);
         fit().find(|&id| Some(id) > lead.relief.asked).or_else(|| fit().next())
     }

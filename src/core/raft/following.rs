@@ -46,10 +46,9 @@ impl Raft {
         if previous.index > self.log.last().index || differs {
             return self.reject(from, previous, out);
         }
-        // Count how many of the received entries have an index that the log already contains. Only those
-        // entries can conflict.
+        // Only the received entries whose index the log already contains can conflict.
         let held = self.log.last().index - previous.index;
-        let overlap = usize::try_from(held).unwrap_or(usize::MAX).min(entries.len());
+        let overlap = usize::try_from(held).unwrap_or(usize::MAX);
         // `term` returns `None` for compacted entries, which therefore never conflict. That is correct, because
         // compacted entries are committed, and every leader has them.
         let conflicts = |id: &LogId| {

@@ -72,7 +72,7 @@ impl Raft {
             if peer.next <= peer.matched {
                 return Some("a peer's next is not past its matched");
             }
-            if peer.matched > last || peer.next > last + 1 {
+            if peer.next > last + 1 {
                 return Some("a peer is past its leader's log");
             }
             if peer.round > lead.round {

@@ -182,3 +182,16 @@ impl Raft {
         proven.max_by_key(|(id, _)| self.priority(*id)).or(steadiest).map(|(id, _)| id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probation_grows_to_at_most_64_times_its_length() {
+        for (setbacks, checks) in [(6, 640), (7, 1_280), (8, 1_280), (u32::MAX, 1_280)] {
+            let preference = Preference { setbacks: [(NodeId(2), setbacks)].into(), ..Preference::default() };
+            assert_eq!(preference.probation(NodeId(2)), checks);
+        }
+    }
+}

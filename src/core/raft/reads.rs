@@ -382,5 +382,17 @@ mod tests {
         reads.push(Asker::Own(2), Some(1));
         assert!(reads.drain().eq([1, 2]));
         assert!(!reads.wants_round());
+        reads.push(Asker::Own(3), Some(1));
+        reads.depart(2, None);
+        assert_eq!(reads.pop_confirmed(2), Some((Asker::Own(3), 1, None)));
+    }
+
+    #[test]
+    fn read_keeps_its_index_when_later_reads_get_theirs() {
+        let mut reads = PendingReads::default();
+        reads.push(Asker::Own(1), Some(5));
+        reads.open(7);
+        reads.depart(1, None);
+        assert_eq!(reads.pop_confirmed(1), Some((Asker::Own(1), 5, None)));
     }
 }

@@ -539,7 +539,7 @@ impl Raft {
             incoming.received = incoming.written;
             return;
         }
-        if self.incoming.take_if(|i| i.meta.id == snapshot && i.installing).is_some() {
+        if self.incoming.take_if(|i| i.meta.id == snapshot).is_some() {
             self.report_incoming(snapshot, SnapshotProgress::Corrupt, out);
         }
     }

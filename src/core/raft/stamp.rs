@@ -218,6 +218,7 @@ mod tests {
         let mut clock = Clock::new(BASE, at(10, 0));
         let first = clock.stamp(at(30, 2_000_000), Some(2_000_000));
         assert_eq!(clock.stamp(at(20, 1), Some(1)), first);
+        assert_eq!(clock.stamp(at(30, 1), None), first, "the same time does not count twice");
         assert_eq!(Clock::new(BASE, at(0, 0)).stamp(at(0, 5), Some(5)), BASE);
     }
 

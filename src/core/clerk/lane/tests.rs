@@ -149,3 +149,25 @@ fn samples_of_an_overloaded_lane_span_a_latency() {
     succeed(&mut lane, 1_700_000, 1, 500_000);
     assert_eq!(lane.room(), 799);
 }
+
+#[test]
+fn window_aims_at_half_a_timeout_if_two_round_trips_take_longer() {
+    let mut lane = Lane { round_trip: 3_000_000, window: 100, ..lane() };
+    lane.adapt(5_000_000, among(100));
+    assert_eq!(lane.window, 80);
+}
+
+#[test]
+fn sample_spans_a_round_trip_but_waits_for_slow_calls_only_for_a_quarter_of_the_timeout() {
+    let mut far = Lane { round_trip: 500_000, ..lane() };
+    enqueue(&mut far);
+    for now in [1_000_000, 1_100_000, 1_200_000] {
+        succeed(&mut far, now, 10, 500_000);
+    }
+    assert_eq!(far.room(), usize::MAX);
+
+    let mut slow = sampled();
+    succeed(&mut slow, 1_200_000, 10, 40_000);
+    succeed(&mut slow, 3_200_000, 400, 3_000_000);
+    assert_eq!(slow.room(), 799);
+}

@@ -132,3 +132,93 @@ fn clerk_that_is_closed_during_a_fence_does_not_close_its_session_twice() {
     assert_eq!(clerk.step(0, Event::Close), [failed(9, CallError::Refused(Refused::Stopping))]);
     assert_eq!(answer(&mut clerk, 5, Outcome::SessionClosed), []);
 }
+
+#[test]
+fn second_undetermined_write_does_not_free_the_read_that_waits_for_the_first() {
+    for attempts in [[3, 4], [4, 3]] {
+        let mut clerk = opened();
+        write(&mut clerk, 1);
+        clerk.step(0, Event::Abandoned);
+        read(&mut clerk);
+        write(&mut clerk, 2);
+        let sent = attempts.map(|attempt| {
+            clerk.step(0, Event::Lost { attempt });
+            let retry = clerk.last_attempt;
+            requests(answer(&mut clerk, retry, Outcome::Refused(Refused::DiskFull)))
+        });
+        assert_eq!(sent, [vec![], vec![Request::CloseSession { session: SESSION }]]);
+    }
+}
+
+#[test]
+fn failure_of_a_fence_goes_to_the_writes_and_the_reads_that_wait_for_it() {
+    let mut clerk = in_doubt();
+    read(&mut clerk);
+    write(&mut clerk, 2);
+    let actions = answer(&mut clerk, 5, Outcome::Refused(Refused::DiskFull));
+    assert_eq!(actions, [2, 9].map(|tag| failed(tag, CallError::Refused(Refused::DiskFull))));
+}
+
+#[test]
+fn failed_opening_of_a_session_does_not_end_a_fence() {
+    let mut clerk = clerk();
+    clerk.step(0, Event::Call { tag: 1, call: Call::Other(Request::Write("w".into())) });
+    clerk.step(0, Event::Lost { attempt: 1 });
+    write(&mut clerk, 2);
+    clerk.step(9_900_000, Event::Lost { attempt: 2 });
+    read(&mut clerk);
+    // The write times out, while the second attempt to open its session is still in flight.
+    assert_eq!(requests(clerk.step(10_000_000, Event::Wake)), [Request::CloseSession { session: 0 }]);
+    assert_eq!(answer(&mut clerk, 3, Outcome::Refused(Refused::DiskFull)), []);
+    assert_eq!(requests(answer(&mut clerk, 4, Outcome::SessionClosed)), [Request::Read("r".into())]);
+}
+
+#[test]
+fn held_write_ends_as_undetermined_when_its_session_expires() {
+    let mut clerk = opened();
+    write(&mut clerk, 1);
+    write(&mut clerk, 2);
+    hold(&mut clerk, 4);
+    let actions = answer(&mut clerk, 3, Outcome::Session(SessionError::Expired));
+    assert_eq!(endings(actions), [failed(2, CallError::Undetermined)]);
+}
+
+#[test]
+fn write_is_held_until_its_deadline_unless_the_clerk_is_closed() {
+    for (is_closed, expected) in
+        [(false, Action::WakeAt(10_000_000)), (true, failed(2, CallError::Undetermined))]
+    {
+        let mut clerk = opened();
+        clerk.config.attempt_timeout = clerk.config.call_timeout;
+        write(&mut clerk, 1);
+        write(&mut clerk, 2);
+        wake(&mut clerk);
+        clerk.step(0, Event::Lost { attempt: 4 });
+        if is_closed {
+            clerk.step(0, Event::Close);
+        }
+        assert_eq!(answer(&mut clerk, 5, Outcome::Session(SessionError::RepliesFull)), [expected]);
+    }
+}
+
+#[test]
+fn refusal_of_a_retry_does_not_prove_that_the_lost_attempt_has_not_run() {
+    let once = Request::Once { session: 9, seq: 1, ack: 1, command: "w".into() };
+    for (call, outcome) in [
+        (Call::Write("w".into()), Outcome::Unreadable("?".into())),
+        (Call::Other(once), Outcome::Session(SessionError::BeyondWindow)),
+    ] {
+        let mut clerk = opened();
+        clerk.step(0, Event::Call { tag: 1, call });
+        clerk.step(0, Event::Lost { attempt: 3 });
+        assert_eq!(answer(&mut clerk, 4, outcome), [failed(1, CallError::Undetermined)]);
+    }
+}
+
+#[test]
+fn write_whose_number_the_session_has_passed_may_have_run() {
+    let mut clerk = opened();
+    write(&mut clerk, 1);
+    let actions = answer(&mut clerk, 3, Outcome::Session(SessionError::Stale));
+    assert_eq!(actions, [failed(1, CallError::Undetermined)]);
+}

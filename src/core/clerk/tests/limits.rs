@@ -95,3 +95,104 @@ fn new_call_does_not_overtake_a_queued_call() {
     clerk.step_into(0, [Event::Answer { attempt: 3, outcome: reply() }, late], &mut out);
     assert_eq!(requests(out), [Request::Once { session: SESSION, seq: 3, ack: 3, command: "w".into() }]);
 }
+
+#[test]
+fn call_is_refused_at_once_if_it_would_wait_for_more_than_half_of_its_timeout() {
+    let mut clerk = narrow();
+    for tag in 1..=10 {
+        write(&mut clerk, tag);
+    }
+    // One write succeeds in each second, so five fit into half a timeout. Six are still queued.
+    for second in 1..=3 {
+        clerk.step(second * 1_000_000, Event::Answer { attempt: 2 + second, outcome: reply() });
+    }
+    assert_eq!(write(&mut clerk, 11), [failed(11, CallError::Refused(Refused::Busy))]);
+}
+
+#[test]
+fn clerk_wakes_at_the_deadline_of_a_queued_call() {
+    let mut clerk = narrow();
+    write(&mut clerk, 1);
+    write(&mut clerk, 2);
+    assert_eq!(wake(&mut clerk), [Action::WakeAt(10_000_000)]);
+}
+
+#[test]
+fn neither_an_attempt_nor_the_wait_for_a_session_outlasts_the_call() {
+    let mut clerk = clerk();
+    clerk.config.call_timeout = 1_000;
+    let actions = write(&mut clerk, 1);
+    assert!(
+        matches!(actions[..], [Action::Send { timeout: 1_000, .. }, Action::WakeAt(1_000)]),
+        "{actions:?}"
+    );
+}
+
+#[test]
+fn session_without_a_window_still_takes_one_write_at_a_time() {
+    let mut clerk = opened();
+    write(&mut clerk, 1);
+    answer(&mut clerk, 3, Outcome::Session(SessionError::BeyondWindow));
+    assert_eq!(writes(&write(&mut clerk, 2)), []);
+    assert_eq!(writes(&answer(&mut clerk, 4, reply())), [(1, SESSION, 3, 3)]);
+}
+
+#[test]
+fn batched_write_does_not_overtake_a_write_that_waits_for_the_session() {
+    let (mut clerk, mut out) = (clerk(), Vec::new());
+    clerk.config.batch_bytes = 1_000;
+    write(&mut clerk, 1);
+    let opened = Event::Answer { attempt: 1, outcome: Outcome::SessionOpened(SESSION) };
+    clerk.step_into(0, [opened, Event::Call { tag: 2, call: Call::Write("late".into()) }], &mut out);
+    let once =
+        |seq, command: &'static str| Request::Once { session: SESSION, seq, ack: 1, command: command.into() };
+    assert_eq!(requests(out), [once(1, "w"), once(2, "late")]);
+}
+
+#[test]
+fn timer_sends_the_open_batch_and_the_next_batch_starts_empty() {
+    let mut clerk = batching(false);
+    assert_eq!(writes(&clerk.step(0, Event::Wake)).len(), 2);
+    let call = Call::Write(vec![0; 999 - ENTRY_OVERHEAD].into());
+    assert_eq!(requests(clerk.step(0, Event::Call { tag: 3, call })), []);
+    // A single call leaves as an ordinary request, even at a node that takes batches.
+    clerk.begin_step(0, true);
+    assert_eq!(writes(&seal(&mut clerk)), [(1, SESSION, 4, 2)]);
+}
+
+#[test]
+fn only_replies_end_batched_calls_and_take_them_out_of_the_load() {
+    let (mut clerk, mut done, mut out) = (batching(false), Vec::new(), Vec::new());
+    clerk.forget_round_trips();
+    seal(&mut clerk);
+    let answers = [(3, reply()), (4, Outcome::Refused(Refused::Busy))].into_iter();
+    clerk.take_answers(700, answers, |tag, _| done.push(tag), &mut out);
+    assert_eq!((done, writes(&out)), (vec![1], vec![(1, SESSION, 3, 3)]));
+    let load = clerk.load(WRITES);
+    assert_eq!((load.total, load.open, load.flying, load.round_trip), (2, 0, 1, 700));
+}
+
+#[test]
+fn eight_batched_replies_grow_a_shrunken_window_by_one_write() {
+    let mut clerk = opened();
+    clerk.config.batch_bytes = 1_000;
+    clerk.session.shrink_window(1);
+    for attempt in 3..11 {
+        write(&mut clerk, attempt);
+        seal(&mut clerk);
+        clerk.take_answers(0, [(attempt, reply())].into_iter(), |_, _| {}, &mut Vec::new());
+    }
+    write(&mut clerk, 1);
+    write(&mut clerk, 2);
+    assert_eq!(clerk.load(WRITES).open, 2);
+}
+
+#[test]
+fn round_trip_of_reads_is_forgotten_with_its_leader() {
+    let mut clerk = clerk();
+    read(&mut clerk);
+    clerk.step(100, Event::Answer { attempt: 1, outcome: reply() });
+    assert_eq!(clerk.load(READS).round_trip, 100);
+    clerk.forget_round_trips();
+    assert_eq!(clerk.load(READS).round_trip, Micros::MAX);
+}

@@ -86,3 +86,33 @@ fn write_that_times_out_behind_the_opening_of_the_session_gets_its_last_refusal(
     let actions = clerk.step(10_000_000, Event::Wake);
     assert_eq!(endings(actions), [failed(1, CallError::Refused(Refused::NoLeader))]);
 }
+
+#[test]
+fn refusal_moves_the_clerk_to_the_next_node_only_if_this_node_cannot_help() {
+    for (why, node) in [(Refused::NoLeader, 2), (Refused::Stopping, 2), (Refused::Busy, 1)] {
+        let mut clerk = opened();
+        write(&mut clerk, 1);
+        assert_eq!(writes(&answer(&mut clerk, 3, Outcome::Refused(why))), [(node, SESSION, 2, 2)]);
+    }
+}
+
+#[test]
+fn closed_clerk_does_not_repeat_the_close_of_a_session_that_its_caller_manages() {
+    let mut clerk = clerk();
+    clerk.step(0, Event::Call { tag: 1, call: Call::Other(Request::CloseSession { session: 9 }) });
+    clerk.step(0, Event::Close);
+    assert_eq!(clerk.step(0, Event::Unsent { attempt: 1 }), [failed(1, CallError::TimedOut)]);
+}
+
+/// With the nonce of an expired session, a late copy of that session's opening could stand in for the new opening.
+#[test]
+fn failed_opening_is_repeated_with_the_same_nonce_and_an_expired_session_with_another() {
+    let mut clerk = clerk();
+    let opening = requests(write(&mut clerk, 1));
+    let actions = answer(&mut clerk, 1, Outcome::Session(SessionError::TooMany));
+    assert_eq!(actions, [failed(1, CallError::Session(SessionError::TooMany))]);
+    assert_eq!(requests(write(&mut clerk, 2)), opening);
+    answer(&mut clerk, 2, Outcome::SessionOpened(SESSION));
+    let next = requests(answer(&mut clerk, 3, Outcome::Session(SessionError::Expired)));
+    assert!(matches!(next[..], [Request::OpenSession { .. }]) && next != opening, "{next:?}");
+}

@@ -86,6 +86,7 @@ fn size_limited_log_range_includes_at_least_one_entry() {
     assert_eq!(log.fitting(11, 14, 2 * BYTES), (12, 2 * BYTES));
     assert_eq!(log.fitting(11, 14, 3 * BYTES - 1), (12, 2 * BYTES));
     assert_eq!(log.fitting(12, 13, 99 * BYTES), (13, 2 * BYTES));
+    assert_eq!(log.fitting(13, 99, 99 * BYTES), (14, 2 * BYTES));
 }
 
 #[test]
@@ -247,4 +248,24 @@ fn stored_run_is_handed_out_whole_only_if_it_fits_and_is_not_truncated() {
     assert_eq!(log.fitting_run(11, 14, 2 * BYTES).len(), 2);
     log.truncate(14);
     assert_eq!(log.run(11, 13).len(), 3);
+}
+
+#[test]
+fn truncation_and_reset_remove_the_entries_that_are_in_no_run_yet() {
+    let mut cut = log(&[2, 2]);
+    cut.seal_tail();
+    cut.push(entry(2, 13));
+    cut.truncate(12);
+    assert_eq!(([11, 12, 13].map(|index| cut.term(index)), cut.defect()), ([Some(2), None, None], None));
+    assert_eq!(log(&[2, 2]).reset(LogId::new(3, 20), Stamp::default()).len(), 2);
+}
+
+#[test]
+fn cache_keeps_the_four_latest_copies() {
+    let mut log = log(&[2; 6]);
+    log.seal_tail();
+    for index in 11..=16 {
+        log.run(index, index);
+    }
+    assert!((11..=16).filter(|&index| log.shared(index, index).is_some()).eq(13..=16));
 }

@@ -89,4 +89,9 @@ fn read_is_capped_at_the_first_uncommitted_entry_that_may_prolong_a_life() {
     }
     let limits = [0, 1, 2, 3, 4].map(|commit| prolonging.limit(99, &log, commit, |it| it.id.index % 2 == 1));
     assert_eq!(limits, [10, 30, 30, 99, 99]);
+
+    // Entries that were committed before the first read do not count, and no entry is queued twice.
+    let mut late = Prolonging::default();
+    assert_eq!([2, 2].map(|commit| late.limit(99, &log, commit, |_| true)), [30, 30]);
+    assert_eq!(late.queue, [(3, 30), (4, 40)]);
 }

@@ -141,11 +141,11 @@ fn snapshot_transfer_resumes_at_the_offset_the_receiver_reports() {
 }
 
 #[test]
-fn sign_of_life_postpones_the_loss_of_appends_but_a_repeated_acknowledgement_does_not() {
-    for (matched, since) in [(0, 2_000), (10, 1_000)] {
+fn progress_or_a_sign_of_life_postpones_the_loss_of_appends_but_a_repeated_acknowledgement_does_not() {
+    for (matched, since) in [(0, 2_000), (10, 1_000), (11, 2_000)] {
         let mut peer = replicating(10);
         window(&mut peer).push(11, 1, 1_000);
-        assert!(!peer.accepted(matched, 0, 2_000));
+        assert_eq!(peer.accepted(matched, 0, 2_000), matched == 11);
         assert_eq!(window(&mut peer).since, since);
     }
 }
@@ -185,4 +185,45 @@ fn transfer_ends_once_the_peer_has_the_log_up_to_the_base() {
         peer.accepted(20, base, 0);
         assert_eq!(matches!(peer.sending, Sending::Replicate(_)), is_ended);
     }
+}
+
+#[test]
+fn round_trip_counts_as_at_most_a_second() {
+    let mut peer = replicating(10);
+    peer.ask(1, 0);
+    peer.answered(1, 9_000_000);
+    assert_eq!(peer.trip, 1_000_000);
+}
+
+#[test]
+fn log_is_kept_for_a_peer_that_catches_up_only_while_it_answers() {
+    let (config, peer) = (config(), Progress { catches_up: true, ..replicating(10) });
+    let needs = [0, 1].map(|late| peer.needs_log_after(config.election_timeout + late, &config));
+    assert_eq!(needs, [Some(10), None]);
+}
+
+#[test]
+fn broken_connection_ends_the_excuse_of_a_slow_peer() {
+    let mut peer = Progress { excused_until: 9, ..replicating(10) };
+    peer.unreachable();
+    assert_eq!(peer.excused_until, 0);
+}
+
+#[test]
+fn backoff_of_a_transfer_doubles_up_to_1024_election_timeouts_and_ends_with_progress() {
+    let (config, mut transfer) = (config(), transfer());
+    let timeout = config.election_timeout;
+    for timeouts in [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_024] {
+        transfer.refused(0, &config);
+        assert_eq!(transfer.deadline, timeouts * timeout);
+    }
+    transfer.wrote(10, 5, &config);
+    assert_eq!((transfer.ask(&config), transfer.deadline), (Some((10, 10)), 5 + timeout));
+}
+
+#[test]
+fn each_retry_of_a_transfer_gets_an_election_timeout_and_their_count_is_limited() {
+    let (config, mut transfer) = (config(), Transfer { idle: PATIENCE, ..transfer() });
+    transfer.retry(7, &config);
+    assert_eq!((transfer.deadline, transfer.idle), (7 + config.election_timeout, PATIENCE));
 }

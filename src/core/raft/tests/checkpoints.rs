@@ -145,3 +145,13 @@ fn offer_ends_only_if_its_own_file_is_unreadable() {
     leader.step(Event::SnapshotUnreadable { snapshot: offered.id });
     assert_eq!(leader.raft.offered_snapshot(), None);
 }
+
+#[test]
+fn applied_entries_count_as_committed_whatever_the_log_has_recorded() {
+    for (recorded, commit) in [(0, 1), (2, 2)] {
+        let formed = Recovered::formed_at(DiskId(1), &configuration(&[1], &[]), Version::FIRST, 0);
+        let mut recovered = Recovered { commit: recorded, ..formed };
+        recovered.skip_through(at(0, 1)).expect("the log has that entry");
+        assert_eq!(recovered.commit, commit);
+    }
+}

@@ -150,3 +150,84 @@ fn transfer_is_retried_after_an_election_timeout_unless_the_follower_is_silent_f
         assert_eq!(chunks(&pass_hearing(&mut one, silence, &[2])), expected);
     }
 }
+
+#[test]
+fn entries_stay_in_memory_until_they_are_durable() {
+    let mut one = following();
+    one.receive(2, append(1, at(0, 1), &[1, 1], 3));
+    one.raft.shorten_log(3, 0);
+    assert_eq!(held(&one), 2);
+}
+
+#[test]
+fn leader_keeps_at_most_192_mib_more_for_a_slow_follower() {
+    // All entries share these bytes, which are never touched. Each entry takes 16 MiB with its header.
+    let data = bytes::Bytes::from(vec![0; (16 << 20) - PACKED_HEADER]);
+    for (lag, expected) in [(20, 20), (21, 8)] {
+        let mut one = leader_with(Config { max_uncommitted_bytes: usize::MAX, ..usual() });
+        one.batch(vec![Event::Propose { proposal: 1, data: data.clone() }; lag as usize]);
+        one.sync();
+        accepted(&mut one, 2, 2 + lag);
+        one.raft.shorten_log(2 + lag, 128 << 20);
+        assert_eq!(held(&one), expected);
+    }
+}
+
+#[test]
+fn each_kind_of_compaction_forgets_the_configurations_before_the_log() {
+    type Compaction = fn(&mut One);
+    let compactions: [Compaction; 3] =
+        [|it| _ = save(it, 2), |it| _ = it.raft.shorten_log(2, 0), |it| it.raft.withhold_first_entry()];
+    for (row, compact) in compactions.into_iter().enumerate() {
+        let mut one = follower_at(2);
+        compact(&mut one);
+        assert_eq!(one.raft.configurations(0).count(), 1, "row {row}");
+    }
+}
+
+#[test]
+fn embedder_frees_a_long_log_that_the_leader_lets_go_at_a_heartbeat() {
+    let mut one = leader_with(usual());
+    one.batch(vec![proposal(); 1_023]);
+    one.sync();
+    accepted(&mut one, 2, 1_025);
+    save(&mut one, 1_025);
+    one.raft.config.trailing_bytes = 0;
+    assert!(one.pass(BEAT).iter().any(|it| matches!(it, Action::Discard(_))));
+    assert_eq!((held(&one), one.raft.configurations(0).count()), (0, 1));
+}
+
+#[test]
+fn snapshot_of_no_entry_is_ignored_and_so_is_an_older_replacement_of_an_unreadable_file() {
+    let mut one = follower_at(5);
+    assert_eq!(one.raft.snapshot_point(0), None);
+    assert_eq!(one.step(Event::Snapshotted { snapshot: meta(at(0, 0), &[1, 2, 3]).into() }), []);
+    let snapshot = save(&mut one, 4);
+    one.step(Event::SnapshotUnreadable { snapshot });
+    assert_eq!(one.step(Event::Snapshotted { snapshot: meta(at(1, 3), &[1, 2, 3]).into() }), []);
+}
+
+#[test]
+fn leader_has_its_file_checked_if_a_follower_cannot_use_it() {
+    let (mut one, id) = sending(0, 1);
+    let check = Action::CheckSnapshot { refused_by: N3, snapshot: snapshot_at(&one, 4).into() };
+    assert_eq!(report_of_node_3(&mut one, id, SnapshotProgress::Corrupt), [check]);
+}
+
+#[test]
+fn stalled_transfer_gives_way_to_a_newer_snapshot_at_once_only_if_the_stored_log_has_lost_its_sequel() {
+    for (first_on_disk, is_saved, chunk) in
+        [(None, true, (4, 1)), (Some(5), true, (4, 1)), (Some(9), true, (8, 0)), (Some(9), false, (4, 1))]
+    {
+        let (mut one, _) = sending(0, 1);
+        commit_with_node_2(&mut one, 4);
+        if is_saved {
+            save(&mut one, 8);
+        }
+        one.raft.log.compact(8, 0);
+        if let Some(first) = first_on_disk {
+            one.raft.set_stored_log(first, first);
+        }
+        assert_eq!(chunks(&pass_hearing(&mut one, ET, &[2, 3])), [chunk], "{first_on_disk:?} {is_saved}");
+    }
+}

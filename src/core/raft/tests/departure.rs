@@ -1,7 +1,7 @@
 //! Tests of nodes that are about to stop, and of leaders that have lost their vote.
 
 use super::super::*;
-use super::membership::{acknowledge, change};
+use super::membership::{N4, acknowledge, change, leader};
 use super::one::*;
 
 const TO_ANY: Event = Event::Transfer { transfer: 7, to: None };
@@ -31,7 +31,8 @@ fn only_a_retiring_leader_gives_each_successor_one_election_timeout() {
     assert!(pass_hearing(&mut staying, ET, &[2, 3]).contains(&timed_out(N2)));
     going.step(TO_ANY);
     assert!(sent(&pass_hearing(&mut going, ET, &[2, 3])).contains(&(N3, Message::TimeoutNow { term: 1 })));
-    assert!(pass_hearing(&mut going, ET, &[2, 3]).contains(&timed_out(N3)));
+    assert!(!pass_hearing(&mut going, ET - BEAT, &[2, 3]).contains(&timed_out(N3)));
+    assert!(pass_hearing(&mut going, BEAT, &[2, 3]).contains(&timed_out(N3)));
     assert_eq!((staying.raft.has_successor(), going.raft.has_successor()), (true, false));
 }
 
@@ -109,4 +110,56 @@ fn commit_of_its_removal_does_not_redirect_the_transfer_of_a_leader() {
     one.step(Event::Transfer { transfer: 7, to: Some(N3) });
     acknowledge(&mut one);
     assert_eq!(one.raft.transferring(), Some(N3));
+}
+
+#[test]
+fn removed_leader_gives_each_successor_one_turn_and_awaits_the_last_until_that_is_told() {
+    let mut one = leader_with(usual());
+    one.step(change(vec![MemberChange::Remove(ME)]));
+    one.step(proposal());
+    accepted(&mut one, 2, 3);
+    accepted(&mut one, 3, 3);
+    one.step(Event::Unreachable { peer: N2 });
+    one.step(Event::Unreachable { peer: N3 });
+    accepted(&mut one, 2, 4);
+    assert_eq!((one.raft.transferring(), one.raft.awaits_successor()), (Some(N3), true));
+}
+
+#[test]
+fn next_successor_does_not_count_as_told_because_the_first_was() {
+    let mut one = leader(&[1, 2, 3, 4], &[]);
+    one.raft.retire(None);
+    one.step(proposal());
+    accepted(&mut one, 2, 3);
+    assert!(sent(&one.step(TO_ANY)).contains(&(N2, Message::TimeoutNow { term: 1 })));
+    one.receive(2, Message::Retiring { term: 1 });
+    one.step(Event::Unreachable { peer: N3 });
+    assert_eq!(one.raft.transferring(), Some(N4));
+}
+
+#[test]
+fn retiring_follower_is_not_chosen_and_does_not_disturb_the_transfer_to_another() {
+    let mut one = leader_with(usual());
+    one.receive(2, Message::Retiring { term: 1 });
+    one.step(TO_ANY);
+    assert_eq!(one.receive(2, Message::Retiring { term: 1 }), []);
+    assert_eq!(one.raft.transferring(), Some(N3));
+}
+
+#[test]
+fn leader_whose_removal_is_not_committed_leads_on_after_a_failed_transfer() {
+    let mut one = leader_with(usual());
+    one.step(change(vec![MemberChange::Remove(ME)]));
+    one.step(TO_ANY);
+    assert!(pass_hearing(&mut one, ET, &[2, 3]).contains(&timed_out(N2)));
+    assert_eq!(one.role(), Role::Leader);
+}
+
+#[test]
+fn peer_that_has_only_answered_a_heartbeat_can_be_a_successor() {
+    let mut one = One::leader_of(3);
+    one.pass(BEAT);
+    assert!(!one.raft.has_successor());
+    answer_round(&mut one, &[2]);
+    assert!(one.raft.has_successor());
 }

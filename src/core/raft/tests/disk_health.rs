@@ -117,3 +117,28 @@ fn successor_of_a_leader_with_a_full_disk_has_the_whole_log_and_answers() {
     pass_hearing(&mut one, ET, &[2, 4, 5]);
     assert_eq!(one.raft.transferring(), Some(NodeId(4)));
 }
+
+#[test]
+fn slow_state_declines_the_leadership_and_only_an_unfit_state_gives_it_up() {
+    for (health, role, successor) in [
+        (StateHealth::Fit, Role::Candidate, None),
+        (StateHealth::Slow, Role::Follower, None),
+        (StateHealth::Unfit(DiskTrouble::StateStalls), Role::Follower, Some(N2)),
+    ] {
+        let (mut follower, mut leader) = (following(), leader_with(usual()));
+        follower.raft.set_state_health(health);
+        follower.receive(2, Message::TimeoutNow { term: 1 });
+        leader.raft.set_state_health(health);
+        leader.pass(BEAT);
+        assert_eq!((follower.role(), leader.raft.transferring()), (role, successor), "{health:?}");
+    }
+}
+
+#[test]
+fn full_disk_does_not_redirect_a_transfer() {
+    let mut one = leader_with(usual());
+    one.step(Event::Transfer { transfer: 7, to: Some(N3) });
+    one.step(Event::DiskRoom(false));
+    one.pass(BEAT);
+    assert_eq!(one.raft.transferring(), Some(N3));
+}

@@ -19,7 +19,7 @@ fn order(term: Term, last: LogId) -> Message {
 }
 
 /// Returns a leader that has slept for a long time, without its `missing` peers.
-fn sleeping_leader(missing: &[NodeId]) -> One {
+pub(super) fn sleeping_leader(missing: &[NodeId]) -> One {
     let mut one = sleepy(leader_with(usual()));
     sleep_state(&mut one).missing.extend(missing);
     one.pass(BEAT);
@@ -168,9 +168,145 @@ fn only_the_peers_that_were_unreachable_count_as_silent_after_a_sleep() {
 
 #[test]
 fn learner_calls_the_voters_at_its_start_and_at_each_timeout_unless_no_term_has_begun() {
-    for (term, calls) in [(0, [0, 0, 0]), (1, [2, 0, 2])] {
-        let mut one = One::of(&[2, 3], &[1], term, &[]);
+    // A node that is no member calls only at its start.
+    for (learner, term, calls) in [(1, 0, [0, 0, 0]), (1, 1, [2, 0, 2]), (4, 1, [2, 0, 0])] {
+        let mut one = One::of(&[2, 3], &[learner], term, &[]);
         one.raft.sleep_after(Some(0));
         assert_eq!([0, 1, 2 * ET].map(|micros| sent(&one.pass(micros)).len()), calls);
     }
+}
+
+fn sleeping_follower() -> One {
+    let mut one = sleepy(following());
+    one.receive(2, order(1, at(0, 1)));
+    one.now += 99 * ET;
+    one
+}
+
+fn obey(one: &mut One, peer: u64) {
+    let round = leading(&mut one.raft).round;
+    one.receive(peer, Message::Asleep { term: 1, round, wall: 0 });
+}
+
+#[test]
+fn woken_follower_calls_its_leader_unless_that_gets_a_reply_anyway() {
+    let from_leader = |message| Event::Receive { from: N2, message };
+    for (event, is_asleep, calls) in [
+        (from_leader(append(1, at(0, 1), &[1], 1)), false, 0),
+        (from_leader(Message::Asleep { term: 1, round: 1, wall: 0 }), false, 1),
+        (Event::Contact { peer: N2 }, false, 1),
+        (Event::Unreachable { peer: N3 }, true, 0),
+    ] {
+        let mut one = sleeping_follower();
+        let call = (N2, Message::HeartbeatReply { term: 1, round: 0, wall: one.clock().wall });
+        assert_eq!(sent(&one.step(event.clone())), vec![call; calls], "{event:?}");
+        assert_eq!(one.raft.is_asleep(), is_asleep, "{event:?}");
+    }
+}
+
+#[test]
+fn disproof_of_a_report_starts_again_after_a_timeout_or_another_report_and_is_needless_after_a_return() {
+    for (event, obeys) in
+        [(Event::Wake, false), (Event::Unreachable { peer: N2 }, false), (Event::DiskRoom(true), true)]
+    {
+        let mut one = sleepy(following());
+        one.step(Event::Unreachable { peer: N2 });
+        one.receive(2, order(1, at(0, 1)));
+        one.now += 4 * ET;
+        one.step(event.clone());
+        one.receive(2, order(1, at(0, 1)));
+        assert_eq!(one.raft.is_asleep(), obeys, "{event:?}");
+        one.step(Event::Restarted { peer: N2 });
+        one.receive(2, order(1, at(0, 1)));
+        assert!(one.raft.is_asleep(), "{event:?}");
+    }
+}
+
+#[test]
+fn follower_that_stays_awake_takes_the_latest_order_for_a_heartbeat() {
+    let mut one = following();
+    one.pass(2 * BEAT);
+    let order = |round| Event::Receive {
+        from: N2,
+        message: Message::Sleep { term: 1, round, last: at(0, 1), time: 0 },
+    };
+    one.batch(vec![order(2), order(1), Event::Contact { peer: N2 }]);
+    assert_eq!(sent(&one.out), [(N2, Message::HeartbeatReply { term: 1, round: 2, wall: one.clock().wall })]);
+}
+
+#[test]
+fn read_of_a_follower_and_a_roll_call_count_as_requests() {
+    let mut one = sleeping_leader(&[]);
+    one.receive(2, Message::ReadIndex { term: 1, query: QueryId { life: 1, number: 1 } });
+    let now = one.now;
+    assert_eq!(sleep_state(&mut one).busy_at, now);
+    // The time of a core never goes back.
+    for time in [now + 5, now] {
+        one.raft.call_the_roll(time);
+        assert_eq!(sleep_state(&mut one).busy_at, now + 5);
+    }
+}
+
+#[test]
+fn order_to_sleep_needs_no_separate_message_for_the_commit_index() {
+    let mut one = sleepy(leader_with(usual()));
+    one.step(proposal());
+    super::membership::acknowledge(&mut one);
+    let order = Message::Sleep { term: 1, round: 2, last: at(1, 3), time: 0 };
+    assert_eq!(sent(&one.pass(BEAT)), [(N2, order.clone()), (N3, order)]);
+}
+
+#[test]
+fn leader_that_is_no_longer_idle_stays_awake_and_withdraws_its_order() {
+    let mut one = sleepy(leader_with(usual()));
+    one.pass(BEAT);
+    one.raft.set_priorities([(N2, 2)].into());
+    obey(&mut one, 2);
+    obey(&mut one, 3);
+    assert!(!one.raft.is_asleep());
+    one.pass(BEAT);
+    assert_eq!(sleep_state(&mut one).order, None);
+}
+
+#[test]
+fn only_voter_falls_asleep_without_a_reply() {
+    let mut one = sleepy(super::membership::leader(&[1], &[]));
+    assert_eq!((one.pass(BEAT), one.raft.is_asleep()), (vec![], true));
+}
+
+#[test]
+fn woken_leader_has_no_lease_no_suspicion_of_its_clock_or_its_peers_and_a_new_timer() {
+    let mut one = sleepy(leader_with(usual()));
+    leading(&mut one.raft).lease.until = Micros::MAX;
+    leading(&mut one.raft).wrong_since = Some(0);
+    // Node 2 obeys the first order, and leaves the second unanswered.
+    for peer in [2, 3] {
+        one.pass(BEAT);
+        obey(&mut one, peer);
+    }
+    one.now += 99 * ET;
+    one.step(proposal());
+    let now = one.now;
+    assert_eq!(one.raft.silent_peers(now).count(), 0);
+    let lead = leading(&mut one.raft);
+    assert_eq!((lead.lease.holds(now), lead.wrong_since, lead.beat_at), (false, None, now + BEAT));
+}
+
+#[test]
+fn only_a_woken_leader_waits_for_its_peers_and_only_until_all_have_answered() {
+    let change = Change::one(MemberChange::Remove(N3));
+    assert!(!One::leader_of(3).raft.lacks_replies_for(&change));
+    let mut one = sleeping_leader(&[]);
+    one.raft.call_the_roll(one.now);
+    assert!(one.raft.lacks_replies_for(&change));
+    let is_unsure = [2, 3].map(|peer| {
+        answer_round(&mut one, &[peer]);
+        one.raft.is_unsure_of_peers()
+    });
+    assert_eq!(is_unsure, [true, false]);
+}
+
+#[test]
+fn node_zero_is_told_of_no_removal() {
+    assert_eq!(sleepy(following()).receive(0, Message::PreVote { term: 2, last: at(0, 1) }), []);
 }

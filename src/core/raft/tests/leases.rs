@@ -122,3 +122,25 @@ fn config_rejects_a_lease_that_is_zero_too_long_or_without_check_quorum() {
         assert!(config.validate().is_err());
     }
 }
+
+#[test]
+fn lease_ends_when_a_voter_that_granted_it_restarts() {
+    let mut one = leased();
+    one.step(Event::Restarted { peer: N2 });
+    assert!(!is_served_at_once(&mut one));
+}
+
+#[test]
+fn lease_serves_no_read_while_reads_are_paused() {
+    let mut one = leased();
+    one.raft.pause_reads(true);
+    assert!(!is_served_at_once(&mut one));
+}
+
+#[test]
+fn leader_records_only_the_latest_grant_of_each_peer() {
+    let mut one = leased();
+    one.receive(2, Message::LeaseGranted { term: 1, round: 0 });
+    one.receive(9, Message::LeaseGranted { term: 1, round: 1 });
+    assert_eq!(leading(&mut one.raft).lease.granted, [(N2, 1)].into());
+}

@@ -401,9 +401,9 @@ fn next_entry_gets_the_time_of_the_present_step() {
 
 #[test]
 fn observations_are_comparable_from_the_first_time_heard_of_the_last_entrys_leader() {
-    for (term, since) in [(1, 5_000), (2, 9_000)] {
+    for (time, term, since) in [(5_000, 1, 5_000), (5_000, 2, 9_000), (12_000, 1, 9_000)] {
         let mut one = following();
-        one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 5_000, read: 0 });
+        one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time, read: 0 });
         let entries = Entry { stamp: Stamp { unix_ms: 9_000, cluster_ms: 0 }, ..entry(2, term) }.into();
         one.receive(2, Message::Append { term, previous: at(0, 1), entries, commit: 0 });
         assert_eq!(one.raft.last_clock_since(), since);
@@ -451,4 +451,71 @@ fn follower_gets_the_read_timestamp_only_with_the_entries_before_it() {
     let (round, time) = (round + 1, read + 50);
     let heartbeat = |commit, read| Message::TimedHeartbeat { term: 1, round, commit, time, read };
     assert_eq!(sent(&one.pass(BEAT)), [(N2, heartbeat(3, read)), (N3, heartbeat(2, 0))]);
+}
+
+#[test]
+fn leader_remembers_the_time_of_its_election_and_of_each_heartbeat_for_its_next_vote() {
+    let mut one = steady();
+    for micros in [0, BEAT] {
+        one.pass(micros);
+        assert_eq!(one.raft.heard.map(|it| (it.time, it.at)), Some((time(&one), one.now)));
+    }
+}
+
+#[test]
+fn entries_do_not_replace_the_time_of_a_heartbeat_of_the_same_term() {
+    let mut one = following();
+    one.raft.settle_offset(1, 0);
+    one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 5_000, read: 0 });
+    let entries = Entry { stamp: Stamp { unix_ms: 9_000, cluster_ms: 0 }, ..entry(2, 1) }.into();
+    one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 0 });
+    assert_eq!(one.raft.heard.map(|it| it.time), Some(5_000));
+}
+
+#[test]
+fn clock_may_seem_behind_by_as_long_as_a_heartbeat_has_been_unanswered() {
+    for (behind, offset) in [(150, None), (151, Some(-151))] {
+        let mut one = steady();
+        one.pass(BEAT);
+        one.now += 100_000;
+        for peer in [2, 3] {
+            one.receive(peer, Message::HeartbeatReply { term: 1, round: 0, wall: time(&one) - behind });
+        }
+        assert_eq!(one.raft.better_offset(), offset);
+    }
+}
+
+#[test]
+fn each_correction_needs_its_own_second_of_error_and_the_commit_of_the_previous_correction() {
+    let is_corrected = |one: &mut One, ahead| {
+        one.now += 1_000_000;
+        report_clocks(one, ahead);
+        let mut out = Actions::new();
+        one.raft.correct_clock(&mut out);
+        !out.is_empty()
+    };
+    let mut one = steady();
+    assert_eq!([900, 0, 900, 900].map(|ahead| is_corrected(&mut one, ahead)), [false, false, false, true]);
+    acknowledge(&mut one);
+    assert_eq!([200, 200, 500, 500].map(|ahead| is_corrected(&mut one, ahead)), [false, true, false, false]);
+    acknowledge(&mut one);
+    assert!(is_corrected(&mut one, 500));
+}
+
+#[test]
+fn follower_takes_the_timestamp_for_its_read_from_the_leaders_reply() {
+    let (mut one, query) = (following(), QueryId { life: 1, number: 1 });
+    one.step(Event::Read { read: 9 });
+    let out = one.receive(2, Message::TimedReadIndexReply { term: 1, query, index: 4, time: 9_000 });
+    assert_eq!(out, [Action::ReadReady { read: 9, index: 4 }]);
+    assert_eq!(one.raft.read_time(), ReadTime { index: 4, time: 9_000 });
+}
+
+#[test]
+fn wall_clock_of_a_promoted_learner_counts_at_once_before_version_3() {
+    let mut one = super::membership::leader(&[1, 2], &[3]);
+    let ahead = time(&one) + 9_000;
+    report_clocks(&mut one, 9_000);
+    one.step(super::membership::change(vec![MemberChange::Promote(N3)]));
+    assert_eq!(one.raft.next_entry().unwrap().1.unix_ms, ahead);
 }

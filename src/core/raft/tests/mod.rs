@@ -14,10 +14,12 @@
 //! | `conduct` | elections, replication, limits and invalid input |
 //! | `departure` | leaders and followers that are about to stop |
 //! | `disk_health` | leadership transfer when the leader's disk stalls or is full |
+//! | `elections` | single rules for votes, pre-votes and the election timer |
 //! | `falling_asleep` | single conditions for falling asleep and for waking |
 //! | `fuzz` | checks that the fuzz harness sends every kind of event and message |
 //! | `golden` | scripted scenarios with their expected traces |
 //! | `guards` | checks that the tests fail when a bug is planted |
+//! | `halting` | the answers of a core that halts |
 //! | `invariants` | checks that each corrupted state violates its invariant |
 //! | `leases` | read leases |
 //! | `limits` | the exact boundary of each limit on sizes |
@@ -27,6 +29,7 @@
 //! | `priorities` | leadership priorities |
 //! | `quorums` | each count of a quorum, with five voters and with a joint configuration |
 //! | `random` | Raft's safety properties under random faults |
+//! | `removal` | when a node regards itself as removed |
 //! | `replication` | single rules for appends, probes and acknowledgements |
 //! | `restarts` | restarts, including followers that lost acknowledged entries |
 //! | `sleep` | groups that sleep, and requests to campaign |
@@ -47,10 +50,12 @@ mod compaction;
 mod conduct;
 mod departure;
 mod disk_health;
+mod elections;
 mod falling_asleep;
 mod fuzz;
 mod golden;
 mod guards;
+mod halting;
 mod invariants;
 mod leases;
 mod limits;
@@ -61,6 +66,7 @@ mod overwrite;
 mod priorities;
 mod quorums;
 mod random;
+mod removal;
 mod replication;
 mod restarts;
 mod sleep;

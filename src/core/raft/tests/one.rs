@@ -37,6 +37,11 @@ pub(super) fn installing(one: &mut One, term: Term, meta: &SnapshotMeta) {
     assert!(out.contains(&Action::InstallSnapshot { snapshot: Box::new(meta.clone()) }));
 }
 
+/// Returns the entry at `index` and term 1 that holds `configuration`.
+pub(super) fn configuring(index: LogIndex, configuration: &Configuration) -> Entries {
+    Entry { kind: EntryKind::Configuration, data: configuration.to_cbor(), ..entry(index, 1) }.into()
+}
+
 pub(super) fn usual() -> Config {
     Config::new(ME, 1)
 }

@@ -75,3 +75,26 @@ fn follower_that_has_installed_the_snapshot_waits_for_no_other() {
     one.raft.offer_snapshot(None);
     assert!(!one.raft.is_snapshot_awaited());
 }
+
+#[test]
+fn snapshot_whose_next_entries_are_gone_serves_an_overwrite_only_if_its_transfer_has_begun() {
+    for has_begun in [false, true] {
+        let mut one = overwriting();
+        one.raft.tend_overwrite(3);
+        commit_with_node_2(&mut one, 1);
+        one.raft.offer_snapshot(Some(snapshot_at(&one, 3)));
+        if has_begun {
+            one.pass(0);
+        }
+        one.raft.log.compact(4, 0);
+        assert_eq!(one.raft.overwrite_awaits_snapshot(), !has_begun);
+    }
+}
+
+#[test]
+fn leader_keeps_no_entries_in_memory_that_it_sends_within_the_snapshot() {
+    let mut one = overwriting();
+    save(&mut one, 3);
+    one.raft.shorten_log(3, ENTRY / 2);
+    assert_eq!(one.raft.status().first_index, 4);
+}

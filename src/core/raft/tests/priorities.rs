@@ -131,3 +131,40 @@ fn voter_waits_an_election_timeout_longer_for_a_preferred_voter_other_than_its_l
         assert!((least..least + ET).contains(&one.raft.election_at), "leader {leader}");
     }
 }
+
+#[test]
+fn new_priorities_delay_the_election_that_is_already_planned() {
+    assert!(with_priorities([1, 2, 1]).raft.election_at >= 2 * ET);
+}
+
+#[test]
+fn next_leadership_starts_the_probation_again_and_counts_a_successful_transfer_as_no_failure() {
+    let mut one = leader_after([1, 2, 1], &[]);
+    assert_eq!(yields(&mut one, 20, &[2]), Some((20, N2)));
+    one.receive(2, Message::Heartbeat { term: 2, round: 0, commit: 0 });
+    one.lead();
+    acknowledge(&mut one);
+    assert_eq!(yields(&mut one, 20, &[2]), Some((20, N2)));
+}
+
+#[test]
+fn preferred_voter_does_not_redirect_a_transfer() {
+    let mut one = leader_after([0, 2, 1], &[]);
+    one.step(Event::Transfer { transfer: 7, to: Some(N3) });
+    one.pass(BEAT);
+    assert_eq!(one.raft.transferring(), Some(N3));
+}
+
+#[test]
+fn successor_is_chosen_by_its_committed_entries_and_then_by_its_priority() {
+    for (is_committed, successor) in [(false, N3), (true, N2)] {
+        let mut one = leader_after([1, 1, 2], &[]);
+        one.step(proposal());
+        accepted(&mut one, 2, 3);
+        if is_committed {
+            one.sync();
+        }
+        one.step(Event::Transfer { transfer: 7, to: None });
+        assert_eq!(one.raft.transferring(), Some(successor));
+    }
+}

@@ -107,3 +107,39 @@ fn answers_are_replies_and_requests_are_not() {
         assert!(!request.is_reply() && answer.is_reply(), "{request:?}");
     }
 }
+
+#[test]
+fn follower_acknowledges_each_completed_write_while_later_entries_wait_for_the_disk() {
+    let mut one = following();
+    one.receive(2, append(1, at(0, 1), &[1], 1));
+    one.receive(2, append(1, at(1, 2), &[1], 1));
+    for (id, matched) in [(1, 2), (2, 3)] {
+        assert_eq!(
+            sent(&one.step(Event::Persisted { id })),
+            [(N2, Message::AppendAccepted { term: 1, matched })]
+        );
+    }
+}
+
+#[test]
+fn malformed_append_gets_no_rejection_whether_or_not_its_previous_entry_conflicts() {
+    for (previous, malformed) in [(at(1, 2), stamped(3, 5, 0)), (at(2, 2), entry(9, 2))] {
+        let mut one = One::of(&[1, 2, 3], &[], 2, &[]);
+        one.receive(
+            2,
+            Message::Append { term: 2, previous: at(0, 1), entries: stamped(2, 9, 0).into(), commit: 0 },
+        );
+        assert_eq!(
+            one.receive(2, Message::Append { term: 2, previous, entries: malformed.into(), commit: 0 }),
+            []
+        );
+    }
+}
+
+#[test]
+fn rejected_probe_goes_back_even_if_the_hint_lies_ahead() {
+    let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1]);
+    one.lead();
+    let out = one.receive(2, Message::AppendRejected { term: 2, probed: 3, hint: at(1, 9) });
+    assert_eq!(appends_to(N2, &out), [(2, 2)]);
+}

@@ -97,3 +97,35 @@ fn leader_excuses_the_silence_of_a_peer_that_has_sent_bytes_in_place_of_an_overd
         }
     }
 }
+
+#[test]
+fn first_heartbeat_of_a_new_leader_is_not_overdue_at_once() {
+    let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
+    one.now = ET;
+    one.receive(2, append(1, at(0, 1), &[], 1));
+    assert_eq!(bytes_after(&mut one, 2 * BEAT - 1, N2), []);
+}
+
+#[test]
+fn heartbeat_disproves_a_late_pre_vote_of_the_leader() {
+    let mut one = following();
+    one.step(pre_vote(N2, 2));
+    one.receive(2, Message::Heartbeat { term: 1, round: 0, commit: 1 });
+    assert_eq!(bytes_after(&mut one, 2 * BEAT, N2), [(N2, SIGN_OF_LIFE)]);
+}
+
+#[test]
+fn patience_ends_with_the_term_even_if_no_new_leader_is_known() {
+    let mut one = patient();
+    one.now += ET;
+    one.receive(3, Message::PreVoteReply { term: 2, granted: false });
+    assert!(!one.raft.is_sticky());
+}
+
+#[test]
+fn former_leader_does_not_follow_itself_after_bytes_under_its_own_id() {
+    let mut one = leader_with(usual());
+    one.pass(BEAT);
+    one.pass(ET);
+    assert_eq!((bytes_after(&mut one, 0, ME), one.raft.status().leader), (vec![], None));
+}

@@ -101,6 +101,7 @@ fn leader_reads_on_where_a_short_read_has_ended_and_then_sends_from_memory() {
     let (mut leader, disk) = leader_with_a_stored_log();
     leader.step(Event::Unreachable { peer: N3 });
     deliver(&mut leader, &disk, 3, 5);
+    assert_eq!(progress(&mut leader.raft, N3).told, 5, "the probe commits no more than it carries");
     assert_eq!(reads(&accepted(&mut leader, 3, 5)), [(6, 20)]);
     assert_eq!(appends_to(N3, &deliver(&mut leader, &disk, 6, 19)), [(5, 14)]);
     assert_eq!(appends_to(N3, &deliver(&mut leader, &disk, 20, 20)), [(19, 1), (20, 2)]);
@@ -122,6 +123,8 @@ fn read_that_returns_other_entries_counts_as_failed() {
     let out = leader.step(Event::EntriesRead { to: N3, from: 3, entries: disk[1..20].to_vec().into() });
     assert_eq!((reads(&out), appends_to(N3, &out)), (vec![], vec![]));
     assert_eq!(leader.raft.stored.map(|it| it.first), Some(21));
+    leader.raft.set_stored_log(1, 1);
+    assert_eq!(reads(&leader.pass(0)), [(3, 20)], "the wrong entries are not kept");
 }
 
 #[test]
@@ -221,4 +224,28 @@ fn tests_detect_planted_bugs_in_the_stored_log() {
         "absent-follower-is-given-a-snapshot",
         leader_keeps_no_entries_for_a_follower_that_is_silent,
     );
+}
+
+#[test]
+fn leader_reads_entries_only_once_its_own_disk_has_them() {
+    let mut leader = super::membership::leader(&[1, 2, 3], &[4]);
+    leader.raft.config.trailing_bytes = 0;
+    leader.raft.set_stored_log(1, 1);
+    leader.step(proposal());
+    accepted(&mut leader, 2, 3);
+    accepted(&mut leader, 3, 3);
+    save(&mut leader, 3);
+    assert_eq!(reads(&leader.step(Event::Unreachable { peer: NodeId(4) })), []);
+    assert_eq!(reads(&leader.sync()), [(2, 3)]);
+}
+
+#[test]
+fn stored_log_begins_at_index_1_at_the_earliest_and_at_index_2_if_the_first_entry_is_withheld() {
+    for (first, expected) in [(0, [1, 2]), (5, [5, 5])] {
+        let mut raft = following().raft;
+        raft.set_stored_log(first, first);
+        let offered = raft.stored.unwrap().first;
+        raft.withhold_first_entry();
+        assert_eq!([offered, raft.stored.unwrap().first], expected);
+    }
 }

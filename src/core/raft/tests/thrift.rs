@@ -216,3 +216,14 @@ fn commit_of_an_earlier_write_does_not_make_concurrent_writes_look_sequential() 
     accepted(&mut one, 3, 3);
     assert_eq!(propose(&mut one, 1), [(N2, 1), (N3, 1)]);
 }
+
+#[test]
+fn majority_without_the_leaders_disk_holds_nothing_back() {
+    let mut one = super::membership::leader(&[1, 2, 3, 4, 5], &[]);
+    one.raft.set_thrifty(true);
+    propose(&mut one, 1);
+    for peer in [2, 3, 4] {
+        accepted(&mut one, peer, 3);
+    }
+    assert_eq!(propose(&mut one, 1).len(), 4);
+}

@@ -160,9 +160,13 @@ fn message_from_node_zero_or_from_the_node_itself_is_ignored() {
 }
 
 #[test]
-fn second_leader_of_a_term_gets_no_lease_and_delivers_no_snapshot() {
+fn second_leader_of_a_term_gets_no_lease_delivers_no_snapshot_and_names_no_successor() {
     let meta = meta(at(1, 9), &[1, 2, 3]);
-    for message in [Message::Lease { term: 1, round: 1, length: 1 }, chunk(1, &meta, 0, b"ab")] {
+    for message in [
+        Message::Lease { term: 1, round: 1, length: 1 },
+        chunk(1, &meta, 0, b"ab"),
+        Message::TimeoutNow { term: 1 },
+    ] {
         let mut one = following();
         assert_eq!(one.receive(3, message.clone()), []);
         assert_ne!(one.receive(2, message), []);
@@ -394,4 +398,94 @@ fn joint_configuration_refuses_a_change_with_the_index_of_the_change_in_progress
     let out = one.step(Event::Reconfigure { proposal: 2, change: Change::one(MemberChange::Promote(N2)) });
     let reason = Refusal::Change(ChangeRefused::UnderWay { index: 3 });
     assert_eq!(out, [Action::ProposalRefused { proposal: 2, reason }]);
+}
+
+#[test]
+fn end_of_a_pause_frees_no_read_that_an_entry_holds_back() {
+    let mut one = leader_with(usual());
+    one.step(proposal());
+    one.raft.hold_reads_until(3);
+    one.raft.pause_reads(true);
+    one.step(Event::Read { read: 9 });
+    one.raft.pause_reads(false);
+    one.pass(0);
+    assert_eq!(confirm(&mut one), None);
+}
+
+#[test]
+fn regular_heartbeat_replaces_the_second_round_for_a_read() {
+    let mut one = leader_with(usual());
+    one.step(Event::Read { read: 9 });
+    assert_eq!([BEAT, 0].map(|micros| sent(&one.pass(micros)).len()), [2, 0]);
+}
+
+#[test]
+fn learner_that_needs_compacted_entries_is_not_promoted() {
+    let (mut one, node) = (leader(&[1, 2, 3], &[4]), NodeId(4));
+    commit_with_node_2(&mut one, 1);
+    one.raft.log.compact(3, 0);
+    let refusal = ChangeRefused::NotCaughtUp { node, matched: 2, last: 3, bytes: 0 };
+    assert_eq!(one.raft.check_change(&Change::one(MemberChange::Promote(node))), Err(refusal));
+}
+
+#[test]
+fn chunk_continues_only_its_own_snapshot_but_does_so_in_a_new_term_too() {
+    for (term, index, is_taken) in [(1, 8, false), (2, 9, true)] {
+        let mut one = following();
+        one.receive(2, chunk(1, &meta(at(1, 9), &[1, 2, 3]), 0, b"ab"));
+        let out = one.receive(2, chunk(term, &meta(at(1, index), &[1, 2, 3]), 2, b"cd"));
+        assert_eq!(is_written(&out), is_taken);
+    }
+}
+
+/// The leader may have other settings than its follower.
+#[test]
+fn chunk_that_exceeds_the_window_is_written_only_if_no_other_waits() {
+    let (mut one, meta) = (following(), meta(at(1, 9), &[1, 2, 3]));
+    one.raft.config = Config { snapshot_chunk_bytes: 1, max_inflight_chunks: 1, ..usual() };
+    assert_eq!(
+        [0, 2].map(|offset| is_written(&one.receive(2, chunk(1, &meta, offset, b"ab")))),
+        [true, false]
+    );
+}
+
+#[test]
+fn needless_snapshot_is_declined_with_no_more_than_the_disk_has() {
+    let (mut one, meta) = (following(), meta(at(1, 3), &[1, 2, 3]));
+    one.receive(2, append(1, at(0, 1), &[1, 1], 1));
+    let reply =
+        Message::SnapshotReply { term: 1, snapshot: meta.id, progress: SnapshotProgress::Installed(1) };
+    assert_eq!(sent(&one.receive(2, chunk(1, &meta, 0, b"abcd"))), [(N2, reply)]);
+}
+
+#[test]
+fn file_is_not_written_again_while_it_is_being_installed() {
+    let (mut one, meta) = (following(), meta(at(1, 9), &[1, 2, 3]));
+    installing(&mut one, 1, &meta);
+    one.step(Event::SnapshotLost { snapshot: meta.id });
+    assert!(!is_written(&one.receive(2, chunk(1, &meta, 0, b"ab"))));
+}
+
+#[test]
+fn snapshot_that_replaces_the_log_voids_its_uncommitted_entries_on_disk_and_its_clock_offsets() {
+    let (mut one, meta) = (One::of(&[1, 2, 3], &[], 2, &[1, 1, 1]), meta(at(2, 3), &[1, 2, 3]));
+    one.raft.settle_offset(1, 5);
+    installing(&mut one, 2, &meta);
+    one.step(Event::SnapshotInstalled { snapshot: meta.id });
+    assert_eq!((one.raft.persisted(), one.raft.offsets.are_kept()), (1, false));
+}
+
+/// The record of the checkpoint alone would leave the conflicting entries on the disk.
+#[test]
+fn checkpoint_does_not_replace_the_record_of_an_installation_in_the_same_batch() {
+    let (mut one, meta) = (following(), meta(at(1, 9), &[1, 2, 3]));
+    installing(&mut one, 1, &meta);
+    let point =
+        SnapshotPoint { last: meta.id.last, stamp: meta.stamp, configuration: meta.configuration }.into();
+    one.batch(vec![Event::SnapshotInstalled { snapshot: meta.id }, Event::Checkpointed { point }]);
+    let records = one
+        .out
+        .iter()
+        .filter_map(|it| if let Action::Persist(write) = it { write.snapshot.as_ref() } else { None });
+    assert!(records.map(|it| it.keeps_suffix).eq([false, true]));
 }

@@ -11,6 +11,7 @@ fn cluster_that_is_formed_at_a_version_has_a_secret_from_version_5_on() {
         assert_eq!(Version::with_secret(&formed.entries[1].data), Some((version, secret)));
         let raft = Raft::new(usual(), formed, Now::default()).unwrap();
         assert_eq!((raft.raised(), raft.status().commit), (Some(version), 2));
+        assert!(raft.offsets.are_kept(), "log time is steady from the start");
     }
 }
 
@@ -18,7 +19,8 @@ fn cluster_that_is_formed_at_a_version_has_a_secret_from_version_5_on() {
 fn leader_adds_a_secret_to_an_upgrade_from_version_5_on() {
     for (version, has_secret) in [(Version::new(4, 0), false), (Version::new(5, 0), true)] {
         let mut one = leader_with(usual());
-        one.step(Event::Raise { proposal: 1, version });
+        let out = one.step(Event::Raise { proposal: 1, version });
+        assert_eq!(out[0], Action::Proposed { proposal: 1, index: 3, term: 1 });
         let (read, secret) = Version::with_secret(&one.raft.log.entry(3).unwrap().data).unwrap();
         assert_eq!((read, secret != 0), (version, has_secret));
     }
