@@ -67,7 +67,7 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         Self { value: Some(value), rules, is_checked: true, bytes: Vec::new(), offset: 0, error: None }
     }
 
-    /// Unless `is_checked`, the writer decodes its bytes only if they could stand for another value too.
+    /// Unless `is_checked`, the writer decodes its bytes only if the value may have a `Some(None)`.
     pub(super) const fn checked(mut self, is_checked: bool) -> Self {
         self.is_checked = is_checked;
         self
@@ -80,10 +80,15 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
     }
 
     fn encode(&mut self, value: T) -> Result<(), Problem> {
-        if !self.is_checked && quick::append(&value, &mut self.bytes) == Written::Plainly {
-            return Ok(());
+        if !self.is_checked {
+            match quick::append(&value, &mut self.bytes) {
+                Written::Plainly => return Ok(()),
+                Written::Declined if shape::of(&value)?.nulls_in_some == 0 => {
+                    return cbor::write(&value, &mut self.bytes);
+                }
+                Written::Declined | Written::Ambiguously => self.bytes.clear(),
+            }
         }
-        self.bytes.clear();
         if self.rules == Rules::Lenient {
             shape::of(&value).and_then(|_| cbor::write(&value, &mut self.bytes))?;
             drop(value);

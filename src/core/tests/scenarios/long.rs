@@ -110,3 +110,34 @@ fn unsaved_counter_that_acts_once_is_found_by_the_twin() {
 fn correct_state_passes_the_long_runs() {
     shop::<NONE>().seeds(0..crate::effort::seed_count(1, 12)).run();
 }
+
+/// A state that does not survive a snapshot right after its sale number `SALE`.
+#[derive(Debug, Default, Clone, Serialize, Deserialize)]
+struct Banner<const SALE: u32> {
+    sales: u32,
+    #[expect(clippy::option_option, reason = "this is the mistake")]
+    text: Option<Option<u8>>,
+}
+
+model! { [const SALE: u32] Banner<SALE>, bool => (),
+    fn apply(&mut self, _: Context, is_sale: bool) {
+        self.sales += u32::from(is_sale);
+        self.text = (is_sale && self.sales == SALE).then_some(None);
+    }
+}
+
+#[test]
+fn replay_checks_the_first_move_of_a_long_script() {
+    for harmless in [64, 600] {
+        let script = "write at node 1: true\n".to_owned() + &"write at node 1: false\n".repeat(harmless);
+        let scenario = Scenario::<Typed<Banner<1>>>::new().commands([true]);
+        assert!(panic_of(|| scenario.replay(&script)).starts_with("snapshot"));
+    }
+}
+
+#[test]
+fn snapshot_is_tried_after_each_command_of_a_few_runs_of_400_moves() {
+    let scenario = Scenario::<Typed<Banner<100>>>::new().generate(|rng, _| rng.chance(1, 2));
+    let failure = scenario.seeds(15..16).find().expect("the mistake is found");
+    assert_eq!((failure.check(), failure.script().lines().count()), ("snapshot", 100));
+}

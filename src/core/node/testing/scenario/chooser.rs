@@ -98,8 +98,8 @@ impl<'a> Chooser<'a> {
         let (mut rng, mut weights) = (Rng::stream(seed, number + 1), WEIGHTS);
         weights[1..].iter_mut().for_each(|(_, weight)| *weight *= rng.below(3));
         let mut moves = 4 + rng.below(if number == 0 { 44 } else { 60 });
-        // A few runs of a cluster are long enough to fill the queues of its nodes.
-        if seed % 64 == 63 && number == 0 {
+        // A few runs are long enough to fill the queues of nodes, and to try a snapshot in each state that few commands reach.
+        if seed % 64 == 63 - 12 * number {
             (moves, weights[0].1, weights[1].1) = (400, 400, 1600);
         }
         let favorites = (0..rng.below(2) * (1 + rng.below(6))).map(|_| rng.next_u64()).collect();

@@ -108,7 +108,7 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// # Solo runs
 ///
 /// Most bugs need no fault. So a state in memory also gets *solo* runs, which have the same checks but no nodes, and
-/// whose only moves are writes and jumps of the time. Each seed makes four of them with up to 63 moves, and 63 in 64
+/// whose only moves are writes and jumps of the time. Each seed makes four of them, mostly with up to 63 moves, and 63 in 64
 /// inputs of a fuzzer are solo runs. Upgrades and databases always run on a cluster.
 ///
 /// Every eighth seed also makes a *long* solo run, of 250 to 10,000 moves. Most long runs leave out some kinds of
@@ -293,7 +293,7 @@ impl<S> Scenario<S> {
                 Err(why) => panic!("the script was not run, because of its line `{text}`: {why}"),
             }
         }
-        report(self.search.replay(&lines));
+        report(self.search.check_script(&lines));
     }
 
     fn parse(&self, text: &str) -> Result<Line, String> {

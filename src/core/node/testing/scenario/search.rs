@@ -34,6 +34,9 @@ const THOROUGH_SOLO: usize = 12;
 const THOROUGH_ON_CLUSTER: usize = 64;
 const LAST_MOVES_ON_CLUSTER: usize = 4;
 
+/// The longest script of a user whose every repetition gets all checks. A longer script gets them once.
+const THOROUGH_IN_SCRIPT: usize = 512;
+
 /// The number of short solo runs of a seed.
 const SOLOS: u64 = 4;
 
@@ -91,10 +94,20 @@ impl Search {
     pub(super) fn run_lines(&self, lines: &[Line], is_slow: bool, repeats: usize) -> Option<Failure> {
         let is_long =
             lines.len() > THOROUGH_ON_CLUSTER && self.can_run_solo() && lines.iter().all(solo::is_solo);
+        self.run_on_cluster(
+            lines,
+            is_slow,
+            repeats,
+            if is_long { LAST_MOVES_ON_CLUSTER } else { lines.len() },
+        )
+    }
+
+    /// The `last` moves get all checks.
+    fn run_on_cluster(&self, lines: &[Line], is_slow: bool, repeats: usize, last: usize) -> Option<Failure> {
         (0..if lines.contains(&Line::Sleep) { 1 } else { repeats }).find_map(|_| {
             let mut rest = lines.iter();
             self.run(is_slow, &mut |run| {
-                let is_thorough = !is_long || rest.len() <= LAST_MOVES_ON_CLUSTER;
+                let is_thorough = rest.len() <= last;
                 run.referee.depth.set(if is_thorough { Depth::Copies } else { Depth::Invariants });
                 rest.next().cloned()
             })
@@ -110,8 +123,17 @@ impl Search {
         })
     }
 
-    pub(super) fn replay(&self, lines: &[Line]) -> Option<Failure> {
+    /// Repeats the `lines` of a failure.
+    fn replay(&self, lines: &[Line]) -> Option<Failure> {
         self.run_lines(lines, true, REPEATS)
+    }
+
+    /// Runs a user's script, which may have its mistake at any move.
+    pub(super) fn check_script(&self, lines: &[Line]) -> Option<Failure> {
+        if lines.len() <= THOROUGH_IN_SCRIPT {
+            return self.run_on_cluster(lines, true, REPEATS, lines.len());
+        }
+        self.replay(lines).or_else(|| self.run_on_cluster(lines, false, 1, lines.len()))
     }
 
     fn can_run_solo(&self) -> bool {
