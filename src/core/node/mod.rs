@@ -116,7 +116,7 @@ pub use action::{Action, Actions, Note};
 pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
-pub(crate) use files::job::Fsyncs;
+pub(crate) use files::job::Reports as JobReports;
 pub use files::job::{Job, Pace};
 #[doc(hidden)]
 pub use guards::builds::results::differing_peers;

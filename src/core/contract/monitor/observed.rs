@@ -103,7 +103,7 @@ impl<S: StateMachine> Check for node::Event<S> {
             Self::JobDone(job) => {
                 require!(job.has_ended(), ReportOnce, "{job:?} was reported before its next() returned None");
                 monitor.settle(Debt::Job(job.name()))?;
-                monitor.jobs.done(job.name(), job.fsyncs())?;
+                monitor.jobs.done(job.name(), job.reports())?;
                 if !monitor.has_jobs() {
                     monitor.jobs.clear();
                 }

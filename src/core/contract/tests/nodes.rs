@@ -76,6 +76,16 @@ fn run(
             (DiskOp::Sync { .. }, "ignores a job's failed fsync") => {
                 monitor.performed(&op, &Err(DiskError::Io(None, 5)))?
             }
+            (DiskOp::Sync { .. }, "retries a job's failed fsync") => {
+                monitor.performed(&op, &Err(DiskError::Io(None, 5)))?;
+                monitor.performed(&op, &result)?;
+            }
+            (DiskOp::Sync { file }, "ignores a full disk in a job's fsync") => {
+                monitor.performed(&op, &Err(DiskError::NotSynced(*file)))?
+            }
+            (DiskOp::WriteAt { .. }, "ignores a job's failed write") => {
+                monitor.performed(&op, &Err(DiskError::Io(None, 5)))?
+            }
             _ => monitor.performed(&op, &result)?,
         }
         last = Some(result);
@@ -136,6 +146,9 @@ fn wrong_drivers_of_a_node_are_named_by_their_rule() {
         ("skips the fsyncs of jobs", Rule::DurableFirst),
         ("skips the directory's fsync in jobs", Rule::DurableFirst),
         ("ignores a job's failed fsync", Rule::ReportErrors),
+        ("retries a job's failed fsync", Rule::ReportErrors),
+        ("ignores a full disk in a job's fsync", Rule::ReportErrors),
+        ("ignores a job's failed write", Rule::ReportErrors),
         ("writes backwards", Rule::LogOrder),
         ("reports backwards", Rule::LogOrder),
         ("retries a failed fsync", Rule::ReportErrors),

@@ -26,15 +26,23 @@ use crate::storage::{
 /// Every job is crash-safe: the process may end at any operation.
 pub struct Job<S: StateMachine> {
     pub(in crate::node) work: Box<Work<S>>,
-    /// The target of the job's latest operation, if that is an fsync. A full disk during an fsync may lose data, so
-    /// that error is classified differently.
-    syncing: Option<Option<FileName>>,
-    fsyncs: Fsyncs,
+    /// The file or the directory that the job's latest operation writes, and whether that operation is an fsync. A full
+    /// disk during an fsync may lose data, so that error is classified differently.
+    writing: Option<(Option<FileName>, bool)>,
+    reports: Reports,
     has_ended: bool,
 }
 
-/// The number of successful fsyncs of each file, and of the directory (`None`).
-pub(crate) type Fsyncs = BTreeMap<Option<FileName>, u64>;
+/// What the driver has told a job about its writes and fsyncs of each file, and of the directory (`None`).
+pub(crate) type Reports = BTreeMap<Option<FileName>, Report>;
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Report {
+    /// The number of successful fsyncs.
+    pub(crate) fsyncs: u64,
+    /// The number of failed writes and fsyncs.
+    pub(crate) failures: u64,
+}
 
 /// The kinds of disk jobs. Each variant holds the job's state, and the context that is needed to handle its
 /// result.
@@ -121,7 +129,7 @@ pub(in crate::node) enum Work<S: StateMachine> {
 
 impl<S: StateMachine> Job<S> {
     pub(in crate::node) fn new(work: Work<S>) -> Self {
-        Self { work: Box::new(work), syncing: None, fsyncs: Fsyncs::new(), has_ended: false }
+        Self { work: Box::new(work), writing: None, reports: Reports::new(), has_ended: false }
     }
 
     /// Returns whether the driver has run the job to its end.
@@ -129,9 +137,8 @@ impl<S: StateMachine> Job<S> {
         self.has_ended
     }
 
-    /// Returns the fsyncs that the driver has reported to this job as done.
-    pub(crate) const fn fsyncs(&self) -> &Fsyncs {
-        &self.fsyncs
+    pub(crate) const fn reports(&self) -> &Reports {
+        &self.reports
     }
 
     /// Returns the index of the entry that was being applied when this job panicked.
@@ -308,15 +315,18 @@ impl<S: StateMachine> fmt::Debug for Job<S> {
 
 impl<S: StateMachine> DiskJob for Job<S> {
     fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
-        if let (Some(target), Some(Ok(_))) = (self.syncing, &last) {
-            *self.fsyncs.entry(target).or_default() += 1;
+        if let (Some((target, is_sync)), Some(result)) = (self.writing, &last) {
+            let report = self.reports.entry(target).or_default();
+            report.fsyncs += u64::from(is_sync && result.is_ok());
+            report.failures += u64::from(result.is_err());
         }
-        let syncs = self.syncing.flatten().is_some();
+        let syncs = matches!(self.writing, Some((Some(_), true)));
         let last = last.map(|result| result.map_err(|error| if syncs { error.of_sync() } else { error }));
         let next = self.work.next(last);
-        self.syncing = match next {
-            Some(DiskOp::Sync { file }) => Some(Some(file)),
-            Some(DiskOp::SyncDirectory) => Some(None),
+        self.writing = match next {
+            Some(DiskOp::WriteAt { file, .. } | DiskOp::Zero { file, .. }) => Some((Some(file), false)),
+            Some(DiskOp::Sync { file }) => Some((Some(file), true)),
+            Some(DiskOp::SyncDirectory) => Some((None, true)),
             _ => None,
         };
         self.has_ended = next.is_none();
