@@ -67,7 +67,7 @@ fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty
 }
 
 #[test]
-fn roster_keeps_the_last_disk_of_at_most_sixteen_applicants() {
+fn roster_keeps_the_sixteen_latest_applicants_that_are_no_members() {
     let mut rig = Rig::leading(unnamed);
     for id in (10..27).chain([26]) {
         rig.node.note_applicant(&rig.founder(id).facts);

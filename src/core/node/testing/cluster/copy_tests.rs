@@ -127,7 +127,7 @@ fn copy_that_would_not_fit_is_made_once_there_is_space() {
 
 #[test]
 fn shortage_that_has_ended_during_the_batch_is_not_reported() {
-    // An export of exactly 3 MiB needs a sixteenth more, and one more byte.
+    // An export of exactly 3 MiB needs a sixteenth more, and that alone is not enough to go on.
     for (more, failures) in [(0, 1), (17, 0)] {
         let mut cluster = needing_a_copy(Flaw::NoneWithLongExport, 0);
         cluster.run_until(|it| has_job(it, "batch"));
