@@ -166,9 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn log_record_has_room_for_all_uncommitted_entries_and_one_more() {
-        let config = config();
-        let largest_entry = config.raft.max_entry_bytes + PACKED_HEADER;
-        assert!(config.storage().max_record_bytes >= config.raft.max_uncommitted_bytes + largest_entry);
+    fn log_record_has_room_for_all_proposed_or_received_entries_and_one_more() {
+        for (uncommitted, inflight) in [(9 << 20, 1 << 20), (1 << 20, 9 << 20)] {
+            let mut config = config();
+            config.raft.max_uncommitted_bytes = uncommitted;
+            config.raft.max_inflight_bytes = inflight;
+            let largest_entry = config.raft.max_entry_bytes + PACKED_HEADER;
+            assert_eq!(config.storage().max_record_bytes, (9 << 20) + largest_entry);
+        }
     }
 }

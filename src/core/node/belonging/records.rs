@@ -183,5 +183,7 @@ mod tests {
             [false, true],
             "new disks of one id take one place"
         );
+        let bars = bars.with(NodeId(8), Some(DiskId(1)));
+        assert!(bars.has(NodeId(7), Some(DiskId(8))), "a disk of another id does not give way");
     }
 }

@@ -192,5 +192,6 @@ mod tests {
         feed.push([expiry(1), command(PORTION - command(0).memory()), expiry(3)].into());
         assert_eq!(take(&mut feed, &mut cursor), [1, 2]);
         assert_eq!(take(&mut feed, &mut cursor), [3]);
+        assert_eq!(feed.bytes, 0);
     }
 }

@@ -8,10 +8,13 @@
 //! | `builds/` | guards a user's program against its other builds |
 //! | `verdict.rs` | halts a node so that a restart does not undo it |
 //! | `catalog.rs` | refuses requests while the list of users may be outdated |
+//! | `tests.rs` | tests with one node, whose peers they play |
 
 pub(super) mod builds;
 pub(super) mod catalog;
 pub(super) mod divergence;
 pub(super) mod duplicates;
 pub(super) mod promises;
+#[cfg(test)]
+mod tests;
 pub(super) mod verdict;

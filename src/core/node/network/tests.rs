@@ -174,6 +174,9 @@ fn only_voter_halts_no_stranger_that_it_may_have_forgotten_and_awaits_its_record
     assert_says(&rig.refusal(empty), "Stranger");
     assert_says(&rig.refusal(formed), "Retry");
     assert_eq!(rig.closed, [empty]);
+    rig.receive_on(formed, &PeerMessage::Promised { disk: disk(1), promise: Promise::of_log(99) });
+    assert_says(&rig.halted, "restored to an earlier state");
+    assert_eq!(rig.closed, [empty, formed]);
 }
 
 #[test]
@@ -184,6 +187,7 @@ fn refused_member_returns_its_record_of_the_peer_unless_that_runs_release_0_1_0(
         let link = rig.refuse(&rig.member(3).of_level(link_level), Severity::Retry, None);
         let has_record = rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Promised { .. }));
         assert_eq!(has_record, link_level > 0);
+        assert_eq!(rig.closed, [link]);
     }
 }
 
@@ -315,6 +319,7 @@ fn node_is_stranded_once_a_peer_has_had_a_leader_for_three_timeouts_and_until_th
             (rig.node.is_stranded(), rig.count_notes("cannot reach")),
             (is_stranded, usize::from(is_stranded))
         );
+        assert_eq!(rig.node.can_serve(), !is_stranded);
     }
     for (time, is_stranded) in [(2 * TIMEOUT, true), (TIMEOUT, false)] {
         rig.skip(time);
@@ -325,7 +330,9 @@ fn node_is_stranded_once_a_peer_has_had_a_leader_for_three_timeouts_and_until_th
 
 #[test]
 fn node_reports_a_leader_to_a_seeker_only_while_it_is_connected_to_that_leader() {
-    for (mut rig, has_leader) in [(Rig::following(unnamed), true), (searching(), false)] {
+    let mut unheard = Rig::following(unnamed);
+    unheard.skip(2 * TIMEOUT);
+    for (mut rig, has_leader) in [(Rig::following(unnamed), true), (searching(), false), (unheard, false)] {
         rig.receive(3, &PeerMessage::Seeking);
         assert_eq!(rig.take_sent(rig.link(3)).last(), Some(&PeerMessage::Sighting { has_leader }));
     }
@@ -360,4 +367,190 @@ fn node_is_cut_off_after_the_request_timeout_without_a_leader() {
         rig.skip(time);
         assert_eq!(rig.node.is_cut_off(), is_cut_off);
     }
+}
+
+#[test]
+fn node_that_stops_cannot_serve() {
+    let mut rig = Rig::following(unnamed);
+    rig.node.phase = Phase::Stopping;
+    assert!(!rig.node.can_serve());
+}
+
+#[test]
+fn link_to_a_newer_build_has_the_level_of_this_build() {
+    let mut rig = Rig::following(unnamed);
+    let mut peer = rig.member(3);
+    let own = peer.announcement.link_level;
+    peer.announcement.link_level += 1;
+    rig.call(&peer);
+    assert_eq!(rig.node.links.route_to(NodeId(3)).unwrap().level, own);
+}
+
+#[test]
+fn second_handshake_and_damaged_frame_are_counted_and_logged() {
+    let mut rig = Rig::following(unnamed);
+    let links = [2, 3].map(|id| rig.link(id));
+    rig.receive(2, &PeerMessage::Hello(rig.member(2).facts));
+    let error = Some(crate::codec::frame::FrameError::Malformed("nonsense"));
+    rig.step(Event::LinkClosed { link: links[1], error });
+    assert_eq!(["a second handshake", "nonsense"].map(|it| rig.count_notes(it)), [1, 1]);
+    assert_eq!((rig.node.counters.malformed_frames, rig.node.links.open().count()), (2, 0));
+    assert_eq!(rig.closed, links[..1]);
+}
+
+#[test]
+fn each_frame_is_counted() {
+    let mut rig = Rig::empty(3, unnamed);
+    let links = [2, 9].map(|id| rig.call(&rig.founder(id)));
+    rig.receive(2, &PeerMessage::Ping(1));
+    rig.with(|node, out| node.broadcast(&PeerMessage::Seeking, out));
+    assert_eq!(links.map(|it| rig.take_sent(it).len()), [3, 1]);
+    assert_eq!((rig.node.counters.frames_in, rig.node.counters.frames_out), (3, 4));
+}
+
+#[test]
+fn new_link_drops_the_report_of_a_peer_and_returns_the_record_of_its_vote() {
+    let mut rig = Rig::leading(unnamed);
+    rig.step(Event::Vitals(Box::default()));
+    rig.receive(2, &PeerMessage::Vitals(Box::default()));
+    let link = rig.call(&rig.member(2));
+    assert!(rig.node.reports().vitals.keys().eq(&[NodeId(1)]));
+    let [_, PeerMessage::Promised { disk: of, promise }, PeerMessage::Promised { .. }, ..] =
+        rig.take_sent(link)[..]
+    else {
+        panic!("the records of both disks must follow the handshake");
+    };
+    assert_eq!((of, promise.term, promise.vote), (disk(2), rig.node.term, Some(NodeId(1))));
+}
+
+#[test]
+fn copy_of_a_peer_is_rejected_if_the_original_answers_and_accepted_if_that_hangs_up() {
+    for answers in [true, false] {
+        let mut rig = Rig::following(unnamed);
+        let mut copy = rig.member(3);
+        copy.announcement.process = Some(77);
+        let (original, link) = (rig.link(3), rig.call(&copy));
+        if answers {
+            rig.receive(3, &PeerMessage::Pong(link));
+        } else {
+            rig.hang_up(3);
+        }
+        assert_eq!(rig.refusal(link).map(|it| it.0), answers.then_some(Severity::Proof));
+        assert_eq!(rig.link(3), if answers { original } else { link });
+    }
+}
+
+#[test]
+fn new_link_closes_the_older_one_and_tells_the_replica_that_frames_may_be_lost() {
+    let mut rig = Rig::following(unnamed);
+    let (Peer { facts, announcement, .. }, older) = (rig.member(3), rig.link(3));
+    let link = rig.open(None);
+    rig.with(|node, out| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement), out));
+    assert_eq!(rig.closed, [older]);
+    assert!(matches!(rig.node.inbox[..], [replica::Event::Unreachable { peer: NodeId(3) }]));
+}
+
+#[test]
+fn node_awaits_the_amendment_in_the_handshake_of_a_member() {
+    let mut rig = Rig::following(unnamed);
+    let mut peer = rig.member(3);
+    peer.announcement.amendment = Some(crate::raft::LogId::new(9, 99));
+    rig.call(&peer);
+    assert!(rig.node.awaits_catalog());
+}
+
+#[test]
+fn shorter_log_in_the_handshake_of_a_newer_build_is_left_to_that_peer() {
+    let mut rig = Rig::leading(unnamed);
+    rig.receive(3, &PeerMessage::Promised { disk: disk(3), promise: Promise::of_log(2) });
+    let mut peer = rig.member(3);
+    peer.facts.last = 1;
+    assert_eq!(rig.call(&peer), rig.link(3));
+}
+
+#[test]
+fn links_end_with_a_removal_and_with_the_addition_of_another_disk() {
+    let mut rig = Rig::leading(unnamed);
+    let links = [rig.call(&guest(&rig, 4)), rig.link(3)];
+    let member = Member { disk: disk(66), peer_address: "n4".into(), client_address: "c4".into() };
+    rig.change(MemberChange::AddLearner { id: NodeId(4), member });
+    assert_eq!(rig.closed, links[..1]);
+    rig.change(MemberChange::Remove(NodeId(3)));
+    assert_eq!(rig.closed, links);
+}
+
+#[test]
+fn search_asks_the_peers_redials_at_a_sighting_and_ends_with_the_link_to_the_leader() {
+    let mut rig = searching();
+    rig.skip(TIMEOUT);
+    rig.with(|node, out| node.seek_leader(out));
+    assert_eq!(rig.take_sent(rig.link(3)).last(), Some(&PeerMessage::Seeking));
+    rig.receive(3, &PeerMessage::Sighting { has_leader: true });
+    assert_eq!(rig.dials, [(2, "n2".into())]);
+    rig.welcome(&rig.member(2));
+    assert!(rig.node.search.is_none());
+}
+
+#[test]
+fn long_election_timeout_extends_the_patience_with_silent_links_and_a_lost_leader() {
+    let mut rig = Rig::following(Node::close_silent_links);
+    rig.hang_up(2);
+    rig.node.config.raft.election_timeout = 1_000_000;
+    for (time, is_cut_off) in [(7_999_999, false), (1, true)] {
+        rig.skip(time);
+        assert_eq!(rig.node.is_cut_off(), is_cut_off);
+    }
+    rig.with(|node, out| node.housekeep_silence(out));
+    // Any frame starts the count again.
+    rig.receive(3, &PeerMessage::Pong(0));
+    for _ in 0..11 {
+        assert_eq!(rig.closed, [0; 0]);
+        rig.with(|node, out| node.housekeep_silence(out));
+    }
+    assert_eq!(rig.closed.len(), 1);
+}
+
+#[test]
+fn leader_of_several_voters_tells_a_stranger_with_an_old_log_that_it_is_no_member() {
+    let mut rig = Rig::leading(unnamed);
+    let mut stranger = rig.member(4);
+    stranger.facts.last = 0;
+    let link = rig.call(&stranger);
+    assert_says(&rig.refusal(link), "Stranger");
+}
+
+#[test]
+fn dial_that_reaches_an_old_disk_of_a_member_is_closed_at_once() {
+    let mut rig = Rig::leading(unnamed);
+    redial(&mut rig);
+    let mut peer = rig.member(3);
+    peer.facts.disk = disk(66);
+    peer.facts.last = 0;
+    let link = rig.welcome(&peer);
+    assert_eq!(rig.closed, [link]);
+}
+
+#[test]
+fn empty_node_keeps_no_applicants_and_searches_for_no_leader() {
+    let mut rig = Rig::empty(3, unnamed);
+    rig.call(&rig.founder(2));
+    assert!(rig.node.roster.applicants.is_empty() && rig.node.search.is_none());
+}
+
+#[test]
+fn message_of_raft_proves_that_all_founders_have_their_files() {
+    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed).restart(|_| {}, unnamed);
+    let mut peer = rig.member(2);
+    peer.facts.complete = false;
+    rig.call(&peer);
+    rig.follow(2);
+    assert_eq!(rig.node.phase, Phase::Running);
+}
+
+#[test]
+fn node_takes_no_link_before_it_has_read_its_directory() {
+    let Rig { node, .. } = Rig::empty(3, unnamed);
+    let mut node = Node::<replica::testing::Tape>::blank(node.config, node.now);
+    let out = node.step(node.now, Event::LinkOpened { link: 7, dialled: None });
+    assert!(out.iter().any(|it| matches!(it, crate::node::Action::CloseLink { link: 7 })));
 }

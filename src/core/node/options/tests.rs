@@ -66,8 +66,11 @@ fn program_is_advised_to_replace_its_node_only_for_a_loss() {
 }
 
 #[test]
-fn option_that_is_set_before_the_start_reaches_the_replica() {
-    assert!(Rig::empty(1, |node| node.set_thrifty(true)).node.replica().unwrap().raft().is_thrifty());
+fn option_reaches_the_replica_whether_it_is_set_before_or_after_the_start() {
+    let mut node = Rig::empty(1, |node| node.set_thrifty(true)).node;
+    assert!(node.replica().unwrap().raft().is_thrifty());
+    node.set_thrifty(false);
+    assert!(!node.replica().unwrap().raft().is_thrifty());
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use super::is_only_voter;
 use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::tests::rig::{Rig, Setup, assert_says, disk, unnamed};
-use crate::node::{Event, Fault, Node};
+use crate::node::tests::rig::{Rig, Setup, assert_says, disk, named, unnamed};
+use crate::node::{Action, Event, Fault, Node};
 use crate::raft::testing::configuration;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
-use crate::replica::Damaged;
+use crate::replica::{Damaged, Request};
 use crate::storage::FileName;
 
 fn has_folder(rig: &Rig) -> bool {
@@ -32,6 +32,7 @@ fn replaced_node_closes_its_links_and_applies_with_an_empty_directory() {
     assert_eq!(application.terms.unwrap().old_disks.len(), 1);
     assert_eq!((rig.node.counters.repairs, rig.count_notes("waits for a leader to replace it")), (1, 1));
     assert_says(&rig.node.own_repair(), "it waits for a leader, and keeps its old files");
+    assert_eq!(rig.count_notes("this disk lost synced data"), 1);
 }
 
 #[test]
@@ -52,20 +53,29 @@ fn files_move_only_after_all_earlier_jobs_and_tasks_have_ended() {
 
 #[test]
 fn node_that_is_shutting_down_halts_instead_of_starting_over() {
-    let mut rig = Rig::following(Node::repair_itself);
-    rig.step(Event::Drain);
-    replace(&mut rig);
-    assert_eq!((has_folder(&rig), rig.halted), (false, Some(Fault::Fenced("no".into()))));
+    let shutdowns: [fn(&mut Rig); 2] =
+        [|it| it.step(Event::Drain), |it| it.node.postponed_stop = Some(u64::MAX)];
+    for shut_down in shutdowns {
+        let mut rig = Rig::following(Node::repair_itself);
+        shut_down(&mut rig);
+        replace(&mut rig);
+        assert_eq!((has_folder(&rig), rig.halted), (false, Some(Fault::Fenced("no".into()))));
+    }
 }
 
 #[test]
-fn damaged_directory_is_given_up_only_by_a_node_that_lists_another() {
+fn damaged_directory_is_given_up_only_by_a_node_that_lists_another_or_is_embedded() {
     let Rig { node, mut disk, .. } = Rig::leading(unnamed);
     disk.spoil(FileName::Vote, |bytes| bytes.fill(7));
-    for (founders, repairs) in [(3, true), (1, false)] {
+    let server: Setup = Node::repair_itself;
+    let embedded: Setup = |node| {
+        node.repair_itself();
+        node.is_embedded = true;
+    };
+    for (founders, setup, repairs) in [(3, server, true), (1, server, false), (1, embedded, true)] {
         let mut config = node.config.clone();
         config.founders.retain(|id, _| id.0 <= founders);
-        let rig = Rig::start(config, disk.clone(), Node::repair_itself);
+        let rig = Rig::start(config, disk.clone(), setup);
         assert_eq!((has_folder(&rig), rig.halted.is_none()), (repairs, repairs));
     }
 }
@@ -134,9 +144,15 @@ fn repair_ends_only_when_the_addition_of_the_new_disk_is_committed() {
         let append =
             Message::Append { term: 9, previous: LogId::new(0, 0), entries: entries.clone().into(), commit };
         rig.receive(2, &PeerMessage::Raft(append));
+        let leader = rig.node.leader.take();
+        rig.with(|node, out| node.end_rejoining(out));
+        assert!(rig.node.own_repair().is_some(), "a node without a leader may be outdated");
+        rig.node.leader = leader;
         rig.with(|node, out| node.end_rejoining(out));
         assert_eq!((rig.node.asks_for_repair(), rig.node.own_repair().is_none()), (!has_ended, has_ended));
-        assert_eq!(rig.count_notes("'quorate recover --dry-run' shows that data"), usize::from(has_ended));
+        for line in ["is a member again", "'quorate recover --dry-run' shows that data"] {
+            assert_eq!(rig.count_notes(line), usize::from(has_ended));
+        }
     }
 }
 
@@ -153,6 +169,10 @@ fn node_on_trial_founds_nothing_and_keeps_its_directory_until_a_leader_has_added
     let mut rig = Rig::empty(3, Node::repair_itself);
     rig.with(|node, out| node.apply_on_trial("the database is lost".into(), out));
     assert!(rig.node.founding().is_joining() && rig.node.asks_for_repair());
+    let application = rig.node.application().unwrap();
+    assert_ne!(application.disk, disk(1));
+    assert_eq!(application.terms.unwrap().old_disks, [1]);
+    assert_eq!((rig.node.own_repair().is_some(), rig.count_notes("the database is lost")), (true, 1));
     rig.call(&rig.member(2));
     assert_eq!(rig.node.counters.repairs, 0);
     rig.receive(2, &PeerMessage::Raft(Message::Heartbeat { term: 9, round: 1, commit: 0 }));
@@ -165,4 +185,50 @@ fn node_is_the_only_voter_if_the_newest_configuration_in_its_log_has_no_other() 
         is_only_voter(NodeId(1), &Recovered::formed(disk(1), &configuration(voters, learners)))
     };
     assert_eq!([is_alone(&[1], &[2]), is_alone(&[1, 2], &[])], [true, false]);
+}
+
+#[test]
+fn unrelated_fault_halts_a_node_that_has_just_found_a_loss_or_damage() {
+    let mut rig = Rig::following(Node::repair_itself);
+    rig.node.note_loss("a loss".into());
+    rig.node.rejoining.has_damaged_database = true;
+    assert!(!rig.with(|node, out| node.start_over(&Fault::Diverged { index: 1 }, out)));
+}
+
+#[test]
+fn files_move_only_after_the_last_write_to_the_log_has_ended() {
+    let mut rig = Rig::leading(Node::repair_itself);
+    let actions = rig.node.step(rig.node.now, Event::request(99, Request::Write("a".into())));
+    let batch = actions
+        .into_iter()
+        .find_map(|it| if let Action::Log(batch) = it { Some(batch) } else { None })
+        .unwrap();
+    replace(&mut rig);
+    assert!(!has_folder(&rig));
+    let result = rig.disk.write_batch(&batch);
+    rig.step(Event::DiskDone { batch: batch.id, result });
+    assert!(has_folder(&rig));
+}
+
+#[test]
+fn node_that_starts_over_keeps_what_its_driver_has_set_and_its_counters() {
+    let mut rig = Rig::following(|node| {
+        named(node);
+        node.repair_itself();
+        node.is_embedded = true;
+    });
+    let kept = |rig: &Rig| {
+        let node = &rig.node;
+        (
+            node.options.clone(),
+            node.belonging.enrolment.clone(),
+            node.is_embedded,
+            node.counters.elections_won,
+        )
+    };
+    let before = kept(&rig);
+    replace(&mut rig);
+    assert_eq!((has_folder(&rig), kept(&rig)), (true, before));
+    let restarted = rig.restart(|_| {}, Node::repair_itself);
+    assert!(restarted.node.own_repair().is_some(), "the folder shows that the repair goes on");
 }

@@ -204,6 +204,13 @@ impl Case {
         self
     }
 
+    /// Lets the member with the applicant's id run and answer for as long as a bar needs.
+    fn rivalled(&mut self) -> &mut Self {
+        self.has_rival = true;
+        self.terms.waited = RIVALRY;
+        self
+    }
+
     fn named(&mut self) -> &mut Self {
         self.terms.name = Some("shop".into());
         self
@@ -243,7 +250,7 @@ impl Case {
                 terms,
                 answered_at,
                 has_rival,
-                rival_answers: false,
+                rival_answers: true,
                 may_be_forgotten,
                 is_listed,
             };
@@ -266,7 +273,13 @@ fn stranger_is_added_only_if_it_is_wanted_and_has_answered_at_its_address() {
         (|it| _ = it.at("n2").named(), "AddLearner"),
         (|it| _ = it.wishing(Wish::Modest), "is not a member"),
         (|it| it.wishing(Wish::Modest).is_listed = true, "asks to join"),
+        (|it| (it.wishing(Wish::Modest).is_listed, it.answered_at) = (true, None), r#"Call(["n4"])"#),
         (|it| it.wishing(Wish::Modest).barred(true).is_listed = true, "Removed"),
+        (|it| (it.wishing(Wish::Modest).is_listed, it.application.cluster) = (true, Some(7)), "not a member"),
+        (
+            |it| (it.wishing(Wish::Modest).barred(true).is_listed, it.application.disk) = (true, NEW),
+            "not a member",
+        ),
     ]);
 }
 
@@ -277,6 +290,8 @@ fn node_that_has_left_or_was_removed_does_not_come_back_by_itself() {
         (|it| _ = it.barred(false), "was removed from the cluster"),
         (|it| _ = it.member(4).barred(false), "Removed"),
         (|it| it.terms.was_member = true, "Removed"),
+        (|it| it.member(4).seats = seats(4..5), "Removed"),
+        (|it| it.application.has_lost_data = true, "AddLearner"),
         (|it| (it.terms.was_member, it.may_be_forgotten) = (true, true), "does not know node 4"),
         (|it| (it.leaving().terms.was_member, it.may_be_forgotten) = (true, true), "Removed"),
         (|it| it.barred(true).application.disk = NEW, "AddLearner"),
@@ -294,6 +309,7 @@ fn leaving_node_is_barred_before_it_is_removed() {
         (|it| it.leaving().admits = false, "Removed"),
         (|it| _ = it.leaving().barred(false), "Removed"),
         (|it| _ = it.twin().leaving().at("new"), "AlreadyMember"),
+        (|it| _ = it.twin().leaving().at("new").barred(false), "AlreadyMember"),
         (|it| it.twin().leaving().at("new").application.has_lost_data = true, "AlreadyMember"),
         (|it| it.twin().leaving().at("new").barred(false).application.has_lost_data = true, "Removed"),
     ]);
@@ -303,6 +319,7 @@ fn leaving_node_is_barred_before_it_is_removed() {
 fn member_gets_the_role_that_it_wishes_unless_an_operator_has_demoted_it() {
     Case::assert_steps(&[
         (|it| _ = it.member(3), "Settled"),
+        (|it| _ = it.member(3).barred(true), "Settled"),
         (|it| _ = it.member(5), "Promote"),
         (|it| _ = it.member(5).barred(false), "Settled"),
         (|it| it.member(5).admits = false, "admits no nodes"),
@@ -335,11 +352,13 @@ fn empty_node_replaces_a_member_only_if_nothing_shows_that_it_is_another_node() 
         (|it| it.twin().has_rival = true, "stop one of the two"),
         (|it| _ = it.twin().barred(true), "has not joined"),
         (|it| _ = it.twin().barred(true).leaving(), "Removed"),
+        (|it| it.twin().barred(true).application.cluster = Some(7), "Removed"),
         (|it| _ = it.twin().at("new"), "has not joined"),
         (|it| _ = it.twin().at("new").named(), "repairing it"),
         (|it| it.twin().at("new").named().terms.old_disks = vec![3], "repairing it"),
         (|it| it.twin().at("new").named().terms.old_disks = vec![9], "only outdated files"),
         (|it| it.twin().terms.old_disks = vec![9], "repairing it"),
+        (|it| (it.twin().at("new").named().terms.old_disks, it.seats) = (vec![9], seats(3..4)), "Remove("),
     ]);
 }
 
@@ -397,4 +416,34 @@ fn node_without_a_firm_wish_or_an_address_is_repaired_at_its_stored_address() {
         (|it| _ = it.twin().at("new").wishing(Wish::Modest), r#"Call(["n3"])"#),
         (|it| _ = it.twin().at(""), r#"Call(["n3"])"#),
     ]);
+}
+
+#[test]
+fn rival_is_barred_only_at_another_address_and_in_a_cluster_that_has_bars() {
+    Case::assert_steps(&[
+        (|it| _ = it.twin().named().rivalled().at("new"), "will not be admitted"),
+        (|it| _ = it.twin().named().rivalled(), "stop one of the two"),
+        (|it| it.twin().named().rivalled().at("new").has_rival = false, "repairing it"),
+        (|it| it.twin().named().rivalled().at("new").version = Version::new(8, 0), "stop one of the two"),
+    ]);
+}
+
+#[test]
+fn repair_does_not_end_while_its_node_is_no_member_or_the_configuration_is_joint() {
+    for (id, outgoing, steps) in [(5, vec![], 1), (4, vec![], 0), (5, vec![NodeId(1)], 0)] {
+        let mut case = Case { seats: seats(id..id + 1), ..Case::new() };
+        case.members.outgoing = outgoing;
+        assert_eq!(case.cluster().finish_repairs(|_| true).len(), steps);
+    }
+}
+
+#[test]
+fn voter_that_loses_another_disk_during_its_repair_still_gets_its_vote_back() {
+    let mut leader = Leader::new(configuration(&[1, 2], &[3]));
+    leader.seats = Seats::default().with(Seat {
+        node: NodeId(3),
+        lost: crate::raft::testing::member(9),
+        has_vote: true,
+    });
+    assert_eq!(leader.repair(3, 9), ["seat", "remove", "add", "promote", "free"]);
 }

@@ -75,6 +75,8 @@ fn node_of_a_named_cluster_advises_no_command_for_a_peer_that_has_lost_its_disk(
     assert!(remedy(&settings).starts_with("unless its log says that it repairs itself"));
     settings.enrolment.name = Some("shop".into());
     assert_eq!(remedy(&settings), "it repairs itself, which needs no command");
+    settings.repairs = false;
+    assert!(remedy(&settings).starts_with("unless its log says"));
 }
 
 fn known() -> Known {

@@ -82,6 +82,8 @@ fn named_member_dials_its_listed_peers_only_when_it_has_long_had_no_leader() {
     assert_eq!(rig.node.helpers(), []);
     rig.skip(rig.node.config.request_timeout);
     assert_eq!(rig.node.helpers(), [1, 2, 3].map(|id| (NodeId(id), addresses(id).peer)));
+    rig.node.belonging.enrolment.name = None;
+    assert_eq!(rig.node.helpers(), []);
 }
 
 #[test]
@@ -203,9 +205,12 @@ fn leader_of_release_0_1_8_is_asked_for_a_move_only_by_a_node_with_seeds() {
         named(node);
         node.belonging.enrolment.seeds.push("n2".into());
     };
-    for (setup, lack) in [(with_seeds, Some(Lack::Address)), (named, None)] {
-        let mut rig = Rig::leading(named).restart(move_away, setup);
-        rig.call(&rig.member(2).of_level(5));
+    let asks = Some(Lack::Address);
+    for (setup, version, level, lack) in
+        [(with_seeds, 9, 5, asks), (with_seeds, 8, 5, None), (named, 9, 5, None), (named, 9, 6, asks)]
+    {
+        let mut rig = Rig::founded(version, named).elected().restart(move_away, setup);
+        rig.call(&rig.member(2).of_level(level));
         rig.follow(2);
         assert_eq!(rig.node.lack(), lack);
     }
@@ -221,4 +226,80 @@ fn modest_member_settles_only_once_it_has_caught_up_with_a_leader() {
     rig.call(&rig.member(2));
     rig.follow(2);
     assert!(!rig.node.belonging.standing.is_settled, "it has no entry of the leader's term");
+}
+
+#[test]
+fn member_whose_leader_reads_no_cards_sends_no_letter_to_anybody() {
+    let mut rig = Rig::following(named);
+    rig.call(&rig.member(2).of_level(5));
+    rig.node.belonging.standing.set_leaving(true);
+    apply(&mut rig);
+    assert_eq!([2, 3].map(|id| rig.take_letters(rig.link(id)).len()), [0, 0]);
+}
+
+#[test]
+fn decision_does_not_replace_the_fault_that_its_refusal_has_caused() {
+    let mut rig = joining();
+    rig.refuse(&rig.member(2), Severity::Stranger(9), None);
+    rig.refuse(&rig.member(3), Severity::Proof, Some(Decision::Removed));
+    assert_eq!(rig.halted, Some(Fault::Fenced("no".into())));
+}
+
+#[test]
+fn dial_that_is_closed_without_an_answer_counts_as_silence() {
+    let mut rig = joining();
+    for id in [2, 3] {
+        let link = rig.open(Some(id));
+        rig.step(Event::LinkClosed { link, error: None });
+    }
+    assert_says(&rig.node.obstacle(), "no member has answered");
+}
+
+#[test]
+fn application_says_how_long_its_series_has_lasted_and_is_repeated_after_an_eighth_of_that() {
+    let mut rig = leaving();
+    let waited = |rig: &Rig| rig.node.application().unwrap().terms.unwrap().waited;
+    answer(&mut rig, 2, Decision::Refused(Refused::DiskFull));
+    rig.skip(800_000);
+    apply(&mut rig);
+    let applying = &rig.node.belonging.applying;
+    assert_eq!(
+        (waited(&rig), applying.due_at, applying.refusal),
+        (800_000, Some(rig.node.now.mono + 100_000), None)
+    );
+    for is_leaving in [false, true] {
+        rig.node.belonging.standing.set_leaving(is_leaving);
+        apply(&mut rig);
+    }
+    assert_eq!(waited(&rig), 0);
+}
+
+#[test]
+fn follower_whose_log_has_its_removal_believes_the_final_answer() {
+    let mut rig = leaving();
+    alloc::sync::Arc::make_mut(&mut rig.node.roster).configuration.members.remove(&NodeId(1));
+    answer(&mut rig, 2, Decision::Removed);
+    assert_says(&rig.halted, "was removed");
+}
+
+#[test]
+fn answer_to_an_application_tells_where_the_leader_is() {
+    let mut rig = leaving();
+    rig.hang_up(2);
+    let card = Some(Card { leader: Some((NodeId(2), "new".into())), ..rig.member(3).card });
+    let content = Content::Decision { decision: Decision::Settled, leader: None, members: Vec::new(), card };
+    rig.receive_letter(rig.link(3), content);
+    assert_eq!(rig.dials, [(2, "new".into())]);
+}
+
+#[test]
+fn node_halts_if_all_listed_peers_serve_another_cluster_than_its_database() {
+    let mut rig = joining();
+    rig.node.belonging.standing.remember(Some(THEIRS as u64), true);
+    for id in [2, 3] {
+        let mut peer = rig.member(id);
+        peer.card.leader = Some((NodeId(2), "n2".into()));
+        rig.refuse(&peer, Severity::Retry, None);
+    }
+    assert_says(&rig.halted, "belongs to another cluster than node 2");
 }

@@ -49,6 +49,7 @@ fn member_moves_only_after_its_own_process_has_answered_at_the_new_address() {
     assert_says(&consider(&mut rig, &copy), "a copy of this node's directory");
     rig.receive_letter(rig.link(3), Content::Application(peer.application.clone()));
     assert_eq!(rig.dials, [(3, "new".into())]);
+    assert_says(&rig.take_letters(rig.link(3)), NOT_REACHED);
     let link = rig.welcome(&peer);
     assert_eq!(rig.node.answered_at(&copy, Wish::Voter), None);
     rig.receive_letter(link, Content::Application(peer.application));
@@ -166,6 +167,7 @@ fn empty_node_with_the_id_of_a_member_is_told_to_retry_only_if_its_repair_can_be
 fn leader_keeps_no_link_to_a_stranger_that_answers_at_the_address_of_a_member() {
     let mut rig = Rig::leading(named);
     rig.hang_up(3);
+    reserve_seats(&mut rig, &[3]);
     rig.node.links.redial_now(0);
     rig.step(Event::Wake);
     let mut peer = rig.applicant(3);
@@ -222,4 +224,56 @@ fn only_the_leader_dials_a_node_that_has_a_seat() {
     assert_eq!(rig.node.expected_nodes(), [(NodeId(4), "n4".into())]);
     rig.follow(2);
     assert_eq!(rig.node.expected_nodes(), []);
+}
+
+#[test]
+fn first_call_back_follows_at_once_on_a_dial_of_the_stored_address() {
+    let mut rig = Rig::leading(named);
+    rig.hang_up(3);
+    rig.node.links.redial_now(0);
+    rig.step(Event::Wake);
+    let application = Application { address: "new".into(), ..rig.member(3).application };
+    call_back(&mut rig, &application);
+    rig.step(Event::DialFailed { peer: NodeId(3) });
+    assert_eq!(rig.dials, [(3, "n3".into()), (3, "new".into())]);
+}
+
+#[test]
+fn empty_node_is_told_of_its_repair_if_it_has_a_seat_or_only_a_guest_has_its_id() {
+    let mut rig = Rig::leading(named);
+    reserve_seats(&mut rig, &[4]);
+    rig.follow(2);
+    let mut guest = rig.member(3);
+    guest.facts = Facts { disk: disk(66), last: 99, ..guest.facts };
+    rig.call(&guest);
+    for id in [3, 4] {
+        let link = rig.call(&rig.applicant(id));
+        assert_says(&rig.refusal(link), "has lost its data, and asks the leader");
+    }
+}
+
+#[test]
+fn applicant_that_answers_with_another_address_gets_no_letter_on_the_closed_link() {
+    let mut rig = Rig::leading(named);
+    let mut peer = rig.applicant(4);
+    rig.call(&peer);
+    peer.application.address = "new".into();
+    let link = rig.welcome(&peer);
+    assert!(rig.closed.contains(&link));
+    assert_eq!(rig.take_letters(link), []);
+}
+
+#[test]
+fn applicant_that_has_answered_is_added_as_soon_as_the_leader_is_free() {
+    let mut rig = Rig::leading(named);
+    let peer = rig.applicant(4);
+    rig.call(&peer);
+    // For a while, the leader has applied no entry of its term.
+    rig.node.term += 1;
+    rig.welcome(&peer);
+    rig.pass(50_000);
+    assert_eq!(rig.node.roster.configuration.members.len(), 3);
+    rig.node.term -= 1;
+    rig.pass(super::super::PAUSE);
+    assert!(rig.node.roster.configuration.names(NodeId(4), peer.facts.disk));
 }

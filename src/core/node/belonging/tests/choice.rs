@@ -184,6 +184,8 @@ fn member_keeps_its_links_while_its_cluster_gets_a_name_but_rejects_any_other_na
     assert_eq!(check(Some("bank"), OURS), Err(Severity::Retry));
     assert_eq!(check(None, THEIRS), Err(Severity::Retry));
     assert_eq!(check(Some("shop"), THEIRS), Err(Severity::Identity));
+    let twin = standing.check_card(&card(&standing, 1, THEIRS), true);
+    assert_eq!(twin.map_err(|it| it.severity), Err(Severity::Retry));
 }
 
 #[test]
@@ -199,4 +201,53 @@ fn refusal_without_a_card_counts_as_one_of_the_own_cluster_once_the_node_has_a_c
     let standings = [formed(settings(3, None)), after_dials([Some(OURS), None]), after_dials([None, None])];
     assert_eq!(standings.each_ref().map(|it| it.means(&guessed)), [true, true, false]);
     assert!(!standings[0].means(&Card { is_guessed: false, ..guessed }));
+}
+
+#[test]
+fn old_files_do_not_lead_a_node_to_a_cluster_with_another_name() {
+    let mut standing = seeking(settings(3, Some("shop")));
+    standing.remember(Some(OURS as u64), false);
+    dial(&mut standing, [Some(OURS); 2], |it| it.name = Some("bank".into()));
+    assert_says(&standing.choice(), "no member of the cluster");
+}
+
+#[test]
+fn peer_that_names_no_cluster_does_not_help_to_halt_a_node_with_a_database() {
+    let mut standing = seeking(settings(3, None));
+    standing.remember(Some(OURS as u64), true);
+    dial(&mut standing, [Some(THEIRS), None], |_| {});
+    standing.hear(&Card::guessed(NodeId(3), None), Some("n3"), 0);
+    assert_says(&standing.choice(), "old files belong to another cluster");
+}
+
+#[test]
+fn call_of_an_empty_listed_peer_replaces_its_answer_and_names_no_cluster() {
+    for hash in [settings(2, None).hash(), OTHER_SETTINGS] {
+        let mut standing = seeking(settings(2, None));
+        standing.hear(&Card { cluster: None, settings: hash, ..card(&standing, 2, OURS) }, None, 0);
+        assert_says(&standing.choice(), "no member has answered");
+    }
+}
+
+#[test]
+fn old_files_identify_a_caller_whatever_its_list_of_peers() {
+    let mut standing = seeking(settings(3, None));
+    standing.remember(Some(OURS as u64), false);
+    standing.hear(&Card { settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) }, None, 0);
+    assert_eq!(standing.choice(), joins(OURS));
+}
+
+#[test]
+fn node_without_a_name_accepts_a_named_peer_only_from_its_own_cluster() {
+    let (member, founder) = (formed(settings(3, None)), empty(settings(3, None)));
+    let named = Card { name: Some("shop".into()), ..card(&member, 2, OURS) };
+    assert_eq!(member.check_card(&named, true), Ok(()));
+    assert!(founder.check_card(&Card { cluster: None, ..named }, false).is_err());
+}
+
+#[test]
+fn empty_node_that_seeks_another_cluster_is_only_told_to_retry() {
+    let standing = formed(settings(3, None));
+    let seeker = Card { cluster: None, seeks: Some(THEIRS), ..card(&standing, 2, THEIRS) };
+    assert_eq!(standing.check_card(&seeker, true).map_err(|it| it.severity), Err(Severity::Retry));
 }

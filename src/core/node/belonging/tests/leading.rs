@@ -60,8 +60,10 @@ fn leader_takes_no_step_for_another_cluster_a_later_term_or_an_older_build() {
 
 #[test]
 fn leader_decides_nothing_while_the_membership_or_the_catalog_may_still_change() {
-    let causes: [fn(&mut Rig); 4] = [
+    let causes: [fn(&mut Rig); 5] = [
         unsettle,
+        // The leader has applied no entry of its term.
+        |rig| rig.node.term += 1,
         |rig| assert_eq!(rig.ask(Request::Reconfigure(Change::one(add_learner(4)))), None),
         |rig| assert_says(&consider(rig, &leaving(rig.member(2))), UNDER_WAY),
         |rig| rig.node.phase = Phase::Stopping,
@@ -118,6 +120,8 @@ fn leaving_node_is_refused_by_an_old_cluster_but_waits_for_the_first_upgrade_of_
     let mut old = Rig::founded(8, named).elected();
     let application = leaving(old.member(2));
     assert_eq!(consider(&mut old, &application), Decision::Refused(Refused::NotRaised));
+    let staying = old.member(2).application;
+    assert_eq!(consider(&mut old, &staying), Decision::Settled);
     let mut new = Rig::founded(CLUSTER_VERSION, named);
     new.hang_up(3);
     assert_eq!(consider(&mut new.elected(), &application), Decision::Wait("the cluster is new".into()));
@@ -168,6 +172,10 @@ fn follower_reports_a_named_node_with_the_id_of_the_leader_at_another_address() 
     assert_eq!(report(|it| it.node = NodeId(3)), None);
     assert_eq!(report(|it| it.address = "n2".into()), None);
     assert_eq!(report(|it| it.terms.as_mut().unwrap().name = None), None);
+    // A leader of release 0.1.8 would not understand the report.
+    rig.call(&rig.member(2).of_level(5));
+    let application = twin(&rig, 2);
+    assert_eq!(rig.with(|node, out| node.report_twin(&application, out)), None);
 }
 
 #[test]
@@ -239,7 +247,10 @@ fn failed_step_is_not_logged_and_is_followed_by_a_pause() {
 
 #[test]
 fn removal_by_an_operator_bars_the_id_only_where_nodes_can_join_by_themselves() {
-    for (setup, version, is_barred) in [(named as Setup, 9, true), (named, 8, false), (unnamed, 9, false)] {
+    let embedded: Setup = |node| node.is_embedded = true;
+    for (setup, version, is_barred) in
+        [(embedded, 9, true), (named, 9, true), (named, 8, false), (unnamed, 9, false)]
+    {
         let mut rig = Rig::founded(version, setup).elected();
         assert_says(&rig.change(Remove(NodeId(3))), "Reconfigured");
         assert_eq!(has_bars(&rig), is_barred, "version {version}");
@@ -330,4 +341,54 @@ fn permanent_learner_is_not_promoted_until_its_handshake_says_otherwise() {
     assert_eq!([3, 101].map(|id| is_refused(&mut rig, id)), [true, false]);
     rig.call(&rig.member(3));
     assert!(!is_refused(&mut rig, 3));
+}
+
+#[test]
+fn follower_is_no_settled_leader() {
+    let mut rig = Rig::leading(named);
+    assert!(rig.node.is_settled_leader());
+    rig.node.role = crate::raft::Role::Follower;
+    assert!(!rig.node.is_settled_leader());
+}
+
+#[test]
+fn leader_closes_the_link_of_a_guest_with_a_seat_so_that_it_can_dial_that_node() {
+    let mut rig = Rig::leading(named);
+    let mut guest = rig.member(4);
+    guest.facts.last += 9;
+    let link = rig.call(&guest);
+    reserve_seats(&mut rig, &[4]);
+    rig.with(|node, out| node.tend_applicants(out));
+    assert_eq!(rig.closed, [link]);
+}
+
+#[test]
+fn leader_with_a_seat_is_not_ready_until_it_has_ended_its_own_repair() {
+    let mut rig = Rig::leading(named);
+    reserve_seats(&mut rig, &[1]);
+    assert_says(&rig.node.why_not_ready(), "it waits for its vote");
+    rig.with(|node, out| node.tend_applicants(out));
+    rig.step(Event::Wake);
+    assert_eq!(rig.node.why_not_ready(), None);
+}
+
+#[test]
+fn new_leader_holds_a_removal_back_until_it_knows_whether_the_cluster_has_bars() {
+    let mut rig = Rig::founded(8, named).elected();
+    rig.node.term += 1;
+    assert_eq!(rig.node.holds_back(&Change::one(Remove(NodeId(3)))), Ok(true));
+    assert!(rig.node.inbox.is_empty());
+}
+
+#[test]
+fn repair_pauses_while_the_change_of_an_operator_is_held_back() {
+    let mut rig = Rig::leading(named);
+    reserve_seats(&mut rig, &[2]);
+    rig.node.phase = Phase::Stopping;
+    assert_eq!(rig.node.holds_back(&Change::one(Demote(NodeId(3)))), Ok(true));
+    rig.node.phase = Phase::Running;
+    for steps in [0, 1] {
+        rig.with(|node, out| node.tend_applicants(out));
+        assert_eq!(rig.node.inbox.len(), steps);
+    }
 }

@@ -63,6 +63,7 @@ fn member_is_an_outsider_while_most_peers_do_not_know_it() {
         rig.refuse(&rig.member(id), Severity::Stranger(0), None);
         assert_eq!(rig.node.is_outsider(), is_outsider);
     }
+    assert_says(&rig.node.why_not_ready(), "it is not a member, as far as it knows");
     rig.call(&rig.member(3));
     assert!(!rig.node.is_outsider());
 }
@@ -106,6 +107,7 @@ fn refusal_is_logged_only_with_advice_that_fits_this_node() {
     assert_eq!(logged(Rig::empty(1, named), "no", replaced), "");
     assert_eq!(logged(Rig::empty(1, unnamed), "no", replaced), plain);
     assert_eq!(logged(Rig::empty(3, named), "no", replaced), plain);
+    assert_eq!(logged(Rig::following(Node::repair_itself), "no", replaced), plain);
     assert_says(&logged(Rig::empty(3, Node::repair_itself), "no", replaced), "self-repair needs no command");
     let in_program: Setup = |node| node.options.advice = Advice::Methods;
     let remedy = Advice::Methods.replace_and_start(NodeId(1));
@@ -135,6 +137,13 @@ fn only_a_node_of_release_0_1_8_at_the_stored_address_is_claimed_by_a_credible_m
     assert!(!claims(founded(named), 5, "n3"));
     let restarted = founded(unnamed).restart(|_| {}, unnamed);
     assert!(!claims(restarted, 5, "n3"), "it has no leader, and has met nobody");
+    let mut rig = founded(unnamed);
+    rig.node.links.dial_at(NodeId(3), "n3", 0);
+    rig.step(Event::Wake);
+    let (link, peer) = (rig.open(Some(3)), rig.member(3).of_level(5));
+    rig.greet(link, &peer, &PeerMessage::Refuse { text: "no".into(), severity: Severity::Retry }, None);
+    let is_claimed = rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Claim { .. }));
+    assert!(!is_claimed, "the member is connected on another link");
 }
 
 #[test]
@@ -175,5 +184,57 @@ fn risk_of_a_second_cluster_is_logged_once() {
     for id in [4, 5] {
         rig.change(MemberChange::AddLearner { id: NodeId(id), member: member(id) });
         assert_eq!(rig.count_notes("this node could found a second cluster"), 1);
+    }
+}
+
+#[test]
+fn node_that_another_machine_has_replaced_halts_and_names_that_machine() {
+    let mut rig = Rig::following(named);
+    let mut peer = rig.member(2);
+    peer.card.stored = "elsewhere".into();
+    rig.refuse(&peer, Severity::Replaced(99), None);
+    assert_says(&rig.halted, "has replaced node 1");
+}
+
+#[test]
+fn follower_names_no_leader_whose_address_it_does_not_know() {
+    let mut rig = Rig::following(unnamed);
+    rig.node.leader = Some(NodeId(9));
+    assert_eq!(rig.node.card(NodeId(3)).leader, None);
+}
+
+#[test]
+fn empty_node_says_whether_it_waits_for_founders_for_an_operator_or_for_its_own_application() {
+    for (wish, has_given_up, reason) in [
+        (Wish::Voter, false, "it waits until all founders run"),
+        (Wish::Voter, true, "it joins its cluster"),
+        (Wish::Modest, true, "it waits until a cluster adds it"),
+    ] {
+        let mut rig = Rig::empty(3, unnamed);
+        rig.node.belonging.enrolment.wish = wish;
+        rig.node.fix_settings();
+        if has_given_up {
+            rig.node.belonging.standing.give_up_founding();
+        }
+        assert_says(&rig.node.why_not_ready(), reason);
+    }
+}
+
+#[test]
+fn founder_that_gives_up_dials_its_peers_at_once() {
+    let mut rig = Rig::empty(3, unnamed);
+    rig.with(|node, out| node.give_up_founding(out));
+    rig.step(Event::Wake);
+    assert_eq!(rig.dials, [(2, "n2".into()), (3, "n3".into())]);
+}
+
+#[test]
+fn only_an_embedded_node_warns_of_a_stored_address_that_nobody_can_dial() {
+    let node = &mut Rig::leading(unnamed).node;
+    let members = &mut alloc::sync::Arc::make_mut(&mut node.roster).configuration.members;
+    members.get_mut(&NodeId(1)).unwrap().peer_address = "0.0.0.0:1".into();
+    for is_embedded in [false, true] {
+        node.is_embedded = is_embedded;
+        assert_eq!(node.risky_settings().count(), usize::from(is_embedded));
     }
 }

@@ -87,6 +87,8 @@ fn member_halts_only_if_it_stays_alone_while_another_cluster_answers_at_most_lis
     assert_eq!(case().insist(&[2], Severity::Identity, LISTENING), Consequence::None);
     assert_eq!(insist(Case { is_listed: false, ..case() }), Consequence::None);
     assert_eq!(insist(Case { has_leader: true, ..case() }), Consequence::None);
+    let renamed = Case { change_card: |it| it.name = Some("shop".into()), ..Case::member() };
+    assert_eq!(insist(renamed), Consequence::None);
     assert_eq!(insist(Case { connected: vec![NodeId(4)], ..case() }), Consequence::None);
 }
 
@@ -185,4 +187,28 @@ fn empty_node_learns_of_its_repair_from_a_card_of_its_cluster_that_counts_it_as_
         Consequence::None
     );
     assert_eq!(retry(Case::new(seeking(Settings { repairs: true, ..settings(3, None) }))), Consequence::None);
+}
+
+#[test]
+fn node_whose_addition_is_not_committed_ignores_the_news_of_another_disk() {
+    let mut case = Case { committed: Some(voters(&[2, 3])), ..Case::member() };
+    assert_eq!(case.refuse(2, Severity::Replaced(9)), Consequence::None);
+}
+
+#[test]
+fn contact_of_a_leader_restarts_the_wait_before_a_halt() {
+    let mut case = Case::member();
+    case.refuse(2, Severity::Stranger(9));
+    case.standing.leader_found();
+    case.now = PATIENCE;
+    assert_eq!(case.insist(&[2], Severity::Stranger(9), PATIENCE), Consequence::Removed);
+}
+
+#[test]
+fn refusals_of_an_empty_node_do_not_count_once_it_is_a_member() {
+    let mut case = Case::chosen(false);
+    case.refuse(2, Severity::Replaced(9));
+    case.standing.begin_formed(disk(1), OURS);
+    let case = Case { cluster: THEIRS, ..Case::new(case.standing) };
+    assert_eq!(case.insist(&[3], Severity::Identity, LISTENING), Consequence::None);
 }

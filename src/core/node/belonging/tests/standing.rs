@@ -54,6 +54,7 @@ fn named_founder_yields_to_a_live_cluster_without_a_name_that_has_its_list_of_pe
     assert!(gives_up(|it| (it.leader, it.is_guessed) = (None, true)));
     assert!(!gives_up(|it| it.leader = None));
     assert!(!gives_up(|it| it.cluster = None));
+    assert!(!gives_up(|it| it.name = Some("shop".into())), "such a cluster sends a refusal");
     assert!(!gives_up(|it| it.settings = OTHER_SETTINGS));
 }
 
@@ -69,6 +70,8 @@ fn founder_tells_a_peer_that_has_given_up_from_a_peer_with_other_settings() {
     }
     assert_says(&check(None, OTHER_SETTINGS), "different lists in --cluster");
     assert_says(&check(Some("shop"), OTHER_SETTINGS), "different lists in their settings");
+    // Two nodes that both wait found nothing, so a loss of data does not keep them apart.
+    assert_eq!(peer.check_peer(&known, &facts(None, peer.founding.hash()), true), Ok(()));
 }
 
 #[test]
@@ -83,7 +86,8 @@ fn empty_node_remembers_a_limited_number_of_strangers_but_every_founder() {
     let mut founding = empty(settings(2, None)).founding;
     // The node's own disk takes the first place.
     let last = 10 + MAX_MEMBERS as u64 - 2;
-    for id in (10..=last + 1).chain([2]) {
+    founding.learn(NodeId(last), disk(last), None);
+    for id in (10..last).chain([last + 1, last, 2]) {
         founding.learn(NodeId(id), disk(id), Some(OURS));
     }
     assert_eq!([last, last + 1, 2].map(|id| founding.cluster_of(NodeId(id))), [Some(OURS), None, Some(OURS)]);
@@ -113,6 +117,7 @@ fn older_cluster_with_a_leader_halts_a_founder_for_ten_minutes() {
     assert!(!after(600_000_000, |_| {}));
     assert!(!after(0, |it| it.leader = None));
     assert!(!after(0, |it| it.settings = OTHER_SETTINGS));
+    assert!(!after(0, |it| (it.settings, it.memory) = (OTHER_SETTINGS, Memory::Member)));
     assert!(!after(0, |it| it.memory = Memory::Stranger));
     assert!(!after(0, |it| it.dialled = Some((NodeId(2), "n1".into()))));
     assert!(!after(0, |it| it.node = NodeId(2)));
@@ -140,6 +145,10 @@ fn sole_founder_yields_to_a_cluster_that_counts_it_as_a_member_even_after_its_se
         standing.is_claimed(&card, &voters(&[1]))
     };
     assert_eq!([Memory::Member, Memory::Founder].map(is_claimed), [true, false]);
+    let named = Card { name: Some("bank".into()), memory: Memory::Member, ..card(&standing, 9, THEIRS) };
+    assert!(!standing.is_claimed(&named, &voters(&[1])));
+    let caller = Card { memory: Memory::Member, ..card(&standing, 9, THEIRS) };
+    assert!(!standing.is_claimed(&caller, &voters(&[1, 2])), "an operator has accepted the new cluster");
 }
 
 #[test]
@@ -171,6 +180,7 @@ fn application_for_a_repair_names_the_old_disks_and_only_with_a_wish_the_address
         let mut standing = empty(wishing(wish));
         standing.remember(None, false);
         standing.remember_disk(77);
+        assert_eq!(standing.application(None).unwrap().disk, disk(1));
         let Application { address, has_lost_data, terms, .. } = standing.application(None).unwrap();
         let terms = terms.unwrap();
         assert_eq!([address, terms.client_address], addresses);
@@ -240,4 +250,76 @@ fn modest_member_leaves_its_address_to_the_operator_once_it_has_seen_it_in_a_cur
         standing.follow(&log(seen), is_current);
         assert_eq!(standing.lack(Some(&log(&elsewhere))), lack, "{wish:?} {seen:?} {is_current}");
     }
+}
+
+#[test]
+fn modest_member_announces_its_new_address_even_if_it_may_not_found() {
+    let elsewhere = Configuration::of_voters([(NodeId(1), Member { disk: disk(1), ..member(9) })].into());
+    let standing = formed(Settings { may_found: false, ..wishing(Wish::Modest) });
+    assert_eq!(standing.application(Some(&log(&elsewhere))).unwrap().address, "n1");
+}
+
+#[test]
+fn long_log_of_another_cluster_does_not_make_a_stranger_a_guest() {
+    let known = Known { commit: 1, has_leader: false, is_authoritative: true, member: None };
+    let is_guest =
+        |cluster| formed(settings(3, None)).check_peer(&known, &facts(Some(cluster), 0), false).is_ok();
+    assert_eq!([OURS, THEIRS].map(is_guest), [true, false]);
+}
+
+#[test]
+fn hash_of_the_settings_covers_each_id_and_text_and_tells_where_a_text_ends() {
+    let hash = |seeds: [&str; 2]| {
+        let mut settings = settings(1, None);
+        settings.enrolment.seeds = seeds.map(String::from).into();
+        settings.hash()
+    };
+    assert_ne!(hash(["ab", "c"]), hash(["a", "bc"]));
+    assert_ne!(hash(["a", "b"]), hash(["a", "c"]));
+    let hash = |id, client: &str| {
+        let addresses = crate::node::Addresses { client: client.into(), ..addresses(1) };
+        Settings::new(NodeId(1), [(NodeId(id), addresses)].into()).hash()
+    };
+    assert_ne!(hash(1, "a"), hash(2, "a"));
+    assert_ne!(hash(1, "a"), hash(1, "b"));
+}
+
+#[test]
+fn node_without_founders_founds_nothing() {
+    let founding = empty(settings(0, None)).founding;
+    assert_eq!((founding.first_configuration(), founding.all_formed(OURS)), (None, false));
+}
+
+#[test]
+fn founder_that_gives_up_stops_listening() {
+    let mut founder = empty(Settings { repairs: true, ..settings(3, None) });
+    founder.give_up_founding();
+    assert_eq!(founder.wake_at(), None);
+}
+
+#[test]
+fn node_asks_for_nothing_that_its_settings_do_not_state() {
+    let elsewhere = Configuration::of_voters([(NodeId(1), Member { disk: disk(1), ..member(9) })].into());
+    let without_addresses = Settings { founders: [].into(), repairs: true, ..wishing(Wish::Voter) };
+    for settings in [wishing(Wish::Nothing), without_addresses] {
+        assert_eq!(formed(settings).application(Some(&log(&elsewhere))), None);
+    }
+    assert_eq!(empty(wishing(Wish::Voter)).application(None), None, "it is about to found");
+    let here = voters(&[1, 2]);
+    let cut_off = Log { is_cut_off: true, ..log(&here) };
+    assert_eq!(formed(wishing(Wish::Modest)).application(Some(&cut_off)), None);
+}
+
+#[test]
+fn application_of_a_removed_node_says_that_it_was_a_member() {
+    let mut standing = formed(wishing(Wish::Voter));
+    standing.follow(&log(&voters(&[1, 2])), false);
+    assert!(standing.application(Some(&log(&voters(&[2])))).unwrap().terms.unwrap().was_member);
+}
+
+#[test]
+fn node_that_has_joined_has_no_choice_left() {
+    let mut standing = seeking(settings(3, None));
+    standing.begin_formed(disk(1), OURS);
+    assert_eq!(standing.choice(), None);
 }

@@ -244,11 +244,19 @@ fn each_of_several_readers_is_admitted_in_its_turn() {
 }
 
 #[test]
-fn gate_closes_while_the_node_stores_a_verdict() {
-    let (mut hosts, notes) = sharing(false);
-    hosts[1].node.condemn(FileName::Diverged { index: 1 }, &mut node::Actions::new());
-    hosts[1].tend_gate();
-    assert_eq!(notes.lock().unwrap().join(", "), "open 1, close");
+fn gate_closes_while_the_node_stores_a_verdict_or_the_evidence_of_a_rollback() {
+    for is_rolled_back in [false, true] {
+        let (mut hosts, notes) = sharing(false);
+        let (node, out) = (&mut hosts[1].node, &mut node::Actions::new());
+        if is_rolled_back {
+            let (disk, promise) = (node.identity.unwrap().disk, crate::raft::Promise::of_log(99));
+            node.check_promise(NodeId(2), (crate::raft::DiskId(2), 1), disk, promise, out);
+        } else {
+            node.condemn(FileName::Diverged { index: 1 }, out);
+        }
+        hosts[1].tend_gate();
+        assert_eq!(notes.lock().unwrap().join(", "), "open 1, close");
+    }
 }
 
 #[test]
@@ -260,4 +268,29 @@ fn another_program_is_kept_apart_unless_both_nodes_are_members() {
         card.cluster = cluster;
         assert_eq!(hosts[id].node.other_program(&card).is_some(), is_apart);
     }
+}
+
+#[test]
+fn reader_that_has_timed_out_at_the_gate_does_not_block_the_next() {
+    let mut hosts = Sums::founded(1);
+    hosts[1].call_timeout = 1_000;
+    hosts[1].admit(1, Freshness::Any, 0);
+    assert_eq!(hosts.finish(1), refused(Refused::TimedOut));
+    hosts[1].share(Arc::new(Door { has_reader: false, notes: Arc::default() }));
+    hosts[1].admit(2, Freshness::Any, 0);
+    assert!(hosts.finish(2).is_ok());
+}
+
+#[test]
+fn answer_of_another_program_counts_as_silence() {
+    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::guessed(NodeId(1), None));
+    hosts.muted.insert(1);
+    hosts.start(founder(2, 1), MemoryDisk::default());
+    hosts.run_for(0);
+    card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
+    let node = &mut hosts[2].node;
+    node.meet(&card, Some(&address(1)), &mut node::Actions::new());
+    assert_ne!(node.card(NodeId(1)).program, crate::replica::Outline::default());
+    assert!(node.obstacle().starts_with("no member has answered"), "{}", node.obstacle());
+    assert!(node.warnings().concat().contains("node 1 runs another program"));
 }

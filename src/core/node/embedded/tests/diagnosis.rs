@@ -201,7 +201,7 @@ fn reports_of_a_peer_end_with_its_connection() {
     report(node);
     assert_eq!((known(node), node.reports().heard_at.contains_key(&NodeId(3))), (vec![1, 2], false));
     node.watch.forget(NodeId(2));
-    assert_eq!(known(node), [1]);
+    assert_eq!((known(node), node.reports().heard_at.contains_key(&NodeId(2))), (vec![1], false));
 }
 
 #[test]
@@ -272,4 +272,60 @@ fn only_the_headroom_of_a_peer_that_is_heard_limits_a_write() {
         assert_eq!(hosts.call(1, Call::Other(Request::Write("take 2".into()))), reply("1"));
         assert_eq!(hosts.call(1, Call::Read("all".into())), reply(tape), "{id} {silence}");
     }
+}
+
+#[test]
+fn node_that_drains_reports_that_it_is_not_ready() {
+    let node = &mut Hosts::of(1)[1].node;
+    node.draining.get_or_insert_default();
+    assert!(own_report(node).is_unready);
+}
+
+#[test]
+fn report_has_the_position_and_the_troubles_of_its_node() {
+    let node = &mut Hosts::of(1)[1].node;
+    node.space.lacks_descriptors = true;
+    node.config.max_sessions = 0;
+    node.watch.stall = 7;
+    node.memory_budget.pressure = crate::budget::Pressure::Critical;
+    let (report, last) = (own_report(node), node.replica().unwrap().applied());
+    assert_eq!((report.term, report.leader), (last.term, Some(NodeId(1))));
+    assert_eq!((report.last, report.applied), (last.index, last.index));
+    assert_eq!((report.version, report.stall_us, node.watch.stall), (node.version().cluster, 7, 0));
+    assert!(report.is_unready && report.ailment.unwrap().starts_with("cannot open a file"));
+    assert!(report.warnings.concat().contains("no client can open another"));
+    assert!(report.lacks_memory && node.reports().first_leader_at.is_some());
+}
+
+#[test]
+fn report_has_the_shorter_of_the_last_two_round_trips() {
+    let node = &mut Hosts::of(2)[1].node;
+    for time in [9, 5, 7] {
+        let Some(&PeerMessage::Ping(number)) = report(node).first() else { panic!("no ping is sent") };
+        node.now.mono += time;
+        node.take_pong(NodeId(2), number);
+        assert_eq!(node.reports().heard_at[&NodeId(2)], node.now.mono);
+    }
+    assert_eq!(own_report(node).round_trips_us, [(NodeId(2), 5)].into());
+}
+
+#[test]
+fn warnings_of_each_node_are_relayed_under_its_id() {
+    let (status, reports) = reported(2);
+    let reports = changed(&reports, &[2], |it| {
+        it.snapshot_trouble = Some("cannot save".into());
+        it.warnings = vec!["is\nodd".into()];
+    });
+    assert_eq!(
+        Diagnosis::new(&status, &reports, false).relayed_warnings(),
+        ["node 2 cannot save", "node 2 is?odd"]
+    );
+}
+
+#[test]
+fn learner_can_stop_even_if_it_reaches_no_voter() {
+    let (mut status, reports) = reported(3);
+    Arc::make_mut(&mut status.roster).configuration.voters.remove(0);
+    status.connected.clear();
+    assert_eq!(Diagnosis::new(&status, &reports, false).why_needed(), None);
 }

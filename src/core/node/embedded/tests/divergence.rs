@@ -9,7 +9,7 @@ use crate::node::files::checkups::Checkups;
 use crate::node::files::job::Work;
 use crate::raft::{Change, LogIndex, MemberChange};
 use crate::replica::{Fingerprint, Range, Recheck, Sample};
-use crate::storage::{DiskOp, FileName};
+use crate::storage::{DiskError, DiskOp, FileName, ReadResults};
 use crate::typed::Typed;
 
 type SumNode = Node<Typed<Sum>>;
@@ -267,6 +267,8 @@ fn difference_from_a_former_member_is_forgotten() {
     node.divergence.recall(&[(NodeId(2), 5), (NodeId(9), 5)]);
     housekeep(node);
     assert_eq!(node.divergence.lasting(), [(NodeId(2), 5)]);
+    node.digest_claimed(NodeId(9), node.replica().unwrap().applied().index, 7, &mut Actions::new());
+    assert!(!differences(node).contains("node 9"));
 }
 
 fn ask(node: &mut SumNode) -> Vec<Content> {
@@ -337,4 +339,139 @@ fn file_of_results_is_created_again_after_it_was_deleted() {
         hosts.run_for(2_000_000);
         assert!(hosts.disk(1).names().any(|it| it == FileName::Results));
     }
+}
+
+#[test]
+fn leader_asks_for_no_fingerprints_while_it_stops_cannot_hash_or_holds_a_copy() {
+    let obstacles: [fn(&mut Sums); 4] = [
+        |_| {},
+        |it| it[1].node.phase = node::Phase::Stopping,
+        |it| it[1].node.disk.copies = Some(Box::default()),
+        |it| _ = sample(it),
+    ];
+    let asks = obstacles.map(|obstacle| {
+        let (mut hosts, _) = written();
+        obstacle(&mut hosts);
+        hosts[1].node.divergence = Default::default();
+        !ask(&mut hosts[1].node).is_empty()
+    });
+    assert_eq!(asks, [true, false, false, false]);
+}
+
+#[test]
+fn leader_repeats_its_question_without_a_rest_if_it_has_its_own_fingerprint() {
+    let (mut hosts, index) = written();
+    let mut sample = sample(&mut hosts);
+    sample.index = index;
+    sample.pause = 1_000_000_000;
+    let node = &mut hosts[1].node;
+    node.sample_hashed(&sample, &mut Actions::new());
+    assert_eq!(ask(node).first(), Some(&Content::Compare(index)));
+    assert!(!node.replica().unwrap().has_copy());
+}
+
+#[test]
+fn database_that_has_given_up_its_fingerprint_takes_no_sample_for_a_peer_either() {
+    let (mut hosts, index) = written();
+    let sample = sample(&mut hosts);
+    let node = &mut hosts[1].node;
+    node.disk.copies = Some(Box::default());
+    node.checkups = Some(Checkups::of(Arc::new(Database::default())));
+    node.sample_hashed(&sample, &mut Actions::new());
+    node.timers.is_replica_due = false;
+    node.fingerprint_at(index, &mut Actions::new());
+    assert!(!node.timers.is_replica_due);
+}
+
+#[test]
+fn results_are_written_one_at_a_time_and_again_after_a_failure() {
+    let node = &mut Sums::founded(1)[1].node;
+    for (index, has_failed, expected) in
+        [(5, false, (1, 0)), (6, false, (0, 0)), (6, true, (1, 1)), (6, true, (1, 0))]
+    {
+        let mut out = Actions::with_warnings();
+        if has_failed {
+            node.results_written(Err(DiskError::Io(None, 5)), &mut out);
+        }
+        node.divergence.recall(&[(NodeId(2), index)]);
+        node.store_results(&mut out);
+        assert_eq!(jobs_and_warnings(&out), expected);
+    }
+}
+
+#[test]
+fn results_get_ever_newer_generations_even_after_a_restart() {
+    let (mut hosts, mut last) = (Sums::founded(1), 0);
+    for restarts in [false, false, false, true] {
+        if restarts {
+            let disk = hosts.crash(1);
+            hosts.start(founder(1, 1), disk);
+        }
+        assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+        hosts.run_for(1_000_000);
+        let file = ReadResults(hosts.disk(1).bytes(FileName::Results).into());
+        let (generation, _) = file.newest(&hosts[1].node.identity.unwrap()).unwrap();
+        assert!(generation > last);
+        last = generation;
+    }
+}
+
+#[test]
+fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_replies() {
+    let (mut hosts, index) = written();
+    let facts = hosts[2].node.facts().unwrap();
+    let node = &mut hosts[1].node;
+    claim(node, 1, index, 1);
+    housekeep(node);
+    contradict_reply(node, index);
+    for boots in [0, 1] {
+        let (mut incarnation, mut out) = (node.links.incarnation(NodeId(2)).unwrap(), Actions::new());
+        incarnation.boots += boots;
+        node.accept_peer(90 + boots, &facts, incarnation, &mut out);
+        assert!(matches!(messages(out)[..], [.., PeerMessage::Digest { .. }, PeerMessage::Letter(_)]));
+        assert!(matches!(housekeep(node)[..], [PeerMessage::Replies { .. }]));
+        assert_eq!(differences(node).is_empty(), boots == 1);
+    }
+}
+
+#[test]
+fn only_an_older_build_is_told_a_digest_again_and_only_after_its_first_claim() {
+    for (level, answers) in [(4, [1, 0]), (5, [0, 0])] {
+        let mut hosts = Hosts::of(2);
+        assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+        let (index, node) = (hosts[1].applied(), &mut hosts[1].node);
+        set_link_level(node, 2, level);
+        housekeep(node);
+        for expected in answers {
+            let mut out = Actions::new();
+            node.digest_claimed(NodeId(2), index, 7, &mut out);
+            assert_eq!(messages(out).len(), expected);
+        }
+    }
+}
+
+#[test]
+fn alignment_accepts_a_changed_replay_and_is_stored_at_once() {
+    let (node, mut out) = (&mut Sums::founded(1)[1].node, Actions::new());
+    await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
+    node.divergence.recall(&[(NodeId(2), 99)]);
+    node.announce_alignment(&mut out);
+    assert_eq!((node.changed_replay(), jobs_and_warnings(&out)), (None, (1, 0)));
+}
+
+#[test]
+fn replies_before_an_alignment_are_not_announced_again() {
+    let (mut hosts, index) = written();
+    let node = &mut hosts[1].node;
+    node.divergence = Default::default();
+    node.forget_differences(index - 1, &mut Actions::new());
+    assert!(matches!(housekeep(node)[..], [PeerMessage::Replies { after, .. }] if after == index - 1));
+}
+
+#[test]
+fn difference_of_states_is_stored_as_soon_as_it_is_found() {
+    let (node, mut out) = (&mut Sums::founded(2)[1].node, Actions::new());
+    claim(node, 1, 100, 1);
+    node.fingerprint_claimed(NodeId(2), 100, (Fingerprint::of_content(2, 0), false), &mut out);
+    assert_eq!(jobs_and_warnings(&out).0, 1);
 }

@@ -14,7 +14,17 @@ fn node_is_ready_only_while_its_state_is_confirmed_within_the_call_timeout_and_a
     let machine = &mut hosts[1];
     machine.now.mono = machine.confirmation().unwrap().at + TIMEOUT + 1_000_000;
     assert_eq!(machine.health().to_string(), "ready");
-    assert!(machine.metrics(&machine.health()).contains("\nquorate_state_age_seconds 11"));
+    let metrics = machine.metrics(&machine.health());
+    for line in [
+        "state_age_seconds 11",
+        "last_contact_seconds ",
+        "ready 1",
+        "raft_is_leader 1",
+        "writes_refused{",
+        "data_bytes ",
+    ] {
+        assert!(metrics.contains(&format!("\nquorate_{line}")), "{line}");
+    }
     machine.now.mono += 1;
     assert_eq!(machine.health().to_string(), "not ready: it has not caught up with the leader");
 }
@@ -223,13 +233,14 @@ fn report_that_is_hastened_by_a_stop_does_not_make_trouble_lasting() {
 
 #[test]
 fn only_the_first_confirmation_hastens_the_next_report() {
-    for is_first in [false, true] {
+    for (is_first, has_passed) in [(false, true), (true, true), (true, false)] {
         let machine = &mut Hosts::of(1)[1];
+        let outcome = if has_passed { Outcome::Applied(7) } else { Outcome::Undetermined };
         machine.local.confirmation.take_if(|_| is_first);
         machine.now.mono += 1_000_000;
         machine.tend_local_reads(&mut Vec::new());
-        machine.end_local_request(machine.last_number, Outcome::Applied(7), &mut Vec::new());
-        assert_eq!(machine.wake_for_pulse() == Some(0), is_first);
+        machine.end_local_request(machine.last_number, outcome, &mut Vec::new());
+        assert_eq!(machine.wake_for_pulse() == Some(0), is_first && has_passed);
     }
 }
 

@@ -184,9 +184,11 @@ fn watcher_hears_of_commands_and_expiries_until_it_leaves() {
     let mut hosts = Hosts::of(1);
     let alarm = hosts.clock().wall + 50;
     assert!(hosts.call(1, Call::Write(format!("alarm {alarm}").into())).is_ok());
-    hosts[1].watch(|_| {});
+    let (sender, seen) = mpsc::channel();
+    hosts[1].watch(move |state| sender.send(state.is_ok()).unwrap());
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("2"));
     hosts.run_for(100_000);
+    assert_eq!(seen.try_recv(), Ok(true));
     hosts[1].unwatch();
     assert_eq!(hosts.call(1, Call::Write("b".into())), reply("4"));
     let changes = &hosts.changes[..];
@@ -268,4 +270,35 @@ fn only_a_name_seeds_or_the_list_of_founders_give_a_node_a_wish() {
     let wishes =
         [founder(2, 1), founder(1, 1), founder(1, 1).named("shop"), joining].map(|it| it.enrolment().wish);
     assert_eq!(wishes, [Wish::Nothing, Wish::Modest, Wish::Voter, Wish::Voter]);
+}
+
+#[test]
+fn node_gets_its_random_number_its_supervisor_and_the_options_that_suit_a_program() {
+    let mut config = Config::new(1, [(1, "a:1")], 7 << 64 | 9);
+    config.options = config.options.heavy_work(Some(1)).chunked_replies(true);
+    let machine = Embedded::<Tape>::new(config, Supervisor::LOCKSTEP, Now::new(0, 0)).unwrap();
+    let Node { config, options, is_embedded, .. } = &machine.node;
+    assert_eq!((config.fresh_disk.0, config.raft.seed), (7 << 64 | 9, 9));
+    assert_eq!((options, *is_embedded, machine.is_lockstep()), (&node::Options::embedded(), true, true));
+}
+
+#[test]
+fn stop_waits_for_a_write_in_progress_and_then_closes_the_session() {
+    let mut hosts = Hosts::of(3);
+    hosts.muted.insert(1);
+    hosts[2].call(1, Call::Write("a".into()));
+    hosts[2].stop();
+    hosts.run_for(10_000);
+    hosts.muted.clear();
+    assert_eq!(hosts.finish(1), reply("1"));
+    hosts.run_until(|hosts| hosts.ended.contains_key(&2));
+    assert_eq!(hosts[1].node.replica().unwrap().load().0, 0);
+}
+
+#[test]
+fn abort_drops_the_visits_that_wait() {
+    let (machine, (sender, seen)) = (&mut Hosts::of(1)[1], mpsc::channel());
+    machine.inspect(move |_| sender.send(()).unwrap());
+    machine.abort(&mut Vec::new());
+    assert_eq!(seen.try_recv(), Err(mpsc::TryRecvError::Disconnected));
 }

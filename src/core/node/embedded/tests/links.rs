@@ -100,6 +100,8 @@ fn link_brings_a_mebibyte_into_a_step_and_asks_for_the_next_step_at_once() {
     machine.tend_links(false, &mut Vec::new());
     assert_eq!((read, machine.links.wake_at()), (1 << 20, Some(0)));
     assert!(machine.input(link).is_some());
+    machine.tend_links(false, &mut Vec::new());
+    assert_eq!(machine.links.wake_at(), None);
 }
 
 #[test]
@@ -255,4 +257,62 @@ fn driver_is_told_once_to_listen_and_only_after_the_disk_is_read() {
     hosts.start(founder(2, 2), MemoryDisk::default());
     hosts[1].links.is_listening = false;
     assert_eq!([2, 1, 1].map(|id| listens(&mut hosts[id])), [false, true, false]);
+}
+
+#[test]
+fn late_connection_to_another_known_address_serves_the_dial_under_its_own_address() {
+    let ((mut machine, link), peer) = (with_slow_attempt(), NodeId(2));
+    let links = &mut machine.node.links;
+    links.set_peers([(peer, "old")].into_iter(), &Default::default(), None, 0);
+    links.dial_at(peer, "new", 0);
+    links.due(0);
+    machine.dials.begin(peer, "new".into());
+    machine.connected(link);
+    assert!(machine.events.is_empty(), "the new address gets its own attempt first");
+    machine.tend_dials(&mut Vec::new());
+    assert!(matches!(machine.events[..], [Event::LinkOpened { link: opened, .. }] if opened == link));
+    assert!(machine.node.links.opened(link, Some(peer), 0));
+    assert_eq!(machine.node.links.dialled_address(link), Some("old"));
+}
+
+#[test]
+fn failed_dial_is_logged_again_only_after_a_connection() {
+    let mut machine = listening();
+    for (has_connected, warnings) in [(false, 1), (false, 0), (true, 1)] {
+        if has_connected {
+            let link = dial(&mut machine, "old").unwrap();
+            machine.connected(link);
+        }
+        let link = dial(&mut machine, "old").unwrap();
+        machine.closed(link, "refused");
+        assert!(machine.early.iter().any(|it| matches!(it, Action::Close(closed) if *closed == link)));
+        assert_eq!(machine.early.drain(..).filter(|it| matches!(it, Action::Warn(_))).count(), warnings);
+    }
+}
+
+#[test]
+fn connection_ends_no_attempt_to_reach_another_peer_at_its_address() {
+    let mut machine = listening();
+    machine.dials.begin(NodeId(3), "old".into());
+    let link = dial(&mut machine, "old").unwrap();
+    machine.connected(link);
+    assert!(dropped_at(&mut machine, 0).is_empty());
+}
+
+#[test]
+fn one_write_may_end_within_a_later_frame() {
+    let (mut machine, link) = linked();
+    for text in ["last", "more"] {
+        machine.early.extend(machine.links.send(link, Frame::seal([text.into()]), &mut machine.events));
+    }
+    machine.written(link, 2 * FRAME_HEADER + 5);
+    assert_eq!(machine.output(link).collect::<Vec<_>>(), ["ore"]);
+}
+
+#[test]
+fn part_of_a_frame_asks_for_a_step() {
+    let (mut machine, link) = linked();
+    machine.is_stirred = false;
+    machine.receive(link, &[1]);
+    assert!(machine.has_input());
 }

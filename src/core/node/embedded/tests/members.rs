@@ -123,6 +123,7 @@ fn learner_is_added_only_if_it_answers_at_its_address_under_its_id() {
         let members = if error.is_none() { 2 } else { 1 };
         assert_eq!(hosts.finish(1).err(), error, "{id} at {at}");
         assert_eq!(hosts[1].node.roster.configuration.members.len(), members);
+        assert_eq!(hosts.now < TIMEOUT, at == 2, "only silence is awaited for the whole timeout");
     }
 }
 
@@ -281,4 +282,13 @@ fn alignment_gives_up_a_follower_that_the_other_voters_need() {
     hosts.stalled.insert(3);
     assert_not_aligned(hosts.finish(1), "the voters commit nothing without node 2");
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+}
+
+#[test]
+fn fault_of_a_node_that_wants_to_leave_is_not_taken_for_its_removal() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].leave(1);
+    hosts[1].node.fault = Some(node::Fault::Diverged { index: 1 });
+    assert_eq!(hosts.finish(1), Err(CallError::Undetermined));
+    assert_eq!(hosts.ended[&1], Err(node::Fault::Diverged { index: 1 }));
 }

@@ -80,6 +80,12 @@ fn messages<S: StateMachine>(actions: node::Actions<S>) -> Vec<PeerMessage> {
     actions.into_iter().filter_map(message).collect()
 }
 
+/// Returns the number of jobs that a node's `actions` start, and the number of their warnings.
+fn jobs_and_warnings<S: StateMachine>(actions: &node::Actions<S>) -> (usize, usize) {
+    let jobs = actions.iter().filter(|it| matches!(it, node::Action::Job(_)));
+    (jobs.count(), actions.iter().filter(|it| matches!(it, node::Action::Warn(_))).count())
+}
+
 /// Lets `time` pass for the orders, the probes and the leaving of `machine`, without a step of its node.
 fn tend_members(machine: &mut Embedded<Tape>, time: Micros) -> Vec<Action<Tape>> {
     let mut out = Vec::new();

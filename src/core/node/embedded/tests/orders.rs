@@ -275,3 +275,39 @@ fn order_may_fill_the_longest_header() {
     let endings = [0, 1].map(|excess| begin(machine, order(MAX_HEADER - overhead + excess)));
     assert_eq!(endings, [None, Some(refused(Refused::TooLarge))]);
 }
+
+#[test]
+fn order_of_an_earlier_term_is_repeated_only_once_the_new_leader_is_known() {
+    let machine = &mut Hosts::of(2)[2];
+    begin(machine, demotion());
+    letters(machine);
+    machine.node.term += 1;
+    for (leader, attempts) in [(None, 0), (Some(NodeId(1)), 0), (Some(NodeId(1)), 1)] {
+        machine.node.leader = leader;
+        assert_eq!((after(machine, PAUSE), letters(machine).len()), (None, attempts));
+    }
+}
+
+#[test]
+fn node_that_a_repair_has_taken_out_can_get_a_priority_and_be_removed() {
+    let mut hosts = Hosts::of(1);
+    let (node, mut amendment) = (&hosts[1].node, crate::replica::Amendment::default());
+    let seat = format!("{:032x}\n9\n9\nvoter\nnode:9\n", node.identity.unwrap().cluster.unwrap());
+    amendment.set(node.replica().unwrap().catalog(), b"repair", seat.as_bytes());
+    assert!(hosts.call(1, Call::Other(amendment.into_request())).is_ok());
+    hosts[1].set_priority(1, NodeId(9), DEFAULT_PRIORITY + 1);
+    assert!(hosts.finish(1).is_ok());
+    hosts[1].begin_order(2, change(MemberChange::Remove(NodeId(9))));
+    assert!(hosts.finish(2).is_ok() && !hosts[1].node.has_seat(NodeId(9)));
+}
+
+#[test]
+fn deposed_leader_sends_a_peer_to_the_next_leader_whatever_has_delayed_its_order() {
+    let machine = &mut Hosts::of(2)[1];
+    receive_order(machine, 7, machine.node.term);
+    after(machine, 0);
+    confirm(machine, Outcome::Refused(Refused::Transferring));
+    machine.node.term += 1;
+    after(machine, 0);
+    assert_eq!(letters(machine), [Content::Receipt { id: 7, receipt: Receipt::Refused(Refused::NoLeader) }]);
+}

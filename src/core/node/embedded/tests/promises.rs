@@ -72,6 +72,15 @@ fn member_is_believed_only_about_its_own_disk() {
         node.promise_received(PEER, link, disk, Promise::of_log(99), &mut Actions::new());
         assert_eq!(node.promises.held_by(disk), held);
     }
+    // Another disk with the member's id is not believed at all.
+    let mut stranger = node.links.incarnation(PEER).unwrap();
+    stranger.disk = DiskId(9);
+    node.links.set_incarnation(PEER, stranger);
+    node.promise_received(PEER, link, DiskId(9), Promise::of_log(99), &mut Actions::new());
+    assert_eq!(node.promises.held_by(DiskId(9)), None);
+    node.record_vote(PEER, 9);
+    node.publish_promises(&mut Actions::new());
+    assert_eq!(node.promises.held_by(DiskId(9)), None, "only the records of members are kept");
 }
 
 #[test]
@@ -139,4 +148,53 @@ fn latest_process_on_a_known_disk_waits_a_second_for_the_answer_to_its_own_ping(
         assert_eq!(node.duplicates.wake_at(), wake_at);
     }
     assert_eq!(peer(node).1, links[1]);
+}
+
+#[test]
+fn new_process_waits_for_no_predecessor_with_another_disk_or_without_pings() {
+    let mut hosts = Hosts::of(2);
+    let facts = hosts[2].node.facts().unwrap();
+    let node = &mut hosts[1].node;
+    for (level, disk) in [(1, DiskId(9)), (0, facts.disk)] {
+        set_link_level(node, 2, level);
+        let mut newcomer = node.links.incarnation(PEER).unwrap();
+        newcomer.disk = disk;
+        newcomer.announcement.process = Some(7);
+        assert!(!node.probe_predecessor(9, &facts, newcomer, &mut Actions::new()));
+    }
+}
+
+#[test]
+fn unreadable_file_of_records_causes_only_a_warning() {
+    let (node, mut out) = (&mut Hosts::of(1)[1].node, Actions::with_warnings());
+    node.promises_read(Err(DiskError::Io(None, 5)), &mut out);
+    assert!(matches!(out.iter().as_slice(), [node::Action::Warn(_)]));
+    assert!(node.promises.is_open() && node.fault.is_none());
+}
+
+#[test]
+fn leader_records_no_entry_of_a_peer_that_is_not_committed() {
+    let mut hosts = Hosts::of(4);
+    hosts.muted.extend([3, 4]);
+    hosts[1].call(1, Call::Write("a".into()));
+    hosts.run_for(10_000);
+    let (commit, node) = (hosts[1].applied(), &mut hosts[1].node);
+    node.record_match(PEER);
+    assert_eq!(node.promises.held_by(peer(node).0), Some(commit));
+}
+
+#[test]
+fn node_announces_new_entries_once_and_writes_its_records_one_at_a_time() {
+    let mut hosts = Hosts::of(2);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    let node = &mut hosts[1].node;
+    for (term, count) in [(8, 1), (9, 0)] {
+        let mut out = Actions::new();
+        node.record_vote(PEER, term);
+        node.publish_promises(&mut out);
+        assert_eq!((jobs_and_warnings(&out).0, messages(out).len()), (count, count));
+    }
+    let mut out = Actions::with_warnings();
+    node.promises_written(Err(DiskError::Io(None, 5)), &mut out);
+    assert_eq!(jobs_and_warnings(&out), (0, 1));
 }

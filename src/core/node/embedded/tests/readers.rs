@@ -15,7 +15,8 @@ thread_local! {
     static DECODINGS: RefCell<Vec<u16>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A program whose commands have their demands and their skeleton in their first two bytes.
+/// A program whose commands have their demands and their skeleton in their first two bytes. The variant 0
+/// has no skeleton.
 const PROGRAM: Program = Program {
     outline: Outline::default,
     check: |_, _| Ok(()),
@@ -24,7 +25,7 @@ const PROGRAM: Program = Program {
         Ok(Demands { all: vec![variant(command)], follow_from_skeleton: true, sample_len: command.len() })
     },
     name: |_| None,
-    skeleton: |command| Some(variant(command)),
+    skeleton: |command| Some(variant(command)).filter(|it| *it > 0),
 };
 
 fn variant(command: &[u8]) -> u64 {
@@ -66,7 +67,9 @@ fn judge<S: StateMachine>(node: &mut Node<S>, requests: impl IntoIterator<Item =
 /// Lets node 2 of two voters approve a `variant`.
 fn approve(node: &mut Node<Tape>, variant: u16) {
     let id = judge(node, [write(variant)]).questions[0];
+    assert!(node.builds.readers.is_holding);
     node.builds.readers.take_answer(NodeId(2), id, None);
+    assert!(!node.builds.readers.is_holding);
     assert_eq!(judge(node, [write(variant)]), Judged { passed: 1, held: 0, questions: vec![] });
 }
 
@@ -122,6 +125,9 @@ fn long_command_is_asked_about_only_when_it_waits_behind_no_other() {
             assert_eq!(judge(node, requests).questions.len(), questions, "{lens:?}");
         }
     }
+    node.builds.readers.forget();
+    let requests = [vec![write(3)], batch([1, 2].map(|it| command(it, 4_097)))].concat();
+    assert_eq!(judge(node, requests).questions.len(), 1);
 }
 
 #[test]
@@ -146,6 +152,7 @@ fn silent_voter_is_awaited_for_two_seconds_after_a_veto_and_asked_again_after_te
     node.builds.readers.take_answer(NodeId(2), id, Some("unknown".into()));
     for seconds in 1..=10 {
         node.housekeep_builds(&mut node::Actions::new());
+        assert!(!node.builds.readers.is_holding);
         let (judged, is_new) = (judge(node, [write(1)]), seconds == 10);
         assert_eq!((judged.held == 1, !judged.questions.is_empty()), (seconds == 1 || is_new, is_new));
     }
@@ -168,5 +175,49 @@ fn open_question_is_repeated_only_after_a_link_has_changed() {
     let questions = judge(node, [write(1)]).questions;
     assert!(judge(node, [write(1)]).questions.is_empty());
     node.builds.readers.ask_again();
+    assert!(!node.builds.readers.is_holding);
     assert_eq!(judge(node, [write(1)]).questions, questions);
+}
+
+#[test]
+fn command_without_a_skeleton_does_not_pass_for_an_approved_one() {
+    let node = &mut Hosts::of(2)[1].node;
+    approve(node, 1);
+    let judged = judge(node, [write(1), write(0)]);
+    assert_eq!((judged.passed, judged.held), (1, 1));
+}
+
+#[test]
+fn other_disk_with_the_id_of_a_voter_is_not_asked() {
+    let node = &mut Hosts::of(3)[1].node;
+    let mut stranger = node.links.incarnation(NodeId(3)).unwrap();
+    stranger.disk.0 += 1;
+    node.links.set_incarnation(NodeId(3), stranger);
+    assert_eq!(judge(node, [write(1)]).questions.len(), 1);
+}
+
+#[test]
+fn approvals_outlast_a_new_link_but_not_a_new_process() {
+    let mut hosts = Hosts::of(2);
+    let facts = hosts[2].node.facts().unwrap();
+    let node = &mut hosts[1].node;
+    approve(node, 1);
+    for (boots, passed) in [(0, 1), (1, 0)] {
+        let mut incarnation = node.links.incarnation(NodeId(2)).unwrap();
+        incarnation.boots += boots;
+        node.accept_peer(90 + boots, &facts, incarnation, &mut node::Actions::new());
+        assert_eq!(judge(node, [write(1)]).passed, passed);
+    }
+}
+
+#[test]
+fn question_is_asked_again_after_a_link_has_ended_and_after_a_link_has_opened() {
+    let mut hosts = Hosts::of(3);
+    let facts = hosts[3].node.facts().unwrap();
+    let (node, out) = (&mut hosts[1].node, &mut node::Actions::new());
+    judge(node, [write(1)]);
+    node.close_link(node.links.link_of(NodeId(3)).unwrap(), out);
+    assert_eq!(judge(node, [write(1)]).questions.len(), 1);
+    node.accept_peer(90, &facts, node.links.incarnation(NodeId(3)).unwrap(), out);
+    assert_eq!(judge(node, [write(1)]).questions.len(), 2);
 }

@@ -305,3 +305,69 @@ fn reader_waits_behind_a_larger_group_only_if_the_last_barrier_was_quick() {
         assert_eq!(machine.last_number, second + barriers);
     }
 }
+
+#[test]
+fn node_expects_the_readers_of_a_shared_barrier_back_for_two_steps() {
+    let machine = &mut Hosts::of(1)[1];
+    machine.join_barrier(1);
+    let number = join(machine, 2);
+    machine.node.options.gathering = 1_000;
+    end_barrier(machine, number, Outcome::Applied(7));
+    for is_gathering in [true, false] {
+        machine.send_barrier();
+        assert_eq!(machine.is_gathering(), is_gathering);
+    }
+}
+
+#[test]
+fn next_local_read_runs_however_slow_the_last_was() {
+    let machine = &mut Hosts::of(1)[1];
+    begin_reads(machine, 3);
+    assert_eq!([0, TIMEOUT - 1].map(|time| next_wave(machine, time)), [(1, 0), (1, 1)]);
+    assert!(machine.has_calls(), "the last read is with the replica");
+}
+
+#[test]
+fn readers_that_all_come_back_get_their_barrier_at_once() {
+    let machine = &mut Hosts::of(1)[1];
+    for _ in 0..3 {
+        let number = machine.last_number + 1;
+        machine.join_barrier(1);
+        machine.join_barrier(2);
+        machine.send_barrier();
+        assert_eq!(end_barrier(machine, number, Outcome::Applied(7)).len(), 2);
+    }
+}
+
+#[test]
+fn reader_of_a_shared_barrier_is_served_or_refused_by_the_steps_of_its_node() {
+    let mut hosts = Hosts::of(2);
+    hosts[2].call_timeout = 100_000;
+    hosts[2].join_barrier(1);
+    assert_eq!(hosts.at_once(1), Some(Ok(Outcome::Applied(hosts[1].applied()))));
+    hosts.muted.insert(1);
+    hosts[2].join_barrier(2);
+    assert_eq!(hosts.finish(2), refused(Refused::TimedOut));
+}
+
+#[test]
+fn read_that_has_ended_gives_its_room_back() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].call_timeout = 1_000;
+    for _ in 0..2 {
+        hosts[1].read_local(1, vec![0; 32 << 20].into(), Freshness::MinIndex(99));
+        assert_eq!(hosts.finish(1), refused(Refused::TimedOut));
+    }
+}
+
+#[test]
+fn node_confirms_its_state_with_one_barrier_at_a_time_and_neither_in_lockstep_nor_during_a_stop() {
+    let changes: [fn(&mut Embedded<Tape>); 3] =
+        [|it| it.tend_local_reads(&mut Vec::new()), |it| it.supervise(Supervisor::LOCKSTEP), Embedded::stop];
+    for change in changes {
+        let machine = &mut Hosts::of(1)[1];
+        machine.now.mono += INTERVAL;
+        change(machine);
+        assert_eq!(machine.wake_for_local_reads(), None);
+    }
+}

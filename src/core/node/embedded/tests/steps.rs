@@ -11,6 +11,7 @@ fn refusal_between_two_steps_asks_for_a_step_even_after_the_end() {
     assert!(matches!(machine.queued_input(), ([], None, false)));
     machine.call(1, Call::Write("a".into()));
     assert_eq!(machine.deadline(), Some(machine.now.mono));
+    assert_eq!(endings(machine.step(machine.now)), [(1, refused(Refused::Stopping))]);
 }
 
 /// Adds a read to the clerk's open batch, without a step of the node.
@@ -94,11 +95,14 @@ fn alignment_ends_as_soon_as_its_node_begins_to_stop() {
 }
 
 #[test]
-fn step_that_was_not_woken_leaves_the_timer_of_the_node_alone() {
+fn step_that_is_early_or_was_not_woken_leaves_the_timer_of_the_node_alone() {
     let machine = &mut Hosts::of(1)[1];
     let now = machine.now;
     machine.node_wake = Some(now.mono);
     assert_eq!((endings(machine.step(now)), machine.node_wake), (vec![], Some(now.mono)));
+    machine.node_wake = Some(now.mono + 1);
+    machine.wake();
+    assert_eq!((endings(machine.step(now)), machine.node_wake), (vec![], Some(now.mono + 1)));
 }
 
 #[test]
@@ -119,6 +123,7 @@ fn calls_are_gathered_neither_in_lockstep_nor_during_a_stop() {
     machine.node.options.gathering = 7;
     machine.supervise(Supervisor::LOCKSTEP);
     assert_eq!(machine.longest_gathering(), 0);
+    assert_eq!(machine.wake_for_pulse(), None, "a report would disturb the count of messages too");
     machine.supervise(Supervisor::UNGUARDED);
     assert_eq!(machine.longest_gathering(), 7);
     machine.stop();
@@ -144,4 +149,65 @@ fn snapshot_is_requested_again_only_after_a_pause() {
         machine.tend_saving(&mut Vec::new());
         assert_eq!(machine.events.iter().filter(|it| matches!(it, Event::TakeSnapshot)).count(), requests);
     }
+}
+
+#[test]
+fn alignment_ends_if_its_node_leads_in_another_term() {
+    let machine = &mut Hosts::of(3)[1];
+    machine.align_states(1);
+    machine.node.term += 1;
+    assert!(align(machine, 0).unwrap().contains("node 1 does not lead"));
+}
+
+#[test]
+fn batch_of_calls_is_full_at_a_quarter_of_the_longest_entry() {
+    let mut config = founder(1, 1);
+    config.node.raft.max_entry_bytes = 4_000;
+    assert_eq!(config.clerk().batch_bytes, 1_000);
+}
+
+#[test]
+fn lone_write_reaches_the_log_in_its_first_step() {
+    let mut hosts = Hosts::of(1);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    let machine = &mut hosts[1];
+    machine.call(1, Call::Write("b".into()));
+    assert!(machine.step(machine.now).iter().any(|it| matches!(it, Action::Node(node::Action::Log(_)))));
+}
+
+#[test]
+fn each_kind_of_input_asks_for_a_step_at_once() {
+    use crate::codec::letter::{Content, Letter};
+    let inputs: [fn(&mut Embedded<Tape>); 10] = [
+        |it| it.gatherings[WRITES].wake_at = Some(0),
+        |it| it.node.letters.push((1, Letter(Content::WhoIsThere))),
+        |it| it.set_priority(1, NodeId(1), 3),
+        |it| it.leave(1),
+        |it| it.report(Event::Wake),
+        |it| it.call(1, Call::Read("all".into())),
+        |it| it.inspect(|_| {}),
+        |it| it.read_local(1, "all".into(), Freshness::Any),
+        |it| it.join_barrier(1),
+        |it| _ = it.accept(),
+    ];
+    for (row, input) in inputs.into_iter().enumerate() {
+        let machine = &mut Hosts::of(1)[1];
+        assert!(!machine.has_input());
+        input(machine);
+        assert!(machine.has_input(), "row {row}");
+    }
+}
+
+#[test]
+fn callers_that_are_answered_together_are_expected_back() {
+    let mut hosts = Hosts::of(1);
+    for tag in [1, 2] {
+        hosts[1].call(tag, Call::Read("count".into()));
+    }
+    for _ in 0..9 {
+        if hosts.done.is_empty() {
+            hosts.step(1);
+        }
+    }
+    assert_eq!((hosts.done.len(), hosts[1].is_gathering()), (2, true));
 }

@@ -253,12 +253,18 @@ mod tests {
         assert_eq!((digests.at(9), digests.last_index()), (None, 3));
     }
 
-    /// Returns whether node 1 of four voters halts if so many peers claim `digest`, and so many have other replies.
-    fn halts(digest: u128, claims: u64, other_replies: u64, has_founded: bool) -> bool {
+    /// Returns node 1 of four voters.
+    fn node() -> Node<Tape> {
         let addresses = Addresses { peer: "a:1".into(), client: "a:2".into() };
         let config = Config::new(NodeId(1), [(NodeId(1), addresses)].into(), DiskId(7), 42);
         let mut node = Node::<Tape>::blank(config, Now::new(0, 0));
         Arc::make_mut(&mut node.roster).configuration.voters = (1..=4).map(NodeId).collect();
+        node
+    }
+
+    /// Returns whether the node halts if so many peers claim `digest`, and so many have other replies.
+    fn halts(digest: u128, claims: u64, other_replies: u64, has_founded: bool) -> bool {
+        let mut node = node();
         node.startup.has_founded = has_founded;
         for id in 2..2 + claims {
             node.divergence.digests.claims.record(10, NodeId(id), digest);
@@ -278,5 +284,29 @@ mod tests {
     #[test]
     fn blank_claims_halt_only_a_founder_whose_replies_differ_from_a_majority_too() {
         assert_eq!([halts(0, 3, 3, true), halts(0, 3, 2, true), halts(0, 3, 3, false)], [true, false, false]);
+    }
+
+    #[test]
+    fn no_majority_halts_a_node_without_a_digest() {
+        let mut node = node();
+        for id in 2..=4 {
+            node.divergence.digests.claims.record(10, NodeId(id), 8);
+        }
+        node.compare_digests(Sample { index: 10, digest: 0, blank: 0 }, &mut Actions::new());
+        assert_eq!(node.verdict, None);
+    }
+
+    #[test]
+    fn only_a_leader_announces_its_digest_unasked_and_only_after_the_interval() {
+        for (role, index, is_announced) in [
+            (Role::Leader, ANNOUNCE_INTERVAL, true),
+            (Role::Leader, ANNOUNCE_INTERVAL - 1, false),
+            (Role::Follower, ANNOUNCE_INTERVAL, false),
+        ] {
+            let mut node = node();
+            node.role = role;
+            node.sample_digest(sample(index), &mut Actions::new());
+            assert_eq!(node.divergence.digests.announced.is_some(), is_announced);
+        }
     }
 }

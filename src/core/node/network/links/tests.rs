@@ -174,7 +174,7 @@ fn connected_peer_is_not_dialled_again_after_an_announcement_or_a_failed_check()
     assert_eq!(links.wake_at(), None);
     links.dial_at(NodeId(1), "other:1", 0);
     assert_eq!(fail_next_dial(&mut links), "other:1");
-    assert_eq!(links.wake_at(), None);
+    assert_eq!((links.wake_at(), links.is_dialling(NodeId(1))), (None, false));
 }
 
 #[test]
@@ -197,6 +197,8 @@ fn incoming_link_with_the_id_of_a_closed_dial_proves_no_address() {
     dialled(&mut links, 0);
     assert!(links.opened(5, Some(NodeId(1)), 0));
     assert_eq!(links.dialled_address(5), Some("h:1"));
+    links.mark_answered(5);
+    assert!(matches!(links.stage(5), Some(Stage::Dialled { is_answered: true, .. })));
     links.closed(5, 0);
     assert!(links.opened(5, None, 0));
     assert!(!links.hold_applicant(5));
@@ -237,4 +239,43 @@ fn only_an_incoming_link_stays_open_for_the_record_of_a_rejected_peer() {
     let facts = Facts { node, disk, cluster: Some(7), boots: 1, last: 0, founders: 0, complete: true };
     assert_eq!([5, 6].map(|link| links.await_witness(link, &facts)), [false, true]);
     assert_eq!(links.stage(6), Some(Stage::Rejected { peer: node, witness: disk, until: HANDSHAKE_TIMEOUT }));
+}
+
+#[test]
+fn handshake_forgets_the_backoff_the_suspicion_the_stamp_and_the_address_to_check() {
+    let (mut links, peer) = (links(2, &[1]), NodeId(1));
+    for _ in 0..4 {
+        fail_next_dial(&mut links);
+    }
+    links.suspect(peer, 4, 0);
+    links.set_stamped_term(peer, Some(7));
+    links.dial_at(peer, "other:1", 0);
+    links.establish(5, peer);
+    assert_eq!((links.route_to(peer).unwrap().stamped_term, links.is_dialling(peer)), (None, false));
+    links.closed(5, 0);
+    assert_eq!(links.due(BACKOFF_MIN), [(peer, "h:1".into())]);
+    assert!(links.is_dialling(peer) && links.opened(6, Some(peer), BACKOFF_MIN));
+    assert!(!links.suspect(peer, 6, BACKOFF_MIN));
+}
+
+#[test]
+fn guest_becomes_a_member_and_a_connected_contact_becomes_a_guest() {
+    let mut links = links(1, &[]);
+    let set = |links: &mut Links, members: &[u64], contacts: &BTreeMap<NodeId, String>| {
+        links.set_peers(members.iter().map(|id| (NodeId(*id), "h:1")), contacts, None, 0)
+    };
+    set(&mut links, &[], &[(NodeId(3), "h:3".into())].into());
+    links.admit_guest(NodeId(2));
+    links.establish(5, NodeId(3));
+    assert_eq!(set(&mut links, &[2], &BTreeMap::new()), []);
+    assert!(links.members().eq([NodeId(2)]));
+}
+
+#[test]
+fn new_stored_address_gets_the_next_dial() {
+    let mut links = Links::new(NodeId(2), [(NodeId(1), "listed:1".into())].into(), Rng::new(1));
+    for address in ["old:1", "new:1"] {
+        links.set_peers([(NodeId(1), address)].into_iter(), &BTreeMap::new(), None, 0);
+        assert_eq!(fail_next_dial(&mut links), address);
+    }
 }

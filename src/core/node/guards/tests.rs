@@ -1,0 +1,73 @@
+//! Tests of the guards with one node, whose peers they play. `embedded/tests/` has those with several nodes.
+
+use crate::codec::peer::PeerMessage;
+use crate::node::Node;
+use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
+use crate::raft::{Message, NodeId, Promise, SnapshotId, SnapshotMeta};
+use crate::storage::ReadPromises;
+
+/// Lets node 2 report `term`, stores that, and returns the terms that the halves of the file have for its disk.
+fn store_term(rig: &mut Rig, term: u64) -> Vec<u64> {
+    rig.receive(2, &PeerMessage::Promised { disk: disk(2), promise: Promise::of_vote(term, NodeId(2)) });
+    rig.with(|node, out| node.publish_promises(out));
+    let file = rig.disk.finish(ReadPromises::new()).take().unwrap();
+    let records = file.open(&rig.node.identity.unwrap()).into_iter().filter(|it| it.0 == disk(2));
+    let mut terms = Vec::from_iter(records.map(|it| it.1.term));
+    terms.sort_unstable();
+    terms
+}
+
+#[test]
+fn write_of_the_records_leaves_an_earlier_version_intact() {
+    let mut rig = Rig::leading(unnamed);
+    store_term(&mut rig, 7);
+    assert_eq!(store_term(&mut rig, 8), [7, 8]);
+    let mut rig = rig.restart(|_| {}, unnamed);
+    rig.call(&rig.member(2));
+    assert!(matches!(store_term(&mut rig, 9)[..], [7 | 8, 9]));
+}
+
+#[test]
+fn former_sole_voter_is_not_halted_by_a_record_of_what_it_has_started_with() {
+    let mut rig = Rig::empty(1, unnamed);
+    rig.pass_until(Node::leads);
+    let promise = rig.node.replica().unwrap().raft().promise();
+    let mut rig = rig.restart(|_| {}, unnamed);
+    rig.with(|node, out| node.check_promise(NodeId(2), (disk(2), 1), disk(1), promise, out));
+    assert!(!rig.node.promises.is_halting() && rig.halted.is_none());
+}
+
+#[test]
+fn member_halts_if_a_peer_has_a_record_of_entries_that_it_lacks() {
+    let mut rig = Rig::following(unnamed);
+    rig.receive(3, &PeerMessage::Promised { disk: disk(1), promise: Promise::of_log(99) });
+    assert_says(&rig.halted, "had the log up to index 99");
+}
+
+#[test]
+fn follower_halts_if_a_snapshot_ends_with_another_entry_of_the_same_term_and_index() {
+    let mut rig = Rig::following(unnamed);
+    let replica = rig.node.replica().unwrap();
+    let (last, configuration) = (replica.applied(), replica.raft().configuration().clone());
+    let mut stamp = replica.raft().stamp_of(last).unwrap();
+    stamp.unix_ms += 1;
+    let snapshot =
+        Box::new(SnapshotMeta { id: SnapshotId { last, checksum: 7 }, len: 9, stamp, configuration });
+    let chunk = Message::SnapshotChunk { term: rig.node.term, snapshot, offset: 0, data: "a".into() };
+    rig.receive(2, &PeerMessage::Raft(chunk));
+    assert_says(&rig.halted, "TermUsedTwice");
+}
+
+#[test]
+fn digest_of_a_peer_counts_only_while_its_link_is_open() {
+    for hangs_up in [false, true] {
+        let mut rig = Rig::following(unnamed);
+        let claim = PeerMessage::Digest { index: rig.node.replica().unwrap().applied().index, digest: 7 };
+        rig.receive(3, &claim);
+        if hangs_up {
+            rig.hang_up(3);
+        }
+        rig.receive(2, &claim);
+        assert_eq!(rig.halted.is_none(), hangs_up);
+    }
+}
