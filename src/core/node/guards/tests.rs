@@ -4,6 +4,7 @@ use crate::codec::peer::PeerMessage;
 use crate::node::Node;
 use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
 use crate::raft::{Message, NodeId, Promise, SnapshotId, SnapshotMeta};
+use crate::replica::Request;
 use crate::storage::ReadPromises;
 
 /// Lets node 2 report `term`, stores that, and returns the terms that the halves of the file have for its disk.
@@ -70,4 +71,12 @@ fn digest_of_a_peer_counts_only_while_its_link_is_open() {
         rig.receive(2, &claim);
         assert_eq!(rig.halted.is_none(), hangs_up);
     }
+}
+
+#[test]
+fn leader_records_what_a_follower_has_acknowledged_when_its_link_ends() {
+    let mut rig = Rig::leading(unnamed);
+    rig.ask(Request::Write("a".into()));
+    rig.hang_up(3);
+    assert_eq!(rig.node.promises.held_by(disk(3)), Some(rig.node.replica().unwrap().applied().index));
 }

@@ -3,10 +3,10 @@
 use super::is_only_voter;
 use crate::codec::peer::{PeerMessage, Severity};
 use crate::node::tests::rig::{Rig, Setup, assert_says, disk, named, unnamed};
-use crate::node::{Action, Event, Fault, Node};
+use crate::node::{Action, Event, Fault, Node, Pace};
 use crate::raft::testing::configuration;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
-use crate::replica::{Damaged, Request};
+use crate::replica::{Damaged, Outcome, Request};
 use crate::storage::FileName;
 
 fn has_folder(rig: &Rig) -> bool {
@@ -231,4 +231,24 @@ fn node_that_starts_over_keeps_what_its_driver_has_set_and_its_counters() {
     assert_eq!((has_folder(&rig), kept(&rig)), (true, before));
     let restarted = rig.restart(|_| {}, Node::repair_itself);
     assert!(restarted.node.own_repair().is_some(), "the folder shows that the repair goes on");
+}
+
+#[test]
+fn node_with_a_database_starts_over_with_that_database_and_with_the_answers_for_its_clerk() {
+    let mut rig = Rig::following(Node::repair_itself);
+    rig.node.disk.copies = Some(Box::default());
+    rig.node.requests.for_clerk.push((7, Outcome::Undetermined));
+    rig.node.note_loss("a loss".into());
+    rig.held_jobs = Some(Vec::new());
+    assert!(rig.with(|node, out| node.start_over(&Fault::Fenced("a loss".into()), out)));
+    assert_eq!(rig.node.requests.for_clerk, [(7, Outcome::Undetermined)]);
+    let markers = rig.held_jobs.take().unwrap();
+    assert!(markers.iter().any(|job| job.pace() == Pace::State));
+    for job in markers {
+        let job = rig.disk.finish(job);
+        rig.step(Event::JobDone(job));
+    }
+    // This node has no database to start with, and must not go on with a state in memory.
+    assert_says(&rig.halted, "the database has failed during this node's repair");
+    assert!(has_folder(&rig));
 }

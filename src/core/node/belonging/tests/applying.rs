@@ -138,6 +138,7 @@ fn new_series_of_applications_forgets_the_last_refusal() {
     assert_eq!(rig.node.belonging.applying.refusal, Some(Refused::DiskFull));
     assert_says(&rig.node.obstacle(), "asked node 2");
     rig.node.belonging.applying.restart();
+    assert_eq!(rig.node.belonging.applying.due_at, Some(0));
     assert_eq!(rig.node.belonging.applying.refusal, None);
     assert_eq!(rig.node.obstacle(), "no leader has answered yet");
 }
@@ -302,4 +303,16 @@ fn node_halts_if_all_listed_peers_serve_another_cluster_than_its_database() {
         rig.refuse(&peer, Severity::Retry, None);
     }
     assert_says(&rig.halted, "belongs to another cluster than node 2");
+}
+
+#[test]
+fn applicant_tells_another_empty_node_that_it_applies() {
+    let mut rig = joining();
+    for id in [2, 3] {
+        rig.refuse(&rig.member(id), Severity::Stranger(9), None);
+    }
+    let mut peer = rig.founder(2);
+    peer.facts.founders = rig.node.founding().hash();
+    let link = rig.call(&peer);
+    assert!(matches!(rig.handshake(link), Some((_, enclosure)) if enclosure.application.is_some()));
 }

@@ -137,6 +137,10 @@ fn only_a_node_of_release_0_1_8_at_the_stored_address_is_claimed_by_a_credible_m
     assert!(!claims(founded(named), 5, "n3"));
     let restarted = founded(unnamed).restart(|_| {}, unnamed);
     assert!(!claims(restarted, 5, "n3"), "it has no leader, and has met nobody");
+    let mut led = founded(unnamed).restart(|_| {}, unnamed);
+    led.call(&led.member(2));
+    led.follow(2);
+    assert!(claims(led, 5, "n3"), "a leader makes up for the meeting");
     let mut rig = founded(unnamed);
     rig.node.links.dial_at(NodeId(3), "n3", 0);
     rig.step(Event::Wake);
@@ -237,4 +241,10 @@ fn only_an_embedded_node_warns_of_a_stored_address_that_nobody_can_dial() {
         node.is_embedded = is_embedded;
         assert_eq!(node.risky_settings().count(), usize::from(is_embedded));
     }
+}
+
+#[test]
+fn node_that_has_not_read_its_directory_is_no_outsider() {
+    let config = Config::new(NodeId(4), settings(3, None).founders, disk(4), 42);
+    assert!(!Node::<Tape>::blank(config, Now::new(0, 0)).is_outsider());
 }

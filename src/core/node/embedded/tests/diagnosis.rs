@@ -300,13 +300,13 @@ fn report_has_the_position_and_the_troubles_of_its_node() {
 #[test]
 fn report_has_the_shorter_of_the_last_two_round_trips() {
     let node = &mut Hosts::of(2)[1].node;
-    for time in [9, 5, 7] {
+    for time in [5, 9, 7] {
         let Some(&PeerMessage::Ping(number)) = report(node).first() else { panic!("no ping is sent") };
         node.now.mono += time;
         node.take_pong(NodeId(2), number);
         assert_eq!(node.reports().heard_at[&NodeId(2)], node.now.mono);
     }
-    assert_eq!(own_report(node).round_trips_us, [(NodeId(2), 5)].into());
+    assert_eq!(own_report(node).round_trips_us, [(NodeId(2), 7)].into());
 }
 
 #[test]
@@ -328,4 +328,15 @@ fn learner_can_stop_even_if_it_reaches_no_voter() {
     Arc::make_mut(&mut status.roster).configuration.voters.remove(0);
     status.connected.clear();
     assert_eq!(Diagnosis::new(&status, &reports, false).why_needed(), None);
+}
+
+#[test]
+fn new_peer_that_never_answers_is_silent_until_its_first_report() {
+    let node = &mut Hosts::of(2)[1].node;
+    node.watch.forget(NodeId(2));
+    report(node);
+    node.now.mono += 2_000_000;
+    assert_eq!(own_report(node).unheard, [NodeId(2)]);
+    node.take_vitals(NodeId(2), Vitals::default());
+    assert_eq!(own_report(node).unheard, []);
 }

@@ -475,3 +475,26 @@ fn difference_of_states_is_stored_as_soon_as_it_is_found() {
     node.fingerprint_claimed(NodeId(2), 100, (Fingerprint::of_content(2, 0), false), &mut out);
     assert_eq!(jobs_and_warnings(&out).0, 1);
 }
+
+#[test]
+fn answer_to_an_announced_range_of_replies_is_compared() {
+    let (mut hosts, _) = written();
+    let node = &mut hosts[1].node;
+    let PeerMessage::Replies { after, last, hash } = housekeep(node)[0] else {
+        panic!("no replies are announced")
+    };
+    for hash_of_peer in [hash, !hash] {
+        node.replies_claimed(NodeId(2), (after, last), hash_of_peer, &mut Actions::new());
+        assert_eq!(differences(node).is_empty(), hash_of_peer == hash);
+    }
+}
+
+#[test]
+fn blank_digest_is_safe_to_repeat_to_an_older_build() {
+    let (mut hosts, _) = written();
+    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    set_link_level(node, 2, 4);
+    housekeep(node);
+    node.repeat_digest(NodeId(2), &mut out);
+    assert!(matches!(messages(out)[..], [PeerMessage::Digest { .. }]));
+}

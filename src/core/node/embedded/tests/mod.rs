@@ -96,7 +96,7 @@ fn tend_members(machine: &mut Embedded<Tape>, time: Micros) -> Vec<Action<Tape>>
 }
 
 /// Makes `node` believe that its `peer` runs a build with this link `level`.
-fn set_link_level(node: &mut Node<Tape>, peer: u64, level: u16) {
+fn set_link_level<S: StateMachine>(node: &mut Node<S>, peer: u64, level: u16) {
     let mut incarnation = node.links.incarnation(NodeId(peer)).unwrap();
     incarnation.announcement.link_level = level;
     node.links.set_incarnation(NodeId(peer), incarnation);

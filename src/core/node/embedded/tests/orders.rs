@@ -209,7 +209,9 @@ fn requests(machine: &mut Embedded<Tape>) -> Vec<Request> {
 }
 
 fn confirm(machine: &mut Embedded<Tape>, outcome: Outcome) -> Option<Ending> {
+    machine.members.wake_at = None;
     machine.take_outcome(machine.last_number, outcome);
+    assert_eq!(machine.members.wake_at, Some(0));
     after(machine, 0)
 }
 
@@ -310,4 +312,13 @@ fn deposed_leader_sends_a_peer_to_the_next_leader_whatever_has_delayed_its_order
     machine.node.term += 1;
     after(machine, 0);
     assert_eq!(letters(machine), [Content::Receipt { id: 7, receipt: Receipt::Refused(Refused::NoLeader) }]);
+}
+
+#[test]
+fn leader_repeats_a_change_after_the_short_pause() {
+    let machine = &mut Hosts::of(2)[1];
+    begin(machine, demotion());
+    confirm(machine, Outcome::Refused(Refused::Busy));
+    after(machine, PAUSE);
+    assert_eq!(requests(machine).len(), 2);
 }

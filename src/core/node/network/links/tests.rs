@@ -173,7 +173,9 @@ fn connected_peer_is_not_dialled_again_after_an_announcement_or_a_failed_check()
     links.announce(NodeId(1), "new:1", 0);
     assert_eq!(links.wake_at(), None);
     links.dial_at(NodeId(1), "other:1", 0);
-    assert_eq!(fail_next_dial(&mut links), "other:1");
+    assert_eq!(links.due(0), [(NodeId(1), "other:1".into())]);
+    links.dial_at(NodeId(1), "third:1", 0);
+    links.dial_failed(NodeId(1), 0);
     assert_eq!((links.wake_at(), links.is_dialling(NodeId(1))), (None, false));
 }
 
@@ -278,4 +280,12 @@ fn new_stored_address_gets_the_next_dial() {
         links.set_peers([(NodeId(1), address)].into_iter(), &BTreeMap::new(), None, 0);
         assert_eq!(fail_next_dial(&mut links), address);
     }
+}
+
+#[test]
+fn node_that_seeks_its_cluster_dials_a_new_peer_with_a_higher_id_at_once() {
+    let mut links = links(1, &[]);
+    links.is_seeking = true;
+    links.set_peers([(NodeId(2), "h:2")].into_iter(), &BTreeMap::new(), None, 0);
+    assert_eq!(dialled(&mut links, 0), [2]);
 }
