@@ -109,7 +109,8 @@ impl Head {
         if let Some(header) = self.header.take() {
             out.extend_from_slice(&header);
         }
-        while out.len() - start < target {
+        // Without progress at a target of 0, the caller would take the head for complete.
+        while out.len() - start < target.max(1) {
             if let Some(part) = self.parts.next() {
                 out.extend_from_slice(&part);
                 continue;

@@ -57,7 +57,7 @@ impl Exported {
 
 impl View for Exported {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
-        if self.head.read(target.max(1), out) {
+        if self.head.read(target, out) {
             return true;
         }
         if let Some(digest) = self.digest.take() {

@@ -65,7 +65,7 @@ fn row_15_snapshot_restores_correctly_with_any_chunk_size() {
     let machine = machine();
     assert_eq!(machine.sessions.len(), 2);
     let whole = written(&machine, 1 << 20);
-    for target in [1, 7, 50] {
+    for target in [0, 1, 7, 50] {
         assert_eq!(written(&machine, target), whole, "chunks of {target}");
     }
     for cut in 0..=whole.len() {
