@@ -288,6 +288,11 @@ impl Raft {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn latest_offset(&self) -> i64 {
+        self.offsets.latest()
+    }
+
     /// Sets the predicate that tells whether a command might extend the TTL of a key. By default every command
     /// is assumed to do so.
     pub(crate) fn set_prolongs(&mut self, prolongs: fn(&[u8]) -> bool) {

@@ -137,4 +137,10 @@ mod tests {
             assert_ne!(owner.nonce(b"", || 7), owner.nonce(b"", || 8));
         }
     }
+
+    #[test]
+    fn no_user_gets_the_short_hash_of_the_default_user() {
+        let identity = (0..u64::MAX).find(|it| xxh3_64_with_seed(b"ann", *it) as u16 == 0).unwrap();
+        assert!(!Owner::identified(b"ann", identity).admits(Owner::default()));
+    }
 }

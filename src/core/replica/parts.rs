@@ -81,4 +81,20 @@ mod tests {
             assert_eq!((parts.list.concat(), parts.len), (expected.into(), expected.len()), "{offset}");
         }
     }
+
+    #[test]
+    fn fragments_stop_being_collected_beyond_the_longest_request() {
+        for (len, added) in [(MAX_REQUEST, 1), (MAX_REQUEST + 1, 0)] {
+            let mut parts = Parts { list: Vec::new(), len };
+            parts.add(len as u64, "a".into());
+            assert_eq!(parts.list.len(), added);
+        }
+    }
+
+    #[test]
+    fn window_of_fragments_takes_at_most_half_of_the_uncommitted_bytes() {
+        let mut config = raft::Config::new(raft::NodeId(1), 1);
+        config.max_uncommitted_bytes = 8_000;
+        assert_eq!(WINDOW * part_len(&config), 4_000);
+    }
 }

@@ -105,4 +105,13 @@ mod tests {
             [false, true]
         );
     }
+
+    #[test]
+    fn unknown_names_conflict_with_nothing() {
+        let [a, b, unknown] = [&["a"][..], &["b"], &[]].map(|commands| Outline::new(commands, &[]));
+        assert_eq!(
+            [a.conflict(&b), a.conflict(&unknown), unknown.conflict(&a)],
+            [Some("command"), None, None]
+        );
+    }
 }

@@ -178,6 +178,7 @@ mod tests {
         let awaited =
             |after, last| Recheck::new(first.results.clone(), Range { after, last }).awaited_state();
         assert_eq!([awaited(6, 7), awaited(7, 9), awaited(0, 6)], [Some(7), None, None]);
+        assert!(!Recheck::new(first.results, Range { after: 6, last: 7 }).has_passed());
     }
 
     #[test]
@@ -202,5 +203,22 @@ mod tests {
             changed.add_state(index, Fingerprint::default());
             assert_eq!(changed.results.state.is_some(), is_stored);
         }
+    }
+
+    #[test]
+    fn replies_beyond_the_end_of_the_log_are_not_awaited() {
+        let first = run(&Results::default(), 0, 0).results;
+        assert!(Recheck::new(first, Range { after: 98, last: 99 }).has_passed());
+    }
+
+    #[test]
+    fn new_ranges_follow_the_checked_ranges_and_a_fingerprint_replaces_those_before_it() {
+        let mut again = run(&run(&Results::default(), 0, 0).results, 0, 0);
+        for (index, hash) in [(101, 5), (102, 0)] {
+            again.add_reply(index, hash);
+            again.end_range(0, index);
+        }
+        again.add_state(100, Fingerprint::default());
+        assert_eq!(again.results.replies, [(Range { after: 100, last: 101 }, 5)]);
     }
 }

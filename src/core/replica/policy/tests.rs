@@ -312,3 +312,51 @@ fn log_beyond_the_threshold_stays_only_on_disk_after_a_failed_snapshot() {
     policy.not_saved();
     assert_eq!(policy.held_bytes(false, true), Some(100));
 }
+
+#[test]
+fn writes_wait_only_once_the_excess_has_reached_the_last_snapshot_and_the_least_growth() {
+    for (last_len, least) in [(300, 10), (10, 300)] {
+        let mut policy = SnapshotPolicy::new(Some(100), 0, last_len);
+        policy.taken();
+        let found = [399, 1].map(|bytes| {
+            policy.applied(bytes);
+            policy.is_behind(least)
+        });
+        assert_eq!(found, [false, true]);
+    }
+}
+
+#[test]
+fn any_memory_pressure_makes_a_running_snapshot_urgent() {
+    let mut policy = SnapshotPolicy::new(None, 0, 0);
+    policy.memory_budget.pressure = Pressure::High;
+    assert!(!policy.is_pressing());
+    policy.taken();
+    assert!(policy.is_pressing());
+}
+
+#[test]
+fn failure_is_reported_until_a_snapshot_is_saved_or_received() {
+    for end in [SnapshotPolicy::saved, SnapshotPolicy::switched] {
+        let mut policy = SnapshotPolicy::new(None, 0, 0);
+        policy.taken();
+        policy.not_saved();
+        assert!(policy.saves().last_failed);
+        policy.taken();
+        end(&mut policy, 1);
+        assert!(!policy.saves().last_failed);
+    }
+}
+
+#[test]
+fn limit_of_0_still_needs_an_entry_between_two_snapshots() {
+    let mut policy = SnapshotPolicy::new(Some(0), 0, 0);
+    assert!(!policy.is_due());
+    policy.taken();
+    assert!(!policy.is_pressing());
+}
+
+#[test]
+fn log_in_memory_may_be_an_eighth_of_a_large_state() {
+    assert_eq!(SnapshotPolicy::new(None, 0, 800 << 20).held_bytes(false, true), Some(100 << 20));
+}

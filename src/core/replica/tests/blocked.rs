@@ -195,3 +195,23 @@ fn write_waits_until_each_new_waiter_has_been_tried() {
     node.pass(1);
     assert_eq!(node.unapplied(), 1);
 }
+
+#[test]
+fn wake_up_renews_the_budget_for_tries_although_the_clock_stands_still() {
+    let mut node = Solo::<Shelf>::leader(Config { step_work: 1_060, ..config(1) });
+    node.send_all([(1, blocked("pop")), (2, blocked("pop"))]);
+    node.pass(0);
+    node.tell([]);
+    assert!(!node.is_impatient());
+}
+
+#[test]
+fn queued_write_stays_behind_a_woken_waiter_whose_try_needs_another_step() {
+    let mut node = Solo::<Shelf>::leader(Config { step_work: 2_000, ..config(1) });
+    let waiter = node.send(blocked("pop"));
+    node.queue.queues_until = u64::MAX;
+    node.now += 1;
+    let [.., later] = node.send_all(["other", "push", "pop"].map(|it| (2, write(it))));
+    node.settle();
+    assert_eq!(node.ends()[2..], [(waiter, reply("popped")), (later, reply("empty"))]);
+}

@@ -115,7 +115,7 @@ fn work_of_evictions_counts_against_the_budget_of_a_step() {
     assert_eq!(node.ends(), [(first, reply("1"))]);
 }
 
-fn audience(channel: &str) -> Audience {
+pub(super) fn audience(channel: &str) -> Audience {
     let mut audience = Audience::default();
     audience.recount(&Topic::new(Scope::Channel, channel.as_bytes()), 0, 1);
     audience

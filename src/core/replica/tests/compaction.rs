@@ -1,12 +1,16 @@
 //! Tests of the snapshot that a stopping replica saves, and of a state that is dropped for a leader's snapshot.
 
 use super::cluster::{config, write};
+use super::seams::perform;
 use super::shelf::Shelf;
-use super::solo::{File, Solo, file, write_of};
+use super::solo::{File, Solo, file, restore, write_of};
 use super::tasks::MILLISECOND;
 use crate::budget::Pressure;
-use crate::raft::SnapshotMeta;
-use crate::replica::{Action, Config, Event, Fingerprint, Garbage, Journaled, Phase, Range, Recheck};
+use crate::raft::{self, SnapshotMeta};
+use crate::replica::{
+    Action, Actions, Config, Event, Fingerprint, Garbage, Journaled, Phase, Range, Recheck,
+};
+use crate::time::Now;
 
 /// Returns the snapshot of a node that has applied `commands` after the two founding entries.
 fn snapshot(commands: &[&str]) -> File {
@@ -187,7 +191,8 @@ fn switch_to_a_snapshot_leaves_a_gap_in_the_journal() {
     node.keep_journal(true);
     let installed = node.download(&snapshot(&["a", "b"]));
     node.tell([installed]);
-    assert_eq!(node.take_journal().unwrap(), [Journaled::Gap(4)]);
+    node.follow(&["c"]);
+    assert!(matches!(node.take_journal().unwrap()[..], [Journaled::Gap(4), Journaled::Command(..)]));
 }
 
 /// A view that counted for ever would prevent all further samples.
@@ -206,6 +211,7 @@ fn switch_to_a_snapshot_forgets_a_sample_only_while_a_task_is_taking_it() {
         }
         node.tell([installed]);
         assert_eq!((node.state().items, node.has_copy()), (2, is_taken));
+        assert_eq!(node.leftovers(), usize::from(!is_taken), "an open loan is written off");
     }
 }
 
@@ -225,4 +231,71 @@ fn replicated_entries_leave_the_memory_early_only_if_the_node_is_supervised_and_
         node.tell([]);
         assert_eq!(node.raft.entries(1, 1).next().is_none(), is_supervised && is_stored);
     }
+}
+
+/// Reports a loaded snapshot to the replica, and keeps that from the Raft core.
+fn load(node: &mut Solo, file: &File) {
+    let mut out = Actions::new();
+    node.installed(file.0.id, restore(file, false).into(), &mut out);
+    node.inbox.clear();
+    node.actions.extend(out);
+}
+
+#[test]
+fn overtaken_snapshot_becomes_the_state_only_once_the_log_has_reached_it() {
+    let (mut node, file): (Solo, _) = (Solo::follower(config(1)), snapshot(&["a", "b"]));
+    node.drop_state(&file.0).unwrap();
+    load(&mut node, &file);
+    node.drop_snapshot(file.0.id, &mut Actions::new());
+    node.follow(&["a"]);
+    assert!(node.is_state_dropped());
+    node.follow(&["b", "c"]);
+    assert_eq!(node.items(), "a,b,c");
+}
+
+#[test]
+fn loaded_states_that_are_never_used_are_freed_by_the_driver() {
+    let (older, newer) = (snapshot(&["a", "b"]), snapshot(&["a", "b", "c"]));
+    let mut node: Solo = Solo::follower(config(1));
+    node.drop_state(&older.0).unwrap();
+    for file in [&older, &older, &newer] {
+        load(&mut node, file);
+    }
+    assert_eq!(discarded_states(&node), 1);
+    let actions = perform(&mut node, raft::Action::SwitchSnapshot { snapshot: newer.0.into() });
+    node.actions.extend(actions);
+    // The older snapshot was loaded twice, and the stand-in for the dropped state is the third.
+    assert_eq!((discarded_states(&node), node.aside.len()), (3, 0));
+}
+
+#[test]
+fn time_without_a_state_does_not_count_for_deadlines() {
+    let mut node: Solo = Solo::follower(config(1));
+    node.drop_state(&snapshot(&["a", "b"]).0).unwrap();
+    let (now, pause) = (node.now, node.config.raft.heartbeat_interval);
+    assert_eq!(node.begin_step(Now::new(now + pause, 0)), Some(pause));
+}
+
+#[test]
+fn snapshot_of_a_stop_begins_at_the_stop_which_then_waits_for_the_task_that_takes_the_view() {
+    let mut node = used(saving());
+    node.supervise(MILLISECOND);
+    node.save_at_stop();
+    node.tell([]);
+    assert!(!node.is_state_lent());
+    node.tell([Event::Stop]);
+    assert_eq!((node.is_saving_for_stop(), node.saved()), (true, 0));
+    node.finish_task();
+    assert_eq!((node.is_saving_for_stop(), node.saved()), (true, 1));
+}
+
+#[test]
+fn cluster_that_has_a_snapshot_counts_as_used() {
+    let mut config = saving();
+    config.raft.trailing_bytes = 1 << 20;
+    let mut node = Solo::leader(config);
+    let snapshot = take_snapshot(&mut node);
+    node.tell([Event::SnapshotSaved { snapshot }]);
+    node.save_at_stop();
+    assert!(node.is_saving_for_stop());
 }

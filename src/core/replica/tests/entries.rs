@@ -1,20 +1,25 @@
 //! Tests of single entries: which a cluster version admits, which halt a node, and how a replay checks them.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use bytes::{Bytes, BytesMut};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::cluster::{Cluster, config, once, open, reply, write};
 use super::seams::{entry, replica};
 use super::shelf::Shelf;
 use super::solo::{Solo, refused};
-use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, NodeId, Stamp, Version};
+use super::succession::unfinished_check;
+use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, Message, NodeId, Stamp, Version};
 use crate::replica::apply::{EXPIRED_BY_ENTRY, Effect, Machine, prolongs};
 use crate::replica::batch::{Batch, Member, Numbers};
 use crate::replica::envelope::{Envelope, last_amendment, owner_of};
 use crate::replica::failed_entry::Progress;
+use crate::replica::reply_hashes::is_compared;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Catalog, Config, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused, Replay,
-    Replayed, Request, Results, SessionError, Signed, member_nonce,
+    Action, Catalog, Config, Event, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused,
+    Replay, Replayed, Request, Results, SessionError, Signed, StateMachine, member_nonce,
 };
 
 fn machine(cluster: u16) -> Machine<Shelf> {
@@ -231,7 +236,9 @@ fn forwarded_write_is_recognized_by_its_process_and_not_before_its_term_or_tag()
     {
         let signed = Signed { owner: None, origin: Some(Origin { process, tag }), request: Request::MARKER };
         let data = Envelope::Write(b"a").encode_signed(&signed, &mut BytesMut::new());
-        assert_eq!(node.forwarded_for(&Entry { data, ..entry(term, 3, b"") }), is_own.then_some(tag));
+        let entry = Entry { data, ..entry(term, 3, b"") };
+        assert_eq!(node.forwarded_for(&entry), is_own.then_some(tag));
+        assert_eq!(node.forwarded_for(&Entry { kind: EntryKind::Clock, ..entry }), None);
     }
 }
 
@@ -286,7 +293,12 @@ fn tick_expires_more_items_than_a_command_does() {
 
 #[test]
 fn only_a_command_of_a_state_in_log_time_may_prolong_a_key() {
-    let cases = [(Envelope::Write(b"a"), true), (Envelope::Join { len: 1 }, true), (Envelope::Tick, false)];
+    let cases = [
+        (Envelope::Write(b"a"), true),
+        (Envelope::Write(b"push"), false),
+        (Envelope::Join { len: 1 }, true),
+        (Envelope::Tick, false),
+    ];
     for (envelope, expected) in cases {
         let data = envelope.encode(&mut BytesMut::new());
         assert_eq!((prolongs::<Shelf>(&data), prolongs::<Tape>(&data)), (expected, false));
@@ -352,5 +364,103 @@ fn restored_cluster_adds_its_base_to_session_ids_from_cluster_version_10_on() {
         node.machine.version = Version::new(cluster, 0);
         node.session_base = 1_000;
         assert_eq!(node.ask(open("n")), Outcome::SessionOpened(node.last() + base));
+    }
+}
+
+#[test]
+fn other_entry_between_two_fragments_discards_their_request() {
+    let mut machine = machine(7);
+    run(&mut machine, Envelope::Part { offset: 0, bytes: b"\x01pu" }).unwrap();
+    run(&mut machine, Envelope::Tick).unwrap();
+    run(&mut machine, Envelope::Part { offset: 3, bytes: b"sh" }).unwrap();
+    assert!(run(&mut machine, Envelope::Join { len: 5 }).is_err());
+}
+
+#[test]
+fn fragment_tells_the_state_its_time_and_is_unknown_before_cluster_version_7() {
+    let data = Envelope::Part { offset: 0, bytes: b"a" }.encode(&mut BytesMut::new());
+    let fragment = Entry { data, stamp: Stamp { unix_ms: 99, cluster_ms: 0 }, ..entry(1, 1, b"") };
+    for (cluster, effect) in [(6, OUTDATED), (7, Ok(Effect::Nothing))] {
+        let mut machine = machine(cluster);
+        assert_eq!((machine.apply(&fragment, &mut Vec::new()), machine.state.time), (effect, 99));
+    }
+}
+
+#[test]
+fn entry_whose_command_has_panicked_counts_as_interrupted() {
+    let mut machine = machine(10);
+    assert!(catch_unwind(AssertUnwindSafe(|| run(&mut machine, Envelope::Write(b"panic")))).is_err());
+    assert_eq!(machine.interrupted_entry(), Some(1));
+}
+
+#[test]
+fn limits_on_all_sessions_begin_with_the_entry_that_raises_the_cluster_to_version_6() {
+    let mut machine = machine(1);
+    for (cluster, has_budget) in [(5, false), (6, true)] {
+        push(&mut machine, EntryKind::Version, Version::new(cluster, 0).to_cbor().into()).unwrap();
+        assert_eq!(machine.sessions.has_budget, has_budget);
+    }
+}
+
+#[test]
+fn tolerated_command_also_runs_within_a_session() {
+    let mut node = Solo::<Shelf>::leader(config(1));
+    let Outcome::SessionOpened(session) = node.ask(open("n")) else { panic!("no session") };
+    assert_eq!(node.ask(once(session, 1, 0, "old")), reply("0"));
+}
+
+/// Released logs must give their states the same seed for ever.
+#[test]
+fn seed_is_the_hash_of_the_ids_and_disks_of_the_founders() {
+    let node: Solo = Solo::leader(config(1));
+    let disk = node.raft.configuration().members[&NodeId(1)].disk;
+    assert_eq!(node.state().seed(), xxh3_128(&[&1_u64.to_le_bytes()[..], &disk.0.to_le_bytes()].concat()));
+}
+
+#[test]
+fn follower_halts_before_it_stores_a_feature_level_that_its_state_lacks() {
+    let mut node: Solo = Solo::follower(config(1));
+    let data = Version { machine: 1, ..node.version() }.to_cbor().into();
+    let entries = [Entry { kind: EntryKind::Version, data, ..entry(1, 3, b"") }].into_iter().collect();
+    let message = Message::Append { term: 1, previous: node.applied(), entries, commit: 2 };
+    node.tell([Event::Receive { from: NodeId(2), message }]);
+    assert!(matches!(node.actions.last(), Some(Action::Halt(_))));
+}
+
+#[test]
+fn replay_repeats_the_hashes_that_a_running_program_has_taken_of_its_replies() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.choose_reply_hashing(1);
+    node.follow(&["push", "shed"]);
+    node.recheck.end_range(0, 4);
+    let recheck = Recheck::new(node.recheck.results().clone(), Range { after: 0, last: 4 });
+    assert!(!recheck.has_passed());
+
+    let (replay, configuration) = (Replay::<Shelf>::new(None, None).unwrap(), Configuration::default());
+    let mut replayed = Replayed { replay, configuration, bytes: 0, recheck };
+    replayed.apply(&node.raft.entries(1, 4).cloned().collect()).unwrap();
+    assert!(replayed.recheck.has_passed());
+    assert!(replayed.replay.machine.state.take_garbage().is_none(), "a replay frees its garbage at once");
+    assert_eq!(Vec::from_iter(node.raft.entries(2, 3).map(is_compared::<Shelf>)), [false, true]);
+}
+
+#[test]
+fn sample_is_skipped_during_a_loan_another_sample_a_stop_or_the_check_of_a_replay() {
+    let hindrances: [fn(&mut Solo<Shelf>); 4] = [
+        |node| drop(node.lend_without_task()),
+        |node| {
+            node.ask_for_sample(2);
+            node.tell([]);
+            node.take_sample().unwrap();
+        },
+        |node| node.tell([Event::Stop]),
+        |node| node.set_recheck(unfinished_check()),
+    ];
+    for (case, hinder) in hindrances.into_iter().enumerate() {
+        let mut node = Solo::<Shelf>::follower(config(1));
+        hinder(&mut node);
+        node.ask_for_sample(2);
+        node.tell([]);
+        assert!(node.take_sample().is_none(), "{case}");
     }
 }

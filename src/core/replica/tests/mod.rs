@@ -17,6 +17,7 @@
 //! | `versions.rs` | upgrades of the cluster version and the feature level |
 //! | `entries.rs` | entries that a version or a build refuses, and the check of a replay |
 //! | `queue.rs` | the leader's write queue, scripts, and requests in fragments |
+//! | `long_scripts.rs` | scripts that run on another thread |
 //! | `blocked.rs` | blocked commands |
 //! | `cache.rs` | evictions and Pub/Sub messages |
 //! | `tasks.rs` | heavy and slow work on other threads |
@@ -27,6 +28,9 @@
 //! | `sharing.rs` | readers on other threads |
 //! | `visits.rs` | inspections and backups |
 //! | `compaction.rs` | the snapshot at a stop, and a state that is dropped for a leader's snapshot |
+//! | `snapshots.rs` | when a running replica saves a snapshot, and which entries stay in memory |
+//! | `succession.rs` | what a state inherits when it takes the place of another |
+//! | `journal.rs` | the changes that watchers get |
 //! | `durable/` | a state on disk |
 
 mod ahead;
@@ -38,7 +42,9 @@ mod defaults;
 mod durable;
 mod entries;
 mod headroom;
+mod journal;
 mod lag;
+mod long_scripts;
 mod one;
 mod queue;
 mod reads;
@@ -46,8 +52,10 @@ mod seams;
 mod sharing;
 mod shelf;
 mod sleep;
+mod snapshots;
 mod solo;
 mod stalls;
+mod succession;
 mod tasks;
 mod three;
 mod ticks;

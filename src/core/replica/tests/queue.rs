@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::cluster::{Cluster, config, reply, write};
+use super::shelf::Shelf;
 use super::solo::{Solo, TIMEOUT, local, refused, write_of};
 use crate::defrag::{Pass, Walk};
 use crate::raft::{CLUSTER_VERSION, LogId, Message, NodeId, Version};
@@ -24,7 +25,7 @@ use crate::time::Now;
 /// | `abort` | is aborted after a write that is not among its effects |
 /// | `count` | appends the number of items that it finds |
 #[derive(Default)]
-struct Echo {
+pub(super) struct Echo {
     was_long: bool,
 }
 
@@ -51,10 +52,15 @@ impl Runner<Tape> for Echo {
     }
 }
 
-fn scripting() -> Solo {
+pub(super) fn scripting() -> Solo {
     let mut node = Solo::leader_of_learner(config(1));
     node.run_scripts(Box::new(Echo::default()));
     node
+}
+
+pub(super) fn depose(node: &mut Solo) {
+    let message = Message::AppendRejected { term: 9, probed: 0, hint: LogId::ZERO };
+    node.tell([Event::Receive { from: NodeId(2), message }]);
 }
 
 /// Returns a leader whose queue waits for an uncommitted write with the tag 1.
@@ -155,10 +161,6 @@ fn kill_that_is_not_committed_times_out_at_its_deadline() {
 
 #[test]
 fn kill_succeeds_only_once_its_entry_is_applied_and_can_be_repeated_at_the_next_leader() {
-    fn depose(node: &mut Solo) {
-        let message = Message::AppendRejected { term: 9, probed: 0, hint: LogId::ZERO };
-        node.tell([Event::Receive { from: NodeId(2), message }]);
-    }
     type Case = (fn(&mut Solo), Outcome);
     let cases: [Case; 3] = [
         (Solo::sync, reply("OK")),
@@ -254,6 +256,14 @@ fn sender() -> Solo {
     node
 }
 
+fn three_senders() -> (Cluster, u64) {
+    let mut cluster = Cluster::new(3, fragmenting);
+    cluster.nodes.values_mut().flat_map(|it| &mut it.replica).for_each(|it| it.defer_heavy_work(u64::MAX));
+    let leader = cluster.elect();
+    cluster.ask(leader, Request::Raise(Version::new(CLUSTER_VERSION, 0)));
+    (cluster, leader)
+}
+
 #[test]
 fn command_is_split_only_if_it_might_not_fit_into_one_entry() {
     // The four entries are the envelope's header, two fragments, and the entry that joins them.
@@ -312,12 +322,16 @@ fn full_disk_ends_a_request_in_fragments_and_the_later_requests_of_its_client() 
 }
 
 #[test]
-fn leader_that_hands_over_begins_no_request_in_fragments_and_tries_no_waiter() {
-    let mut cluster = Cluster::new(3, fragmenting);
-    cluster.nodes.values_mut().flat_map(|it| &mut it.replica).for_each(|it| it.defer_heavy_work(u64::MAX));
-    let leader = cluster.elect();
-    cluster.ask(leader, Request::Raise(Version::new(CLUSTER_VERSION, 0)));
+fn leader_that_hands_over_sends_no_more_fragments_runs_no_script_and_tries_no_waiter() {
+    let (mut cluster, leader) = three_senders();
+    cluster.nodes.get_mut(&leader).unwrap().replica.as_mut().unwrap().run_scripts(Box::new(Echo::default()));
+    cluster.request(leader, write_of(10 * PART));
+    cluster.step(leader, vec![]);
     cluster.request(leader, Request::Transfer(None));
+    assert!(!cluster.replica(leader).has_long_write());
+    cluster.step(leader, vec![]);
+    let script = cluster.request(leader, write("script long"));
+    assert_eq!(cluster.end(script), Some(&refused(Refused::Transferring)));
     let long = cluster.request(leader, write_of(3 * PART));
     let waiter = cluster.request(leader, Request::Block { command: "a".into(), is_query: false, waited: 0 });
     assert_eq!((cluster.end(long), cluster.end(waiter)), (Some(&refused(Refused::Transferring)), None));
@@ -337,4 +351,122 @@ fn queue_stops_waiting_for_space_once_it_is_empty() {
     let tag = node.send(write("script a"));
     node.pass(TIMEOUT);
     assert_eq!((node.ends(), node.awaits_log_space()), (vec![(tag, refused(Refused::Busy))], false));
+}
+
+#[test]
+fn fragments_share_one_timestamp_and_their_time_does_not_count_for_deadlines() {
+    let mut node = sender();
+    let (first, tag) = (node.last() + 1, node.send(write_of(10 * PART)));
+    node.pass(2 * node.config.raft.election_timeout);
+    let deadline = node.now + TIMEOUT;
+    assert_eq!(node.queue.requests[0].0.deadline, deadline);
+    node.settle();
+    let stamps = Vec::from_iter(node.raft.entries(first, node.last()).map(|it| it.stamp));
+    assert_eq!((node.ends(), &stamps), (vec![(tag, reply("1"))], &vec![stamps[0]; 12]));
+}
+
+#[test]
+fn fragments_wait_for_the_disk_of_the_leader_although_the_followers_commit_them() {
+    let (mut cluster, leader) = three_senders();
+    let before = cluster.replica(leader).status().commit;
+    cluster.nodes.get_mut(&leader).unwrap().disk_answers = false;
+    cluster.request(leader, write_of(10 * PART));
+    cluster.advance(0);
+    let status = cluster.replica(leader).status();
+    assert_eq!((status.commit, status.last.index), (before + 4, before + 4));
+}
+
+#[test]
+fn fork_is_dropped_when_the_effects_of_its_script_need_fragments() {
+    let mut node = sender();
+    node.run_scripts(Box::new(Echo::default()));
+    node.send(Request::Write(format!("script {}", "x".repeat(3 * PART)).into()));
+    assert!(node.has_long_write() && node.scripts.ahead.is_none());
+}
+
+#[test]
+fn script_that_has_waited_for_space_does_not_see_its_own_first_run() {
+    for (bytes, outcome, items) in [(u64::MAX, reply("1"), "0"), (0, refused(Refused::DiskFull), "")] {
+        let mut node = scripting();
+        node.set_log_space(LogSpace { bytes: 0, grows: true });
+        let tag = node.send(write("script count"));
+        node.set_log_space(LogSpace { bytes, grows: false });
+        node.tell([]);
+        node.settle();
+        assert_eq!((node.ends(), &*node.items()), (vec![(tag, outcome)], items));
+    }
+}
+
+#[test]
+fn request_that_has_left_the_queue_does_not_count_against_its_size() {
+    for has_timed_out in [false, true] {
+        let mut node = held(config(1));
+        node.config.raft.max_uncommitted_bytes = 1_000;
+        node.send(write_of(600));
+        if has_timed_out {
+            node.pass(TIMEOUT);
+        }
+        node.settle();
+        node.send(write("second"));
+        node.hold_queue_behind_log();
+        assert!(matches!(node.ask(write_of(600)), Outcome::Reply(_)));
+    }
+}
+
+#[test]
+fn late_request_is_refused_as_busy_before_it_is_weighed() {
+    let mut node: Solo = Solo::leader(config(1));
+    node.set_headroom_of_peers([(60 << 20, 0)].into_iter());
+    node.set_log_space(LogSpace { bytes: 0, grows: false });
+    let late = Waiter { tag: 9, client: 1, deadline: node.now };
+    node.enqueue(late, write("take 9"));
+    node.tell([]);
+    assert_eq!((node.ends(), node.headroom()), (vec![(9, refused(Refused::Busy))], Some(60 << 20)));
+}
+
+#[test]
+fn deposed_leader_refuses_its_queue_for_lack_of_a_leader_and_not_of_space() {
+    let mut node = scripting();
+    node.set_log_space(LogSpace { bytes: 0, grows: true });
+    let tag = node.send(write("script a"));
+    depose(&mut node);
+    assert_eq!(node.ends(), [(tag, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn ordinary_write_bypasses_an_empty_queue_although_scripts_can_run() {
+    assert_eq!(["a", "script a"].map(|it| scripting().must_queue(&write(it))), [false, true]);
+}
+
+/// Another leader may have cut that entry from the log, so its index need never be reached again.
+#[test]
+fn queue_waits_neither_for_an_entry_of_an_earlier_term_nor_at_a_stop() {
+    let mut node = held(config(1));
+    node.queue.awaits_entry.term = 0;
+    assert!(!node.is_queue_held());
+    let mut node = held(config(1));
+    node.tell([Event::Stop]);
+    assert!(!node.is_queue_held());
+}
+
+#[test]
+fn fault_ends_the_queued_writes_in_its_own_step() {
+    let mut node = Solo::<Shelf>::leader(config(1));
+    node.send(write("alien"));
+    node.hold_queue_behind_log();
+    let queued = node.send(write("push"));
+    node.sync();
+    assert_eq!(node.ends()[0], (queued, refused(Refused::Stopping)));
+}
+
+#[test]
+fn text_of_a_script_that_has_to_wait_is_not_sent_in_fragments() {
+    let (mut node, effects) = (sender(), "x".repeat(3 * PART));
+    node.run_scripts(Box::new(Echo::default()));
+    node.send_all([
+        (1, write("script toil 2000000")),
+        (1, Request::Write(format!("script {effects}").into())),
+    ]);
+    node.settle();
+    assert_eq!(node.items(), format!("toil 2000000,{effects}"));
 }

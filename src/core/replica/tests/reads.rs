@@ -1,12 +1,12 @@
 //! Tests of reads: their order, barriers, the budget for their replies, and when they count as delayed.
 
 use super::cluster::{config, read, reply, write};
-use super::shelf::Shelf;
-use super::solo::{Solo, TIMEOUT, local};
+use super::shelf::{HEAVY, Shelf};
+use super::solo::{START, Solo, TIMEOUT, local, refused};
 use super::tasks::MILLISECOND;
-use crate::raft::{self, Message, NodeId};
+use crate::raft::{self, Message, NodeId, Version};
 use crate::replica::pending::{Pending, Waiter};
-use crate::replica::{Actions, Config, Event, Outcome, Request};
+use crate::replica::{Actions, Config, Event, Kind, Outcome, Refused, Request};
 
 #[test]
 fn local_read_of_a_supervised_state_does_not_overtake_reads_that_are_ready() {
@@ -102,4 +102,120 @@ fn reads_use_a_time_from_the_leader_only_once_its_index_is_applied() {
         assert_eq!((node.applied().index, node.machine.read_time), expected);
         node.pass(0);
     }
+}
+
+fn waiter(tag: u64) -> Waiter {
+    Waiter { tag, client: tag, deadline: u64::MAX }
+}
+
+/// Adds a read whose round has ended with `index`.
+fn confirm(pending: &mut Pending, tag: u64, index: u64, query: Option<&'static str>) {
+    let round = pending.open_round();
+    pending.read(round, waiter(tag), query.map(Into::into));
+    pending.round_ready(round, index);
+}
+
+#[test]
+fn every_kind_of_request_ends_at_its_deadline_among_requests_with_later_deadlines() {
+    type Case = (fn(&mut Pending, Waiter), Outcome);
+    let cases: [Case; 3] = [
+        (|pending, waiter| _ = pending.transfer(waiter), Outcome::Undetermined),
+        (|pending, waiter| _ = pending.propose(waiter), Outcome::Undetermined),
+        (|pending, waiter| pending.ask_index(1, waiter), refused(Refused::TimedOut)),
+    ];
+    for (add, outcome) in cases {
+        let (mut pending, mut ended) = (Pending::default(), Vec::new());
+        for (tag, deadline) in [(2, 9_000), (1, 5_000), (3, 9_000)] {
+            add(&mut pending, Waiter { deadline, ..waiter(tag) });
+        }
+        pending.expire(5_000, &mut ended);
+        assert_eq!((ended, pending.len()), (vec![(1, outcome)], 2));
+    }
+}
+
+#[test]
+fn barrier_passes_only_once_its_index_is_applied() {
+    let mut pending = Pending::default();
+    confirm(&mut pending, 1, 5, None);
+    assert_eq!([4, 5].map(|applied| pending.take_barrier(applied, 0)), [None, Some((1, 5))]);
+}
+
+#[test]
+fn reads_that_have_given_way_stay_ahead_of_a_later_local_read() {
+    let mut pending = Pending::default();
+    confirm(&mut pending, 1, 5, Some("a"));
+    confirm(&mut pending, 2, 7, Some("a"));
+    pending.give_way(1, 7);
+    pending.read_local(waiter(3), "a".into(), 0);
+    assert_eq!(Vec::from_iter(pending.tagged_queries(7).map(|(tag, _)| tag)), [2, 1, 3]);
+}
+
+#[test]
+fn read_does_not_wait_for_a_heavy_entry_after_its_index() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.defer_heavy_work(HEAVY);
+    confirm(&mut node.pending, 1, 3, Some("a"));
+    node.follow(&["push", "heavy"]);
+    assert_eq!(node.ends(), [(1, reply("1"))]);
+}
+
+#[test]
+fn local_and_linearizable_reads_get_the_time_that_the_leader_has_confirmed() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.hear_read_time(800);
+    assert_eq!(node.ask(local("time")), reply("800"));
+    node.follow(&["push"]);
+    node.hear_read_time(850);
+    confirm(&mut node.pending, 9, 3, Some("time"));
+    node.tell([]);
+    assert_eq!(node.ends(), [(9, reply("850"))]);
+}
+
+#[test]
+fn query_gets_the_wall_clock_of_its_step_before_cluster_version_3() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.machine.version = Version::new(2, 0);
+    node.now += 5_000;
+    assert_eq!(node.ask(local("time")), reply("1005"));
+}
+
+#[test]
+fn read_waits_for_the_index_from_which_its_time_is_valid() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.perform(raft::Action::ReadReady { read: 0, index: 2 }, &mut Actions::new()).unwrap();
+    assert!(node.read_times.is_empty(), "no time is known yet");
+    node.backlog.is_postponed = true;
+    node.follow(&["push"]);
+    node.hear_read_time(800);
+    node.pending.read(1, waiter(1), None);
+    node.perform(raft::Action::ReadReady { read: 1, index: 2 }, &mut Actions::new()).unwrap();
+    assert_eq!(node.pending.next_read_index(), Some(3));
+}
+
+#[test]
+fn time_of_reads_stands_still_only_behind_an_uncommitted_command_that_may_prolong_a_key() {
+    for (command, advances) in [("push", true), ("fill", false)] {
+        let mut node = Solo::<Shelf>::leader(config(1));
+        node.send(write(command));
+        assert_eq!(node.do_reads_advance(), advances);
+    }
+}
+
+#[test]
+fn shared_reply_replaces_what_its_query_has_written_and_counts_against_the_limit_of_a_step() {
+    let mut node = Solo::<Shelf>::follower(Config { read_reply_bytes: "shared".len(), ..config(1) });
+    let [first, _] = node.send_all([(1, local("shared")), (1, local("shared"))]);
+    assert_eq!(node.ends(), [(first, reply("shared"))]);
+    node.begin_step(START);
+    node.answer(waiter(9), &"shared".into(), &mut Actions::new());
+    assert_eq!(node.replies.mark(), 0);
+}
+
+#[test]
+fn measured_time_of_queries_counts_against_the_budget_and_delays_the_other_reads() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.supervise(MILLISECOND);
+    node.note_cost(Kind::of_query::<Shelf>(b"a"), 0);
+    node.send_all([(); 3].map(|()| (1, local("a"))));
+    assert_eq!((node.ends().len(), node.busy_reading_until(node.now)), (2, node.now));
 }

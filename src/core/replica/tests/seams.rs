@@ -5,12 +5,14 @@ use bytes::{Bytes, BytesMut};
 
 use super::cluster::{config, read, reply, write};
 use super::shelf::Shelf;
+use super::solo::Solo;
 use crate::raft::{
     self, Configuration, DiskId, Entries, Entry, EntryKind, Fault, LogId, Member, NodeId, Recovered, Refusal,
     SnapshotId, SnapshotMeta, Stamp,
 };
 use crate::replica::apply::Machine;
 use crate::replica::envelope::Envelope;
+use crate::replica::pending::Waiter;
 use crate::replica::testing::Tape;
 use crate::replica::{
     Action, Actions, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Restorer,
@@ -322,4 +324,46 @@ fn state_machine_garbage_is_freed_after_the_batch_not_between_commands() {
     };
     assert_eq!(discarded(&mut replica), [[b"shed a", b"shed b"]]);
     assert!(discarded(&mut replica).is_empty());
+}
+
+#[test]
+fn refusal_is_delivered_after_a_fault_and_an_unanswered_proposal_stays_unknown() {
+    let mut replica = replica::<Tape>(config(1));
+    let [proposal, _] =
+        [1, 2].map(|tag| replica.pending.propose(Waiter { tag, client: 1, deadline: 9_000_000 }));
+    let outbox = replica.outbox.get_or_insert_default();
+    outbox.push(raft::Action::Halt(Fault::Invariant("a test")));
+    outbox.push(raft::Action::ProposalRefused { proposal, reason: Refusal::Halted });
+    let actions = replica.step(NOW, Event::Wake).into_iter().collect();
+    assert_eq!(ends(actions), [(1, Outcome::Refused(Refused::Stopping)), (2, Outcome::Undetermined)]);
+}
+
+#[test]
+fn work_for_the_disk_reaches_the_driver_and_its_results_reach_the_core() {
+    let (mut replica, to) = (replica::<Tape>(config(1)), NodeId(2));
+    let actions = perform(&mut replica, raft::Action::ReadEntries { to, from: 3, last: 4, max_bytes: 5 });
+    assert!(matches!(actions[..], [Action::ReadEntries { to: NodeId(2), from: 3, last: 4, max_bytes: 5 }]));
+    let actions =
+        perform(&mut replica, raft::Action::CheckSnapshot { refused_by: to, snapshot: snapshot().0.into() });
+    assert!(matches!(actions[..], [Action::CheckSnapshot { refused_by: NodeId(2), .. }]));
+
+    for event in [Event::EntriesRead { to, from: 3, entries: Entries::empty() }, Event::DiskRoom(false)] {
+        replica.take(event, &mut Actions::new());
+    }
+    assert!(matches!(
+        replica.inbox[..],
+        [raft::Event::EntriesRead { to: NodeId(2), from: 3, .. }, raft::Event::DiskRoom(false)]
+    ));
+}
+
+#[test]
+fn retired_replica_starts_no_election() {
+    for is_retired in [false, true] {
+        let mut node: Solo = Solo::follower(config(1));
+        if is_retired {
+            node.retire(None);
+        }
+        node.pass(2 * node.config.raft.election_timeout);
+        assert_eq!(node.status().role == raft::Role::Follower, is_retired);
+    }
 }

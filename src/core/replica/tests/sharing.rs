@@ -4,8 +4,8 @@ use alloc::sync::Arc;
 use core::cell::RefCell;
 
 use super::cluster::config;
-use super::shelf::Shelf;
-use super::solo::Solo;
+use super::shelf::{HEAVY, Shelf};
+use super::solo::{Solo, file};
 use crate::replica::{Context, Eviction, Gate};
 
 thread_local! {
@@ -36,13 +36,18 @@ impl Gate<Shelf> for Recorder {
     }
 }
 
+fn shared(has_reader: bool) -> Solo<Shelf> {
+    let mut node = Solo::follower(config(1));
+    node.share(&(Arc::new(Recorder { has_reader }) as _));
+    node
+}
+
 #[test]
 fn entries_are_applied_behind_a_closed_gate_once_the_last_reader_has_left() {
     for (has_reader, calls) in
         [(false, "open at 2, claim, open at 4"), (true, "open at 2, claim, wait, open at 4")]
     {
-        let mut node = Solo::<Shelf>::follower(config(1));
-        node.share(&(Arc::new(Recorder { has_reader }) as _));
+        let mut node = shared(has_reader);
         node.follow(&["push"; 2]);
         if has_reader {
             assert_eq!(node.applied().index, 2);
@@ -50,4 +55,49 @@ fn entries_are_applied_behind_a_closed_gate_once_the_last_reader_has_left() {
         }
         assert_eq!((node.state().items, &*CALLS.take().join(", ")), (2, calls));
     }
+}
+
+#[test]
+fn gate_stays_closed_from_the_claim_for_a_heavy_entry_until_that_is_applied() {
+    let mut node = shared(true);
+    node.defer_heavy_work(HEAVY);
+    node.follow(&["heavy"]);
+    node.finish_task();
+    assert!(node.task().is_none(), "only the task that waits for the reader has begun");
+    node.pass(0);
+    node.finish_task();
+    assert_eq!(CALLS.take().join(", "), "open at 2, claim, wait, open at 3");
+}
+
+#[test]
+fn gate_closes_when_the_state_is_given_up_and_opens_on_its_successor() {
+    let mut leader = Solo::<Shelf>::follower(config(1));
+    leader.follow(&["push"; 2]);
+    let file = file(leader.view().unwrap());
+    for (is_dropped, calls) in
+        [(false, "open at 2, close, open at 4"), (true, "open at 2, close, close, open at 4")]
+    {
+        let mut node = shared(true);
+        let installed = node.download(&file);
+        if is_dropped {
+            node.drop_state(&file.0).unwrap();
+        }
+        node.tell([installed]);
+        assert_eq!(CALLS.take().join(", "), calls);
+    }
+}
+
+#[test]
+fn readers_get_one_recess_each_time_that_the_gate_opens() {
+    let mut node = shared(false);
+    for items in 0..2 {
+        let now = node.now;
+        node.call_recess(now + 10);
+        node.call_recess(now + 20);
+        node.follow(&["push"]);
+        assert_eq!((node.state().items, node.wake), (items, Some(now + 10)));
+        node.pass(10);
+        assert_eq!(node.state().items, items + 1);
+    }
+    CALLS.take();
 }

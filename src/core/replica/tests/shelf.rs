@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::raft::{LogIndex, Version};
 use crate::redis::pubsub::{Message, Scope, Topic};
 use crate::replica::{
-    Context, Demand, Demands, Evictor, Fingerprint, Outline, Program, RestoreError, StateMachine, Usage,
-    View, Whole,
+    Context, Demand, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError,
+    StateMachine, Usage, View, Whole,
 };
 
 /// The estimated work of a command or query that begins with `heavy`.
@@ -27,6 +27,9 @@ pub(super) const HEAVY: u64 = 1_000_000_000;
 /// | `publish`, `flood` | publishes a message, or drops one for lack of memory |
 /// | `alien`, `old` | are not understood, but `old` is tolerated |
 /// | `wide` | as a query, has a reply of `width` bytes |
+/// | `time` | as a query, replies with the current time of its context |
+/// | `shared` | as a query, has a reply that is not copied |
+/// | `panic` | panics |
 #[derive(Debug, Clone, Default)]
 pub(super) struct Shelf {
     pub(super) items: u8,
@@ -42,7 +45,10 @@ pub(super) struct Shelf {
     pub(super) events: Option<Vec<u8>>,
     pub(super) message_bytes: usize,
     pub(super) keeps_changes: bool,
-    keeps_invalidated: bool,
+    pub(super) keeps_invalidated: bool,
+    pub(super) limit: MemoryLimit,
+    /// The time of the last call of `expire`.
+    pub(super) time: u64,
     has_changed: bool,
     published: Vec<Message>,
     has_dropped: bool,
@@ -126,6 +132,7 @@ impl StateMachine for Shelf {
                     .push(Message { channel: Topic::new(Scope::Channel, b"c"), payload: Bytes::new() });
             }
             b"flood" => self.has_dropped = true,
+            b"panic" => std::panic::resume_unwind(Box::new(())),
             _ if command.starts_with(b"shed") => self.shed.push(command.to_vec()),
             _ if command.starts_with(b"pop") => {
                 out.extend(if self.items > 0 { "popped" } else { "empty" }.bytes());
@@ -137,8 +144,26 @@ impl StateMachine for Shelf {
         self.query(context, command, out);
     }
 
-    fn query(&self, _: Context, query: &[u8], out: &mut Vec<u8>) {
+    fn expire(&mut self, context: Context, _: usize) {
+        self.time = context.unix_ms;
+    }
+
+    fn prolongs(command: &[u8]) -> bool {
+        command != b"push"
+    }
+
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.limit = limit;
+    }
+
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        self.query(context, query, out);
+        (query == b"shared").then(|| "shared".into())
+    }
+
+    fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         match query {
+            b"time" => out.extend(context.now_ms.to_string().bytes()),
             b"wide" => out.extend_from_slice(&vec![0; self.width]),
             _ => out.extend(self.items.to_string().bytes()),
         }

@@ -7,14 +7,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::raft::testing::configuration;
 use crate::raft::{
-    DiskId, Entry, EntryKind, LogId, LogIndex, Message, NodeId, PersistId, Recovered, SnapshotId,
+    DiskId, Entries, Entry, EntryKind, LogId, LogIndex, Message, NodeId, PersistId, Recovered, SnapshotId,
     SnapshotMeta, SnapshotPoint, Stamp,
 };
 use crate::replica::envelope::Envelope;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Actions, Amendment, Config, Event, Outcome, Refused, Replica, Request, Restorer, StateMachine,
-    Tag, Task, View,
+    Action, Actions, Amendment, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Request,
+    Restored, Restorer, StateMachine, Tag, Task, View,
 };
 use crate::time::{Micros, Now};
 
@@ -77,6 +77,19 @@ pub(super) fn file((point, mut view): (SnapshotPoint, impl View)) -> File {
     let SnapshotPoint { last, stamp, configuration } = point;
     let id = SnapshotId { last, checksum: 1 };
     (SnapshotMeta { id, len: bytes.len() as u64, stamp, configuration }, bytes.into())
+}
+
+pub(super) fn restore<S: StateMachine>((_, data): &File, is_on_disk: bool) -> Restored<S> {
+    let mut restorer = ReplicaRestorer::for_state(is_on_disk);
+    restorer.push(data).unwrap();
+    restorer.finish().unwrap()
+}
+
+/// Returns the log of a node that starts from this snapshot of term 1.
+pub(super) fn log_after((meta, _): &File) -> Recovered {
+    let mut log = Recovered { snapshot: Some(meta.clone()), entries: Entries::empty(), ..founded(&[1], &[]) };
+    log.vote.term = 1;
+    log
 }
 
 impl<S: StateMachine> Solo<S> {
@@ -273,6 +286,28 @@ impl<S: StateMachine> Solo<S> {
     /// Returns the number of snapshots that the replica has begun to save.
     pub(super) fn saved(&self) -> usize {
         self.actions.iter().filter(|it| matches!(it, Action::SaveSnapshot { .. })).count()
+    }
+
+    /// Returns the number of leftovers that the replica has handed to the driver to be freed.
+    pub(super) fn leftovers(&self) -> usize {
+        self.actions.iter().filter(|it| matches!(it, Action::Discard(Garbage::Leftovers(_)))).count()
+    }
+
+    /// Receives a heartbeat that lets reads use the log time `read`.
+    pub(super) fn hear_read_time(&mut self, read: u64) {
+        let commit = self.last();
+        let message = Message::TimedHeartbeat { term: 1, round: commit, commit, time: 900, read };
+        self.tell([Event::Receive { from: NodeId(2), message }]);
+    }
+
+    /// Lets 10 ms pass at an only voter, and returns whether a read then gets a later log time than before.
+    pub(super) fn do_reads_advance(&mut self) -> bool {
+        let [before, after] = [(); 2].map(|()| {
+            self.now += 10_000;
+            self.send(Request::Barrier);
+            self.raft.read_time().time
+        });
+        after > before
     }
 
     pub(super) fn into_replica(self) -> Replica<S> {

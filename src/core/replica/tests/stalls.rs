@@ -97,3 +97,14 @@ fn node_takes_no_more_entries_once_its_state_has_stalled_and_too_many_wait() {
     node.config.raft.max_uncommitted_bytes = bytes;
     assert!(!node.is_state_behind());
 }
+
+#[test]
+fn node_is_unfit_for_as_long_as_its_database_is_damaged() {
+    let mut node: Solo = Solo::follower(config(1));
+    for (is_damaged, health) in
+        [(true, StateHealth::Unfit(DiskTrouble::DatabaseDamaged)), (false, StateHealth::Fit)]
+    {
+        node.set_damaged(is_damaged);
+        assert_eq!((health_after(0, &mut node), node.stalls.is_in_doubt), (health, is_damaged));
+    }
+}

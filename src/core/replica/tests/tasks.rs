@@ -2,11 +2,17 @@
 
 use core::cell::Cell;
 
+use bytes::BytesMut;
+
 use super::cluster::{config, reply, write};
 use super::seams::entry;
 use super::shelf::{HEAVY, Shelf};
 use super::solo::{Solo, TIMEOUT, local, refused};
-use crate::replica::{Config, Event, Refused, Supervisor};
+use crate::raft::{self, Entry, EntryKind, NodeId, Role, RoleChange};
+use crate::replica::envelope::Envelope;
+use crate::replica::{
+    Action, Actions, Config, Event, Fingerprint, Kind, Origin, Refused, Request, Signed, Supervisor,
+};
 use crate::time::Now;
 
 fn deferring(config: Config) -> Solo<Shelf> {
@@ -75,14 +81,14 @@ fn task_names_its_entry_and_the_replica_has_no_view_meanwhile() {
 
 #[test]
 fn heavy_entries_make_a_snapshot_due_after_ten_seconds_and_the_time_to_save_it() {
-    for (time, saved) in [(11_000_000, 0), (11_000_001, 1)] {
-        let mut node = deferring(Config { snapshot_log_bytes: Some(1 << 30), ..config(1) });
+    for (is_on, time, saved) in [(true, 11_000_000, 0), (true, 11_000_001, 1), (false, 11_000_001, 0)] {
+        let mut node = deferring(Config { snapshot_log_bytes: is_on.then_some(1 << 30), ..config(1) });
         node.machine.state.usage.bytes = Some(50_000_000);
         node.send(write("heavy"));
         node.settle();
         node.now += time;
         node.finish_task();
-        assert_eq!(node.saved(), saved);
+        assert_eq!((node.saved(), node.heavy.unsaved), (saved, if saved == 0 { time } else { 0 }));
     }
 }
 
@@ -122,11 +128,13 @@ fn next_heavy_entry_waits_for_one_step_and_does_not_begin_at_a_stopping_node() {
     for is_stopping in [false, true] {
         let mut node = Solo::<Shelf>::follower(config(1));
         node.defer_heavy_work(HEAVY);
+        node.config.step_work = u64::MAX;
         node.follow(&["heavy"; 2]);
         node.finish_task();
         assert!(node.task().is_none());
+        assert!(!node.pauses_between_batches());
         node.tell([if is_stopping { Event::Stop } else { Event::Wake }]);
-        assert_eq!(node.task().is_none(), is_stopping);
+        assert_eq!((node.task().is_none(), node.is_impatient()), (is_stopping, false));
     }
 }
 
@@ -172,12 +180,15 @@ fn unapplied_light_writes_may_add_up_to_sixteen_heavy_ones() {
 
 #[test]
 fn new_leader_holds_writes_back_only_if_an_unapplied_entry_precedes_its_own() {
-    for (entries, is_held) in [(1, false), (2, true)] {
-        let mut node = deferring(config(1));
+    for (defers, entries, is_held) in [(true, 1, false), (true, 2, true), (false, 2, false)] {
+        let mut node = if defers { deferring(config(1)) } else { Solo::leader(config(1)) };
         for _ in 0..entries {
             node.send(write("push"));
         }
-        node.await_inherited_entries();
+        let (change, mut out) =
+            (RoleChange { role: Role::Leader, term: 1, leader: Some(NodeId(1)) }, Actions::new());
+        node.perform(raft::Action::RoleChanged(change), &mut out).unwrap();
+        assert!(matches!(out.iter().next(), Some(Action::RoleChanged(it)) if *it == change));
         assert_eq!(node.is_queue_held(), is_held);
     }
 }
@@ -201,5 +212,81 @@ fn sample_of_a_supervised_state_is_taken_by_a_task() {
     node.tell([]);
     assert!(node.take_sample().is_none());
     node.finish_task();
-    assert_eq!(node.take_sample().map(|it| (it.index, it.pause)), Some((2, 1_000_000)));
+    let mut sample = node.take_sample().unwrap();
+    sample.run();
+    assert_eq!(
+        (sample.index, sample.pause, sample.fingerprint),
+        (2, 1_000_000, Some(Fingerprint::default()))
+    );
+    assert!(node.supervised.as_ref().unwrap().stand_in.is_some(), "the next task needs no new stand-in");
+}
+
+#[test]
+fn reads_count_as_delayed_until_the_step_after_the_end_of_a_task() {
+    let mut node = deferring(config(1));
+    node.send(write("heavy"));
+    node.settle();
+    node.finish_task();
+    assert_eq!(node.busy_reading_until(node.now), node.now);
+    node.pass(1);
+    node.pass(1);
+    assert_eq!(node.busy_reading_until(node.now), node.now - 1);
+}
+
+#[test]
+fn heavy_query_that_waits_for_a_lent_state_asks_for_no_step() {
+    let mut node = deferring(config(1));
+    let [first, ..] = node.send_all([(1, local("heavy")), (2, local("heavy")), (3, write("heavy"))]);
+    node.settle();
+    node.finish_task();
+    assert_eq!((node.ends(), node.is_impatient()), (vec![(first, reply("0"))], false));
+}
+
+#[test]
+fn follower_gets_the_reply_to_a_heavy_write_that_it_has_forwarded() {
+    let (mut node, origin): (Solo, _) = (Solo::follower(config(1)), Origin { process: 7, tag: 5 });
+    node.defer_heavy_work(1_000);
+    node.await_forwarded(Some((origin, 1)));
+    let signed = Signed { owner: None, origin: Some(origin), request: Request::MARKER };
+    node.receive(vec![Envelope::Write(b"toil 1000").encode_signed(&signed, &mut BytesMut::new())]);
+    node.finish_task();
+    assert_eq!(node.ends(), [(5, reply("1"))]);
+}
+
+#[test]
+fn only_a_command_entry_is_heavy() {
+    let heavy = |kind| deferring(config(1)).heavy.defers(&Entry { kind, ..entry(1, 1, b"") }, HEAVY);
+    assert_eq!([EntryKind::Command, EntryKind::Clock].map(heavy), [true, false]);
+}
+
+#[test]
+fn kind_that_has_been_slow_in_a_step_runs_as_a_task_the_next_time() {
+    let mut node = Solo::<Shelf>::follower(config(1));
+    node.supervise(Supervisor::UNGUARDED.stopwatch(|| NANOS.replace(NANOS.get() + 20_000_000)));
+    node.note_cost(Kind::of_query::<Shelf>(b"a"), 0);
+    for is_task in [false, true] {
+        node.send(local("a"));
+        assert_eq!(node.task().is_some(), is_task);
+    }
+}
+
+/// The simulator checks that only the last command or query of a step crosses the budget.
+#[cfg(feature = "sim")]
+#[test]
+fn work_counters_tell_the_last_entry_or_query_apart_from_those_before_it() {
+    for threshold in [u64::MAX, 7] {
+        let mut node: Solo = Solo::follower(config(1));
+        let [applying, reading] = node.work();
+        node.send_all([(1, local("toil 2")), (1, local("toil 3"))]);
+        node.defer_heavy_work(threshold);
+        node.follow(&["toil 5", "toil 7"]);
+        if node.is_state_lent() {
+            node.finish_task();
+        }
+        assert_eq!(
+            (node.work()[0].before_last_task(&applying), node.work()[0].total - applying.total),
+            (5, 12)
+        );
+        assert_eq!(node.work()[1].before_last_task(&reading), 2);
+    }
 }

@@ -2,7 +2,11 @@
 //! an entry's command runs.
 
 use super::cluster::{Cluster, config, read, reply, write};
-use crate::replica::Request;
+use super::seams::perform;
+use super::solo::Solo;
+use crate::raft::{self, Refusal};
+use crate::replica::{Event, Request};
+use crate::time::Now;
 
 /// Returns the current log time in milliseconds, assuming that the clocks of all nodes agree.
 fn clock(cluster: &Cluster) -> u64 {
@@ -108,10 +112,10 @@ fn leader_postpones_expiry_while_the_disk_is_full() {
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
     cluster.ask(leader, alarm(at));
-    cluster.step(leader, [crate::replica::Event::DiskRoom(false)].into());
+    cluster.step(leader, [Event::DiskRoom(false)].into());
     cluster.advance(1_000_000);
     assert_ne!(last_item(&cluster, leader), format!("rang {at}").as_bytes());
-    cluster.step(leader, [crate::replica::Event::DiskRoom(true)].into());
+    cluster.step(leader, [Event::DiskRoom(true)].into());
     cluster.advance(100_000);
     assert_eq!(last_item(&cluster, leader), format!("rang {at}").as_bytes());
 }
@@ -148,4 +152,38 @@ fn tick_that_has_expired_an_item_does_not_count_as_in_vain() {
     cluster.advance(100_000);
     assert_eq!(last_item(&cluster, leader), format!("rang {}", at + 10).as_bytes());
     assert_eq!(cluster.replica(leader).ticks_in_vain(), 0);
+}
+
+/// Returns a leader that has just slept past an alarm which never rings.
+fn jammed() -> Solo {
+    let mut node = Solo::leader(config(1));
+    node.ask(write("jam"));
+    node.ask(alarm(node.context().unix_ms + 10));
+    node.now += 20_000;
+    node
+}
+
+#[test]
+fn next_tick_is_planned_only_after_the_core_has_answered_and_not_at_a_stop() {
+    let mut node = jammed();
+    let now = Now::new(node.now, node.now / 1_000);
+    node.tell([]);
+    node.propose_tick(now);
+    let Some(raft::Event::Propose { proposal, .. }) = node.inbox.pop() else { panic!("no tick") };
+    assert_eq!(node.wake_for_tick(now), None);
+    perform(&mut node, raft::Action::ProposalRefused { proposal, reason: Refusal::UncommittedFull });
+    assert_eq!(node.wake_for_tick(now), Some(now.mono + 1_000));
+    node.tell([Event::Stop]);
+    assert_eq!(node.wake_for_tick(now), None);
+}
+
+#[test]
+fn pause_between_ticks_in_vain_grows_to_about_a_second() {
+    let mut node = jammed();
+    let before = node.last();
+    for _ in 0..30 {
+        node.pass(1_024_000);
+        node.sync();
+    }
+    assert_eq!(node.last() - before, 30);
 }

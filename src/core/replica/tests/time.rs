@@ -159,3 +159,29 @@ fn query_never_gets_a_current_time_before_that_of_the_last_entry() {
         assert_eq!((context.unix_ms, context.now_ms), (500, now_ms));
     }
 }
+
+#[test]
+fn state_in_unix_time_is_never_asked_about_an_offset() {
+    let mut machine = Machine::<Watch<false>>::empty();
+    machine.state.offset = 7;
+    push(&mut machine, 1_000, EntryKind::Version, Version::new(3, 0).to_cbor().into()).unwrap();
+    for offset in [-13, 500] {
+        correct(&mut machine, 2_000, offset);
+        assert_eq!((machine.offset(), machine.state.offset), (Some(offset), 7));
+    }
+    assert_eq!(restored(&machine).state.offset, 0);
+}
+
+#[test]
+fn read_gets_a_time_after_the_last_entry_only_from_cluster_version_3_on_and_never_an_earlier_time() {
+    for (mut machine, later) in [(Machine::empty(), 2_000), (raised::<true>(), 3_000)] {
+        write(&mut machine, 2_000);
+        for (time, expected) in [(1_500, 2_000), (3_000, later)] {
+            machine.see_time(time);
+            assert_eq!(read(&mut machine), expected);
+        }
+        machine.state.now = 0;
+        machine.context_of_query(0);
+        assert_eq!(machine.state.now, 0, "the state hears of each time once");
+    }
+}

@@ -149,3 +149,17 @@ fn slow_entries_queries_and_visits_get_their_tasks_in_turn() {
     ];
     assert_eq!(order, expected);
 }
+
+#[test]
+fn slow_entry_gets_its_turn_between_two_slow_visits() {
+    let (mut node, visitor) = (Solo::follower(config(1)), Visitor::new());
+    node.supervise(MILLISECOND);
+    node.note_cost(Kind::of_type::<Visitor>(), 99_000_000);
+    node.follow(&["toil 99000000"; 2]);
+    (0..2).for_each(|_| visitor.look(&mut node));
+    for _ in 0..4 {
+        node.finish_task();
+        node.pass(0);
+    }
+    assert_eq!(visitor.seen(), [Ok(3), Ok(4)]);
+}

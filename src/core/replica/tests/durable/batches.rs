@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::database::fail;
 use super::*;
 use crate::raft::{DiskTrouble, Fault, StateHealth};
+use crate::redis::pubsub::Audience;
 use crate::replica::envelope::Envelope;
 use crate::replica::tests::solo::{TIMEOUT, write_of};
 use crate::replica::tests::stalls::health_after;
@@ -187,6 +188,7 @@ fn number_of_queries_in_a_batch_doubles_until_a_batch_takes_longer_than_a_heartb
         node.now += time;
         node.finish(batch);
         assert!(!node.is_querying_database());
+        assert_eq!(node.busy_reading_until(node.now), node.now);
         node.ends().len()
     });
     assert_eq!(answered, [1, 2, 4, 1, 2]);
@@ -311,4 +313,60 @@ fn node_with_a_database_takes_no_more_entries_while_too_many_wait() {
     assert!(node.is_state_behind());
     node.run_batch();
     assert!(!node.is_state_behind());
+}
+
+#[test]
+fn each_command_of_a_batch_gets_only_its_own_reply() {
+    let mut node = leader();
+    let [first, second] = node.send_all([(1, write("a")), (1, write("b"))]);
+    node.sync();
+    node.run_batch();
+    assert_eq!(node.ends(), [(first, reply("1")), (second, reply("2"))]);
+}
+
+#[test]
+fn batch_gets_the_time_for_reads_and_its_end_ends_the_stall_and_keeps_new_subscribers() {
+    let mut node = follower();
+    node.hear_read_time(800);
+    node.send(local("all"));
+    let mut batch = node.begin().unwrap();
+    node.set_audience(Audience::default(), true);
+    node.pass(node.patience());
+    batch.run();
+    node.batch_done(batch);
+    assert_eq!((node.stall(), node.is_querying_database()), (None, false));
+    node.tell([]);
+    assert_eq!((node.machine.read_time, node.machine.listening.is_some()), (800, true));
+}
+
+#[test]
+fn stopping_replica_syncs_right_after_its_last_batch_and_saves_no_snapshot() {
+    let mut node = follower();
+    node.config.snapshot_log_bytes = Some(1 << 30);
+    node.follow(&["a"]);
+    let batch = node.begin().unwrap();
+    node.save_at_stop();
+    node.tell([Event::Stop]);
+    node.finish(batch);
+    assert!(node.next_batch(None).is_some() && !node.is_saving_for_stop());
+}
+
+#[test]
+fn follower_needs_no_extra_step_to_begin_a_batch_or_to_gather_entries() {
+    let mut node = follower();
+    node.follow(&["a"; 8]);
+    assert!(!node.is_impatient());
+    let batch = node.begin().unwrap();
+    node.follow(&["b"]);
+    node.finish(batch);
+    assert!(!node.is_impatient());
+}
+
+#[test]
+fn checkpoint_neither_waits_for_entries_to_gather_nor_repeats_without_them() {
+    let mut node = follower();
+    node.follow(&["a"; 8]);
+    node.run_batch();
+    node.config.snapshot_log_bytes = Some(1);
+    assert_eq!([node.run_batch(), node.run_batch()], [Some("sync".into()), None]);
 }

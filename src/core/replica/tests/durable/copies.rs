@@ -3,6 +3,7 @@
 use super::database::fail;
 use super::*;
 use crate::raft::{SnapshotMeta, StateHealth};
+use crate::redis::pubsub::Audience;
 use crate::replica::tests::cluster::open;
 use crate::replica::tests::stalls::health_after;
 use crate::replica::{Imported, Importer, Restorer, StateError, Unpacker, View};
@@ -116,6 +117,7 @@ pub(super) fn finish_import(node: &mut Solo, file: &File) -> String {
 fn copy_is_imported_after_the_switch_is_durable_and_nothing_runs_until_then() {
     let (file, digest) = copy(&["a", "b"]);
     let mut node = started(config(1), founded(&[1, 2, 3], &[]), Readers::Live);
+    node.set_audience(Audience::default(), true);
     switch(&mut node, &file);
     node.follow(&["c"]);
     node.send(local("all"));
@@ -125,6 +127,8 @@ fn copy_is_imported_after_the_switch_is_durable_and_nothing_runs_until_then() {
     assert_eq!(finish_import(&mut node, &file), "import chunk end sync begin commit sync");
     assert_eq!((node.digest(), node.is_database_outdated(), node.is_database_busy()), (digest, false, false));
     assert!(node.next_import(|_| true).is_none() && node.next_queries().is_some());
+    assert_eq!((node.switches(), node.machine.listening.is_some()), (1, true));
+    assert_ne!(node.status().snapshot, Some(file.0.id), "a checkpoint has replaced the file");
     node.run_batch();
     assert_eq!(node.items(), "a,b,c");
 }
@@ -138,8 +142,9 @@ fn batch_that_a_snapshot_has_overtaken_does_not_take_the_replica_back() {
     switch(&mut node, &file);
     assert!(node.is_database_outdated() && node.next_import(|_| true).is_none());
     node.finish(batch);
-    assert_eq!((node.applied().index, node.is_state_lent()), (5, true));
+    assert_eq!((node.applied().index, node.is_state_lent(), node.leftovers()), (5, true, 1));
     finish_import(&mut node, &file);
+    assert_eq!(health_after(node.patience(), &mut node), StateHealth::Fit);
     assert_eq!(node.items(), "a,b,c");
 }
 
@@ -188,6 +193,11 @@ fn import_replaces_the_records_of_the_sessions() {
     finish_import(&mut node, &file);
     assert_eq!(disk(|it| Vec::from_iter(it.records.keys().copied())), [0, 1, session, session + 1]);
     assert_eq!(handed().cluster_of(HOME.node), Some(HOME.cluster));
+
+    // The snapshot has made this node the only voter.
+    node.lead();
+    assert_eq!(node.commit(Request::CloseSession { session }), Outcome::SessionClosed);
+    assert_eq!(disk(|it| Vec::from_iter(it.records.keys().copied())), [0, 1, session + 1]);
 }
 
 #[test]

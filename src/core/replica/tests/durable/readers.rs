@@ -45,6 +45,7 @@ fn frozen_reader_is_opened_by_a_batch_and_answers_only_until_the_next_entry() {
     assert!(node.take_idle_readers().is_some() && node.take_idle_readers().is_none());
     node.run_batch();
     let job = node.next_queries().unwrap();
+    assert!(node.take_idle_readers().is_none(), "one query needs one reader");
     assert_eq!(finish(&mut node, job), [(second, reply("a,"))]);
 }
 
@@ -168,4 +169,36 @@ fn job_of_an_earlier_replica_answers_nothing() {
     let [tag] = ask(&mut node);
     let job = node.next_queries().unwrap();
     assert_eq!((answered(&mut node, outdated), answered(&mut node, job)), (vec![], vec![tag]));
+    assert_eq!((node.leftovers(), node.busy_reading_until(node.now)), (1, node.now));
+}
+
+#[test]
+fn queries_of_slow_jobs_run_again_alone_even_if_only_one_lane_is_free() {
+    let mut node = live();
+    let tags = ask::<8>(&mut node);
+    let last = jobs(&mut node).pop().unwrap();
+    finish(&mut node, last);
+    node.pass(node.config.raft.heartbeat_interval + 1);
+    let again = node.next_queries().unwrap();
+    assert_eq!(answered(&mut node, again), [tags[0]]);
+}
+
+#[test]
+fn query_gets_only_one_job_whatever_the_order_of_the_tags() {
+    let mut node = live();
+    let event = |tag| Event::Request { tag, client: 1, deadline: u64::MAX, request: local("all") };
+    node.tell(Vec::from_iter((1..=8).rev().map(event)));
+    let found = Vec::from_iter(jobs(&mut node).into_iter().map(|job| answered(&mut node, job)));
+    assert_eq!(found, [[8, 7], [6, 5], [4, 3], [2, 1]]);
+}
+
+#[test]
+fn stall_of_the_queries_counts_from_the_newest_job_in_any_lane() {
+    let mut node = live();
+    ask::<QUERY_LANES>(&mut node);
+    let first = jobs(&mut node).remove(0);
+    node.pass(node.patience());
+    finish(&mut node, first);
+    ask::<1>(&mut node);
+    assert_eq!((jobs(&mut node).len(), node.query_stall()), (1, None));
 }

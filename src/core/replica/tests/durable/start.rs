@@ -1,14 +1,18 @@
 //! Tests of a start: whether the database fits the log, and what the replica takes from its records.
 
+use bytes::BytesMut;
+
 use super::copies::{copy, finish_import};
 use super::database::{fail, open};
 use super::*;
 use crate::checksum;
 use crate::raft::testing::entries;
 use crate::raft::{Configuration, Entry, LogId, SnapshotId, SnapshotMeta, Stamp, Term};
+use crate::replica::envelope::Envelope;
 use crate::replica::tests::cluster::{self, once};
 use crate::replica::tests::seams::entry;
-use crate::replica::{Catalog, ReplicaRestorer, Restorer, SessionError, Start, Survivor};
+use crate::replica::tests::solo::{log_after, restore};
+use crate::replica::{Catalog, SessionError, Start, Survivor};
 
 /// Leaves a database that has applied the entries up to index 4, in term 1.
 fn use_database() {
@@ -166,11 +170,7 @@ fn start_from_a_snapshot_file_imports_it_or_else_replaces_it_by_a_checkpoint() {
     for is_imported in [false, true] {
         let (file, _) = copy(&["a", "b"]);
         calls();
-        let mut log = Recovered { snapshot: Some(file.0.clone()), ..log(4, true, &[]) };
-        log.vote.term = 1;
-        let mut restorer = ReplicaRestorer::for_state(true);
-        restorer.push(&file.1).unwrap();
-        let snapshot = (!is_imported).then(|| restorer.finish().unwrap());
+        let (log, snapshot) = (log_after(&file), (!is_imported).then(|| restore(&file, true)));
         let mut node =
             Solo::of(Replica::with_database(config(1), log, snapshot, (handed(), HOME), START).unwrap());
         if !is_imported {
@@ -217,4 +217,41 @@ fn entries_that_the_database_held_before_a_restart_count_toward_the_next_checkpo
         let replica = Replica::with_database(config, log.clone(), None, (handed(), HOME), START).unwrap();
         assert_eq!(Solo::of(replica).run_batch().as_deref(), calls);
     }
+}
+
+#[test]
+fn start_with_an_outdated_database_takes_its_position_and_settings_from_the_snapshot() {
+    let mut exporter = leader();
+    exporter.commit(exporter.amendment(&[(b"priority/1", "5")]));
+    exporter.machine.unix.correct(0, -5);
+    let file = file(exporter.export().unwrap());
+    follower();
+    let replica = Replica::with_database(
+        config(1),
+        log_after(&file),
+        Some(restore(&file, true)),
+        (handed(), HOME),
+        START,
+    )
+    .unwrap();
+    assert_eq!(
+        (replica.applied(), replica.raft.priority(HOME.node), replica.raft.latest_offset()),
+        (file.0.id.last, 5, -5)
+    );
+}
+
+#[test]
+fn position_of_a_database_is_ignored_while_an_empty_log_awaits_its_repair() {
+    use_database();
+    let replica =
+        Replica::with_database(config(1), log(0, false, &[]), None, (handed(), HOME), START).unwrap();
+    assert_eq!(replica.applied(), LogId::ZERO);
+}
+
+#[test]
+fn survivor_stores_what_its_entries_do_to_the_sessions() {
+    let Outcome::SessionOpened(session) = leader().commit(cluster::open("n")) else { panic!("no session") };
+    let data = Envelope::CloseSession { session }.encode(&mut BytesMut::new());
+    Survivor::open(open()).unwrap().apply(&[Entry { data, ..entry(1, session + 1, b"") }]).unwrap();
+    assert!(!disk(|it| it.records.contains_key(&session)));
 }
