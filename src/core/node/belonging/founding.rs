@@ -207,7 +207,7 @@ mod tests {
     fn trap_25_tests_detect_planted_bugs_in_cluster_bootstrap() {
         let founds: fn() = trap_25_bootstrap_stops_if_a_node_belongs_to_another_cluster;
         let campaigns: fn() =
-            crate::node::tests::trap_25_first_election_waits_until_all_nodes_persist_their_identity;
+            crate::node::tests::formation::trap_25_first_election_waits_until_all_nodes_persist_their_identity;
         for (guard, test) in
             [("founding-ignores-another-cluster", founds), ("unformed-founder-counts-as-formed", campaigns)]
         {
