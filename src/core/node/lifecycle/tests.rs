@@ -2,15 +2,16 @@
 
 use crate::codec::peer::PeerMessage;
 use crate::node::tests::lone::*;
+use crate::node::tests::rig::{Rig, unnamed};
 use crate::node::{Config, Event, Fault, Node, Phase};
 use crate::raft::{
     CLUSTER_VERSION, DiskId, Entry, EntryKind, HardState, LogId, Message, NodeId, Recovered, SnapshotId,
     SnapshotMeta, Stamp, Version,
 };
 use crate::replica::testing::Tape;
-use crate::replica::{Outcome, Refused, Request};
+use crate::replica::{self, Outcome, RaiseRefused, Refused, Request, RestoreError};
 use crate::storage::testing::MemoryDisk;
-use crate::storage::{FileName, successor_id};
+use crate::storage::{DiskError, FileName, LoadError, successor_id};
 
 #[test]
 fn founder_that_may_not_found_says_why_it_waits() {
@@ -282,4 +283,202 @@ fn stop_that_has_waited_for_deleted_files_goes_on_at_the_next_housekeeping() {
     only.node.space.is_refilling = false;
     only.after(1_000_000);
     assert_eq!(only.settle().end, Some(Ok(())));
+}
+
+#[test]
+fn founder_whose_directory_cannot_be_written_halts() {
+    let mut lone = Lone::starting(1, MemoryDisk::default());
+    lone.finish_job("recovery");
+    while !lone.node.startup.is_forming() {
+        lone.after(HEARTBEAT);
+    }
+    let error = DiskError::NoSpace(FileName::Vote);
+    assert_eq!(lone.fail_job("formation", &error).end, Some(Err(Fault::Disk(error))));
+}
+
+#[test]
+fn founder_that_stops_during_its_start_founds_no_cluster() {
+    let mut lone = Lone::starting(1, MemoryDisk::default());
+    lone.step(Event::Stop);
+    for _ in 0..100 {
+        lone.settle();
+        lone.after(HEARTBEAT);
+    }
+    assert_eq!((lone.node.phase, lone.node.status().cluster), (Phase::Stopping, None));
+}
+
+#[test]
+fn restarted_founder_that_has_seen_a_term_does_not_wait_for_the_others() {
+    for (has_term, phase) in [(false, Phase::Forming), (true, Phase::Running)] {
+        let mut rig = Rig::founded(CLUSTER_VERSION, unnamed);
+        if has_term {
+            rig.follow(2);
+        }
+        let node = rig.restart(|_| {}, unnamed).node;
+        assert_eq!((node.phase, node.term, node.search.is_some()), (phase, u64::from(has_term), true));
+    }
+}
+
+#[test]
+fn restarted_node_is_another_process_and_counts_from_its_snapshot() {
+    let mut only = Lone::only();
+    only.step(Event::TakeSnapshot);
+    only.settle();
+    only.ask(1, Request::OpenSession { nonce: "n".into() });
+    only.settle();
+    let mut again = Lone::starting(1, only.disk);
+    again.settle();
+    assert_ne!(again.node.process_number, only.node.process_number);
+    assert_eq!(again.node.scrubs.read_at, again.now());
+    // The node has applied the session's entry, and the empty entry of its new term.
+    assert_eq!((again.node.status().counters.applied, again.node.status().sessions), (2, 1));
+}
+
+#[test]
+fn restarted_node_awaits_the_last_change_of_users_in_its_log() {
+    let mut rig = Rig::leading(unnamed);
+    rig.followers.clear();
+    rig.ask(Request::Amend("user".into()));
+    assert!(rig.restart(|_| {}, unnamed).node.awaits_catalog());
+}
+
+#[test]
+fn node_does_not_start_on_a_log_that_has_an_upgrade_beyond_its_build() {
+    let (mut only, version) = (only_at(Version::FIRST), Version::new(CLUSTER_VERSION, 2));
+    only.ask(1, Request::Raise(version));
+    only.sync();
+    let mut again = Lone::starting(1, only.disk);
+    let outdated = Fault::Raft(crate::raft::Fault::Outdated { version: Some(version) });
+    assert_eq!((again.settle().end, again.node.replica().is_some()), (Some(Err(outdated)), false));
+}
+
+/// A repair would give up good data, and meet the same snapshot at the leader.
+#[test]
+fn intact_snapshot_that_this_build_cannot_load_halts_a_node_that_repairs_itself() {
+    let follower = Lone::follower();
+    for (error, text) in [(RestoreError::Version(99), "Outdated"), (RestoreError::Length, "file is intact")] {
+        let mut lone = Lone::with(follower.node.config.clone(), follower.disk.clone());
+        lone.node.repair_itself();
+        lone.finish_job("recovery");
+        lone.call(|node, out| node.loaded(Err(LoadError::Restore(error)), out));
+        crate::node::tests::rig::assert_says(&lone.steps(Vec::new()).end, text);
+    }
+}
+
+#[test]
+fn cluster_version_is_never_lowered() {
+    let node = Lone::only().node;
+    assert_eq!(node.next_version(Version::FIRST), Err(RaiseRefused::Newest(node.version())));
+}
+
+#[test]
+fn old_build_is_told_to_upgrade_unless_it_belongs_to_another_cluster() {
+    let rig = Rig::leading(unnamed);
+    let mut peer = rig.member(2);
+    peer.announcement.can_do = Version::FIRST;
+    for (cluster, is_told) in [(Some(rig.cluster()), true), (None, true), (Some(5), false)] {
+        peer.facts.cluster = cluster;
+        assert_eq!(rig.node.is_too_old(&peer.facts, &peer.announcement).is_some(), is_told);
+    }
+}
+
+#[test]
+fn follower_keeps_the_first_upgrade_in_mind_until_it_is_applied_but_does_not_wait_for_it() {
+    for (mut follower, kept) in [(Lone::old_follower(), Some(0)), (Lone::follower(), None)] {
+        let startup = &mut follower.node.startup;
+        (startup.raised_in_term, startup.raise, startup.is_successor) = (Some(0), Some(1), true);
+        follower.node.raise_new_cluster();
+        assert_eq!((follower.node.startup.raised_in_term, follower.node.startup.awaits_raise), (kept, false));
+    }
+}
+
+#[test]
+fn stop_sends_the_requests_of_its_own_batch_and_withdraws_blocking_commands() {
+    let mut follower = Lone::follower();
+    follower.ask(1, block());
+    let output = follower.steps(vec![Event::request(2, write("a")), Event::Stop]);
+    assert_eq!((output.forwarded(), output.replies), (vec![write("a"), Request::Unblock], vec![]));
+}
+
+#[test]
+fn stop_and_halt_refuse_the_writes_that_are_queued_or_await_their_retry() {
+    for event in [Event::Stop, Event::DiskDone { batch: 0, result: Err(DiskError::Io(None, 5)) }] {
+        let mut follower = Lone::follower();
+        let sent = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards;
+        follower.answer(sent[1].id, refused(Refused::Busy));
+        follower.ask(3, write("c"));
+        assert_eq!(
+            follower.step(event).replies[..2],
+            [2, 3].map(|number| (number, refused(Refused::Stopping)))
+        );
+    }
+}
+
+#[test]
+fn stopping_follower_starts_no_election() {
+    let mut follower = Lone::follower();
+    follower.ask(1, write("a"));
+    follower.step(Event::Stop);
+    assert!(follower.after(2 * ELECTION - 1).sent.iter().all(|it| !matches!(it, PeerMessage::Raft(_))));
+}
+
+#[test]
+fn stop_lets_the_replica_take_the_events_that_wait_for_it() {
+    let mut follower = Lone::follower();
+    follower.call(Node::stop);
+    for has_event in [true, false] {
+        follower.node.inbox = Vec::from_iter(has_event.then_some(replica::Event::Wake));
+        follower.call(Node::advance_stop);
+        assert_eq!(follower.node.stopping.unwrap().wake_at().is_some(), has_event);
+    }
+}
+
+#[test]
+fn stop_is_announced_once_and_only_after_the_last_request_and_the_stored_results() {
+    let mut only = Lone::only();
+    let tags = only.node.requests.tags_used();
+    only.step(Event::Stop);
+    assert_eq!(only.node.requests.tags_used(), tags, "nobody could take over");
+    let job = only.run_job("write promises");
+    only.call(|node, out| node.job_done(job, out));
+    for (requests, is_writing, ends) in
+        [(1, false, false), (0, true, false), (0, false, true), (0, false, false)]
+    {
+        (only.node.requests.batched, only.node.builds.stored.is_writing) = (requests, is_writing);
+        assert_eq!(only.call(Node::finish_stop).end, ends.then_some(Ok(())));
+    }
+}
+
+#[test]
+fn draining_node_hands_over_during_its_transfer_and_while_it_has_no_leader() {
+    let (mut leader, mut follower) = (Lone::leader(), Lone::follower());
+    leader.step(Event::Drain);
+    follower.step(Event::Drain);
+    assert!(leader.node.is_handing_over() && !follower.node.is_handing_over());
+    follower.hang_up();
+    assert!(follower.node.is_handing_over());
+}
+
+#[test]
+fn stop_takes_over_the_transfer_of_a_drain() {
+    let mut leader = Lone::leader();
+    leader.step(Event::Drain);
+    let transfer = leader.node.requests.tags_used();
+    leader.step(Event::Stop);
+    assert_eq!(leader.node.requests.tags_used(), transfer);
+}
+
+#[test]
+fn peers_learn_at_once_that_a_node_drains_or_stops() {
+    for event in [Event::Drain, Event::Stop] {
+        let mut follower = Lone::follower();
+        follower.step(Event::Vitals(Box::default()));
+        assert!(
+            follower
+                .step(event)
+                .sent
+                .iter()
+                .any(|it| matches!(it, PeerMessage::Vitals(own) if own.is_unready))
+        );
+    }
 }

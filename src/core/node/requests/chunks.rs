@@ -409,4 +409,20 @@ mod tests {
             assert_eq!(only.node.requests.expires_at() == Some(only.now()), readers > CHUNKS_PER_STEP);
         }
     }
+
+    #[test]
+    fn large_state_raises_the_budget_of_views_and_the_age_at_which_they_count() {
+        const SIZE: u64 = 1 << 30;
+        let mut only = Lone::only();
+        only.ask(1, Request::Write("take 1024".into()));
+        only.settle();
+        for (age, bytes, keeps_old_data) in
+            [(SIZE / 4, SIZE + 1, false), (SIZE / 4 + 1, SIZE, false), (SIZE / 4 + 1, SIZE + 1, true)]
+        {
+            only.node.counters.log_bytes += SIZE;
+            set_views(&mut only.node, &[(age, bytes, true)]);
+            only.steps(Vec::new());
+            assert_eq!(only.node.keeps_old_data(), keeps_old_data);
+        }
+    }
 }

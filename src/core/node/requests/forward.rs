@@ -129,5 +129,6 @@ mod tests {
         let got = batches(sizes, |size| *size);
         let expected: [&[usize]; 4] = [&[10, BATCH_BYTES - 10], &[1], &[BATCH_BYTES * 3], &[5]];
         assert_eq!(got, expected);
+        assert_eq!(batches(vec![BATCH_BYTES + 1, 1, 2], |size| *size), [vec![BATCH_BYTES + 1], vec![1, 2]]);
     }
 }

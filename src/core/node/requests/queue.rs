@@ -181,7 +181,7 @@ impl<S: StateMachine> Node<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::tests::lone::{Lone, write_of_len};
+    use crate::node::tests::lone::{Lone, refused, write_of_len};
 
     fn asked(number: usize, request: Request) -> Asked {
         let id = RequestId { connection: 1, number: number as u64 };
@@ -207,5 +207,24 @@ mod tests {
         assert!(!node.is_congested());
         node.requests.reads.queue.push(asked(2, Request::Read("a".into())));
         assert!(node.is_congested());
+    }
+
+    #[test]
+    fn huge_request_counts_only_as_congestion_and_the_newest_beyond_the_budget_is_refused() {
+        let (mut only, huge) = (Lone::only(), write_of_len(2 * budget::CONGESTED));
+        let count = budget::QUEUED / budget::CONGESTED;
+        (1..=count).for_each(|number| only.node.requests.writes.queue.push(asked(number, huge.clone())));
+        assert_eq!(only.call(Node::bound_queues).replies, [(count as u64, refused(Refused::Busy))]);
+        only.call(|node, out| node.refuse_queued(Refused::Stopping, out));
+        assert_eq!(only.node.queued_bytes(), 0);
+    }
+
+    #[test]
+    fn retried_requests_return_in_their_order_and_the_earliest_deadline_counts() {
+        let mut queue = Queue::default();
+        queue.push(asked(3, Request::Barrier));
+        queue.put_back([2, 1].map(|number| Asked { deadline: 9, ..asked(number, Request::Barrier) }));
+        assert_eq!(Vec::from_iter(queue.requests.iter().map(|it| it.id.number)), [1, 2, 3]);
+        assert_eq!(queue.soonest, Some(0));
     }
 }

@@ -158,6 +158,7 @@ mod tests {
             (&[(0, "ab")], ""),
             (&[(0, "ab"), (1, "cd")], ""),
             (&[(0, "ab"), (2, "cde")], ""),
+            (&[(0, "abcde"), (5, "f")], ""),
         ] {
             let config = Config::new(1, [(1, "a")], 7).node;
             let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut Actions::new()).unwrap();

@@ -15,15 +15,18 @@ use crate::node::{Action, Actions, Config, Event, Fault, Job, LinkId, Node, Requ
 use crate::raft::NodeId;
 use crate::redis::pubsub::Delivery;
 use crate::replica::testing::Tape;
+use crate::replica::tests::durable::database;
 use crate::replica::{Outcome, Refused, Request};
-use crate::storage::DiskBatch;
 use crate::storage::testing::MemoryDisk;
+use crate::storage::{DiskBatch, DiskError, DiskJob};
 use crate::time::{Micros, Now};
 
 /// The default election timeout, heartbeat interval and request timeout.
 pub(in crate::node) const ELECTION: Micros = 300_000;
 pub(in crate::node) const HEARTBEAT: Micros = 50_000;
 pub(in crate::node) const TIMEOUT: Micros = 5_000_000;
+
+const START: Now = Now::new(1_000_000, 1_700_000_000_000);
 
 pub(in crate::node) struct Lone {
     pub(in crate::node) node: Node<Tape>,
@@ -52,6 +55,7 @@ pub(in crate::node) struct Output {
     pub(in crate::node) deliveries: Vec<(Vec<u64>, Delivery)>,
     pub(in crate::node) dismissed: Vec<u64>,
     pub(in crate::node) invalidated: Vec<(u64, Option<Vec<Bytes>>)>,
+    pub(in crate::node) discards: usize,
     pub(in crate::node) wake_at: Option<Micros>,
     pub(in crate::node) end: Option<Result<(), Fault>>,
 }
@@ -100,13 +104,17 @@ pub(in crate::node) fn piped(number: u64, request: Request) -> Event<Tape> {
 impl Lone {
     /// Returns the only member of a cluster, without any pending disk work.
     pub(in crate::node) fn only() -> Self {
-        let mut lone = Self::starting(1, MemoryDisk::default());
-        while !lone.node.version().has_origins() {
-            lone.settle();
-            lone.after(HEARTBEAT);
+        Self::starting(1, MemoryDisk::default()).upgraded()
+    }
+
+    /// Runs the only founder until its cluster has the newest version.
+    pub(in crate::node) fn upgraded(mut self) -> Self {
+        while !self.node.version().has_origins() {
+            self.settle();
+            self.after(HEARTBEAT);
         }
-        lone.settle();
-        lone
+        self.settle();
+        self
     }
 
     /// Returns the leader of three nodes. The test plays a follower.
@@ -144,7 +152,18 @@ impl Lone {
 
     pub(in crate::node) fn with(config: Config, disk: MemoryDisk) -> Self {
         let mut actions = Actions::new();
-        let node = Node::new(config, Now::new(1_000_000, 1_700_000_000_000), &mut actions).unwrap();
+        let node = Node::new(config, START, &mut actions).unwrap();
+        Self::created(node, actions, disk)
+    }
+
+    /// Returns the only founder of a cluster, whose state is the database of the test's thread.
+    pub(in crate::node) fn on_disk() -> Self {
+        let mut actions = Actions::new();
+        let node = Node::open(config(1, 1), database::open(), START, &mut actions).unwrap();
+        Self::created(node, actions, MemoryDisk::default())
+    }
+
+    fn created(node: Node<Tape>, actions: Actions<Tape>, disk: MemoryDisk) -> Self {
         let mut lone = Self { node, disk, peer: NodeId(0), link: 0, jobs: Vec::new(), batches: Vec::new() };
         lone.perform(actions);
         lone
@@ -238,6 +257,21 @@ impl Lone {
         self.step(Event::JobDone(job))
     }
 
+    /// Lets each operation of the oldest pending job with this `name` fail, and tells the node.
+    #[track_caller]
+    pub(in crate::node) fn fail_job(&mut self, name: &str, error: &DiskError) -> Output {
+        let position = self.jobs.iter().position(|job| job.name() == name);
+        let (mut job, mut last) = (self.jobs.remove(position.expect("such a job is pending")), None);
+        while job.next(last).is_some() {
+            last = Some(Err(error.clone()));
+        }
+        self.step(Event::JobDone(job))
+    }
+
+    pub(in crate::node) fn hang_up(&mut self) -> Output {
+        self.step(Event::LinkClosed { link: self.link, error: None })
+    }
+
     /// Completes the pending log writes.
     pub(in crate::node) fn sync(&mut self) -> Output {
         let events = self.write_log();
@@ -305,8 +339,8 @@ impl Lone {
                 | Action::RunScript(_)
                 | Action::RunTask(_)
                 | Action::Dial { .. }
-                | Action::CloseLink { .. }
-                | Action::Discard(_) => {}
+                | Action::CloseLink { .. } => {}
+                Action::Discard(_) => output.discards += 1,
             }
         }
     }

@@ -31,6 +31,7 @@
 //! | `routing` | the way of a request to the leader and back, and refusals within a pipeline |
 //! | `scripts` | long-running scripts |
 //! | `snapshots` | corrupt, missing and superseded snapshot files |
+//! | `steps` | what a single step does besides its event: timers, housekeeping and changes of role |
 //! | `upgrade` | upgrades of the cluster version |
 //! | `world` | no tests: the in-memory driver that all of them use |
 
@@ -61,6 +62,7 @@ pub(super) mod rig;
 mod routing;
 mod scripts;
 mod snapshots;
+mod steps;
 mod upgrade;
 mod world;
 

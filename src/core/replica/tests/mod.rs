@@ -39,7 +39,7 @@ mod cache;
 mod cluster;
 mod compaction;
 mod defaults;
-mod durable;
+pub(crate) mod durable;
 mod entries;
 mod headroom;
 mod journal;

@@ -68,16 +68,46 @@ fn damaged_database_is_replaced_only_while_the_cluster_can_spare_the_node() {
 
 #[test]
 fn damaged_follower_waits_for_a_damaged_leader_and_for_damaged_nodes_with_lower_ids() {
-    for (own, damaged, replaces) in [(1, 3, false), (2, 1, false), (1, 2, true)] {
+    for (own, damaged, replaces) in [(1, 3, false), (2, 1, false), (1, 2, true), (2, 9, true)] {
         let follower = repairing(Lone::follower_of(own, 3));
         assert_eq!(replaces_database(follower, 2, Some(NodeId(damaged))), replaces, "{own}, {damaged}");
     }
 }
 
 #[test]
-fn database_is_interrupted_when_its_node_stops() {
+fn database_is_interrupted_when_its_node_stops_or_halts() {
+    for event in [Event::Stop, Event::DiskDone { batch: 0, result: Err(DiskError::Io(None, 5)) }] {
+        let mut only = Lone::only();
+        let database = add_database(&mut only);
+        only.step(event);
+        assert!(database.is_interrupted.load(Relaxed));
+    }
+}
+
+#[test]
+fn damage_is_counted_once_and_appears_in_the_next_health_report() {
     let mut only = Lone::only();
-    let database = add_database(&mut only);
-    only.step(Event::Stop);
-    assert!(database.is_interrupted.load(Relaxed));
+    let damage = Some(Damaged("page 7".into()));
+    *add_database(&mut only).condition.lock().unwrap() =
+        Condition { engine: "v1".into(), damage, ..Condition::default() };
+    check(&mut only);
+    assert!(only.node.timers.is_replica_due, "a leader must hand over without waiting for an event");
+    check(&mut only);
+    let mut own = Vitals::default();
+    only.call(|node, out| node.check_database(&mut own, out));
+    assert_eq!((own.engine.as_deref(), own.has_damaged_database), (Some("v1"), true));
+    assert_eq!(only.node.counters.damaged_files, 1);
+}
+
+#[test]
+fn first_checkup_starts_a_scrub_unless_scrubs_are_off() {
+    for interval in [None, Some(u64::MAX)] {
+        let mut only = Lone::only();
+        add_database(&mut only);
+        only.node.scrub_every(interval);
+        for begins in [interval.is_some(), false] {
+            check(&mut only);
+            assert_eq!(only.node.timers.scrub_at.take().is_some(), begins);
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Tests of what a driver learns about a job, and of the node's answer to a job that fails.
 
 use super::*;
-use crate::node::{Job, Pace};
+use crate::node::{Fault, Job, Pace};
 use crate::replica::testing::Tape;
 use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskJob, DiskOp};
@@ -102,6 +102,9 @@ fn state_that_was_unfit_for_a_snapshot_is_tried_again_once_it_has_changed() {
     assert_eq!([is_retried(&mut only), is_retried(&mut only)], [true, false]);
     commit(&mut only, write("a"));
     assert!(is_retried(&mut only));
+    commit(&mut only, write("b"));
+    only.step(Event::TakeSnapshot);
+    assert!(!is_retried(&mut only), "a snapshot is being saved");
 }
 
 #[test]
@@ -168,4 +171,45 @@ fn log_that_is_kept_for_followers_is_given_up_once_a_snapshot_has_found_the_disk
         only.settle();
         assert_eq!(only.disk.names().any(|it| it == segment), is_kept);
     }
+}
+
+#[test]
+fn io_error_in_a_job_halts_the_node_even_after_a_full_disk() {
+    for name in ["remove file", "save snapshot", "upkeep"] {
+        let mut only = Lone::only();
+        drop_spares(&mut only);
+        only.steps(Vec::new());
+        only.fail_job("upkeep", &DiskError::NoSpace(FileName::Spare(1)));
+        // The next housekeeping starts the upkeep again.
+        only.after(1_000_000);
+        only.call(|node, out| node.remove_spare_snapshot(out));
+        only.step(Event::TakeSnapshot);
+        let error = DiskError::Io(None, 5);
+        assert_eq!(only.fail_job(name, &error).end, Some(Err(Fault::Disk(error))), "{name}");
+    }
+}
+
+#[test]
+fn end_of_a_save_releases_the_older_snapshot_of_an_absent_follower_even_on_a_full_disk() {
+    for is_full in [false, true] {
+        let mut only = Lone::only();
+        only.node.transfers.sending.insert(NodeId(2), snapshot(1, 9).id);
+        only.step(Event::TakeSnapshot);
+        let output = if is_full {
+            only.fail_job("save snapshot", &DiskError::NoSpace(FileName::SpareSnapshot))
+        } else {
+            only.finish_job("save snapshot")
+        };
+        assert_eq!(output.count_notes("could not save a snapshot"), usize::from(is_full));
+        assert_eq!((only.node.transfers.sending.len(), only.node.status().saves.last_failed), (0, is_full));
+    }
+}
+
+#[test]
+fn log_writes_are_counted_with_their_entries_and_bytes() {
+    let mut only = Lone::only();
+    only.node.counters = Default::default();
+    only.steps(vec![piped(1, write_of_len(500)), piped(2, write_of_len(500))]);
+    let counters = only.node.counters;
+    assert_eq!((counters.log_batches, counters.log_entries, counters.log_bytes / 1_000), (1, 2, 1));
 }

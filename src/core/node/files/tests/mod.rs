@@ -3,6 +3,7 @@
 //! | file | what it tests |
 //! | --- | --- |
 //! | `checkups` | what follows from the condition of a database |
+//! | `databases` | the jobs of a state on disk, and their failures |
 //! | `jobs` | what a driver learns about a job, and the node's answer to a job that fails |
 //! | `reserve` | the free space that copies of a database need |
 //! | `scrubs` | the pace of scrubs, and the replacement of damaged files |
@@ -10,6 +11,7 @@
 //! | `transfers` | sending and receiving snapshots |
 
 mod checkups;
+mod databases;
 mod jobs;
 mod reserve;
 mod scrubs;

@@ -92,3 +92,33 @@ fn copy_is_received_only_while_its_rest_and_its_import_fit() {
     assert_eq!(receive(0, needed - 1), (vec!["remove file"], true, 0, trouble), "it warns only once");
     assert_eq!(receive(0, needed), written);
 }
+
+#[test]
+fn chunk_of_a_refused_copy_is_not_acknowledged() {
+    let (mut only, copy) = (with_free(100 * MIB), snapshot(99, 16 * MIB));
+    only.call(|node, out| node.write_chunk(copy.clone(), 0, "chunk".into(), out));
+    only.node.disk_free(0);
+    only.call(|node, out| node.write_chunk(copy, 5, "chunk".into(), out));
+    let job = only.run_job("write chunk");
+    only.call(|node, out| node.job_done(job, out));
+    assert!(matches!(only.node.inbox[..], [replica::Event::SnapshotLost { .. }]));
+    assert_eq!(only.node.counters.snapshots_failed, 1);
+}
+
+#[test]
+fn snapshot_of_a_state_in_memory_needs_no_reserve() {
+    let mut only = Lone::only();
+    only.node.disk_free(0);
+    assert_eq!(only.node.reception_shortage(&snapshot(99, MIB), 0), None);
+}
+
+/// Without this rule, a copy whose length is underestimated would be tried again at once, and for ever.
+#[test]
+fn copy_that_was_given_up_needs_at_least_a_slice_more_than_was_free() {
+    let mut only = with_free(20 * MIB);
+    only.call(|node, out| node.note_shortage("has abandoned a copy", MIB, 20 * MIB, out));
+    for (free, is_tried) in [(22 * MIB - 1, false), (22 * MIB, true)] {
+        only.node.disk_free(free);
+        assert_eq!(only.node.room_for_copy().is_some(), is_tried);
+    }
+}

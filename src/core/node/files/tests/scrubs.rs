@@ -107,7 +107,69 @@ fn health_report_notices_a_deleted_file_and_the_next_one_names_it() {
     let report = |only: &mut Lone| only.step(Event::Vitals(Box::default())).jobs;
     assert_eq!([report(&mut only), report(&mut only)], [vec!["check names"], vec![]]);
     only.finish_job("check names");
+    assert!(only.node.is_disk_full());
     report(&mut only);
     assert_eq!(only.node.reports().vitals[&NodeId(1)].damaged_files, ["vote"]);
     assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
+    only.settle();
+    assert_eq!(only.call(Node::housekeep_scrubs).notes, ["the damaged file vote has been replaced"]);
+    assert!(!only.node.is_disk_full());
+}
+
+#[test]
+fn damage_is_reported_once_together_with_its_remedy() {
+    for (file, remedy) in [
+        (FileName::Identity, "it is written again"),
+        (FileName::Vote, "it is written again"),
+        (FileName::Spare(1), "a new spare replaces it"),
+        (FileName::Segment(1), "a snapshot from memory replaces it"),
+    ] {
+        let mut only = Lone::only();
+        assert_eq!(
+            find(&mut only, file, false).notes,
+            [format!("{file} is damaged; {remedy}; check this disk")]
+        );
+        assert_eq!(find(&mut only, file, false).notes, [""; 0]);
+        assert_eq!(only.node.counters.damaged_files, 1);
+    }
+}
+
+/// The volume may have been unmounted, and the files would then land on another disk.
+#[test]
+fn no_file_is_written_again_while_the_directory_is_gone() {
+    let mut only = Lone::only();
+    only.node.space.lacks_directory = true;
+    assert_eq!((find(&mut only, FileName::Vote, true).log_writes, only.node.damaged_files().count()), (0, 0));
+}
+
+#[test]
+fn damaged_spare_is_removed_and_never_becomes_a_segment() {
+    let mut only = Lone::only();
+    let spares = |only: &Lone| only.node.member.as_ref().unwrap().log.segments().1;
+    let (before, file) =
+        (spares(&only), only.disk.names().find(|it| matches!(it, FileName::Spare(_))).unwrap());
+    assert_eq!((find(&mut only, file, false).jobs, spares(&only)), (vec!["remove file"], before - 1));
+}
+
+#[test]
+fn identity_that_could_not_be_written_again_is_tried_at_the_next_housekeeping() {
+    let mut only = Lone::only();
+    find(&mut only, FileName::Identity, false);
+    assert_eq!(only.call(Node::housekeep_scrubs).jobs, [""; 0]);
+    only.fail_job("rewrite identity", &DiskError::NoSpace(FileName::Identity));
+    assert_eq!(only.call(Node::housekeep_scrubs).jobs, ["rewrite identity"]);
+}
+
+#[test]
+fn scrub_in_progress_counts_as_the_regular_one_and_its_age_counts_from_its_end() {
+    let mut only = Lone::only();
+    only.node.scrub_every(Some(1));
+    only.node.start_scrub();
+    only.after(10);
+    only.call(Node::housekeep_scrubs);
+    only.settle();
+    only.node.now.mono += 7;
+    let mut own = crate::node::Vitals::default();
+    only.node.report_scrubs(&mut own);
+    assert_eq!((own.scrubs, own.scrub_age_us), (1, 7));
 }

@@ -10,7 +10,7 @@ use crate::replica::{ENTRY_OVERHEAD, Request};
 #[test]
 fn node_without_file_descriptors_behaves_as_on_a_full_disk() {
     let mut only = Lone::only();
-    only.step(Event::Descriptors(false));
+    assert_eq!(only.step(Event::Descriptors(false)).notes.len(), 1);
     assert!(only.node.looks_full() && only.node.lacks_files());
     assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
     only.step(Event::Descriptors(true));
@@ -25,6 +25,9 @@ fn leader_with_a_full_disk_refuses_writes_even_if_it_would_otherwise_hold_them_b
     only.node.startup.awaits_raise = true;
     only.step(Event::DiskRoom(false));
     assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
+    assert!(!only.node.space.is_held);
+    only.node.space.is_held = true;
+    assert_eq!(only.ask(2, write("b")).replies, [(2, refused(Refused::DiskFull))]);
 }
 
 #[test]
@@ -35,6 +38,8 @@ fn held_writes_are_limited_to_the_uncommitted_bytes_but_the_oldest_always_stays(
     for (limit, held) in [(3 * ENTRY_OVERHEAD, 3), (3 * ENTRY_OVERHEAD - 1, 2), (0, 1)] {
         only.node.config.raft.max_uncommitted_bytes = limit;
         only.call(Node::bound_waiting_writes);
+        let requests = &only.node.requests;
+        assert_eq!((1..=requests.tags_used()).filter_map(|tag| requests.writer(tag)).count(), held);
         assert_eq!(only.node.space.waiting.len(), held);
     }
 }
@@ -89,12 +94,13 @@ fn held_write_does_not_run_after_an_earlier_one_of_its_pipeline_has_timed_out() 
     assert_eq!(only.steps(Vec::new()).replies, [(2, refused(Refused::AfterRefusal))]);
 }
 
+fn entries(len: usize) -> Entries {
+    let (id, data) = (LogId::new(1, 9), vec![0; len].into());
+    Entries::from_iter([Entry { id, kind: EntryKind::Command, stamp: Default::default(), data }])
+}
+
 #[test]
 fn node_without_a_next_segment_takes_only_entries_that_fit_and_looks_full_near_the_end() {
-    let entries = |len| {
-        let (id, data) = (LogId::new(1, 9), vec![0; len].into());
-        Entries::from_iter([Entry { id, kind: EntryKind::Command, stamp: Default::default(), data }])
-    };
     let (mut only, [short, long]) = (Lone::only(), [100 << 10, 300 << 10].map(entries));
     let condition = |Lone { node, .. }: &Lone| {
         (node.lacks_segment(), node.lacks_space_for(&short), node.lacks_space_for(&long), node.looks_full())
@@ -106,4 +112,46 @@ fn node_without_a_next_segment_takes_only_entries_that_fit_and_looks_full_near_t
     assert_eq!(condition(&only), (true, false, true, false));
     commit(&mut only, write_of_len(200 << 10));
     assert_eq!(condition(&only), (true, true, true, true));
+}
+
+#[test]
+fn follower_takes_no_entries_while_it_is_behind_or_a_restart_would_lose_them() {
+    let conditions: [fn(&mut Lone); 3] = [
+        |it| it.node.startup.awaits_raise = true,
+        |it| it.node.space.lacks_directory = true,
+        |it| it.node.space.lacks_database = true,
+    ];
+    for enter in conditions {
+        let mut lone = Lone::only();
+        enter(&mut lone);
+        assert_eq!(
+            [entries(1), Entries::from_iter([])].map(|it| lone.node.lacks_space_for(&it)),
+            [true, false]
+        );
+    }
+}
+
+#[test]
+fn write_waits_for_the_next_segment_and_the_log_does_not_look_full_meanwhile() {
+    let mut only = Lone::only();
+    drop_spares(&mut only);
+    assert_eq!(only.ask(1, write_of_len(200 << 10)).jobs, ["upkeep"]);
+    let output = only.ask(2, write_of_len(100 << 10));
+    assert_eq!((output.log_writes, output.jobs, only.node.looks_full()), (0, vec![], false));
+    assert_eq!(only.settle().replies, [(1, reply("1")), (2, reply("2"))]);
+}
+
+/// Rule 2 of `requests.rs`: a write that waited here could run in a later term.
+#[test]
+fn node_that_does_not_lead_holds_back_no_write() {
+    let mut follower = Lone::follower();
+    follower.node.startup.awaits_raise = true;
+    follower.node.inbox.push(replica::Event::Request {
+        tag: 1,
+        client: 1,
+        deadline: u64::MAX,
+        request: write("a"),
+    });
+    follower.call(Node::check_space);
+    assert_eq!((follower.node.space.waiting.len(), follower.node.inbox.len()), (0, 1));
 }

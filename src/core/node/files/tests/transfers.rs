@@ -1,6 +1,8 @@
 //! Tests of single transitions in sending and receiving snapshots.
 
 use super::*;
+use crate::node::tests::rig::{Rig, unnamed};
+use crate::storage::LoadError;
 
 const CHUNK: u64 = 128 << 10;
 
@@ -140,4 +142,87 @@ fn snapshot_that_the_log_never_uses_is_removed_once_a_later_one_is_durable() {
     only.node.keep_track(unused);
     save(&mut only);
     assert!(only.disk.names().all(|it| it != file));
+}
+
+#[test]
+fn snapshot_file_outlives_a_newer_one_until_its_follower_gets_that_instead() {
+    let mut rig = Rig::leading(unnamed);
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        rig.ask(write("a"));
+        rig.step(Event::TakeSnapshot);
+        ids.push(rig.node.status().raft.unwrap().snapshot.unwrap());
+        let is_first_kept = |rig: &Rig| rig.disk.names().any(|it| it == FileName::snapshot(ids[0].last));
+        assert!(is_first_kept(&rig));
+        let newest = SnapshotMeta { id: ids[ids.len() - 1], ..snapshot(0, 9) };
+        rig.with(|node, out| node.read_chunk(NodeId(2), 1, newest.into(), 0, 9, out));
+        rig.step(Event::Wake);
+        assert_eq!(is_first_kept(&rig), ids.len() == 1);
+    }
+}
+
+#[test]
+fn unreadable_snapshot_is_not_sent_any_more_and_is_damage_only_if_it_is_the_newest() {
+    for is_newest in [false, true] {
+        let mut only = Lone::only();
+        let newest = save(&mut only);
+        let id = if is_newest { newest } else { snapshot(1, 9).id };
+        // The file of the newest snapshot has another length.
+        only.call(|node, out| node.check_snapshot(NodeId(2), SnapshotMeta { id, ..snapshot(0, 9) }, out));
+        let job = only.run_job("check snapshot");
+        only.call(|node, out| node.job_done(job, out));
+        assert!(
+            matches!(only.node.inbox[..], [replica::Event::SnapshotUnreadable { snapshot }] if snapshot == id)
+        );
+        assert_eq!(only.node.damaged_files().count(), usize::from(is_newest));
+    }
+}
+
+/// A failed fsync may have dropped earlier chunks too.
+#[test]
+fn failed_fsync_abandons_the_received_file_with_the_chunks_that_are_under_way() {
+    let mut follower = Lone::follower();
+    let id = begin_reception(&mut follower);
+    for outcome in [Err(DiskError::NotSynced(FileName::SpareSnapshot)), Ok(2 * CHUNK)] {
+        follower.call(|node, out| node.chunk_write_done(id, 1, outcome, out));
+    }
+    assert!(matches!(follower.node.inbox[..], [replica::Event::SnapshotLost { .. }]));
+}
+
+#[test]
+fn new_reception_hands_the_loader_of_the_last_one_to_the_driver() {
+    let mut follower = Lone::follower();
+    begin_reception(&mut follower);
+    assert_eq!(
+        follower.call(|node, out| node.write_chunk(snapshot(100, 9), 0, "other".into(), out)).discards,
+        1
+    );
+}
+
+#[test]
+fn unusable_snapshot_is_reported_to_the_leader_and_to_the_operator() {
+    let mut follower = Lone::follower();
+    let error = LoadError::Corrupt { file: FileName::SpareSnapshot, what: "is torn" };
+    let output = follower.call(|node, out| node.installed(snapshot(99, 9).id, Err(error), out));
+    assert_eq!(
+        (output.count_notes("could not use a snapshot"), follower.node.counters.snapshots_failed),
+        (1, 1)
+    );
+    assert!(follower.node.snapshot_trouble().unwrap().contains("is torn"));
+    assert!(matches!(follower.node.inbox[..], [replica::Event::SnapshotFailed { .. }]));
+}
+
+#[test]
+fn little_memory_needs_a_verification_first_only_if_the_state_is_in_memory() {
+    for (has_database, job) in [(false, "verify snapshot"), (true, "install snapshot")] {
+        let mut only = Lone::only();
+        let mut budget = only.node.memory_budget;
+        budget.limit = Some(1 << 20);
+        only.node.set_allowance(budget);
+        only.node.disk.copies = has_database.then(Box::default);
+        assert_eq!(
+            only.call(|node, out| node.install(snapshot(99, 1 << 20), node.restorer(), out)).jobs,
+            [job]
+        );
+    }
 }

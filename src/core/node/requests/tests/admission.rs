@@ -191,3 +191,31 @@ fn halting_node_refuses_the_requests_for_chunks() {
         .replies;
     assert_eq!(replies, [(1, refused(Refused::Stopping))]);
 }
+
+#[test]
+fn node_that_waits_to_be_added_refuses_requests_at_once() {
+    let mut lone = Lone::starting(3, Default::default());
+    lone.node.options.may_found = false;
+    lone.settle();
+    assert_eq!(lone.ask(1, write("a")).replies, [(1, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn read_waits_four_election_timeouts_from_its_arrival_if_no_election_can_succeed() {
+    let mut founder = Lone::starting(3, Default::default());
+    founder.settle();
+    founder.ask(1, read());
+    founder.node.requests.wake_by(founder.now());
+    assert_eq!(founder.expire_after(4 * ELECTION - 1).replies, []);
+    assert_eq!(founder.expire_after(1).replies, [(1, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn one_report_of_a_pause_extends_deadlines_by_at_most_a_timeout() {
+    let mut follower = Lone::follower();
+    follower.node.defer_heavy_work(u64::MAX);
+    follower.ask(1, write("a"));
+    follower.receive(&PeerMessage::Paused(10 * TIMEOUT));
+    follower.steps(Vec::new());
+    assert_eq!(follower.expire_after(2 * TIMEOUT + HEARTBEAT).replies, [(1, Outcome::Undetermined)]);
+}

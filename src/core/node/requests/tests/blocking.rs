@@ -15,6 +15,7 @@ fn withdrawal_is_forwarded_once_and_the_reply_of_the_leader_wins() {
     assert_eq!((output.forwarded(), output.forwards[0].id), (vec![Request::Unblock], tag));
     assert_eq!((output.replies, follower.ask(1, Request::Unblock).forwards), (vec![], vec![]));
     assert_eq!(follower.answer(tag, reply("popped")).replies, [(1, reply("popped"))]);
+    assert!(!follower.node.has_requests());
 }
 
 #[test]
@@ -94,4 +95,20 @@ fn blocking_commands_are_withdrawn_at_the_second_check_without_a_leader() {
     follower.node.leader = None;
     let withdrawals = [(); 2].map(|()| follower.call(Node::housekeep_blocked).forwarded());
     assert_eq!(withdrawals, [vec![], vec![Request::Unblock]]);
+}
+
+#[test]
+fn blocking_command_is_withdrawn_when_its_connection_closes() {
+    let mut follower = Lone::follower();
+    follower.ask(1, block());
+    assert_eq!(follower.step(Event::ConnectionClosed { connection: 1 }).forwarded(), [Request::Unblock]);
+}
+
+#[test]
+fn refused_blocking_command_fails_if_no_leader_comes_within_a_timeout() {
+    let mut follower = Lone::follower();
+    let tag = follower.ask(1, block()).forwards[0].id;
+    follower.answer(tag, refused(Refused::Busy));
+    follower.node.leader = None;
+    assert_eq!(follower.expire_after(TIMEOUT).replies, [(1, refused(Refused::NoLeader))]);
 }

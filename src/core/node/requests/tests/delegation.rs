@@ -21,7 +21,7 @@ fn answer_to(leader: &mut Lone, request: Request, outcome: Outcome) -> Outcome {
         node.finish(tag, outcome, out);
         node.flush_answers(out);
     });
-    assert!(!leader.node.requests.is_delegated(tag));
+    assert_eq!((leader.node.requests.is_delegated(tag), leader.node.requests.delegated_bytes), (false, 0));
     output.answers.remove(0).1
 }
 
@@ -219,4 +219,104 @@ fn temporary_refusal_of_a_change_does_not_wait() {
 
 fn promotion() -> Change {
     Change::one(MemberChange::Promote(NodeId(9)))
+}
+
+/// Lets the peer forward a write with `budget`, without a step of the replica. Returns the leader's answers.
+fn submit(leader: &mut Lone, process: Option<u64>, id: u64, budget: Micros) -> Vec<(u64, Outcome)> {
+    let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget, request: write("a") }];
+    let from = (leader.peer, leader.link);
+    leader.call(|node, out| node.forwarded(from, node.term, process, requests, out));
+    leader.call(Node::flush_answers).answers
+}
+
+#[test]
+fn forwarded_request_is_a_sign_of_life_and_gets_at_most_an_hour() {
+    let mut leader = Lone::leader();
+    submit(&mut leader, Some(5), 1, Micros::MAX);
+    let [replica::Event::Contact { peer }, replica::Event::Request { deadline, .. }] = leader.node.inbox[..]
+    else {
+        panic!("the replica gets the contact and the request")
+    };
+    assert_eq!((peer, deadline), (leader.peer, leader.now() + 3_600_000_000));
+}
+
+/// The sender of a write without an origin never sends it again, and so would wait for the dropped write in vain.
+#[test]
+fn overtaken_write_is_dropped_only_if_it_names_its_origin() {
+    for (process, taken) in [(Some(5), 1), (None, 2)] {
+        let mut leader = Lone::leader();
+        for id in [8, 7] {
+            submit(&mut leader, process, id, TIMEOUT);
+        }
+        assert_eq!(leader.node.status().pending, taken);
+    }
+}
+
+/// Older nodes could not apply an entry with an origin.
+#[test]
+fn leader_that_has_not_applied_the_upgrade_is_busy_for_a_write_with_an_origin() {
+    let mut lone = Lone::old_follower();
+    lone.node.role = Role::Leader;
+    assert_eq!(submit(&mut lone, Some(5), 7, TIMEOUT), [(7, refused(Refused::Busy))]);
+}
+
+/// Rule 9.
+#[test]
+fn held_write_of_a_follower_does_not_run_after_an_earlier_one_has_timed_out() {
+    let mut leader = Lone::leader();
+    leader.node.startup.awaits_raise = true;
+    submit(&mut leader, Some(5), 7, 100);
+    leader.forward(8, write("b"));
+    assert_eq!(leader.after(100).answers, [(7, refused(Refused::Busy))]);
+    leader.node.startup.awaits_raise = false;
+    let output = leader.forward(9, read());
+    assert_eq!((output.answers, output.log_writes), (vec![(8, refused(Refused::AfterRefusal))], 0));
+}
+
+#[test]
+fn leader_forgets_the_senders_of_other_terms_and_the_oldest_of_too_many() {
+    for (later_terms, strangers, is_forgotten) in [(0, 256, false), (0, 257, true), (1, 1, true)] {
+        let mut leader = Lone::leader();
+        let (peer, link) = (leader.peer, leader.link);
+        let first = delegate(&mut leader, peer, 5, 1);
+        leader.node.term += later_terms;
+        for stranger in (100..).take(strangers).map(NodeId) {
+            let requests =
+                vec![Forwarded { id: 1, connection: 1, epoch: 0, budget: TIMEOUT, request: write("a") }];
+            leader.call(|node, out| node.forwarded((stranger, link), node.term, Some(6), requests, out));
+        }
+        let Requests { senders, delegated, .. } = &leader.node.requests;
+        assert_eq!(senders.refuse(delegated.get(first).unwrap()), is_forgotten);
+    }
+}
+
+#[test]
+fn request_for_a_receipt_follows_the_long_reply() {
+    let mut leader = Lone::leader();
+    leader.node.withhold(leader.link, 1 << 20, Fallback::Log);
+    leader.node.answer_peer(leader.link, 7, reply("1"));
+    assert!(matches!(leader.call(Node::flush_answers).sent[..], [PeerMessage::Ping(_)]));
+}
+
+#[test]
+fn closed_link_frees_all_that_the_leader_keeps_for_it() {
+    let mut leader = Lone::leader();
+    let link = leader.link;
+    leader.forward(7, read());
+    leader.call(|node, out| node.begin_chunks(node.requests.tags_used(), Box::new(Vec::new()), out));
+    leader.node.withhold(link, LONG, Fallback::Log);
+    leader.node.take_part(link, 8, [0, 4], b"ab");
+    let kept = |Lone { node: Node { requests: it, .. }, .. }: &Lone| {
+        [it.answers.len(), it.receipts.len(), it.uploads.received.len(), it.long.is_in_use().into()]
+    };
+    assert_eq!(kept(&leader), [1; 4]);
+    leader.call(|node, out| node.forwards_lost(link, out));
+    assert_eq!(kept(&leader), [0; 4]);
+}
+
+#[test]
+fn view_that_nobody_awaits_goes_to_the_driver() {
+    let mut only = Lone::only();
+    let output = only.call(|node, out| node.begin_chunks(99, Box::new(Vec::new()), out));
+    assert_eq!((output.discards, only.node.requests.long.is_in_use()), (1, false));
 }

@@ -8,7 +8,7 @@ fn slow_follower() -> (Lone, Tag) {
     follower.ask(1, read());
     assert_eq!(follower.expire_after(ELECTION / 2 - 1).forwards, []);
     let output = follower.expire_after(1);
-    assert_eq!(output.forwarded(), [read()]);
+    assert_eq!((output.forwarded(), follower.node.counters.forwarded), (vec![read()], 1));
     (follower, output.forwards[0].id)
 }
 
@@ -138,4 +138,94 @@ fn slow_read_stays_in_the_replica_of_a_leader() {
     leader.node.now.mono += ELECTION;
     leader.node.forward_slow_reads();
     assert_eq!(places(&leader), (1, 0));
+}
+
+#[test]
+fn forwarded_read_is_queued_again_when_its_link_closes_or_another_node_leads() {
+    let losses: [fn(&mut Lone); 2] =
+        [|it| _ = it.hang_up(), |it| _ = it.call(|node, out| node.leader_changed(NodeId(9), node.term, out))];
+    for lose in losses {
+        let (mut follower, _) = slow_follower();
+        lose(&mut follower);
+        assert_eq!((follower.node.requests.reads.queue.len(), places(&follower)), (1, (0, 0)));
+    }
+}
+
+#[test]
+fn follower_that_becomes_the_leader_takes_its_forwarded_reads_back() {
+    let (mut follower, _) = slow_follower();
+    follower.node.role = Role::Leader;
+    follower.call(|node, out| node.handle_event(Event::request(2, read()), out));
+    follower.call(Node::dispatch);
+    assert_eq!(places(&follower), (2, 0));
+}
+
+/// Returns a follower that has asked the leader for a further chunk of the read 1, and the tag of that read.
+fn streaming_follower() -> (Lone, Tag) {
+    let (mut follower, tag) = slow_follower();
+    follower.answer(tag, Outcome::Piece(Bytes::new()));
+    follower.ask(1, Request::NextPiece);
+    (follower, tag)
+}
+
+/// Only the leader has the view, and another attempt would begin the reply again.
+#[test]
+fn request_for_a_chunk_is_never_retried() {
+    for outcome in [refused(Refused::Stopping), Outcome::Undetermined] {
+        let (mut follower, tag) = streaming_follower();
+        follower.node.defer_heavy_work(u64::MAX);
+        assert_eq!(follower.answer(tag, outcome.clone()).replies, [(1, outcome)]);
+    }
+    let (mut follower, _) = streaming_follower();
+    assert_eq!(follower.hang_up().replies, [(1, Outcome::Undetermined)]);
+    assert!(!follower.node.requests.long.is_any_at_peers());
+}
+
+#[test]
+fn stopping_follower_passes_a_refusal_on_instead_of_retrying() {
+    for why in [Refused::Stopping, Refused::NoLeader] {
+        let (mut follower, read) = slow_follower();
+        let write = follower.ask(2, write("a")).forwards[0].id;
+        follower.step(Event::Stop);
+        assert_eq!(follower.answer(read, refused(why)).replies, [(1, refused(why))]);
+        assert_eq!(follower.answer(write, refused(why)).replies, [(2, refused(why))]);
+    }
+}
+
+#[test]
+fn admin_request_is_not_retried_when_the_leadership_is_lost() {
+    let mut leader = Lone::leader();
+    leader.ask(1, Request::Transfer(None));
+    let output =
+        leader.call(|node, out| node.finish(node.requests.tags_used(), refused(Refused::NoLeader), out));
+    assert_eq!(output.replies, [(1, refused(Refused::NoLeader))]);
+}
+
+#[test]
+fn time_without_a_leader_and_a_slow_barrier_do_not_make_a_follower_slow() {
+    let mut follower = Lone::follower();
+    follower.step(Event::DiskRoom(false));
+    assert_eq!(follower.ask(1, Request::Barrier).replies, []);
+    let leader = follower.node.leader.take();
+    follower.ask(2, read());
+    follower.node.leader = leader;
+    follower.expire_after(ELECTION);
+    follower.node.forward_slow_reads();
+    assert_eq!(places(&follower), (2, 0));
+}
+
+/// The read has entered the replica while this node led.
+#[test]
+fn slow_read_stays_in_the_replica_if_forwarding_is_off() {
+    let mut follower = Lone::follower();
+    follower.ask(1, read());
+    follower.node.config.forward = false;
+    assert_eq!((follower.expire_after(ELECTION).replies, places(&follower)), (vec![], (1, 0)));
+}
+
+#[test]
+fn each_step_may_report_the_keys_that_were_read() {
+    let mut follower = Lone::follower();
+    follower.node.member.as_mut().unwrap().replica.unreported_reads().push(7);
+    assert_eq!(follower.steps(Vec::new()).sent, [PeerMessage::Reads(vec![7])]);
 }

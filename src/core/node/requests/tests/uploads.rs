@@ -51,5 +51,22 @@ fn leader_is_told_to_free_an_upload_once_its_write_has_ended() {
     follower.ask(1, write_of_len(1_500));
     assert_eq!(follower.call(Node::housekeep_upload).forwards, []);
     assert_eq!(follower.expire_after(TIMEOUT).replies, [(1, refused(Refused::Busy))]);
-    assert_eq!(follower.call(Node::housekeep_upload).forwarded(), [part(0, 0, 0)]);
+    assert_eq!(follower.after(0).forwarded(), [part(0, 0, 0)]);
+}
+
+#[test]
+fn next_long_write_does_not_continue_the_upload_of_one_that_has_ended() {
+    let mut follower = follower();
+    follower.ask(1, write_of_len(1_500));
+    follower.expire_after(TIMEOUT);
+    let forwarded = follower.ask(2, write_of_len(1_000)).forwarded();
+    assert_eq!(forwarded, [part(0, 0, 0), part(0, 1_000, 500), part(500, 1_000, 500)]);
+}
+
+#[test]
+fn long_write_waits_until_no_other_write_is_in_flight() {
+    let mut follower = follower();
+    let tag = follower.ask(1, write("a")).forwards[0].id;
+    assert_eq!(follower.ask(2, write_of_len(1_000)).forwards, []);
+    assert_eq!(follower.answer(tag, reply("1")).forwarded(), [part(0, 1_000, 500), part(500, 1_000, 500)]);
 }

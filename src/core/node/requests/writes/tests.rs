@@ -284,3 +284,126 @@ fn blocking_command_is_followed_in_the_log_but_does_not_count_as_a_write_in_prog
     follower.answer(tag, reply("popped"));
     assert_eq!(condition(&follower), (0, false));
 }
+
+/// Rule 8.
+#[test]
+fn write_without_an_origin_is_undetermined_as_soon_as_the_leader_cannot_tell() {
+    for is_link_lost in [false, true] {
+        let mut follower = Lone::old_follower();
+        let tag = follower.ask(1, write("a")).forwards[0].id;
+        let output =
+            if is_link_lost { follower.hang_up() } else { follower.answer(tag, Outcome::Undetermined) };
+        assert_eq!(output.replies, [(1, Outcome::Undetermined)]);
+    }
+}
+
+#[test]
+fn write_of_the_leader_is_left_to_its_replica() {
+    let mut only = Lone::only();
+    only.ask(1, write("a"));
+    only.node.requests.wake_by(only.now());
+    assert_eq!((only.node.awaited_origin(), only.expire_after(2 * TIMEOUT).replies), (None, vec![]));
+}
+
+#[test]
+fn write_is_not_gathered_once_the_earlier_ones_are_on_disk() {
+    let mut leader = Lone::leader();
+    leader.node.gather_writes(1_000);
+    leader.ask(1, write("a"));
+    leader.sync();
+    assert_eq!(leader.ask(2, write("b")).log_writes, 1);
+}
+
+#[test]
+fn write_that_gets_room_too_late_is_refused_instead_of_sent() {
+    let (mut follower, tag) = sent(write("a"));
+    follower.node.config.raft.max_uncommitted_bytes = 8;
+    let (id, deadline) = (RequestId { connection: 2, number: 2 }, Some(follower.now() + 1_600));
+    follower.step(Event::Request { id, epoch: 0, deadline, request: write("b") });
+    follower.node.now.mono += 1_500;
+    let output = follower.answer(tag, reply("1"));
+    assert_eq!(
+        (output.replies, output.forwards),
+        (vec![(1, reply("1")), (2, refused(Refused::Busy))], vec![])
+    );
+}
+
+#[test]
+fn refused_write_keeps_its_backoff_and_gets_a_new_epoch_when_a_leader_returns() {
+    let mut follower = Lone::follower();
+    let first = follower.ask(1, write("a")).forwards.remove(0);
+    assert_eq!(follower.node.counters.forwarded, 1);
+    assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + TIMEOUT + HEARTBEAT));
+    let leader = follower.node.leader.take();
+    follower.answer(first.id, refused(Refused::NoLeader));
+    assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + HEARTBEAT));
+    follower.node.requests.wake_by(follower.now());
+    for (time, queued) in [(HEARTBEAT - 1, 0), (1, 1)] {
+        follower.expire_after(time);
+        assert_eq!(follower.node.requests.writes.queue.len(), queued);
+    }
+    follower.node.leader = leader;
+    assert!(follower.call(Node::dispatch).forwards[0].epoch > first.epoch);
+}
+
+/// Rule 7.
+#[test]
+fn snapshot_covers_the_writes_in_flight_only_if_it_reaches_their_term() {
+    for (later_terms, is_covered) in [(0, true), (1, false)] {
+        let (mut follower, tag) = sent(block());
+        follower.node.requests.writes.route.as_mut().unwrap().term += later_terms;
+        // The replica has installed no snapshot, so any other count looks as if it had.
+        let output = follower.call(|node, out| node.follow_log(1, out));
+        assert_eq!(output.forwarded(), is_covered.then_some(Request::Unblock).as_slice());
+        assert_eq!(follower.node.requests.writes.covered_up_to >= tag, is_covered);
+    }
+}
+
+/// Returns a follower whose `request` was sent on a link that has just been lost and replaced. Its election timeout is
+/// 1 ms.
+fn on_a_new_link(request: Request) -> Lone {
+    let (mut follower, _) = sent(request);
+    follower.node.config.raft.election_timeout = 1_000;
+    follower.call(|node, out| node.give_up_writes(|_, _| true, out));
+    replace_link(&mut follower);
+    follower.steps(Vec::new());
+    follower
+}
+
+#[test]
+fn stray_ends_a_timeout_after_its_link_was_lost_but_gets_at_least_four_election_timeouts() {
+    for (timeout, left) in [(10_000, 9_000), (2_000, 4_000)] {
+        let mut follower = on_a_new_link(block());
+        follower.node.config.request_timeout = timeout;
+        follower.expire_after(1_000);
+        assert_eq!(follower.node.requests.writes.lost_at, None, "the next loss counts from its own time");
+        assert_eq!(follower.expire_after(left - 1).replies, []);
+        assert_eq!(follower.expire_after(1).replies, [(1, Outcome::Undetermined)]);
+    }
+}
+
+#[test]
+fn blocking_query_is_repeated_by_its_connection_instead_of_being_set_aside() {
+    let mut follower = on_a_new_link(Request::Block { command: "never".into(), is_query: true, waited: 0 });
+    assert_eq!(follower.expire_after(1_000).replies, [(1, reply(""))]);
+}
+
+#[test]
+fn each_new_route_gets_a_whole_election_timeout_to_settle_a_blocking_command() {
+    let mut follower = on_a_new_link(block());
+    follower.node.term += 1;
+    for (time, strays) in [(1_000, 0), (1_000, 1)] {
+        follower.expire_after(time);
+        assert_eq!(follower.node.requests.writes.strays.len(), strays);
+    }
+}
+
+#[test]
+fn stray_is_undetermined_when_its_node_stops() {
+    let (mut follower, tag) = sent(block());
+    set_aside(&mut follower, tag, 0, None);
+    assert_eq!(
+        follower.call(|node, out| node.end_requests(false, out)).replies,
+        [(1, Outcome::Undetermined)]
+    );
+}

@@ -222,4 +222,30 @@ mod tests {
         writes.window = Window { held_before: 1, renewed_until: now + 1, ..Window::default() };
         assert_eq!(only.call(Node::expire_queued).replies, []);
     }
+
+    #[test]
+    fn forwarded_writes_shrink_the_window_of_the_leader() {
+        let mut leader = Lone::leader();
+        leader.node.config.raft.max_uncommitted_bytes = 1_600;
+        leader.forward(7, write_of_len(101));
+        assert_eq!(leader.node.window_bytes(true), 200);
+    }
+
+    #[test]
+    fn only_a_write_that_has_waited_for_room_gets_a_new_deadline() {
+        let window = Window { held_before: 5, renewed_until: 99, ..Window::default() };
+        let mut writes = [asked(4, 10), asked(5, 10)];
+        writes.iter_mut().for_each(|write| window.renew(write));
+        assert_eq!(writes.map(|write| write.deadline), [99, 10]);
+    }
+
+    #[test]
+    fn long_wait_for_room_counts_neither_for_the_timeout_nor_for_the_flight() {
+        let node = &mut Lone::only().node;
+        let now = node.now.mono;
+        node.config.request_timeout = 1_600;
+        node.requests.writes.window = Window { flight: 900, flight_ended_at: now, ..Window::default() };
+        let mut write = asked(now - 2_400, now + 800);
+        assert_eq!((node.leave_queue(&mut write), write.since), (true, now));
+    }
 }

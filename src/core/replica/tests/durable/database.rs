@@ -14,7 +14,7 @@ use crate::replica::{
 };
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Readers {
+pub(crate) enum Readers {
     #[default]
     None,
     /// A reader shows the commit at which it was opened.
@@ -24,8 +24,8 @@ pub(super) enum Readers {
 }
 
 #[derive(Default)]
-pub(super) struct Disk {
-    pub(super) records: BTreeMap<u64, Vec<u8>>,
+pub(crate) struct Disk {
+    pub(crate) records: BTreeMap<u64, Vec<u8>>,
     /// The call that fails next, and its error. A command or a query counts as the call `statement`.
     pub(super) trap: Option<(&'static str, StateError)>,
     pub(super) export_len: Option<u64>,
@@ -37,7 +37,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(readers: Readers) -> Self {
+    pub(crate) fn new(readers: Readers) -> Self {
         Self { readers, ..Self::default() }
     }
 }
@@ -46,12 +46,12 @@ thread_local! {
     static DISK: RefCell<Disk> = RefCell::default();
 }
 
-pub(super) fn disk<T>(access: impl FnOnce(&mut Disk) -> T) -> T {
+pub(crate) fn disk<T>(access: impl FnOnce(&mut Disk) -> T) -> T {
     DISK.with_borrow_mut(access)
 }
 
 /// Returns the data as of the last commit.
-pub(super) fn open() -> Tape {
+pub(crate) fn open() -> Tape {
     disk(|it| it.committed.clone()).unwrap_or_else(|| Tape::empty(0))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn calls() -> String {
 }
 
 /// Makes the next `call` fail.
-pub(super) fn fail(call: &'static str, is_damage: bool) {
+pub(crate) fn fail(call: &'static str, is_damage: bool) {
     let error = if is_damage { Damaged("page 7".into()).into() } else { "the disk is full".into() };
     disk(|it| it.trap = Some((call, error)));
 }

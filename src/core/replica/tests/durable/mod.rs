@@ -10,7 +10,7 @@
 
 mod batches;
 mod copies;
-mod database;
+pub(crate) mod database;
 mod readers;
 mod start;
 
