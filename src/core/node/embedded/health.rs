@@ -76,9 +76,11 @@ impl Health {
     /// Returns whether the cluster keeps its majority without this node: enough other voters are ready, and reach each
     /// other. That is never so in a cluster of one or two voters, and always for a learner.
     ///
-    /// A rolling restart asks this before it stops each node, one node at a time. The answer is also `false` while the
-    /// node [has diverged](Self::has_diverged), so that a build with other results reaches no further node. It rests on
-    /// reports that the members send once a second, so a voter that has lost its power may count for another three seconds.
+    /// A rolling restart asks this before it stops each node, one node at a time. The answer rests on reports that the
+    /// members send once a second, so a voter that has lost its power may count for another three seconds.
+    ///
+    /// The answer is also `false` while the node [has diverged](Self::has_diverged), so that a build with other results
+    /// reaches no further node. To replace that build, stop its node as soon as the other voters are ready.
     pub const fn can_stop(&self) -> bool {
         self.needed.is_none()
     }
