@@ -6,6 +6,7 @@ use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
+use crate::effort::{is_thorough, seed_count};
 use crate::{model, panic_of};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -24,6 +25,11 @@ const OLD_AGE: u8 = 3;
 const RANDOM_EVICTION: u8 = 4;
 const UNSAVED_COUNTER: u8 = 5;
 
+/// Returns the number of commands after which the mistake `OLD_AGE` shows.
+fn old_age() -> u64 {
+    if is_thorough() { 4_000 } else { 2_000 }
+}
+
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Shop<const MISTAKE: u8> {
     stock: BTreeMap<u16, u64>,
@@ -37,7 +43,7 @@ model! { [const MISTAKE: u8] Shop<MISTAKE>, Command => u64,
     fn apply(&mut self, _: Context, command: Command) -> u64 {
         self.age += 1;
         self.since_sweep += 1;
-        assert!(MISTAKE != OLD_AGE || self.age < 4_000, "too old");
+        assert!(MISTAKE != OLD_AGE || self.age < old_age(), "too old");
         if MISTAKE == UNSAVED_COUNTER && self.since_sweep == 300 {
             self.age = 0;
         }
@@ -75,7 +81,7 @@ fn moves_to_fail<S>(scenario: fn() -> Scenario<S>, seed: u64, check: &str) -> us
     let failure = scenario().seeds(seed..seed + 1).find().expect("the mistake is found");
     assert_eq!(failure.check(), check, "{failure}");
     let moves = failure.script().lines().count();
-    if moves < 100 || crate::effort::is_thorough() {
+    if moves < 100 || is_thorough() {
         assert!(panic_of(|| scenario().replay(&failure.script())).starts_with(check));
     }
     moves
@@ -93,7 +99,7 @@ fn counter_of_one_byte_overflows() {
 
 #[test]
 fn mistake_after_thousands_of_commands_is_found() {
-    assert!((4_000..4_100).contains(&moves_to_fail(shop::<OLD_AGE>, 0, "panic")));
+    assert!((old_age()..old_age() + 100).contains(&(moves_to_fail(shop::<OLD_AGE>, 0, "panic") as u64)));
 }
 
 #[test]
@@ -108,7 +114,7 @@ fn unsaved_counter_that_acts_once_is_found_by_the_twin() {
 
 #[test]
 fn correct_state_passes_the_long_runs() {
-    shop::<NONE>().seeds(0..crate::effort::seed_count(1, 12)).run();
+    shop::<NONE>().seeds(0..seed_count(1, 12)).run();
 }
 
 /// A state that does not survive a snapshot right after its sale number `SALE`.
@@ -128,7 +134,7 @@ model! { [const SALE: u32] Banner<SALE>, bool => (),
 
 #[test]
 fn replay_checks_the_first_move_of_a_long_script() {
-    for harmless in [64, 600] {
+    for harmless in [64].into_iter().chain(is_thorough().then_some(600)) {
         let script = "write at node 1: true\n".to_owned() + &"write at node 1: false\n".repeat(harmless);
         let scenario = Scenario::<Typed<Banner<1>>>::new().commands([true]);
         assert!(panic_of(|| scenario.replay(&script)).starts_with("snapshot"));
