@@ -161,9 +161,13 @@ impl Run {
 
     fn follow(&mut self, host: usize, is_member: bool) {
         let has_succeeded = |at: usize| self.world.calls.orders[at].as_ref().map(Result::is_ok);
+        let has_halted_as_removed =
+            matches!(&self.world.hosts[host].fault, Some(Fault::Fenced(why)) if why.contains("was removed"));
         self.fates[host] = match self.fates[host] {
             Fate::Leaves(at) => match has_succeeded(at) {
                 Some(true) => Fate::HasLeft,
+                // `Handle::leave` also succeeds if its node has halted as removed, which may be right after its start.
+                Some(false) if has_halted_as_removed => Fate::HasLeft,
                 Some(false) => Fate::Leaves(self.world.order(host, Ask::Leave)),
                 None => Fate::Leaves(at),
             },
