@@ -16,7 +16,7 @@ const OWNING: [Name; 4] = ["alloc::string::", "str>", "serde_bytes::", "serde_js
 const SHARED_POINTER: Name = "alloc::sync::Arc<";
 const BOX: Name = "alloc::boxed::Box<";
 
-/// Like `str::contains`, which takes a quarter of a scenario's time in a build without optimization.
+/// Like `str::contains`, which is slow in a build without optimization, where a test cluster calls it for each snapshot.
 fn has(name: &str, part: &str) -> bool {
     let (mut rest, part) = (name.as_bytes(), part.as_bytes());
     while rest.len() >= part.len() {

@@ -67,7 +67,7 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
     }
 }
 
-/// Whoever followed the advice for a replacement by hand would remove a node that has just repaired itself.
+/// The advice for a manual replacement would make an operator remove a node that has just repaired itself.
 #[test]
 fn node_of_a_named_cluster_advises_no_command_for_a_peer_that_has_lost_its_disk() {
     let mut settings = Settings { repairs: true, ..Settings::new(NodeId(1), BTreeMap::new()) };

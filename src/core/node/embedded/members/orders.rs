@@ -324,7 +324,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         self.observed_success(open).or((!may_help).then(|| open.failure()))
     }
 
-    /// A leader with an older build takes its own version for the newest. Names that leader as the obstacle instead.
+    /// A leader with an older build takes its own version for the newest. Returns a refusal that names that leader.
     fn blame_old_leader(&self, order: &Order, why: Refused) -> Refused {
         match (order, why) {
             (Order::Raise(wanted), Refused::Raise(RaiseRefused::Newest(version)))
