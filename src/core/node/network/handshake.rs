@@ -16,7 +16,7 @@ use crate::codec::card::{Card, Enclosure};
 use crate::codec::frame::Frame;
 use crate::codec::letter::Decision;
 use crate::codec::peer::{Facts, MAX_TEXT, PeerMessage, Severity};
-use crate::node::belonging::{Intake, Known, Rejection};
+use crate::node::belonging::{Intake, Known, Rejection, can_be_dialled};
 use crate::node::{Action, Actions, LinkId, Node};
 use crate::raft::NodeId;
 use crate::replica::{self, StateMachine};
@@ -159,6 +159,9 @@ impl<S: StateMachine> Node<S> {
     fn meet_on(&mut self, link: LinkId, card: &Card, out: &mut Actions<S>) -> Option<String> {
         let dialled = self.links.dialled_address(link).map(String::from);
         self.links.mark_answered(link);
+        if can_be_dialled(&card.address) {
+            self.links.note_own_address(link, &card.address);
+        }
         self.meet(card, dialled.as_deref(), out);
         dialled
     }

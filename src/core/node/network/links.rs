@@ -57,6 +57,8 @@ pub(in crate::node) struct Links {
     configured: BTreeMap<NodeId, String>,
     /// The address of each connection that this node has dialled.
     addresses: BTreeMap<LinkId, String>,
+    /// The address that the node at the other end of a connection has given as its own.
+    own_addresses: BTreeMap<LinkId, String>,
     /// Whether this node looks for its cluster. It then needs the answers of its peers, and not their calls.
     pub(in crate::node) is_seeking: bool,
     rng: Rng,
@@ -206,6 +208,7 @@ impl Links {
             peers: BTreeMap::new(),
             configured,
             addresses: BTreeMap::new(),
+            own_addresses: BTreeMap::new(),
             is_seeking: false,
             rng,
         }
@@ -297,6 +300,7 @@ impl Links {
             // A driver may use the id of a closed connection again.
             self.addresses.remove(&link);
         }
+        self.own_addresses.retain(|it, _| *it != link && self.links.contains_key(it));
         self.links.insert(link, stage);
         true
     }
@@ -353,11 +357,26 @@ impl Links {
         }
     }
 
+    /// Records the `address` that the node at the other end of `link` gives as its own.
+    pub(in crate::node) fn note_own_address(&mut self, link: LinkId, address: &str) {
+        self.own_addresses.insert(link, address.into());
+    }
+
     /// Returns the address at which `peer` is most likely found.
+    ///
+    /// Any node with the peer's id can announce an address, such as a former member that still runs. So an announcement
+    /// counts least while the peer is connected.
     pub(in crate::node) fn best_address(&self, peer: NodeId) -> Option<&str> {
         let entry = self.peers.get(&peer)?;
-        let dialled = entry.link.and_then(|link| self.dialled_address(link));
-        dialled.or(entry.announced.as_deref()).or(Some(entry.address.as_str())).filter(|it| !it.is_empty())
+        let (stored, announced) =
+            (Some(&entry.address).filter(|it| !it.is_empty()), entry.announced.as_ref());
+        let best = match entry.link {
+            Some(link) => {
+                self.addresses.get(&link).or(self.own_addresses.get(&link)).or(stored).or(announced)
+            }
+            None => announced.or(stored),
+        };
+        best.map(String::as_str).filter(|it| !it.is_empty())
     }
 
     /// Dials `peer` once at `address`, even if it is connected. A dial that is in progress ends first.

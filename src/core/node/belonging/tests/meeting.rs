@@ -183,6 +183,22 @@ fn address_in_a_card_is_a_hint_only_from_a_peer_that_means_this_node_and_its_clu
 }
 
 #[test]
+fn follower_names_the_address_of_its_leader_and_not_that_of_an_earlier_node_with_the_same_id() {
+    for (address, named) in [("moved", "moved"), ("0.0.0.0:1", "n2")] {
+        let mut rig = Rig::following(unnamed);
+        let mut leader = rig.member(2);
+        leader.card.address = address.into();
+        rig.call(&leader);
+        rig.follow(2);
+        let mut earlier = rig.member(2);
+        (earlier.facts.disk, earlier.card.address) = (disk(99), "old".into());
+        let link = rig.call(&earlier);
+        assert!(rig.refusal(link).is_some());
+        assert_eq!(rig.node.card(NodeId(3)).leader, Some((NodeId(2), named.into())));
+    }
+}
+
+#[test]
 fn risk_of_a_second_cluster_is_logged_once() {
     let mut rig = Rig::leading(unnamed);
     for id in [4, 5] {
