@@ -233,19 +233,23 @@ impl<S: StateMachine> Node<S> {
         let plain = |text: String| text.replace(char::is_control, "?");
         let applying = &mut self.belonging.applying;
         let Some(effort) = &mut applying.effort else { return };
+        let asked = format!("asked {source}: ");
         let obstacle = match decision {
             Decision::Removed | Decision::Rejected(_) if is_in => return,
             Decision::Removed => return self.halt_as_removed(),
             Decision::Rejected(text) => return self.fault = Some(Fault::Fenced(plain(text))),
             Decision::Settled => return self.settle(),
-            Decision::Refused(Refused::NotLeader(_)) => return,
+            // This says nothing new, except that an earlier answer of the same node is outdated.
+            Decision::Refused(Refused::NotLeader(_)) => {
+                return drop(effort.obstacle.take_if(|it| it.starts_with(&asked)));
+            }
             Decision::Refused(why) => {
                 applying.refusal = Some(why);
                 explain(why)
             }
             Decision::Wait(text) => plain(text),
         };
-        effort.obstacle = Some(format!("asked {source}: {obstacle}"));
+        effort.obstacle = Some(asked + &obstacle);
     }
 
     /// Stops asking for another address or role. A node that has asked only because it had no leader lacks nothing yet.

@@ -65,6 +65,16 @@ fn empty_node_dials_the_leader_that_a_member_of_its_chosen_cluster_names() {
 }
 
 #[test]
+fn answer_of_a_follower_outdates_its_own_earlier_answer_but_not_that_of_another_node() {
+    let mut rig = leaving();
+    answer(&mut rig, 2, Decision::Wait("it is busy".into()));
+    answer(&mut rig, 3, Decision::Refused(Refused::NotLeader(NodeId(2))));
+    assert_eq!(rig.node.obstacle(), "asked node 2: it is busy");
+    answer(&mut rig, 2, Decision::Refused(Refused::NotLeader(NodeId(3))));
+    assert_eq!(rig.node.obstacle(), "no leader has answered yet");
+}
+
+#[test]
 fn member_applies_to_its_leader_and_without_a_leader_to_all_peers() {
     let mut rig = leaving();
     let applications = |rig: &mut Rig| [2, 3].map(|id| rig.take_letters(rig.link(id)).len());
