@@ -128,7 +128,7 @@ impl<T> QueryWatch<T> {
     /// # Errors
     ///
     /// As for `changed`.
-    pub fn changed_within(&mut self, timeout: Duration) -> Result<Option<T>, CallError> {
+    pub fn changed_timeout(&mut self, timeout: Duration) -> Result<Option<T>, CallError> {
         wait_at_most(timeout, self.0.changed()).transpose()
     }
 }

@@ -106,7 +106,14 @@ async fn same_calls_work_at_each_node_and_at_each_client_of_each_door() {
         let blocking = quorate_mio::connect::<Shop>(config).unwrap();
         let long = "l".repeat(3 << 20);
         assert_eq!(tokio::task::block_in_place(|| blocking.append("long", &long)), Ok(long.len()));
-        assert!(tokio::task::block_in_place(move || blocking.get("long")) == Ok(Some(long)));
+        tokio::task::block_in_place(move || {
+            assert!(blocking.get("long") == Ok(Some(long)));
+            let mut watch = Watching(&blocking).get("watched");
+            assert_eq!(watch.changed(), Ok(None));
+            assert_eq!(watch.changed_timeout(Duration::from_millis(10)), Ok(None));
+            assert_eq!(blocking.append("watched", "a"), Ok(1));
+            assert_eq!(watch.changed_timeout(Duration::from_secs(600)), Ok(Some(Some("a".into()))));
+        });
     }
     shops.stop().await;
 }
