@@ -132,6 +132,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::gather::gather;
 use crate::raft::{LogId, NodeId, Role, Term};
 use crate::replica::{self, Frozen, Refused, Replica, StateMachine, Supervisor, Visit};
 use crate::rng::Rng;
@@ -303,7 +304,7 @@ impl<S: StateMachine> Node<S> {
         let own = config.raft.id;
         // Derive a separate random stream for dial jitter, because the Raft core draws from the same seed.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
-        let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
+        let configured = gather(config.founders.iter().map(|(id, at)| (*id, at.peer.clone())));
         let belonging = belonging::Belonging::new(&config);
         Self {
             config,

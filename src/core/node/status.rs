@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{Addresses, Member, Node};
+use crate::gather::gather;
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId};
 use crate::replica::{Saves, StateMachine, StateSize};
 
@@ -153,10 +154,10 @@ impl<S: StateMachine> Node<S> {
             phase: self.phase,
             cluster: self.identity.and_then(|identity| identity.cluster),
             raft: self.member.as_ref().map(|member| member.replica.status()),
-            matched: raft.into_iter().flat_map(crate::raft::Raft::matched).collect(),
+            matched: gather(raft.into_iter().flat_map(crate::raft::Raft::matched)),
             members: self.members(),
             roster: self.roster.clone(),
-            connected: self.links.open().map(|(peer, _)| peer).chain([own]).collect(),
+            connected: gather(self.links.open().map(|(peer, _)| peer).chain([own])),
             digest: 0,
             size: StateSize::default(),
             sessions: load.0,
@@ -189,6 +190,6 @@ impl<S: StateMachine> Node<S> {
             peer: member.peer_address.clone(),
             client: member.client_address.clone(),
         };
-        members.iter().map(|(id, member)| (*id, addresses(member))).collect()
+        gather(members.iter().map(|(id, member)| (*id, addresses(member))))
     }
 }

@@ -93,6 +93,7 @@ use self::standing::{Log, Standing};
 use super::{Actions, Config, Node};
 use crate::codec::card::CARD_LEVEL;
 use crate::codec::letter::Wish;
+use crate::gather::gather;
 use crate::raft::{ConfigError, NodeId};
 use crate::replica::StateMachine;
 use crate::time::{Micros, earliest};
@@ -201,7 +202,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn update_contacts(&mut self, out: &mut Actions<S>) {
-        let contacts = self.helpers().into_iter().chain(self.expected_nodes()).collect();
+        let contacts: BTreeMap<_, _> = gather(self.helpers().into_iter().chain(self.expected_nodes()));
         if self.belonging.contacts != contacts {
             self.belonging.contacts = contacts;
             self.update_peers(out);

@@ -15,6 +15,7 @@ use core::mem;
 
 use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
 use crate::codec::vitals::Vitals;
+use crate::gather::gather;
 use crate::node::{Action, Actions, Garbage, Node};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
@@ -156,14 +157,14 @@ impl<S: StateMachine> Node<S> {
         own.headroom = self.member.as_mut().and_then(|member| member.replica.report_headroom());
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
-            self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();
+            gather(self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))));
         let behind = status.matched.iter().filter(|(id, at)| {
             (settled.contains(id) || !self.watch.pings.contains_key(id))
                 && **id != status.id
                 && status.connected.contains(id)
                 && **at < committed
         });
-        own.lags = behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))).collect();
+        own.lags = gather(behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))));
         self.broadcast(&PeerMessage::Vitals(own.clone()), out);
         self.take_vitals(status.id, *own);
         let applied = |id| self.watch.reports.vitals.get(id).map_or(0, |it| it.applied);
@@ -184,7 +185,7 @@ impl<S: StateMachine> Node<S> {
             disk.and_then(|it| self.promises.held_by(it))
                 .is_some_and(|held| held >= earlier.unwrap_or(commit))
         };
-        let mut older: BTreeMap<_, _> = self.links.open().map(|(id, _)| (id, has_caught_up(id))).collect();
+        let mut older: BTreeMap<_, _> = gather(self.links.open().map(|(id, _)| (id, has_caught_up(id))));
         for (id, _) in self.links.open_at(BUILDS_LEVEL) {
             older.remove(&id);
         }
@@ -205,7 +206,7 @@ impl<S: StateMachine> Node<S> {
     fn ping_peers(&mut self, out: &mut Actions<S>) {
         let (now, own) = (self.now.mono, self.config.raft.id);
         let ping = PeerMessage::Ping(TIMED | now);
-        let open: BTreeMap<_, _> = self.links.open_at(ping.level()).collect();
+        let open: BTreeMap<_, _> = gather(self.links.open_at(ping.level()));
         let (reports, pings) = (Arc::make_mut(&mut self.watch.reports), &mut self.watch.pings);
         (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
         reports.vitals.retain(|id, _| *id == own || open.contains_key(id));

@@ -6,6 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::codec::peer::Facts;
+use crate::gather::gather;
 use crate::node::{Action, Actions, Node, Roster};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
@@ -32,7 +33,7 @@ impl<S: StateMachine> Node<S> {
         for link in others {
             self.close_link(link, out);
         }
-        let peers: BTreeSet<NodeId> = self.links.peers().collect();
+        let peers: BTreeSet<NodeId> = gather(self.links.peers());
         self.unpin_former_peers(&peers);
         self.belonging.standing.forget_refusals(|peer| !peers.contains(&peer));
         self.warn_of_settings(out);
