@@ -193,6 +193,13 @@ def keep(directory: str, into: Path) -> None:
     print(f"{into.name}: {', '.join(sorted(f'{file.name} ({file.stat().st_size})' for file in into.iterdir()))}")
 
 
+def open_restored_session(port: int) -> str:
+    """A restored cluster adds a base to its session ids, with an entry of cluster version 10."""
+    session = int(Connection(port).send(["SESSION", "OPEN"])[0][1:])
+    assert session > 1 << 32
+    return str(session)
+
+
 def restore_group(quorate: str, backup: Path, into: Path) -> None:
     """A group is restored from a backup that is older than a move. It keeps the keys that have moved, and drops them.
 
@@ -219,6 +226,8 @@ def restore_group(quorate: str, backup: Path, into: Path) -> None:
         try:
             for database in range(1, 16):
                 Connection(ports[0]).send(["SELECT", str(database)], ["FLUSHDB"])
+            once = ["ONCE", open_restored_session(ports[0]), "1", "0", "INCR", "restored:count"]
+            assert Connection(ports[0]).send(once) == [b":1\r\n"]
             run(f"shard create {first} --yes")
             run(f"shard add {second} --connect={first}")
             run(f"snapshot save {root}/old --group=0 --connect={first}")
@@ -229,6 +238,7 @@ def restore_group(quorate: str, backup: Path, into: Path) -> None:
             run(f"member add 2={own_peer}/{own} --connect={first}")
             time.sleep(2)
             run(f"shard repair {first} --connect={second}")
+            open_restored_session(ports[0])
             time.sleep(2)
             stop(learner)
             keep(f"{root}/learner", into / "repaired")

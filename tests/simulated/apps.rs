@@ -4,7 +4,7 @@
 use quorate::app::*;
 use quorate::codec::resp::Value;
 use quorate::gateway::Service;
-use quorate::replica::{Context, Restorer, StateMachine, View};
+use quorate::replica::{Context, Outline, Restorer, StateMachine, View};
 use quorate::sim::{check_machine, lines};
 
 /// A sample app that stores notes, each with the time at which it expires.
@@ -116,4 +116,11 @@ fn leader_asks_the_voters_only_about_the_name_of_an_apps_command() {
     let demands = (program.demands)(&[name, &b"\x01a\x01b"[..]].concat(), version).unwrap();
     assert_eq!((demands.sample_len, (program.check)(name, version)), (name.len(), Ok(())));
     assert_eq!((program.check)(b"\x03NO\n", version), Err("unknown command 'NO\\n'".into()));
+}
+
+/// Nodes that have no command in common stay apart, so later builds must announce the same names.
+#[test]
+fn outline_of_an_app_has_the_names_of_release_0_1_9() {
+    let outline = (AppState::<Notes>::PROGRAM.unwrap().outline)();
+    assert_eq!(outline, Outline::new(&["NOTE", "NOTES", "FORGET"], &[]));
 }

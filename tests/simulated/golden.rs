@@ -23,7 +23,7 @@ use quorate::storage::{
 };
 
 /// The releases, each with the cluster version that it introduced.
-const RELEASES: [(&str, u16); 9] = [
+const RELEASES: [(&str, u16); 10] = [
     ("0.1.0", 1),
     ("0.1.1", 2),
     ("0.1.2", 3),
@@ -33,6 +33,7 @@ const RELEASES: [(&str, u16); 9] = [
     ("0.1.6", 7),
     ("0.1.7", 8),
     ("0.1.8", 9),
+    ("0.1.9", 10),
 ];
 
 /// The directories of a release, each with the id of its node and the first cluster version that has it.

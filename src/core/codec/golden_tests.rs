@@ -1,12 +1,40 @@
-//! Holds the messages of link level 5 to the bytes of release 0.1.8. Letters carry the names of their fields and variants,
-//! so a renaming would break a cluster with two builds. `QUORATE_UPDATE=0.1.8` has written the file.
+//! Holds the messages of link levels 5 and 6 to the bytes of releases 0.1.8 and 0.1.9. Letters and cards carry the names of
+//! their fields and variants, so a renaming would break a cluster with two builds. `QUORATE_UPDATE=RELEASE` has written
+//! each file.
 
 use bytes::Bytes;
 
-use super::letter::{Application, Content, Decision, Letter, Order, Receipt};
-use super::peer::PeerMessage;
-use crate::raft::{Change, ChangeRefused, DiskId, Member, MemberChange, NodeId, TransferFailed, Version};
-use crate::replica::{RaiseRefused, Refused};
+use super::announcement::Announcement;
+use super::card::{Card, Enclosure, Memory};
+use super::forward::Answered;
+use super::frame::Frame;
+use super::letter::{Application, Content, Decision, Letter, Order, Receipt, Terms, Wish};
+use super::peer::{Facts, PeerMessage, Severity};
+use super::vitals::Vitals;
+use crate::raft::{
+    Change, ChangeRefused, DiskId, LogId, Member, MemberChange, Message, NodeId, TransferFailed, Version,
+};
+use crate::replica::{Fingerprint, Outcome, Outline, RaiseRefused, Refused};
+
+/// Returns the line for `frame`, after it has checked that the frame decodes to `message`.
+fn line(frame: &Frame, message: &PeerMessage) -> String {
+    let frame: Bytes = frame.0.iter().flatten().copied().collect();
+    assert_eq!(&PeerMessage::open(&frame.slice(8..)).unwrap().0, message);
+    format!("{frame:x}\n")
+}
+
+fn lines(letters: impl Iterator<Item = Content>, others: impl IntoIterator<Item = PeerMessage>) -> String {
+    let messages = letters.map(|it| PeerMessage::Letter(Box::new(Letter(it)))).chain(others);
+    messages.map(|it| line(&it.seal(|_| Bytes::new()), &it)).collect()
+}
+
+fn assert_released(release: &str, found: &str) {
+    let path = format!("{}/../../tests/golden/{release}/peers.txt", env!("CARGO_MANIFEST_DIR"));
+    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == release) {
+        std::fs::write(&path, found).unwrap();
+    }
+    assert_eq!(found, std::fs::read_to_string(path).unwrap());
+}
 
 fn letters() -> impl Iterator<Item = Content> {
     let (id, disk, version) = (NodeId(4), DiskId(1 << 100), Version { cluster: 9, machine: 4 });
@@ -73,15 +101,123 @@ fn messages_of_link_level_5_keep_their_bytes() {
         PeerMessage::Replies { after: 7, last: 4096, hash: u64::MAX },
         PeerMessage::Claim { node: NodeId(1), cluster: 1 << 127 },
     ];
+    assert_released("0.1.8", &lines(letters(), others));
+}
+
+fn full_card(memory: Memory) -> Card {
+    Card {
+        node: NodeId(4),
+        name: Some("shop".into()),
+        settings: 1 << 90,
+        address: "peer".into(),
+        cluster: Some(1 << 127),
+        seeks: Some(1 << 126),
+        leader: Some((NodeId(1), "leader".into())),
+        dialled: Some((NodeId(2), "dialled".into())),
+        is_learner: true,
+        memory,
+        stored: "stored".into(),
+        program: Outline::new(&["Put", "Delete"], &["rows"]),
+        is_guessed: false,
+    }
+}
+
+fn application_with_terms(wish: Wish) -> Application {
+    let terms = Terms {
+        name: Some("shop".into()),
+        seeks: Some(1 << 126),
+        wish,
+        client_address: "client".into(),
+        repairs: true,
+        was_member: false,
+        waited: 2_500_000,
+        old_disks: vec![7, u64::MAX],
+    };
+    Application {
+        node: NodeId(4),
+        disk: DiskId(1 << 100),
+        cluster: None,
+        process: 5,
+        term: 6,
+        can_do: Version::new(10, 4),
+        address: "peer".into(),
+        is_leaving: false,
+        has_lost_data: true,
+        terms: Some(terms),
+    }
+}
+
+fn letters_of_level_6() -> impl Iterator<Item = Content> {
+    let wishes = [Wish::Nothing, Wish::Modest, Wish::Learner, Wish::Voter];
+    let fingerprint = Fingerprint { content: u64::MAX, order: 2, lists: 3, work: 4 };
+    wishes.map(application_with_terms).map(Content::Application).into_iter().chain([
+        Content::Decision {
+            decision: Decision::Settled,
+            leader: None,
+            members: Vec::new(),
+            card: Some(full_card(Memory::Member)),
+        },
+        Content::CallMe("peer".into()),
+        Content::Readable { id: 1, problem: None },
+        Content::Readable { id: 1, problem: Some("why".into()) },
+        Content::Compare(4096),
+        Content::Fingerprint { index: 4096, fingerprint, has_changed: true },
+        Content::Aligned(4096),
+    ])
+}
+
+/// Returns the lines of a `Hello`, a `Welcome` and a `Refuse`, each with an enclosure.
+fn handshakes_of_level_6() -> String {
+    let (node, disk) = (NodeId(4), DiskId(1 << 100));
+    let facts = Facts { node, disk, cluster: Some(5), boots: 4, last: 99, founders: 1 << 90, complete: true };
+    let bare = Card { memory: Memory::Stranger, is_guessed: false, ..Card::guessed(node, None) };
+    let refusal = PeerMessage::Refuse { text: "no".into(), severity: Severity::Proof };
+    let handshakes = [
+        (
+            PeerMessage::Hello(facts.clone()),
+            full_card(Memory::Founder),
+            Some(application_with_terms(Wish::Voter)),
+            None,
+        ),
+        (PeerMessage::Welcome(facts), bare, None, None),
+        (refusal, full_card(Memory::Met(1 << 80)), None, Some(Decision::Wait("why".into()))),
+    ];
+    let said = Announcement {
+        link_level: 6,
+        can_do: Version::new(10, 4),
+        process: Some(5),
+        amendment: Some(LogId::new(2, 9)),
+    };
     let mut found = String::new();
-    for message in letters().map(|it| PeerMessage::Letter(Box::new(Letter(it)))).chain(others) {
-        let frame: Bytes = message.seal(|_| Bytes::new()).0.iter().flatten().copied().collect();
-        assert_eq!(PeerMessage::open(&frame.slice(8..)).unwrap().0, message);
-        found += &format!("{frame:x}\n");
+    for (message, card, application, decision) in handshakes {
+        let applies = application.is_some();
+        let enclosure = Enclosure { card, application, decision };
+        let frame = said.seal_with(&message, applies, Some(&enclosure));
+        let payload: Bytes = frame.0.iter().flatten().copied().skip(8).collect();
+        assert_eq!((Announcement::read(&payload), Announcement::applies(&payload)), (said, applies));
+        assert_eq!(Announcement::enclosure(&payload), Some(enclosure));
+        found += &line(&frame, &message);
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/0.1.8/peers.txt");
-    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == "0.1.8") {
-        std::fs::write(path, &found).unwrap();
-    }
-    assert_eq!(found, std::fs::read_to_string(path).unwrap());
+    found
+}
+
+#[test]
+fn messages_of_link_level_6_keep_their_bytes() {
+    let vitals = Vitals {
+        build: "0.1.9".into(),
+        headroom: Some((1 << 30, 1 << 20)),
+        ailment: Some("is stalled".into()),
+        is_unready: true,
+        unheard: vec![NodeId(2), NodeId(3)],
+        engine: Some("SQLite 3".into()),
+        has_damaged_database: true,
+        ..Vitals::default()
+    };
+    let others = [
+        PeerMessage::CanRead { id: 1, cluster_version: 10, command: Bytes::from_static(b"\x63put") },
+        PeerMessage::Raft(Message::Retiring { term: 3 }),
+        PeerMessage::ForwardReply(vec![Answered { id: 1, outcome: Outcome::Unreadable("why".into()) }]),
+        PeerMessage::Vitals(Box::new(vitals)),
+    ];
+    assert_released("0.1.9", &(lines(letters_of_level_6(), others) + &handshakes_of_level_6()));
 }

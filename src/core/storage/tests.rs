@@ -1108,3 +1108,17 @@ impl crate::contract::LogStore for (MemoryDisk, LogWriter) {
 fn storage_follows_the_contract_for_log_stores() {
     crate::contract::check_log_store(&mut formed());
 }
+
+/// Each member derives the base from the cluster's id, whichever build has restored the cluster.
+#[test]
+fn restored_cluster_keeps_the_id_and_the_session_base_of_release_0_1_9() {
+    let cluster = successor_id(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
+    assert_eq!(cluster, 0x89ab_cdef_fedc_ba98_7777_7777_5ecc_e550);
+    assert_eq!([session_base(cluster), session_base(CLUSTER)], [126_610_843_561_411, 0]);
+}
+
+#[test]
+fn folder_that_release_0_1_9_has_set_aside_names_its_cluster() {
+    let home = home_of(FileName::Damaged { cluster: 0, disk: 0x89ab_cdef_c1d0_0501 }).unwrap();
+    assert!(is_of_cluster(home, 0x89ab_cdef_0123_4567) && !is_of_cluster(home, 0x89ab_cdee_0123_4567));
+}

@@ -1,7 +1,8 @@
-//! Holds the crate to a database and to the commands of release 0.1.8. `QUORATE_UPDATE=0.1.8` has written the files.
+//! Holds the crate to the databases and to the commands of releases 0.1.8 and 0.1.9. `QUORATE_UPDATE=RELEASE` has written
+//! the files of each.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_core::typed::{decode, encode};
 
@@ -15,7 +16,11 @@ const SCHEMA: &str = "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, at D
 const REBUILD: &str = "CREATE TABLE new (id INTEGER PRIMARY KEY AUTOINCREMENT, at, more);
     INSERT INTO new SELECT *, now_ms() FROM a; DROP TABLE a; ALTER TABLE new RENAME TO a";
 
-fn record(golden: &Path) {
+fn golden(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(release).join("sqlite")
+}
+
+fn record_0_1_8(golden: &Path) {
     let (mut node, first) = (Node::with("PRAGMA user_version = 7"), Migration::new(1, 0, SCHEMA));
     node.db.apply(NOW, Command::Migrate(first.clone())).unwrap().unwrap();
     fs::write(golden.join("data.sqlite"), node.export().flat_map(Result::unwrap).collect::<Vec<_>>())
@@ -37,9 +42,9 @@ fn record(golden: &Path) {
 
 #[test]
 fn released_database_opens_and_its_commands_get_the_same_replies() {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/0.1.8/sqlite");
+    let golden = golden("0.1.8");
     if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == "0.1.8") {
-        record(&golden);
+        record_0_1_8(&golden);
     }
     let directory = tempfile::tempdir().unwrap();
     fs::copy(golden.join("data.sqlite"), directory.path().join("data.sqlite")).unwrap();
@@ -51,4 +56,115 @@ fn released_database_opens_and_its_commands_get_the_same_replies() {
     for (command, reply) in log {
         assert_eq!(node.db.apply(NOW, command).unwrap(), reply);
     }
+}
+
+/// The files of a killed node of release 0.1.9.
+const FILES: [&str; 4] = ["data.sqlite", "data.sqlite-wal", "data.checksums", "data.lock"];
+
+/// What the rules of cluster version 10 allow, and what they refuse.
+const STATEMENTS_OF_VERSION_10: [&str; 27] = [
+    "INSERT INTO a (at) VALUES (random()), (randomblob(20)), (0.5), (NULL) | SELECT last_insert_rowid(), changes()",
+    "SELECT last_insert_rowid(), changes(), random(), hex(randomblob(3))",
+    "INSERT INTO b VALUES (1, 'x')",
+    "INSERT INTO b VALUES (9, 'y')",
+    "BEGIN | INSERT INTO b VALUES (1, 'undone') | ROLLBACK | BEGIN | INSERT INTO b VALUES (1, 'kept') | COMMIT",
+    "SAVEPOINT s | DELETE FROM b | ROLLBACK TO s | RELEASE s | SELECT count(*) FROM b",
+    "CREATE TEMP TABLE t AS SELECT 1 AS n | SELECT n FROM t",
+    "SELECT n FROM t",
+    "PRAGMA foreign_keys = OFF | INSERT INTO b VALUES (9, 'orphan') | PRAGMA foreign_key_check",
+    "PRAGMA foreign_keys | DELETE FROM b WHERE a = 9",
+    "PRAGMA defer_foreign_keys = ON | INSERT INTO b VALUES (9, 'deferred')",
+    "PRAGMA journal_mode = DELETE | PRAGMA application_id = 9",
+    "CREATE INDEX days ON b (date(name)) | SELECT date('now'), unixepoch(), CURRENT_TIMESTAMP",
+    "INSERT INTO b VALUES (1, 'now')",
+    "ANALYZE b | SELECT * FROM sqlite_stat1 ORDER BY idx",
+    "CREATE VIRTUAL TABLE old USING fts4(body) | INSERT INTO old VALUES ('a b') | SELECT * FROM old WHERE old MATCH 'b'",
+    "CREATE TABLE pairs (k PRIMARY KEY, v, twice AS (2 * v)) WITHOUT ROWID | INSERT INTO pairs VALUES ('k', 2)",
+    "VACUUM",
+    "CREATE TEMP TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT)",
+    "CREATE VIRTUAL TABLE temp.t USING fts5(body)",
+    "SELECT rootpage FROM sqlite_schema",
+    "ATTACH ':memory:' AS other",
+    "PRAGMA page_count",
+    "SELECT total_changes()",
+    "SELECT datetime('now', 'localtime')",
+    "SELECT * FROM quorate_records",
+    "SELECT * FROM a, b, texts('golden') ORDER BY id, name",
+];
+
+fn copy_files(from: &Path, to: &Path) {
+    for name in FILES {
+        fs::copy(from.join(name), to.join(name)).unwrap();
+    }
+}
+
+/// Records a database whose write-ahead log has a commit that a checkpoint has copied, and a later commit.
+fn record_0_1_9(golden: &Path) {
+    let mut node = Node::of_0_1_8("SELECT 1");
+    node.db.apply(NOW, Command::Migrate(Migration::new(1, 0, SCHEMA))).unwrap().unwrap();
+    node.upgrade();
+    let mut node = node.restart();
+    node.run("INSERT INTO b VALUES (1, 'copied') | PRAGMA user_version = 7").unwrap();
+    // This reader keeps the export's checkpoint from copying the next commit.
+    let reader = node.between_batches(|db| db.shared_database().unwrap().freeze().unwrap());
+    node.run("INSERT INTO b VALUES (1, 'logged')").unwrap();
+    drop(node.export());
+    copy_files(node.directory.path(), golden);
+    drop(reader);
+    let commands = STATEMENTS_OF_VERSION_10.map(|it| Command::Sql(it.into()));
+    fs::write(golden.join("commands.cbor"), results(&mut node, commands)).unwrap();
+}
+
+/// Applies `commands`, and encodes them with their replies. Nodes compare the hashes of such encodings.
+fn results(node: &mut Node, commands: impl IntoIterator<Item = Command>) -> Vec<u8> {
+    let mut log = Vec::new();
+    for command in commands {
+        log.push((command.clone(), node.db.apply(NOW, command).unwrap()));
+        node.between_batches(|_| ());
+    }
+    let mut bytes = Vec::new();
+    encode(&log, &mut bytes).unwrap();
+    bytes
+}
+
+fn is_damaged(db: &Sqlite<Plain>) -> bool {
+    let (shared, mut position) = (db.shared_database().unwrap(), Some(0));
+    while let Some(from) = position {
+        position = shared.scrub(from);
+    }
+    shared.check().damage.is_some()
+}
+
+#[test]
+fn database_of_release_0_1_9_keeps_its_checksums_its_replies_and_its_fingerprint() {
+    let golden = golden("0.1.9");
+    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == "0.1.9") {
+        record_0_1_9(&golden);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    copy_files(&golden, directory.path());
+    let mut node = Node::open(directory);
+    assert_eq!(node.db.records().unwrap(), [(0, vec![1])]);
+    assert!(!is_damaged(&node.db));
+    assert_eq!(node.read("SELECT name FROM b ORDER BY name").unwrap(), "copied logged x");
+
+    type Log = Vec<(Command, Result<String, Error>)>;
+    let released = fs::read(golden.join("commands.cbor")).unwrap();
+    let log: Log = decode(&released).unwrap();
+    let found = results(&mut node, log.iter().map(|(command, _)| command.clone()));
+    for ((command, reply), (_, found)) in log.iter().zip(decode::<Log>(&found).unwrap()) {
+        assert_eq!(&found, reply, "{command:?}");
+    }
+    assert_eq!(found, released);
+
+    // Checksums that were computed at the start would not show this damage.
+    let directory = tempfile::tempdir().unwrap();
+    copy_files(&golden, directory.path());
+    let mut bytes = fs::read(golden.join("data.sqlite")).unwrap();
+    let unused = bytes.len() - 2_000;
+    bytes[unused] ^= 1;
+    fs::write(directory.path().join("data.sqlite"), bytes).unwrap();
+    assert!(is_damaged(&Sqlite::open(directory.path()).unwrap()));
+
+    assert_eq!(node.fingerprint(), Fingerprint::of_content(18_304_758_433_999_122_589, 17_142));
 }

@@ -8,13 +8,16 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::replica::{SessionError, SessionId};
 use quorate_core::typed::TypedMachine;
-use quorate_tokio::{CallError, Config, Files, Handle, OnDisk, Typed, memory, restore, spawn, spawn_on_disk};
+use quorate_tokio::{
+    CallError, Config, Context, Files, Handle, Model, OnDisk, Typed, memory, restore, spawn, spawn_on_disk,
+};
+use serde::{Deserialize, Serialize};
 
 use crate::file_database::FileDatabase;
 use crate::ledger::{Command, Ledger, Reply};
 
 /// The releases whose folder in `tests/golden` has the files of this module.
-const RELEASES: [&str; 2] = ["0.1.7", "0.1.8"];
+const RELEASES: [&str; 3] = ["0.1.7", "0.1.8", "0.1.9"];
 
 /// One of the two ways to replicate a `Ledger`.
 pub trait Machine: TypedMachine<Command = Command, Query = (), Reply = Reply> {
@@ -119,6 +122,11 @@ async fn retry_writes<S: Machine>(node: &Handle<S>, golden: &Path) -> Vec<(Sessi
     open
 }
 
+/// Returns whether the node warns that its replay has differed from its file `results`.
+async fn has_changed_replay<S: TypedMachine>(node: &Handle<S>) -> bool {
+    node.warnings().await.unwrap().iter().any(|it| it.contains("has got other results"))
+}
+
 /// Starts a node in `home`, and compares it with the recording in `golden`. The start must apply `replayed`
 /// commands from the log. Then checks that the node accepts new writes, and keeps them through a restart.
 async fn check<S: Machine>(golden: &Path, home: &Path, replayed: u64) {
@@ -138,6 +146,7 @@ async fn check<S: Machine>(golden: &Path, home: &Path, replayed: u64) {
         assert!(matches!(reply, Reply::Count(it) if it == count), "{reply:?}");
     }
     let expected = state(&node).await;
+    assert!(!has_changed_replay(&node).await);
     node.shutdown().await.unwrap();
 
     let node = S::start(config(), home);
@@ -170,6 +179,42 @@ pub const LATE_COMMANDS: u64 = 7;
 #[tokio::test]
 async fn model_opens_its_released_snapshot_and_replays_the_log() {
     check_directory::<Typed<Ledger>>("crashed", LATE_COMMANDS).await;
+}
+
+/// A later build of the `Ledger`, whose rows never expire.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Changed(Ledger);
+
+impl Model for Changed {
+    type Command = Command;
+    type Query = ();
+    type Reply = Reply;
+
+    const LEVEL: u64 = Ledger::LEVEL;
+
+    fn apply(&mut self, context: Context, command: Command) -> Reply {
+        self.0.apply(context, command)
+    }
+
+    fn query(&self, context: Context, (): ()) -> Reply {
+        self.0.query(context, ())
+    }
+}
+
+/// A node ignores results that it cannot read. Only a warning shows that it has read them.
+#[tokio::test]
+async fn changed_model_is_noticed_by_the_results_that_a_release_has_stored() {
+    let home = tempfile::tempdir().unwrap();
+    copy(&golden::<Typed<Ledger>>("0.1.9").join("crashed"), home.path());
+    let node: Handle<Typed<Changed>> =
+        spawn(config(), files(home.path()), memory::Network::default().bind("a")).unwrap();
+    let warned = async {
+        while !has_changed_replay(&node).await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), warned).await.unwrap();
+    node.shutdown().await.unwrap();
 }
 
 #[tokio::test]

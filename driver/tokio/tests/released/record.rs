@@ -73,6 +73,8 @@ async fn record<S: Machine>(target: &Path) {
     lease(&node, "late").await;
     assert_eq!(node.inspect(|it| it.ledger().applied).await.unwrap(), LATE_COMMANDS);
 
+    // The node stores the hashes of its results about once a second.
+    tokio::time::sleep(Duration::from_secs(3)).await;
     copy(home.path(), &target.join("crashed"));
     fs::write(target.join("state.txt"), state(&node).await).unwrap();
     fs::write(target.join("replies.txt"), replies).unwrap();

@@ -1,11 +1,12 @@
 //! Tests of the guards with one node, whose peers they play. `embedded/tests/` has those with several nodes.
 
 use crate::codec::peer::PeerMessage;
-use crate::node::Node;
 use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
-use crate::raft::{Message, NodeId, Promise, SnapshotId, SnapshotMeta};
-use crate::replica::Request;
-use crate::storage::ReadPromises;
+use crate::node::{Node, differing_peers};
+use crate::raft::{DiskId, Message, NodeId, Promise, SnapshotId, SnapshotMeta};
+use crate::replica::{Request, Results};
+use crate::storage::testing::MemoryDisk;
+use crate::storage::{Identity, ReadPromises, ReadResults, WriteResults};
 
 /// Lets node 2 report `term`, stores that, and returns the terms that the halves of the file have for its disk.
 fn store_term(rig: &mut Rig, term: u64) -> Vec<u64> {
@@ -79,4 +80,22 @@ fn leader_records_what_a_follower_has_acknowledged_when_its_link_ends() {
     rig.ask(Request::Write("a".into()));
     rig.hang_up(3);
     assert_eq!(rig.node.promises.held_by(disk(3)), Some(rig.node.replica().unwrap().applied().index));
+}
+
+/// A node ignores a file that it cannot read, so no other test would notice a renamed field.
+#[test]
+fn file_of_results_keeps_the_bytes_of_release_0_1_9() {
+    let results = b"\xa3\x65state\x82\x09\xa4\x67content\x01\x65order\x02\x65lists\x03\x64work\x04\
+        \x67replies\x81\x82\xa2\x65after\x09\x64last\x0c\x05\x67changed\xa2\x65after\x06\x64last\x07";
+    let mut again = Vec::new();
+    ciborium::into_writer(&ciborium::from_reader::<Results, _>(&results[..]).unwrap(), &mut again).unwrap();
+    assert_eq!(again, results);
+
+    let content = [&b"\xa2\x67results"[..], results, b"\x6bdifferences\x81\x82\x02\x08"].concat();
+    let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1 };
+    let mut disk = MemoryDisk::default();
+    disk.finish(WriteResults::new(&identity, 1, content.into())).take().unwrap();
+    let file = disk.finish(ReadResults::default()).0;
+    assert_eq!((file.len(), xxhash_rust::xxh3::xxh3_64(&file)), (16 << 10, 9_344_846_178_472_133_743));
+    assert_eq!(differing_peers(file, &identity), [NodeId(2)]);
 }

@@ -464,3 +464,15 @@ fn sample_is_skipped_during_a_loan_another_sample_a_stop_or_the_check_of_a_repla
         assert!(node.take_sample().is_none(), "{case}");
     }
 }
+
+#[test]
+fn entry_that_opens_a_session_with_a_base_keeps_the_bytes_of_release_0_1_9() {
+    let numbers = [1 << 46, 5, 6, 7, 8].map(u64::to_le_bytes);
+    let nonce = b"\xffmember\xff\x02\0\0\0\0\0\0\0";
+    let released = [&[11][..], numbers.as_flattened(), nonce].concat();
+    let limits = crate::replica::session::Limits { window: 6, reply_bytes: 7, ttl_ms: 8 };
+    let envelope = Envelope::OpenSession { max_sessions: 5, limits, base: 1 << 46, nonce };
+    assert_eq!(envelope.encode(&mut BytesMut::new()), released);
+    assert_eq!(Envelope::decode(&released), Some(envelope));
+    assert_eq!(member_nonce(NodeId(2)), nonce);
+}

@@ -192,6 +192,55 @@ fn fingerprint_stays_as_nodes_have_stored_it() {
 }
 
 #[test]
+fn fingerprint_of_every_kind_of_value_stays_as_in_release_0_1_9() {
+    #[derive(Serialize)]
+    struct Cents(u64);
+    #[derive(Serialize)]
+    enum Shape {
+        Line(i8, i8),
+    }
+    #[derive(Serialize)]
+    struct State {
+        numbers: (u128, i128, f32, f64, Cents),
+        texts: (char, std::ffi::CString),
+        options: [Option<()>; 2],
+        variants: (Currency, Shape, Result<u8, u8>),
+        queue: VecDeque<u8>,
+        set: HashSet<u8>,
+        empty: String,
+    }
+    let state = State {
+        numbers: (u128::MAX, i128::MIN, 0.1, f64::NAN, Cents(7)),
+        texts: ('ß', c"\xff".into()),
+        options: [None, Some(())],
+        variants: (Currency::Yen, Shape::Line(1, -1), Err(0)),
+        queue: [2, 1].into(),
+        set: [3, 4].into(),
+        empty: String::new(),
+    };
+    let crate::replica::Fingerprint { content, order, lists, .. } = fingerprint(&state);
+    assert_eq!((content, order, lists), (5_620_646_855_606_043_867, 17_007_899_047_516_045_979, 1));
+}
+
+/// Handshakes carry hashes of these names, which `peers.txt` of release 0.1.9 fixes.
+#[test]
+fn outline_has_the_names_of_release_0_1_9() {
+    #[derive(Deserialize)]
+    struct State {
+        #[serde(rename = "rows")]
+        _rows: u8,
+    }
+    let outlines = [
+        (program::<Currency, State>(), ["Euro", "Yen"].as_slice(), "rows"),
+        (program::<String, u8>(), &["a text"], "a number"),
+        (program::<bool, Vec<u8>>(), &["a bool"], "a list"),
+    ];
+    for (program, commands, field) in outlines {
+        assert_eq!((program.outline)(), Outline::new(commands, &[field]));
+    }
+}
+
+#[test]
 fn only_one_whole_value_has_a_skeleton() {
     let mut rng = Rng::new(1);
     for len in (1..12).cycle().take(20_000) {

@@ -392,3 +392,17 @@ fn repair_pauses_while_the_change_of_an_operator_is_held_back() {
         assert_eq!(rig.node.inbox.len(), steps);
     }
 }
+
+#[test]
+fn record_of_several_seats_keeps_the_bytes_of_release_0_1_9() {
+    let lost = Member { disk: DiskId(255), peer_address: "p".into(), client_address: "c".into() };
+    let seats = Seats::default()
+        .with(Seat { node: NodeId(3), lost: lost.clone(), has_vote: true })
+        .with(Seat { node: NodeId(4), lost, has_vote: false });
+    let released = b"\x82\xc2\x50\x80\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x82\
+        \xa3\x64node\x03\x64lost\xa3\x64disk\x18\xff\x6cpeer_address\x61p\x6eclient_address\x61c\x68has_vote\xf5\
+        \xa3\x64node\x04\x64lost\xa3\x64disk\x18\xff\x6cpeer_address\x61p\x6eclient_address\x61c\x68has_vote\xf4";
+    assert_eq!(bytes::Bytes::from(seats.encode(1 << 127)), released[..]);
+    assert_eq!(Seats::decode(released, 1 << 127), Some(seats));
+    assert_eq!([SEATS, BARS], [b"repair", b"barred"]);
+}
