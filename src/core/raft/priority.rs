@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, NodeId, Raft};
+use crate::gather::gather;
 use crate::time::Micros;
 
 /// How strongly a voter is preferred as the leader. Higher values win. A voter with priority 0 leads only while
@@ -154,7 +155,7 @@ impl Raft {
             has_kept_up && self.can_succeed(*id) && self.preference.asked != Some(*id)
         };
         let streak = |id| (id, self.preference.streaks.get(&id).map_or(1, |streak| streak + 1));
-        self.preference.streaks = self.superiors().filter(is_healthy).map(streak).collect();
+        self.preference.streaks = gather(self.superiors().filter(is_healthy).map(streak));
         self.preference.check = (self.now.mono.saturating_add(self.config.election_timeout), self.commit);
         if let Some(failed) = self.preference.asked.take() {
             self.preference.set_back(failed);

@@ -15,6 +15,7 @@ use super::{
     Action, Actions, Change, ChangeRefused, Configuration, Entries, EntryKind, LogId, LogIndex, Member,
     Message, NodeId, ProposalId, Raft, Refusal, Version,
 };
+use crate::gather::gather;
 
 impl Raft {
     /// Handles a membership change at the leader. Within this step, the change is either refused, or appended
@@ -298,6 +299,6 @@ impl Raft {
     /// committed yet is included, because it may still be the leader.
     pub fn acquaintances(&self) -> BTreeMap<NodeId, &Member> {
         let known = self.membership.since(self.commit).flat_map(|configuration| &configuration.members);
-        known.map(|(&id, member)| (id, member)).collect()
+        gather(known.map(|(&id, member)| (id, member)))
     }
 }

@@ -26,6 +26,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::take_u64;
 use super::{MemoryLimit, Request};
+use crate::gather::gather;
 use crate::raft::{LogId, LogIndex, NodeId, Priority, Version};
 
 /// The length in bytes of the catalog's header: the term and index of the last change.
@@ -147,7 +148,7 @@ impl Catalog {
             let id = core::str::from_utf8(name).ok()?.strip_prefix(Self::PRIORITY)?.parse().ok()?;
             Some((NodeId(id), core::str::from_utf8(value).ok()?.parse().ok()?))
         };
-        self.iter().filter_map(parse).collect()
+        gather(self.iter().filter_map(parse))
     }
 
     /// Returns the catalog's contribution to the replica's state digest. It is 0 until the catalog is first

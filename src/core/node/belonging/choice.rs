@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 
 use super::settings::Settings;
 use crate::codec::card::{Card, Memory};
+use crate::gather::gather;
 use crate::raft::NodeId;
 use crate::storage::{ClusterId, is_of_cluster};
 use crate::time::Micros;
@@ -221,7 +222,7 @@ impl Evidence {
         if past.is_in_database && past.has_home() {
             return past.is_home(Some(cluster));
         }
-        let known = BTreeSet::from_iter(self.witnesses(settings).filter_map(|it| it.cluster));
+        let known: BTreeSet<_> = gather(self.witnesses(settings).filter_map(|it| it.cluster));
         known.is_empty() || known.contains(&cluster)
     }
 }

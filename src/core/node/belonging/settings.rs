@@ -8,6 +8,7 @@ use core::net::SocketAddr;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::letter::Wish;
+use crate::gather::gather;
 use crate::node::Addresses;
 use crate::node::options::Advice;
 use crate::raft::{ConfigError, MAX_ADDRESS, MAX_MEMBERS, NodeId};
@@ -109,7 +110,7 @@ pub(in crate::node) fn check_peers(
     id: NodeId,
     peers: &BTreeMap<NodeId, Addresses>,
 ) -> Result<(), ConfigError> {
-    let addresses = BTreeSet::from_iter(peers.values().map(|it| it.peer.as_str()));
+    let addresses: BTreeSet<_> = gather(peers.values().map(|it| it.peer.as_str()));
     if !peers.contains_key(&id) {
         Err(ConfigError("the peers of a named cluster must include this node's own id and address"))
     } else if !addresses.iter().all(|it| can_be_dialled(it)) {

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Reports;
+use crate::gather::gather;
 use crate::node::{Phase, Status, Vitals};
 use crate::raft::{NodeId, is_majority};
 use crate::time::Micros;
@@ -66,7 +67,7 @@ impl<'a> Diagnosis<'a> {
         let is_full = |id: &NodeId| {
             if *id == node.id { is_full } else { reports.vitals.get(id).is_some_and(|it| it.is_disk_full) }
         };
-        Self { node, reports, full: heard.iter().copied().filter(is_full).collect(), heard }
+        Self { node, reports, full: gather(heard.iter().copied().filter(is_full)), heard }
     }
 
     /// Returns the reports that are up to date.

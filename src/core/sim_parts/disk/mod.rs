@@ -549,8 +549,8 @@ fn whole(data: &[Bytes]) -> Bytes {
     }
 }
 
-/// Returns `len` zero bytes. Lengths up to 128 KiB share one buffer.
+/// Returns `len` zero bytes. Lengths up to 64 KiB share one buffer.
 fn zeros(len: usize) -> Bytes {
-    static ZEROS: [u8; 1 << 17] = [0; 1 << 17];
+    static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
     ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)
 }
