@@ -226,9 +226,9 @@ def restore_group(quorate: str, backup: Path, into: Path) -> None:
         try:
             for database in range(1, 16):
                 Connection(ports[0]).send(["SELECT", str(database)], ["FLUSHDB"])
+            run(f"shard create {first} --yes")
             once = ["ONCE", open_restored_session(ports[0]), "1", "0", "INCR", "restored:count"]
             assert Connection(ports[0]).send(once) == [b":1\r\n"]
-            run(f"shard create {first} --yes")
             run(f"shard add {second} --connect={first}")
             run(f"snapshot save {root}/old --group=0 --connect={first}")
             run(f"shard move 0-8191 --to=1 --connect={first}")

@@ -186,6 +186,9 @@ def test_all_groups_are_restored_and_so_is_one_from_an_older_backup(tmp_path):
             assert all("shard repair" in it for it in increment(copies))
             quorate("shard", "repair", *map(at, copies))
             assert increment(copies) == increment(groups) == [2, 2, 2]
+            for key, copy in zip(KEYS, copies, strict=True):
+                client = copy.connect()
+                assert client(f"ONCE {client('SESSION OPEN')} 1 0 INCR {key}") == 3
         with restored(tmp_path / "group-1.backup", 1) as older, Nodes(1) as empty:
             assert "still runs" in quorate("shard", "repair", at(older), code=2)
             groups[1].kill(1)

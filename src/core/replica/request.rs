@@ -14,8 +14,12 @@ use crate::time::Micros;
 /// The id of a session: the log index of the entry that opened it.
 ///
 /// A restored or recovered cluster uses its indexes a second time. From cluster version 10 on, it adds a random number
-/// below 2<sup>47</sup>, so that the ids of the old cluster's clients match no new session.
+/// below 2<sup>44</sup>, so that the ids of the old cluster's clients match no new session.
 pub type SessionId = u64;
+
+/// The number of bits that a [`SessionId`] uses. A server with shards puts the number of the group above them.
+#[doc(hidden)]
+pub const SESSION_ID_BITS: u32 = 45;
 
 /// An operation that a client asks a replica or node to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]

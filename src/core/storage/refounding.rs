@@ -11,7 +11,7 @@ use super::{
 use crate::raft::{
     Configuration, Entries, HardState, LogId, Member, Recovered, SnapshotMeta, SnapshotPoint, Stamp, Term,
 };
-use crate::replica::{SessionId, View};
+use crate::replica::{SESSION_ID_BITS, SessionId, View};
 
 /// The lowest 32 bits of the id of a cluster that goes on from another cluster's state. Every later member knows the id,
 /// and so knows that history. If another id has these bits by chance, its cluster merely has high session ids.
@@ -23,10 +23,12 @@ pub const fn successor_id(random: u128) -> ClusterId {
     (random ^ random >> 96) << 32 | SUCCESSOR as u128
 }
 
-/// Returns the number that `cluster` adds to a log index to make a session id. Ids must stay below 2^48.
+/// Returns the number that `cluster` adds to a log index to make a session id. It takes less than half of the ids, and
+/// leaves the rest to the index.
 pub(crate) fn session_base(cluster: ClusterId) -> SessionId {
+    const LEAST: SessionId = 1 << (SESSION_ID_BITS - 2);
     if cluster as u32 == SUCCESSOR {
-        1 << 46 | crate::checksum::of(&cluster.to_le_bytes(), 0) >> 18
+        LEAST + crate::checksum::of(&cluster.to_le_bytes(), 0) % LEAST
     } else {
         0
     }

@@ -20,11 +20,11 @@ use crate::gateway::reply::Reply;
 use crate::gateway::server::{
     Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned,
 };
-use crate::replica::{MAX_NONCE, Owner, Request, SessionId};
+use crate::replica::{MAX_NONCE, Owner, Request, SESSION_ID_BITS, SessionId};
 
 /// The number of low bits of a session id that identify the session within its Raft group. In the ids that
 /// clients of a sharded cluster see, the higher bits hold the group's number.
-pub(in crate::gateway) const GROUP_SHIFT: u32 = 45;
+pub(in crate::gateway) const GROUP_SHIFT: u32 = SESSION_ID_BITS;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const SESSION: ServerCommand = spec("session", -2, "", "Opens or closes a session for ONCE.")
