@@ -11,8 +11,8 @@ use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
 use quorate_handle::connection::Security;
 use quorate_handle::driver::{Guest, Sockets};
-use quorate_handle::remote::{ClientHost, DoorHost};
 use quorate_handle::streams::Rotation;
+use quorate_handle::{ClientHost, DoorHost};
 use tokio::net::TcpStream;
 use tracing::Instrument;
 
