@@ -7,7 +7,7 @@
 pub use bytes;
 #[doc(inline)]
 pub use quorate_core::{
-    budget, clerk, codec, contract, node, raft, redis, remote, replica, rng, storage, time, typed,
+    budget, clerk, codec, contract, input, node, raft, redis, remote, replica, rng, storage, time, typed,
 };
 // The paths under which these modules were released.
 #[doc(hidden)]
