@@ -58,6 +58,7 @@ RELEASES = [
     Release("6a98960", 7, 2, "old_paths"),
     Release("00fbc18", 8, 3, "old_paths"),
     Release("d2128ca", 9, 4, "old_paths"),
+    Release("e7bca3f", 10, 4, "old_paths"),
 ]
 # A crate comes after those that it uses.
 CRATES = {
@@ -77,6 +78,8 @@ CRATES = {
 FEATURES = {"sim", "testing", "tls"}
 # Users reach the items of this crate through the drivers, so the signatures are checked at each driver's paths.
 SHARED = "quorate_handle"
+# Users reach the macros of this crate only through the other crates.
+MACROS = "quorate_macros"
 # The modules of these crates are imported by each test, so paths leave the crate out.
 IMPORTED = {"quorate_core", "quorate_store", "quorate"}
 # Before 6a98960, the modules of the core and of the store were part of `quorate`, which still re-exports them.
@@ -200,7 +203,7 @@ class Interface:
         for crate in self.crates.values():
             for module, name, number in crate.exports:
                 self.public[crate.origin(number) or ("",)].append(Export(crate.name, module, name))
-                if crate.name == SHARED:
+                if crate.name == SHARED and crate.origin(number):
                     self.shared[crate.origin(number)] = number
 
     def path(self, place: Export, origin: Origin) -> str:
@@ -323,6 +326,8 @@ def add_release(interface: Interface, modules: dict[tuple[str, str], Module]) ->
         return export.name not in known.checks, not export.module
 
     for crate in interface.crates.values():
+        if crate.name == MACROS:
+            continue
         checked = set()
         exports = [(Export(crate.name, module, name), number) for module, name, number in crate.exports]
         stable = [it for it in exports if it[0].is_stable()]

@@ -76,7 +76,8 @@ class Printer:
     def __init__(self, crate: Crate, subject: str, path_of: Callable[[Origin], str]) -> None:
         self.crate, self.subject, self.path_of = crate, subject, path_of
         # The subject may be an alias that fixes generic parameters of the item, as each driver does for its handle.
-        self.alias: str | None = None
+        # `kept` then has the places of the other parameters.
+        self.kept: list[int] | None = None
         self.fixed: set[str] = set()
         # The bounds of each `impl Trait` among the arguments of the current function, if those get names.
         self.anonymous: list[str] | None = None
@@ -200,9 +201,16 @@ class Checks(Printer):
     def through_alias(self, alias: Item, struct: Item) -> Iterator[Check]:
         """The checks of a struct's members. The alias must name its parameters as the struct does."""
         kept = [it["name"] for it in alias["generics"]["params"]]
-        self.alias = self.subject + within("<", kept, ">")
-        self.fixed = {it["name"] for it in struct["generics"]["params"]}.difference(kept)
+        declared = [it["name"] for it in struct["generics"]["params"]]
+        self.kept, self.fixed = list(map(declared.index, kept)), set(declared).difference(kept)
         return self.members(struct)
+
+    def implementer(self, block: Item) -> str:
+        """The type of an `impl` block. Through an alias, `Handle<Typed<M>, D>` becomes `Handle<Typed<M>>`."""
+        if self.kept is None:
+            return self.type(block["for"])
+        arguments = block["for"]["resolved_path"]["args"]["angle_bracketed"]["args"]
+        return self.subject + within("<", [self.argument(arguments[place]) for place in self.kept], ">")
 
     def members(self, inner: Item) -> Iterator[Check]:
         for block in (self.crate.item(number)["inner"]["impl"] for number in inner["impls"]):
@@ -263,7 +271,7 @@ class Checks(Printer):
             print(f"not checked, because a bound has no public path: {self.subject}, {name}")
         elif block:
             used = f"for {as_tuple(own)}, " if own else ""
-            yield f"members! {{ {generics} {used}{self.alias or self.type(block['for'])}: @ }}", [entry]
+            yield f"members! {{ {generics} {used}{self.implementer(block)}: @ }}", [entry]
         else:
             yield f"functions! {{ {generics}: @ }}", [entry]
 
@@ -275,7 +283,8 @@ class Checks(Printer):
             arguments.append(text.replace("Self", "self") if argument == "self" else f"_: {text}")
         generics = within("<", [*self.parameters(function["generics"]).values()], ">")
         result = self.result(function["sig"]["output"])
-        body = "async { any() }" if result.startswith(" -> impl Future") else "any()"
+        bodies = {" -> impl Future": "async { any() }", " -> impl Iterator": "std::iter::empty()"}
+        body = next((text for start, text in bodies.items() if result.startswith(start)), "any()")
         return f"fn {name}{generics}({', '.join(arguments)}){result} {{ {body} }}"
 
     def implementation(self, trait: Item) -> Iterator[Check]:

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to e7bca3f.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, deprecated, elided_lifetimes_in_paths, explicit_outlives_requirements, clippy::all)]
@@ -70,8 +70,8 @@ mod in_node_testing {
 mod in_quorate {
     use super::*;
     use quorate::{
-        app, budget, bytes, clerk, client, codec, command, contract, gateway, kv, node, pubsub, raft, redis,
-        replica, rng, script, shard, storage, time, typed,
+        app, budget, bytes, clerk, client, codec, command, contract, gateway, input, kv, node, pubsub, raft,
+        redis, remote, replica, rng, script, shard, storage, time, typed,
     };
 }
 

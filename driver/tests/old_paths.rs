@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to e7bca3f.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, deprecated, elided_lifetimes_in_paths, explicit_outlives_requirements, clippy::all)]
@@ -61,7 +61,7 @@ mod in_quorate_driver {
         slowlog_max_len, log_level, log_format, history, history_bytes, io_uring, direct_io,
         maxmemory_clients, unixsocket, unixsocketperm, sentinel_names, script_timeout, memory_limit,
         shard_user, shard_password_file, shard_tls_ca_file, listen_sentinel, announce_sentinel, options,
-        max_tracked_keys, drain, scrub_interval, self_repair, may_found
+        max_tracked_keys, drain, scrub_interval, self_repair, may_found, cluster_name, learner
     }
     literal! { TlsFiles: { certificate, key, ca } }
     variants! { TlsMode: Accept, Require; _ }

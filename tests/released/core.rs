@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to e7bca3f.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 
@@ -25,7 +25,8 @@ mod in_clerk {
     variants! { Call: Write(f0), Read(f0), Other(f0), WriteUntilKnown(f0); _ }
     variants! {
         CallError: Refused(f0), TimedOut, Encoding(f0), NotUpgraded { needed, cluster }, Session(f0),
-        Undetermined, UnreadableReply(f0), Panicked(f0), NotSaved(f0); _
+        Undetermined, UnreadableReply(f0), Panicked(f0), NotSaved(f0), UnreadableCommand(f0), NotAligned(f0),
+        Denied(f0), Unreachable(f0), OtherCluster(f0); _
     }
     members! { CallError: may_have_run(&Self) -> bool }
     members! {
@@ -229,7 +230,7 @@ mod in_contract {
     variants! {
         Rule: DurableFirst, LogOrder, ReportErrors, ReportOnce, EndDials, LinkOrder, MonotonicClock,
         WakeOnTime, WakeLast, DiskOperations, KeepVote, KeepEntries, TruncateLog, SwitchSnapshot, CommitHint,
-        KeepIdentity; _
+        KeepIdentity, ClockUnit; _
     }
     members! { Rule: ALL -> &[Self], name(Self) -> &'static str }
     members! { Violation: rule(&Self) -> Rule }
@@ -237,6 +238,17 @@ mod in_contract {
     functions! { [I1: LogStore]: check_log_store(&mut I1) }
     functions! {
         [S: replica::StateMachine, I1: FnMut(&mut rng::Rng) -> replica::Request]: check_machine::<S>(I1)
+    }
+}
+
+mod in_input {
+    use super::*;
+    use input::Input;
+    members! {
+        Input: new(usize) -> Self, space(&mut Self, usize, usize) -> &mut [u8], push(&mut Self, &[u8]),
+        give(&mut Self, Bytes), advance(&mut Self, usize), filled(&Self) -> &[u8], take(&mut Self, usize) ->
+        Bytes, skip(&mut Self, usize), lend(&mut Self, &mut Vec<bytes::BytesMut>), give_back(&mut Self, &mut
+        Vec<bytes::BytesMut>, usize), release(&mut Self), capacity(&Self) -> usize
     }
 }
 
@@ -349,17 +361,18 @@ mod in_node {
 
 mod in_node_embedded {
     use super::*;
-    use node::embedded::{Action, Config, Embedded, Freshness, Health};
+    use node::embedded::{Action, Config, Embedded, Freshness, Health, Standing};
     variants! {
         [S: replica::StateMachine, T] Action<S, T>: Done { tag, result }, Node(f0), Run(f0), Listen, Connect {
         link, peer, address }, Write { link, len }, Close(f0), Changed(f0), Note(f0), Warn(f0), Ended(f0); _
     }
-    fields! { Config: node, options, call_timeout, admits_joiners }
+    fields! { Config: node, options, call_timeout, admits_joiners, is_learner }
     members! {
         [I: Into<raft::NodeId>, A: ToString, I1: IntoIterator<Item = (I, A)>] for (I, A, I1), Config: new::<I,
         A>(I, I1, u128) -> Self
     }
     members! { Config: of_node(node::Config, u128) -> Self, joining(Self, String, Vec<String>) -> Self }
+    members! { [I1: Into<String>] for (I1,), Config: named(Self, I1) -> Self }
     members! {
         [S: replica::StateMachine, T] Embedded<S, T>: health(&Self) -> Health, metrics(&Self, &Health) ->
         String, accept(&mut Self) -> Option<node::LinkId>, connected(&mut Self, node::LinkId), input(&mut
@@ -371,7 +384,8 @@ mod in_node_embedded {
         Option<time::Micros>, abort(&mut Self, &mut Vec<Action<S, T>>), unwatch(&mut Self), new(Config,
         replica::Supervisor, time::Now) -> Result<Self, raft::ConfigError>, node(&Self) -> &node::Node<S>,
         call(&mut Self, T, clerk::Call), abandon_write(&mut Self), room(&Self) -> clerk::Room, report(&mut
-        Self, node::Event<S>), wake(&mut Self), stop(&mut Self)
+        Self, node::Event<S>), wake(&mut Self), stop(&mut Self), align_states(&mut Self, T), standing(&Self)
+        -> Standing, set_priority(&mut Self, T, raft::NodeId, raft::Priority)
     }
     members! {
         [S: replica::StateMachine, T, I1: std::fmt::Display] for (I1,), Embedded<S, T>: closed(&mut Self,
@@ -394,8 +408,8 @@ mod in_node_embedded {
         time::Now) -> Result<Self, raft::ConfigError>
     }
     variants! { Freshness: Any, MaxAge(f0), MinIndex(f0); _ }
-    fields! { Health: not_ready, lag, age, last_contact, failed_snapshots, has_diverged, warnings }
-    members! { Health: is_ready(&Self) -> bool }
+    fields! { Health: not_ready, lag, age, last_contact, failed_snapshots, has_diverged, warnings, needed }
+    members! { Health: is_ready(&Self) -> bool, can_stop(&Self) -> bool }
 }
 
 mod in_node_testing {
@@ -422,7 +436,9 @@ mod in_node_testing {
         start(&mut Self, raft::NodeId), cut(&mut Self, raft::NodeId, raft::NodeId), isolate(&mut Self,
         raft::NodeId), heal(&mut Self), stall_disk(&mut Self, raft::NodeId, bool), lose(&mut Self, usize),
         delay(&mut Self, usize, time::Micros), play_calls(&mut Self, &[u8], &[clerk::Call]), at(&mut Self,
-        raft::NodeId) -> &mut Self
+        raft::NodeId) -> &mut Self, leave(&mut Self, raft::NodeId) -> Result<(), clerk::CallError>,
+        begin_leave(&mut Self, raft::NodeId) -> Ticket<()>, like_drivers(Self) -> Self, health(&Self,
+        raft::NodeId) -> node::embedded::Health
     }
     members! {
         [S: replica::StateMachine, T] for (T,), Cluster<S>: finish::<T>(&mut Self, Ticket<T>) -> Result<T,
@@ -444,6 +460,10 @@ mod in_node_testing {
     members! {
         [S: replica::StateMachine + replica::Durable, I1: FnMut(&mut node::Config), I2: FnMut(raft::NodeId) ->
         S + Send + 'static] for (I1, I2), Cluster<S>: on_disk(u64, I1, I2) -> Self
+    }
+    members! {
+        [S: replica::StateMachine, I1: IntoIterator<Item = raft::NodeId>] for (I1,), Cluster<S>:
+        join_through(&mut Self, raft::NodeId, I1)
     }
     variants! {
         Effect: WriteLog, RunJob(f0), Dial(f0), Send(f0, f1), Close(f0), Reply(f0, f1), Stopped, Halt(f0); _
@@ -519,7 +539,7 @@ mod in_raft {
     variants! {
         ChangeRefused: UnderWay { index }, TooEarly, NoChange, NotMember(f0), AlreadyMember(f0),
         AlreadyVoter(f0), NotVoter(f0), Invalid(f0), NotCaughtUp { node, matched, last, bytes },
-        Unreachable(f0), CouldNotCommit { reachable, needed }; _
+        Unreachable(f0), CouldNotCommit { reachable, needed }, PermanentLearner(f0); _
     }
     fields! { ClockCorrection: by_ms, after }
     members! { ClockCorrection: trouble(&Self) -> Option<String> }
@@ -544,7 +564,7 @@ mod in_raft {
     }
     members! { Discarded: drop_some(&mut Self, usize) -> bool }
     literal! { DiskId: (f0) }
-    variants! { DiskTrouble: Hangs, Full, DatabaseStalls; _ }
+    variants! { DiskTrouble: Hangs, Full, DatabaseStalls, StateStalls, DatabaseDamaged; _ }
     members! {
         Entries: empty() -> Self, last_id(&Self) -> Option<LogId>, packed_len(&Self) -> usize, pack(&Self,
         &mut bytes::BytesMut), unpack(LogIndex, &Bytes) -> Result<Self, UnpackError>
@@ -743,12 +763,15 @@ mod in_redis_resp {
     variants! { ReplyError: Kind(f0), Malformed, TooLong, TooDeep; _ }
     members! {
         ReplyParser: new(usize) -> Self, needed(&Self) -> usize, next_reply(&mut Self, _) ->
-        Result<Option<Value>, ReplyError>
+        Result<Option<Value>, ReplyError>, next_reply(&mut Self, &mut input::Input) -> Result<Option<Value>,
+        ReplyError>
     }
     literal! { RequestLimits: { line, arguments, bytes } }
     members! {
         RequestParser: new(RequestLimits) -> Self, parse(&mut Self, _, &mut Vec<Bytes>) -> Result<bool,
-        ProtocolError>, is_midway(&Self, _) -> bool, is_in_array(&Self) -> bool, needed(&Self) -> usize
+        ProtocolError>, is_midway(&Self, _) -> bool, is_in_array(&Self) -> bool, needed(&Self) -> usize,
+        parse(&mut Self, &mut input::Input, &mut Vec<Bytes>) -> Result<bool, ProtocolError>, is_midway(&Self,
+        &input::Input) -> bool
     }
     variants! {
         Value: Null, Simple(f0), Error(f0), Integer(f0), Bulk(f0), Array(f0), Map(f0), Set(f0), Push(f0),
@@ -779,6 +802,54 @@ mod in_redis_resp_write {
         &redis::resp::Value), verbatim(&mut Vec<u8>, &[u8])
     }
     functions! { [A: AsRef<[u8]>]: request::<A>(&mut Vec<u8>, &[A]) }
+}
+
+mod in_remote {
+    use super::*;
+    use remote::{Access, Action, Client, Config, Door, Endpoint};
+    members! {
+        [C, Q, I1: Fn(&str) -> Option<String> + Send + 'static] for (I1,), Access<C, Q>: new(I1) -> Self
+    }
+    members! { [C, Q, I1: Into<String>] for (I1,), Access<C, Q>: token(I1) -> Self }
+    members! { [C, Q] Access<C, Q>: anyone() -> Self, max_connections(Self, usize) -> Self }
+    members! {
+        [C, Q, I1: Fn(&str, &C) -> bool + Send + 'static] for (I1,), Access<C, Q>: commands(Self, I1) -> Self
+    }
+    members! {
+        [C, Q, I1: Fn(&str, &Q) -> bool + Send + 'static] for (I1,), Access<C, Q>: queries(Self, I1) -> Self
+    }
+    variants! {
+        [T] Action<T>: Done { tag, result }, Call { tag, call }, Connect { link, address }, Write(f0),
+        Close(f0), Warn(f0), Ended; _
+    }
+    members! {
+        [T] Client<T>: new(Config, u128) -> Result<Self, raft::ConfigError>, call(&mut Self, T, clerk::Call),
+        watch(&mut Self, T, &[u8], &[u8]), abandon_write(&mut Self), close(&mut Self), step_into(&mut Self,
+        time::Micros, &mut Vec<Action<T>>), deadline(&Self) -> Option<time::Micros>
+    }
+    fields! { Config: cluster, addresses, token, call_timeout }
+    members! {
+        [I1: Into<String>, I2: ToString, I3: IntoIterator<Item = I2>] for (I1, I2, I3), Config: new(I1, I3) ->
+        Self
+    }
+    members! { [I: typed::calls::Interface] for (I,), Config: with_levels_of::<I>(Self) -> Self }
+    members! {
+        [S: typed::TypedMachine] for (S,), Door: new::<S>(&str, usize, Access<S::Command, S::Query>,
+        replica::Supervisor) -> Self
+    }
+    members! {
+        Door: answer(&mut Self, u64, Result<replica::Outcome, clerk::CallError>), step_into(&mut Self,
+        time::Micros, node::embedded::Standing, &mut Vec<Action>), deadline(&Self) -> Option<time::Micros>,
+        stop(&mut Self, &mut Vec<Action>)
+    }
+    implement! {
+        [T] Endpoint, for (T,), where [] { fn accept(&mut self) -> Option<node::LinkId> { any() } fn
+        connected(&mut self, _: node::LinkId) { any() } fn closed(&mut self, _: node::LinkId, _: impl
+        std::fmt::Display) { any() } fn input(&mut self, _: node::LinkId) -> Option<&mut [u8]> { any() } fn
+        received(&mut self, _: node::LinkId, _: usize) { any() } fn output(&self, _: node::LinkId) -> impl
+        Iterator<Item = &Bytes> { std::iter::empty() } fn written(&mut self, _: node::LinkId, _: usize) {
+        any() } } fn refused(&mut self, _: node::LinkId, _: impl std::fmt::Display) { any() }
+    }
 }
 
 mod in_replica {
@@ -861,7 +932,7 @@ mod in_replica {
     members! { MemoryLimit: new(u64, bool) -> Self, policy(&Self) -> &'static str }
     variants! {
         Outcome: Reply(f0), SessionOpened(f0), SessionClosed, Reconfigured(f0), Transferred, Session(f0),
-        Refused(f0), Undetermined, Raised(f0), Applied(f0), Piece(f0), ReadIndex(f0); _
+        Refused(f0), Undetermined, Raised(f0), Applied(f0), Piece(f0), ReadIndex(f0), Unreadable(f0); _
     }
     variants! { RaiseRefused: Newest(f0), Outdated(f0, f1), Absent(f0); _ }
     literal! { Ran: { effects, is_aborted, work } }
@@ -1027,7 +1098,7 @@ mod in_storage {
         DiskError, DiskJob, DiskOp, DiskReply, DiskResult, EarlyLoad, ExportReader, FileName, Formation,
         FoundPromises, HistoryReader, Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened,
         RaiseIdentity, ReadChunk, ReadPromises, Recovery, Refounding, Remains, RemoveFile, SaveSnapshot,
-        Settings, Upkeep, WriteChunk, WritePromises,
+        Settings, Upkeep, WriteChunk, WritePromises, successor_id,
     };
     members! { [I1: replica::View] for (I1,), Backup: new(ClusterId, &raft::SnapshotPoint, I1) -> Self }
     variants! { BackupError: Foreign, Version(f0), CutShort, Damaged, State(f0); _ }
@@ -1063,7 +1134,7 @@ mod in_storage {
     variants! {
         FileName: Identity, Vote, Segment(f0), Spare(f0), Snapshot { index, term }, SpareSnapshot, Incoming {
         index, term }, Cut { segment, offset }, Temporary(f0), Promises, Damaged { cluster, disk }, Diverged {
-        index }, Claimed { by }; _
+        index }, Claimed { by }, Results; _
     }
     members! {
         FileName: snapshot(raft::LogId) -> Self, parse(&str) -> Option<Self>, is_verdict(Self) -> bool
@@ -1132,6 +1203,7 @@ mod in_storage {
         bool) -> Self
     }
     members! { WritePromises: take(Self) -> Result<(), DiskError> }
+    functions! { : successor_id(u128) -> ClusterId }
 }
 
 mod in_storage_testing {
@@ -1198,4 +1270,17 @@ mod in_typed {
         String>, encode_checked::<T>(&T) -> Result<Bytes, clerk::CallError>
     }
     functions! { [T: serde::ser::Serialize]: encode::<T>(&T, &mut Vec<u8>) -> Result<(), String> }
+}
+
+mod in_typed_calls {
+    use super::*;
+    use typed::calls::{Interface, UntilKnown, Watching};
+    implement! {
+        [MyCommand: serde::ser::Serialize + serde::de::DeserializeOwned, MyQuery: serde::ser::Serialize +
+        serde::de::DeserializeOwned, MyReply: serde::ser::Serialize + serde::de::DeserializeOwned] Interface,
+        for (MyCommand, MyQuery, MyReply), where ['static] { type Command = MyCommand; type Query = MyQuery;
+        type Reply = MyReply; } fn level_of(_: &Self::Command) -> u64 { any() }
+    }
+    literal! { [C] UntilKnown<C>: (f0) }
+    literal! { [C] Watching<C>: (f0) }
 }

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to e7bca3f.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 
@@ -128,7 +128,7 @@ mod in_gateway {
         Event: Input, InputEnded, Reply { number, outcome }, Clients(f0), Wake, Kill, Invalidate(f0),
         Notice(f0), Missing(f0), Unblock { is_error }, Resume; _
     }
-    fields! { Health: refusal, warnings, heard }
+    fields! { Health: refusal, warnings, heard, needed }
     members! { Health: REASONS -> [&str; 3], of(&node::Status, &Process) -> Self }
     members! {
         Options: within(Self, usize) -> Self, is_standalone(&Self) -> bool, get(&Self, &str) ->

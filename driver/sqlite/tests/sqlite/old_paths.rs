@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to d2128ca.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to e7bca3f.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(unused, deprecated, elided_lifetimes_in_paths, explicit_outlives_requirements, clippy::all)]
@@ -25,9 +25,10 @@ mod in_quorate_sqlite {
         &Transaction<'_>, _: Self::Command) -> Result<Self::Reply, Self::Error> { any() } fn query(_:
         &Transaction<'_>, _: Self::Query) -> Result<Self::Reply, Self::Error> { any() } } const LEVEL: u64 =
         any(); const ALLOWS_RECURSION: bool = any(); const QUERY_TIMEOUT: std::time::Duration = any(); fn
-        level(_: &Self::Command) -> u64 { any() }
+        level(_: &Self::Command) -> u64 { any() } const FOREIGN_KEYS: bool = any(); fn register(_:
+        &quorate_sqlite::rusqlite::Connection) -> quorate_sqlite::rusqlite::Result<()> { any() }
     }
-    members! { Error: kind(&Self) -> ErrorKind }
+    members! { Error: kind(&Self) -> ErrorKind, extended_code(&Self) -> Option<i32> }
     variants! { ErrorKind: Constraint, NoRows, Refused, Interrupted, Panicked, Other; _ }
     members! { Migration: new(u32, u64, &'static str) -> Self, number(&Self) -> u32, level(&Self) -> u64 }
     members! { [I1: AsRef<std::path::Path>] for (I1,), PlainBackup: create(I1) -> std::io::Result<Self> }
@@ -37,9 +38,13 @@ mod in_quorate_sqlite {
         replica::Context, A::Query) -> Result<A::Reply, A::Error>
     }
     members! {
+        [A: App, I1: AsRef<std::path::Path>] for (I1,), Sqlite<A>: export_file(I1) -> Result<replica::Export,
+        replica::StateError>
+    }
+    members! {
         Transaction<'_>: migrate(&Self, &Migration) -> Result<bool, Error>, last_migration(&Self) ->
         Result<u32, Error>, context(&Self) -> replica::Context, cluster_level(&Self) -> u64,
-        execute_batch(&Self, &str) -> Result<(), Error>
+        execute_batch(&Self, &str) -> Result<(), Error>, last_insert_rowid(&Self) -> i64
     }
     members! {
         [I1: quorate_sqlite::rusqlite::Params] for (I1,), Transaction<'_>: execute(&Self, &str, I1) ->

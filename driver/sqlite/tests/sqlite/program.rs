@@ -1,5 +1,5 @@
-//! Parts of a program that was written against d2128ca. They need what the signatures in `old_paths.rs` do not
-//! show: the traits that the types implement.
+//! Parts of a program that was written against the releases. They need what the signatures in `old_paths.rs` do not
+//! show: the traits that the types implement, and the methods whose bounds have no public name.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 #![allow(dead_code)]
@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::io::Write;
 
 use quorate_core::typed::Database;
+use quorate_mio::{CallError, Freshness, Handle, OnDisk};
 use quorate_sqlite::{App, Error, ErrorKind, Migration, PlainBackup, Sqlite, rusqlite};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +19,11 @@ fn database<A: App>(
     sqlite: Sqlite<A>,
 ) -> impl Database<Command = A::Command, Query = A::Query, Reply = Result<A::Reply, A::Error>> + Debug {
     sqlite
+}
+
+fn closures<A: App>(node: &Handle<OnDisk<Sqlite<A>>>, freshness: Freshness) -> [Result<bool, CallError>; 2] {
+    let read = |connection: &rusqlite::Connection| connection.is_autocommit();
+    [node.read_with(read), node.read_local_with(freshness, read)]
 }
 
 fn traits() {
