@@ -302,22 +302,22 @@ impl Requests {
 
     /// Returns whether the batch `events` must be stepped one event at a time, to keep pipelines free of gaps.
     ///
-    /// Near a limit, the Raft core can refuse a large write and then accept a smaller write of the same
-    /// pipeline in the same step. Stepping singly lets the node see each refusal before it submits the next
-    /// write.
+    /// The Raft core can refuse one write and accept the next write of the same pipeline in the same step: near a limit
+    /// if that write is smaller, and during a leadership transfer if the transfer fails in between. Stepping singly lets
+    /// the node see each refusal before it submits the next write.
     ///
-    /// This is needed only if the batch has at least two writes, and the node is near the core's limit of
-    /// uncommitted or unwritten bytes (`held` is the larger of those two amounts) or the replica's limit of
-    /// pending requests.
+    /// This is needed only if the batch has at least two writes. The limits are the core's for uncommitted or unwritten
+    /// bytes (`held` is the larger of those two amounts), and the replica's for pending requests.
     pub(super) fn needs_single_steps<S: StateMachine>(
         &self,
         events: &[replica::Event<S>],
         limits: &raft::Config,
         max_pending: usize,
         held: usize,
+        is_transferring: bool,
     ) -> bool {
-        let bytes = self.writes.open_bytes() + self.delegated_bytes;
-        (bytes.saturating_add(held) > limits.max_uncommitted_bytes / 2 || self.in_progress() > max_pending)
+        let bytes = (self.writes.open_bytes() + self.delegated_bytes).saturating_add(held);
+        (bytes > limits.max_uncommitted_bytes / 2 || self.in_progress() > max_pending || is_transferring)
             && events.iter().filter_map(write_of).nth(1).is_some()
     }
 }

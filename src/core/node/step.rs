@@ -192,10 +192,11 @@ impl<S: StateMachine> Node<S> {
             (
                 replica.raft().unwritten_bytes().max(replica.raft().uncommitted_bytes()),
                 replica.config().max_pending,
+                replica.raft().transferring().is_some(),
             )
         };
-        let (held, max_pending) = self.member.as_ref().map_or((0, 0), bounds);
-        if self.requests.needs_single_steps(&inbox, &self.config.raft, max_pending, held) {
+        let (held, max_pending, is_transferring) = self.member.as_ref().map_or((0, 0, false), bounds);
+        if self.requests.needs_single_steps(&inbox, &self.config.raft, max_pending, held, is_transferring) {
             self.step_singly(&mut inbox, out);
         } else {
             self.step_events(inbox.drain(..), out);
