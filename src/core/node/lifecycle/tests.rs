@@ -117,15 +117,24 @@ fn cluster_is_new_only_before_its_first_leader_or_at_the_position_of_an_export()
 }
 
 #[test]
-fn restored_cluster_is_new_only_while_its_only_member_has_neither_voted_nor_written() {
+fn restored_cluster_is_new_until_it_has_a_command_a_member_or_a_snapshot_of_its_own() {
+    use EntryKind::{Clock, Command, Configuration, NoOp};
     let node = &mut Lone::only().node;
     let restored = log(node, Some(LogId::new(1, 5)), &[]);
     assert!(!node.is_new_successor(&restored), "this cluster was founded");
     node.identity.as_mut().unwrap().cluster = Some(successor_id(7));
     assert!(node.is_new_successor(&restored));
-    let voted = Recovered { vote: HardState { term: 2, vote: Some(NodeId(1)) }, ..restored.clone() };
-    for started in [voted, log(node, Some(LogId::new(1, 5)), &[EntryKind::NoOp]), log(node, None, &[])] {
-        assert!(!node.is_new_successor(&started));
+    assert!(!node.is_new_successor(&log(node, None, &[])));
+    for (term, kinds, is_new) in [
+        (2, &[][..], true),
+        (3, &[NoOp, Clock, NoOp, EntryKind::Version], true),
+        (2, &[NoOp, Command], false),
+        (2, &[NoOp, Configuration], false),
+        (1, &[], false),
+    ] {
+        let vote = HardState { term, vote: Some(NodeId(1)) };
+        let started = Recovered { vote, ..log(node, Some(LogId::new(1, 5)), kinds) };
+        assert_eq!(node.is_new_successor(&started), is_new, "term {term}, {kinds:?}");
     }
 }
 

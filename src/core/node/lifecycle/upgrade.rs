@@ -69,18 +69,19 @@ impl<S: StateMachine> Node<S> {
             && !planted!("cluster-from-an-export-is-not-raised")
     }
 
-    /// Returns whether the `recovered` log is that of a cluster that was restored or recovered, and has never started.
+    /// Returns whether the `recovered` log is that of a cluster that was restored or recovered, and has done nothing yet.
     ///
     /// Below cluster version 10, such a cluster would give out the session ids of its predecessor's clients again. So it
     /// gets the newest cluster version, but keeps its feature level. The backup remains for a return to an older build.
+    ///
+    /// A crash during the first start leaves a vote, and perhaps Raft's own entries. A snapshot from the term of the vote
+    /// is the cluster's own, and shows that an older build has served.
     pub(super) fn is_new_successor(&self, recovered: &Recovered) -> bool {
+        let Recovered { vote, snapshot: Some(snapshot), entries, .. } = recovered else { return false };
         self.identity.and_then(|it| it.cluster).is_some_and(|it| crate::storage::session_base(it) != 0)
-            && recovered.vote.vote.is_none()
-            && recovered.entries.is_empty()
-            && recovered
-                .snapshot
-                .as_ref()
-                .is_some_and(|it| it.configuration.members.keys().eq([&self.config.raft.id]))
+            && snapshot.configuration.members.keys().eq([&self.config.raft.id])
+            && (vote.vote.is_none() || vote.term > snapshot.id.last.term)
+            && entries.iter().all(|it| !matches!(it.kind, EntryKind::Command | EntryKind::Configuration))
     }
 
     /// Upgrades a new cluster to the newest version, because it has no older build to downgrade to.
