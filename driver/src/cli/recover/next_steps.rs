@@ -50,8 +50,9 @@ pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old:
         let (place, peer, client) = (word(&format!("{id}={peer}/{client}")), word(peer), word(client));
         let _ = write!(
             text,
-            "\nadd node {id}, with an empty directory:\n  quorate serve --id {id} --data-dir EMPTY --join {own} \
-             --listen-client {client} --listen-peer {peer}\n  quorate member add {place} --connect {connect}\n  \
+            "\nadd node {id}, with an empty directory, and with its other flags as before except --cluster:\n  \
+             quorate serve --id {id} --data-dir EMPTY --join {own} --listen-client {client} --listen-peer {peer}\n  \
+             quorate member add {place} --connect {connect}\n  \
              quorate member promote {id} --connect {connect}\n"
         );
     }
@@ -95,7 +96,7 @@ mod tests {
             text,
             "start it, with its other flags as before:\n  \
              quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2 --may-found no\n\n\
-             add node 1, with an empty directory:\n  \
+             add node 1, with an empty directory, and with its other flags as before except --cluster:\n  \
              quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
              quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2\n\n\
              with TLS or users, give the member commands your --config FILE too"
