@@ -104,6 +104,8 @@ pub(super) struct Moment {
     /// The number of times that a snapshot had replaced the state of the client's node. `None` if the node was
     /// not running, or before cluster version 6.
     pub(super) switches: Option<u64>,
+    /// The number of writes that the client's node had ended as `UNDETERMINED`, including those whose clients had left.
+    pub(super) undetermined: u64,
 }
 
 /// One request of a client, with its outcome. A call can consist of several commands, such as a transaction.
@@ -493,5 +495,6 @@ fn moment(cluster: &Cluster<KvStore>, node: NodeId) -> Moment {
     let applied = cluster.replica(node).map_or(0, |replica| replica.applied().index);
     let switches = cluster.replica(node).filter(|it| it.version().has_origins() && cluster.is_running(node));
     let (committed, switches) = (cluster.committed().len() as LogIndex, switches.map(Replica::switches));
-    Moment { at: cluster.now(), committed, applied, switches }
+    let undetermined = cluster.status(node).map_or(0, |it| it.counters.undetermined);
+    Moment { at: cluster.now(), committed, applied, switches, undetermined }
 }

@@ -43,7 +43,6 @@ use super::ops::{Op, Part};
 use crate::codec::resp::Value;
 use crate::kv::OOM;
 use crate::raft::LogIndex;
-use crate::raft::NodeId;
 use crate::sim::Tally;
 use crate::time::Micros;
 
@@ -164,25 +163,12 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
     Ok(())
 }
 
-/// Returns the node of each call that has ended as `UNDETERMINED`, once with its deadline and once with its end.
-pub(super) fn timed_out<'a>(
-    conversations: impl Iterator<Item = &'a Conversation>,
-    timeout: Micros,
-) -> Vec<(NodeId, Micros)> {
-    let calls = conversations.flat_map(|it| it.calls.iter().map(|call| (it.node, call)));
-    let ends = calls.filter_map(|(node, call)| Some((node, call.sent.at, call.answer.as_ref()?)));
-    ends.filter(|(.., (reply, _))| reply.error_code() == Some(b"UNDETERMINED"))
-        .flat_map(|(node, sent_at, (_, answered))| [(node, sent_at + timeout), (node, answered.at)])
-        .collect()
-}
-
 /// Checks the errors that failovers cause. A write may get `UNDETERMINED` only after `timeout`, after its node
 /// installed a snapshot, or if its node stops. Within the intervals in `spared`, no call may fail before its
-/// timeout. The exception is a write that has waited half of that time behind one of the `timed_out` writes of its node,
+/// timeout. The exception is a write that has waited half of that time behind a write of its node that has timed out,
 /// because it could only time out too.
 pub(super) fn failovers(
     conversation: &Conversation,
-    timed_out: &[(NodeId, Micros)],
     spared: &[Spared],
     timeout: Micros,
     tally: &mut Tally,
@@ -197,11 +183,8 @@ pub(super) fn failovers(
         let is_late = answered.at - call.sent.at >= timeout - timeout / 100;
         let is_skipped = call.sent.switches.is_none() || call.sent.switches != answered.switches;
         let is_refused = is_refusal(reply) || call.spoilt_by.iter().any(is_refusal);
-        let is_behind_a_timeout = || {
-            let wait = call.sent.at..=answered.at;
-            answered.at - call.sent.at >= timeout / 2 - timeout / 100
-                && timed_out.iter().any(|(node, at)| *node == conversation.node && wait.contains(at))
-        };
+        let is_behind_a_timeout = answered.at - call.sent.at >= timeout / 2 - timeout / 100
+            && answered.undetermined > call.sent.undetermined;
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
@@ -211,7 +194,7 @@ pub(super) fn failovers(
                 ("", true)
             }
             _ if !spared.iter().any(is_spared) => ("", true),
-            _ if is_refused && is_behind_a_timeout() => ("", true),
+            _ if is_refused && is_behind_a_timeout => ("", true),
             // After one refusal, further refusals are allowed, because the server refuses the rest of the
             // pipeline too.
             _ => ("failovers: calls spared", !is_refused || is_late || has_failed),

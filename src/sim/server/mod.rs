@@ -396,10 +396,7 @@ impl Run {
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
             .and_then(|log| judge::all(&history, &self.clients.ops, &log, &steady, &mut self.tally))
             .and_then(|()| {
-                let timed_out = judge::timed_out(history.values(), timeout);
-                history
-                    .values()
-                    .try_for_each(|it| judge::failovers(it, &timed_out, &spared, timeout, &mut self.tally))
+                history.values().try_for_each(|it| judge::failovers(it, &spared, timeout, &mut self.tally))
             })
             .map_err(|what| self.violation(what))
     }
