@@ -86,7 +86,9 @@ processes_databases() {
   releases="$(python3 .ci/old_paths.py releases quorate-tokio)" || return
   for release in $releases; do
     local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/$release/sqlite-server"
-    build_old_sql_server "$release" && sync && "${run[@]}" upgrade || return
+    local -x QUORATE_RELEASED_VERSION
+    QUORATE_RELEASED_VERSION="$(python3 .ci/old_paths.py release "$release" | cut -d ' ' -f 2)" &&
+      build_old_sql_server "$release" && sync && "${run[@]}" upgrade || return
   done
 }
 

@@ -9,7 +9,7 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
         to make cgroups.
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
 upgrade Replaces the released server in QUORATE_OLD_SERVER node by node while clients write. Each build imports the
-        other's database, and refuses the same SQL until the upgrade.
+        other's database, and refuses the same SQL until the upgrade. QUORATE_RELEASED_VERSION is its cluster version.
 
 QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
@@ -323,6 +323,8 @@ def backup():
 
 def upgrade():
     old = os.environ["QUORATE_OLD_SERVER"]
+    has_newer_sql = int(os.environ["QUORATE_RELEASED_VERSION"]) >= 10
+    old_replies = [[] if has_newer_sql else "refused"] * 6
     with Cluster(log_bytes=64 << 10) as cluster:
         found(cluster, old)
         witness, writers = Writer(cluster), [Writer(cluster) for _ in range(4)]
@@ -342,12 +344,12 @@ def upgrade():
             wait("writes", lambda: sum(len(it.replies) for it in writers) > goal)
             cluster.start(i, server=server)
             wait(f"an import at node {i}", lambda: "has imported" in cluster.log(i)[seen:], 30)
-            assert send_newer_sql() == ["refused"] * 6
+            assert send_newer_sql() == old_replies
 
         # The new build applies entries that the old build has written and refused.
-        assert cluster.kill(2) and send_newer_sql() == ["refused"] * 6
+        assert cluster.kill(2) and send_newer_sql() == old_replies
         cluster.start(2)
-        assert cluster.insist("/query", {"sql": "SELECT count(*) FROM later"}, node=2) == [[0]]
+        assert cluster.insist("/query", {"sql": "SELECT count(*) FROM later"}, node=2) == [[3 * has_newer_sql]]
         with writing(writers):
             for step in (1, SERVER), (1, old), (1, SERVER), (2, SERVER), (3, old), (3, SERVER):
                 restart_behind_the_log(*step)
