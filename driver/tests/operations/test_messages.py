@@ -65,9 +65,11 @@ def test_a_write_with_too_many_events_is_refused_and_its_subscribers_stay():
         assert client("CONFIG SET memory-limit 1mb maxmemory-clients 64mb") == "+OK"
         client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE __keyspace@0__:news\r\n")
         assert b"__keyspace@0__:news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
-        script = "for n = 0, 49999 do redis.call('del', 'k' .. n) end return 7"
-        for write in (("EVAL", script, 0), ("DEL", *keys)):
-            assert "would not fit into memory" in client(*write)
+        assert "would not fit into memory" in client("DEL", *keys)
+        # Without any headroom, a script would be refused for the memory of its effects.
+        assert client("CONFIG SET memory-limit 80mb") == "+OK"
+        script = "redis.call('del', 'k0') for n = 1, 200000 do redis.call('publish', 'c', '') end return 7"
+        assert "messages for subscribers would not fit into memory" in client("EVAL", script, 0)
         assert client("DBSIZE") == len(keys) and client("DEL", *keys[:10_000]) == 10_000
 
 
