@@ -44,15 +44,13 @@ def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscr
 
 def test_a_subscriber_that_causes_too_many_events_itself_gets_its_reply_before_it_is_closed():
     with Nodes() as nodes:
-        # The leader admits a script by its own free memory, so only a follower can be short of memory for the events.
+        # The leader admits the messages of a script by its own free memory, so only a follower can be short of it.
         short = nodes.leader() % 3 + 1
-        client, keys = nodes.connect(short), [f"k{n}" for n in range(70_000)]
-        assert client("CONFIG SET notify-keyspace-events Kg") == "+OK"
-        assert client("MSET", *(word for key in keys for word in (key, 1))) == "+OK"
-        assert client("CONFIG SET memory-limit 1mb maxmemory-clients 64mb") == "+OK"
+        client = nodes.connect(short)
+        assert client("CONFIG SET memory-limit 80mb maxmemory-clients 64mb") == "+OK"
         client.socket.sendall(b"HELLO 3\r\nSUBSCRIBE __keyspace@0__:news\r\n")
         assert b"__keyspace@0__:news\r\n" in iter(client.file.readline, b"") and client.reply() == 1
-        script = "for n = 0, 69999 do redis.call('del', 'k' .. n) end return 7"
+        script = "for n = 1, 400000 do redis.call('publish', 'c', '') end return 7"
         assert client("EVAL", script, 0) == 7 and client.is_closed()
         until(lambda: "more messages than this node can hold" in nodes.whole_log(short))
 
