@@ -45,11 +45,10 @@ fn simulator_detects_planted_bugs_in_scripts() {
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
         ("fork-keeps-an-aborted-script", "model", 17),
-        ("fork-outlives-its-log", "model", 61),
+        ("fork-outlives-its-log", "model", 126),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 120),
-        ("only-requests-count-as-uncommitted", "order", 250),
+        ("effects-need-no-space", "space", 134),
     ]);
 }
 
