@@ -8,6 +8,12 @@ fn server_simulation_passes() {
     run(0).unwrap();
 }
 
+/// The leader refuses a write during a transfer that times out in the same step. A script of that pipeline follows.
+#[test]
+fn script_does_not_overtake_a_write_that_was_refused_during_a_transfer() {
+    play(371, false).unwrap();
+}
+
 #[test]
 #[ignore = "slow; see .ci/release rules"]
 fn server_simulation_passes_with_the_expected_coverage() {

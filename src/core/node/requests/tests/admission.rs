@@ -78,25 +78,6 @@ fn log_space_of_a_batch_counts_writes_but_not_the_fragments_of_long_ones() {
 }
 
 #[test]
-fn pipeline_does_not_go_on_when_a_transfer_fails_between_two_of_its_writes() {
-    let mut leader = Lone::leader();
-    let peer = leader.peer;
-    leader.ask(9, Request::Transfer(Some(peer)));
-    leader.node.now.mono += ELECTION;
-    let output = leader.call(|node, out| {
-        for (number, next) in [(1, Some(replica::Event::Wake)), (2, None)] {
-            node.inbox.push(replica::Event::Contact { peer });
-            node.client_request(RequestId { connection: 1, number }, 0, None, write("a"), out);
-            node.dispatch(out);
-            node.inbox.extend(next);
-        }
-        node.step_into(node.now, [], out);
-    });
-    assert!(leader.node.leads() && leader.node.replica().unwrap().raft().transferring().is_none());
-    assert_eq!(output.log_writes, 0, "the second write has overtaken the refused one");
-}
-
-#[test]
 fn writes_are_stepped_singly_near_a_limit_of_the_replica() {
     let limits = raft::Config { max_uncommitted_bytes: 200, ..raft::Config::new(NodeId(1), 0) };
     let events = [write("a"), write("b")].map(in_inbox);
