@@ -2,7 +2,8 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | `links.rs` | the table of connections, and when to dial |
+//! | `links.rs` | the table of connections |
+//! | `links/dials.rs` | when to dial a peer, and at which address |
 //! | `handshake.rs` | runs the handshake; `belonging/` decides whom to accept |
 //! | `peers.rs` | dispatches the messages of peers |
 //! | `roster.rs` | keeps the table of peers in line with the membership |

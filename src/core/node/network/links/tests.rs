@@ -1,5 +1,6 @@
 //! Tests of the table of connections: dialling, backoff and handshakes.
 
+use super::dials::{BACKOFF_MAX, LOWER_ID_DELAY};
 use super::*;
 
 fn links(own: u64, others: &[u64]) -> Links {
