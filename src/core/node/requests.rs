@@ -302,12 +302,13 @@ impl Requests {
 
     /// Returns whether the batch `events` must be stepped one event at a time, to keep pipelines free of gaps.
     ///
-    /// The Raft core can refuse one write and accept the next write of the same pipeline in the same step: near a limit
-    /// if that write is smaller, and during a leadership transfer if the transfer fails in between. Stepping singly lets
-    /// the node see each refusal before it submits the next write.
+    /// The Raft core can refuse one write and accept the next write of the same pipeline in the same step. Stepping
+    /// singly lets the node see each refusal before it submits the next write. A batch with at least two writes needs that:
     ///
-    /// This is needed only if the batch has at least two writes. The limits are the core's for uncommitted or unwritten
-    /// bytes (`held` is the larger of those two amounts), and the replica's for pending requests.
+    /// - near a limit, where a smaller write may still fit. The limits are the core's for uncommitted or unwritten bytes
+    ///   (`held` is the larger of those two amounts), and the replica's for pending requests.
+    /// - if a leadership transfer can fail in between. One that is under way can time out. One that begins in this batch
+    ///   fails that soon only if its target says that it retires.
     pub(super) fn needs_single_steps<S: StateMachine>(
         &self,
         events: &[replica::Event<S>],
@@ -317,7 +318,11 @@ impl Requests {
         is_transferring: bool,
     ) -> bool {
         let bytes = (self.writes.open_bytes() + self.delegated_bytes).saturating_add(held);
-        (bytes > limits.max_uncommitted_bytes / 2 || self.in_progress() > max_pending || is_transferring)
+        let is_near_a_limit = bytes > limits.max_uncommitted_bytes / 2 || self.in_progress() > max_pending;
+        let retires = |event: &replica::Event<S>| {
+            matches!(event, replica::Event::Receive { message: raft::Message::Retiring { .. }, .. })
+        };
+        (is_near_a_limit || is_transferring || events.iter().any(retires))
             && events.iter().filter_map(write_of).nth(1).is_some()
     }
 }

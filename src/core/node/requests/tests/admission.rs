@@ -3,7 +3,8 @@
 use alloc::sync::Arc;
 
 use super::*;
-use crate::raft::LogId;
+use crate::codec::forward::Forwarded;
+use crate::raft::{LogId, Message};
 use crate::replica::batch::{Batch, Member, Numbers};
 use crate::replica::testing::Tape;
 
@@ -75,6 +76,48 @@ fn log_space_of_a_batch_counts_writes_but_not_the_fragments_of_long_ones() {
     ] {
         assert_eq!((write_len(&request), write_bytes(&[in_inbox(request)], &limits)), (len, space));
     }
+}
+
+/// Lets the peer forward a write, without a step of the replica. All such writes are of one pipeline.
+fn queue_forwarded(leader: &mut Lone, id: u64, request: Request) {
+    let from = (leader.peer, leader.link);
+    let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget: TIMEOUT, request }];
+    leader.call(|node, out| node.forwarded(from, node.term, Some(5), requests, out));
+}
+
+/// Asserts that the transfer has failed, and that the leader has not appended anything.
+#[track_caller]
+fn assert_pipeline_has_stopped(leader: &Lone, output: &Output) {
+    assert!(leader.node.leads() && leader.node.replica().unwrap().raft().transferring().is_none());
+    assert_eq!(output.log_writes, 0, "the second write has overtaken the refused one");
+}
+
+/// The replica offers a costly write to the core only at the end of its step, and so after the core's timers.
+#[test]
+fn costly_write_does_not_overtake_a_write_that_was_refused_before_a_transfer_timed_out() {
+    let mut leader = Lone::leader();
+    let peer = leader.peer;
+    leader.node.defer_heavy_work(1_000);
+    leader.ask(9, Request::Transfer(Some(peer)));
+    leader.node.now.mono += ELECTION;
+    leader.node.inbox.push(replica::Event::Contact { peer });
+    queue_forwarded(&mut leader, 1, write("a"));
+    queue_forwarded(&mut leader, 2, write("toil 1000"));
+    let output = leader.step(Event::Wake);
+    assert_pipeline_has_stopped(&leader, &output);
+}
+
+#[test]
+fn write_does_not_overtake_a_refused_one_when_a_transfer_begins_and_fails_in_one_batch() {
+    let mut leader = Lone::leader();
+    let (peer, term) = (leader.peer, leader.node.term);
+    let (tag, request) = (leader.node.requests.tag(), Request::Transfer(Some(peer)));
+    leader.node.inbox.push(replica::Event::Request { tag, client: 9, deadline: u64::MAX, request });
+    queue_forwarded(&mut leader, 1, write("a"));
+    leader.node.inbox.push(replica::Event::Receive { from: peer, message: Message::Retiring { term } });
+    queue_forwarded(&mut leader, 2, write("b"));
+    let output = leader.steps(Vec::new());
+    assert_pipeline_has_stopped(&leader, &output);
 }
 
 #[test]
