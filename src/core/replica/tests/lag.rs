@@ -5,7 +5,7 @@ use bytes::BytesMut;
 
 use super::cluster::{Cluster, config, write};
 use crate::replica::envelope::Envelope;
-use crate::replica::{Config, Outcome, Request, Tag, Wrapped};
+use crate::replica::{Config, Outcome, Refused, Request, Tag, Wrapped};
 use crate::time::Micros;
 
 const HEAVY: &str = "toil 1000";
@@ -14,7 +14,11 @@ const PAUSE: Micros = 2_000_000;
 /// Creates a three-node cluster in which the command [`HEAVY`] runs as a background task. Returns the cluster
 /// and its leader.
 fn cluster() -> (Cluster, u64) {
-    let mut cluster = Cluster::new(3, |id| Config { step_work: 300, ..config(id) });
+    cluster_of(3)
+}
+
+fn cluster_of(size: u64) -> (Cluster, u64) {
+    let mut cluster = Cluster::new(size, |id| Config { step_work: 300, ..config(id) });
     let replicas = cluster.nodes.values_mut().flat_map(|node| &mut node.replica);
     replicas.for_each(|replica| replica.defer_heavy_work(1000));
     let leader = cluster.elect();
@@ -89,6 +93,27 @@ fn new_leader_delays_writes_until_an_inherited_slow_command_finishes() {
     assert!(!cluster.replica(leader).is_state_lent());
     let tag = cluster.request(leader, write("lock"));
     assert_fresh_after(1, &mut cluster, leader, tag);
+}
+
+/// A new leader holds its queue until its first commit, by which time the transfer may have failed.
+#[test]
+fn held_write_is_refused_with_an_earlier_write_that_a_transfer_has_stopped() {
+    let (mut cluster, old) = cluster_of(5);
+    cluster.advance(100_000);
+    cluster.kill(old);
+    while cluster.leader().is_none() {
+        cluster.advance_until(10_000, |cluster| cluster.leader().is_some());
+    }
+    let leader = cluster.leader().unwrap();
+    // One follower answers, which suffices for a transfer, but not for a commit.
+    (1..=5).filter(|id| ![old, leader].contains(id)).take(2).for_each(|id| cluster.kill(id));
+    cluster.settle();
+    let requests = [Request::Transfer(None), write("a"), write(HEAVY)];
+    let (tags, events): (Vec<_>, _) = requests.into_iter().map(|it| cluster.event(it)).unzip();
+    cluster.step(leader, events);
+    assert_eq!(cluster.end(tags[0]), None, "the transfer is under way");
+    let refusals = [Refused::Transferring, Refused::AfterRefusal].map(Outcome::Refused);
+    assert_eq!([cluster.end(tags[1]), cluster.end(tags[2])], refusals.each_ref().map(Some));
 }
 
 #[test]
