@@ -235,6 +235,7 @@ impl<S: StateMachine> Node<S> {
         let space = LogSpace { bytes: member.log.room().unwrap_or(0), grows: member.log.makes_room() };
         member.replica.set_log_space(space);
         member.replica.await_forwarded(awaited);
+        member.replica.hold_own_commands(self.startup.awaits_raise);
         let switches = member.replica.switches();
         if self.tracking.is_some() {
             member.replica.keep_invalidated(true);

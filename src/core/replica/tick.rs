@@ -7,7 +7,7 @@
 //! At most one tick is in progress at a time.
 
 use super::envelope::Envelope;
-use super::{Phase, Replica, StateMachine};
+use super::{Replica, StateMachine};
 use crate::raft::{self, LogIndex, ProposalId, Term};
 use crate::time::{Micros, Millis, Now};
 
@@ -96,12 +96,11 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the monotonic time at which to propose the next tick.
     ///
-    /// Returns `None` if nothing is due to expire, this node is not the leader, or the disk is full. Also
-    /// returns `None` while a tick, a long write or a background task is in progress.
+    /// Returns `None` if nothing is due to expire, or this node is no leader that may propose commands of its
+    /// own. Also returns `None` while a tick, a long write or a background task is in progress.
     fn tick_at(&self, now: Now) -> Option<Micros> {
         let deadline = (!self.is_state_lent()).then(|| self.machine.state.next_deadline())??;
-        let (term, stamp) =
-            self.raft.reading(now).filter(|_| self.phase == Phase::Running && self.disk_room)?;
+        let (term, stamp) = self.raft.reading(now).filter(|_| self.may_propose_own_command())?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
         if self.tick.proposal.is_some()
             || self.tick.appended.is_some_and(is_in_progress)

@@ -57,7 +57,7 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
     /// yet.
     pub(in crate::node) raised_in_term: Option<Term>,
-    /// The tag of that proposal while it is in progress, and whether this leader's requests wait for the upgrade.
+    /// The tag of that proposal while it is in progress, and whether this leader's commands wait for the upgrade.
     pub(in crate::node) raise: Option<crate::replica::Tag>,
     pub(in crate::node) awaits_raise: bool,
     /// Whether that upgrade is of a cluster that was restored or recovered.

@@ -160,10 +160,9 @@ fn failed_first_upgrade_holds_back_no_requests() {
     }
 }
 
-/// Returns the only member of a cluster that has been upgraded to `version` and no further. Its build has the feature
-/// level 2.
-fn only_at(version: Version) -> Lone {
-    let mut only = Lone::starting(1, MemoryDisk::default());
+/// Returns the only member of a cluster just after it has read `disk`.
+fn only_on(disk: MemoryDisk) -> Lone {
+    let mut only = Lone::starting(1, disk);
     while only.node.member.is_none() {
         only.after(HEARTBEAT);
         if let Some(job) = only.jobs.first() {
@@ -171,6 +170,13 @@ fn only_at(version: Version) -> Lone {
             only.call(|node, out| node.job_done(job, out));
         }
     }
+    only
+}
+
+/// Returns the only member of a cluster that has been upgraded to `version` and no further. Its build has the feature
+/// level 2.
+fn only_at(version: Version) -> Lone {
+    let mut only = only_on(MemoryDisk::default());
     (only.node.startup.raised_in_term, only.node.feature_level) = (None, 2);
     only.after(HEARTBEAT);
     only.settle();
@@ -189,6 +195,31 @@ fn restored_cluster_gets_the_newest_cluster_version_but_keeps_its_feature_level(
         only.settle();
         assert_eq!(only.node.version(), Version::new(expected, 0));
     }
+}
+
+/// After a crash, a command in the log would look as if an older build had served this cluster.
+#[test]
+fn restored_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
+    let mut original = only_at(Version::new(9, 0));
+    // This alarm stays due, and so keeps asking for ticks.
+    original.steps(vec![piped(2, write("jam")), piped(3, write("alarm 1"))]);
+    original.sync();
+    original.node.inbox.push(replica::Event::TakeSnapshot);
+    original.steps(Vec::new());
+    original.settle();
+    let mut only = only_on(original.disk);
+    (only.node.startup.raised_in_term, only.node.startup.is_successor) = (Some(0), true);
+    let first = only.node.replica().unwrap().raft().last_id().index + 1;
+    for _ in 0..20 {
+        only.after(HEARTBEAT);
+        only.sync();
+    }
+    let raft = only.node.replica().unwrap().raft();
+    let kinds = raft.entries(first, raft.last_id().index).map(|it| it.kind);
+    let mut kinds: Vec<_> =
+        kinds.filter(|it| matches!(it, EntryKind::Version | EntryKind::Command)).collect();
+    kinds.dedup();
+    assert_eq!(kinds, [EntryKind::Version, EntryKind::Command]);
 }
 
 #[test]

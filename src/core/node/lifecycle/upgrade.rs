@@ -74,8 +74,9 @@ impl<S: StateMachine> Node<S> {
     /// Below cluster version 10, such a cluster would give out the session ids of its predecessor's clients again. So it
     /// gets the newest cluster version, but keeps its feature level. The backup remains for a return to an older build.
     ///
-    /// A crash during the first start leaves a vote, and perhaps Raft's own entries. A snapshot from the term of the vote
-    /// is the cluster's own, and shows that an older build has served.
+    /// A crash during the first start leaves a vote, and perhaps Raft's own entries. It leaves no command, because even
+    /// ticks and evictions wait for the upgrade. A snapshot from the term of the vote is the cluster's own, and shows that
+    /// an older build has served.
     pub(super) fn is_new_successor(&self, recovered: &Recovered) -> bool {
         let Recovered { vote, snapshot: Some(snapshot), entries, .. } = recovered else { return false };
         self.identity.and_then(|it| it.cluster).is_some_and(|it| crate::storage::session_base(it) != 0)

@@ -14,7 +14,7 @@ use core::mem;
 
 use crate::raft::{self, LogIndex};
 use crate::replica::envelope::Envelope;
-use crate::replica::{ENTRY_OVERHEAD, MemoryLimit, Phase, Replica, Request, StateMachine};
+use crate::replica::{ENTRY_OVERHEAD, MemoryLimit, Replica, Request, StateMachine};
 
 /// The maximum number of key reads that a follower buffers for its next report to the leader. Further reads are
 /// not reported.
@@ -118,7 +118,7 @@ impl<S: StateMachine> Replica<S> {
             (it.step.0, it.coming, it.nominated_by) = (0, 0, 0);
             return it.unapplied.clear();
         }
-        if self.phase != Phase::Running || !self.disk_room || self.is_queue_held() {
+        if !self.may_propose_own_command() || self.is_queue_held() {
             return;
         }
         let len_of = |event: &raft::Event| match event {

@@ -64,10 +64,11 @@ fn nomination_gets_only_the_log_space_that_the_writes_of_its_step_leave() {
 
 #[test]
 fn nothing_is_nominated_by_a_node_that_may_not_append() {
-    let hindrances: [fn(&mut Solo<Shelf>); 4] = [
+    let hindrances: [fn(&mut Solo<Shelf>); 5] = [
         |node| *node = follower(),
         |node| node.tell([Event::Stop]),
         |node| node.tell([Event::DiskRoom(false)]),
+        |node| node.hold_own_commands(true),
         |node| {
             node.send(write("push"));
             node.hold_queue_behind_log();
