@@ -295,3 +295,11 @@ fn fast_path_agrees_with_ciborium_on_values_and_damaged_copies() {
     }
     assert!(decoded.iter().all(|count| *count > 20), "{decoded:?}");
 }
+
+/// Releases have shown such a type the error of ciborium's own reader, and their logs must replay with the same results.
+#[test]
+fn type_that_keeps_its_errors_meets_the_end_of_the_input_as_in_ciborium() {
+    for array_that_ends_early in [&[0x83][..], &[0x98, 0x44], &[0x83, 0x19, 0x01]] {
+        crate::reference::compare_all(array_that_ends_early);
+    }
+}
