@@ -124,9 +124,13 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 let is_full = reply.error_code() == Some(b"MISCONF");
                 (if is_full { "writes: disk full" } else { "writes: refused" }, is_once || ran.is_none())
             }
+            (Some(reply), _) if log.too_early.contains(&number) => (
+                "writes: refused before the raise",
+                is_too_new(reply) || reply.error_code() == Some(b"EXECABORT"),
+            ),
             (Some(reply), _) if is_too_new(reply) => {
                 let is_early = lacks(log, call.sent.committed, ops[number].parts());
-                ("writes: refused before the raise", is_early && (is_once || ran.is_none()))
+                ("writes: refused before the raise", is_early && !is_once && ran.is_none())
             }
             (Some(Value::Error(text)), _) if !call.spoilt_by.is_empty() && text.starts_with(b"EXECABORT") => {
                 ("writes: refused", ran.is_none())
@@ -143,7 +147,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
             // with newer commands.
             (Some(reply), _) if reply.error_code() == Some(b"EXECABORT") => {
                 let is_early = lacks(log, call.sent.applied, ops[number].parts());
-                ("writes: aborted behind the raise", is_early && (is_once || ran.is_none()))
+                ("writes: aborted behind the raise", is_early && !is_once && ran.is_none())
             }
             (Some(reply), Some((_, None))) => ("writes: acknowledged", matches!(reply, Value::Integer(_))),
             (Some(reply), Some((_, Some(expected)))) => ("writes: acknowledged", reply == expected),

@@ -1,7 +1,7 @@
 //! The reference model of the server. It replays the committed log by the rules of the manual, and computes the
 //! expected reply to each write, and the keys, users and messages at each log index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients::USERS;
 use super::collections::{self, Collections};
@@ -63,16 +63,24 @@ pub(super) struct Log {
     /// The log indexes of transactions with scripts that were refused because of `maxmemory`. These entries
     /// contain no operation number, so they cannot be matched to an operation.
     pub(super) out_of_memory: Vec<LogIndex>,
+    /// The operations for which the session has stored that they came before the raise. No later attempt may run.
+    pub(super) too_early: BTreeSet<usize>,
     pub(super) evictions: u64,
     /// Coverage counters for the situations that occurred in the log, such as writes beside a large collection.
     pub(super) met: Tally,
+}
+
+/// Returns whether `command` only stores the error for a command that is too new, or for a transaction with one.
+fn is_too_early(command: &[u8]) -> bool {
+    let endings = [&b"send UPGRADE"[..], b"previous errors."];
+    mark_in(command).is_none() && endings.iter().any(|end| command.trim_ascii_end().ends_with(end))
 }
 
 impl Log {
     /// Replays the committed `entries` on the model. Fails if a write ran twice, or if the logged reply of a
     /// script shows that the script did not see exactly the entries before it.
     pub(super) fn replay(entries: &[Committed], ops: &[Op]) -> Result<Self, String> {
-        let (mut state, mut parts) = (State::default(), Vec::new());
+        let (lowest, mut state, mut parts) = (State::default(), State::default(), Vec::new());
         let mut log = Self { states: vec![state.clone()], ..Self::default() };
         for entry in entries {
             (state.index, state.time) = (entry.id.index, entry.stamp.unix_ms);
@@ -90,6 +98,14 @@ impl Log {
                                 .extend(mark_in(command).map(|number| (number, (state.index, before + 1))));
                         }
                     }
+                }
+                // A client uses the number of its operation as the sequence number.
+                Some(Request::Once { seq, .. }) if log.too_early.contains(&(seq as usize)) => {}
+                Some(Request::Once { seq, command, .. }) if is_too_early(&command) => {
+                    if !ops[seq as usize].parts().iter().any(|part| lowest.lacks(part)) {
+                        return Err(format!("levels: entry {} refuses an operation of level 0", state.index));
+                    }
+                    log.too_early.extend(Some(seq as usize).filter(|it| !log.ran.contains_key(it)));
                 }
                 Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
                 Some(Request::Amend(amendment)) => {

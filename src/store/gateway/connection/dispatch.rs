@@ -129,10 +129,12 @@ impl Connection {
         }
         match self.check_level(innermost, its_arguments, step) {
             Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
-            // This node is up to date, and the feature level never decreases. No earlier attempt of this
-            // command can have run either, so the error is final even for a `ONCE` retry.
+            // This node is up to date, and the feature level never decreases, so no earlier attempt of a `ONCE` has
+            // run. But one may still arrive after an upgrade, so its session stores the error if it can.
             Err(error) if is_caught_up => {
-                self.mark_invalid();
+                if !self.can_record_refusals(step) {
+                    self.mark_invalid();
+                }
                 return self.refuse(spec, arguments, executes, &error.to_string(), step);
             }
             Ok(()) | Err(_) => return self.catch_up(arguments, step),

@@ -20,6 +20,7 @@ fn at_level(level: u64) -> Harness {
 fn raise(h: &mut Harness, level: u64) {
     h.process.version = Version::new(5, level);
     h.store.raised(level);
+    h.store.cluster_raised(5, 0);
 }
 
 /// Sends `commands`, which are separated by `;`, as one pipeline. Returns the replies with each line ending

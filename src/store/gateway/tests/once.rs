@@ -65,6 +65,18 @@ fn retried_session_write_gets_its_stored_reply_instead_of_a_refusal() {
 }
 
 #[test]
+fn session_stores_that_a_command_is_too_new_so_that_no_late_attempt_runs_after_the_upgrade() {
+    for input in ["ONCE 7 1 1 LPUSH k a\r\n", "MULTI\r\nLPUSH k a\r\nONCE 7 1 1 EXEC\r\n"] {
+        let mut h = Harness::new();
+        h.process.version = raft::Version::new(raft::CLUSTER_VERSION, 0);
+        h.feed(input.as_bytes());
+        h.answer(Outcome::Applied(0));
+        assert_eq!(h.waiting(), "O", "the session is not asked: {input}");
+        assert!(last_line(&h.say("")).starts_with("-E") && h.store.is_empty(), "{input}");
+    }
+}
+
+#[test]
 fn session_write_returns_tryagain_if_its_session_cannot_be_checked() {
     let mut old = Harness::new();
     short_of_memory(&mut old);
