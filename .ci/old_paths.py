@@ -58,7 +58,7 @@ RELEASES = [
     Release("6a98960", 7, 2, "old_paths"),
     Release("00fbc18", 8, 3, "old_paths"),
     Release("d2128ca", 9, 4, "old_paths"),
-    Release("29041c3", 10, 4, "old_paths"),
+    Release("4abdc01", 10, 4, "old_paths"),
 ]
 # A crate comes after those that it uses.
 CRATES = {

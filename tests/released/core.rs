@@ -1,5 +1,5 @@
 //! What was public in a release still is, and can be called, written, matched and implemented as it could then.
-//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to 29041c3.
+//! `.ci/old_paths.py` writes this file from rustdoc's JSON of each release up to 4abdc01.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then fix the library, not this file.
 
