@@ -131,14 +131,16 @@ def counters(client, port, may_fail):
 
 
 def through_kills(groups, rng, *words):
-    """Kills the command once slots move, and then leaders until the plan has ended by itself."""
+    """Kills the command as soon as it has a plan, and then leaders until the plan has ended by itself.
+
+    Given more time, the command may end by itself and remove a group, whose nodes are then never ready again.
+    """
 
     def planned():
         return sum(it.metric(it.leader(), "quorate_shard_slots_planned") for it in groups)
 
     with running(BINARY, "shard", *words, "--connect", at(groups[0])):
         until(planned)
-        time.sleep(rng.random())
     for kills, nodes in enumerate(itertools.cycle(groups)):
         if not planned():
             print(f"shard {words[0]}: ended by itself after {kills} kills")
