@@ -72,7 +72,29 @@ pub(super) fn all(
         };
         check().map_err(|what| format!("{what}, at {:?}", conversation.node))?;
     }
+    stored_refusals(history, ops, log)?;
     steady.iter().try_for_each(|span| lifetimes(history, log, *span, tally))
+}
+
+/// Checks that a session has stored an operation as too new only if one of its attempts was sent before the raise.
+///
+/// A restored cluster's log also has refusals of attempts that its history lacks. Those were checked before the restore.
+fn stored_refusals(history: &History, ops: &[Op], log: &Log) -> Verdict {
+    let mut has_early_attempt = BTreeMap::<usize, bool>::new();
+    for call in history.values().flat_map(|conversation| &conversation.calls) {
+        if let Ask::Write { number, .. } = call.ask
+            && log.too_early.get(&number).is_some_and(|index| call.sent.committed < *index)
+        {
+            *has_early_attempt.entry(number).or_default() |=
+                lacks(log, call.sent.committed, ops[number].parts());
+        }
+    }
+    match has_early_attempt.into_iter().find(|(_, is_early)| !is_early) {
+        Some((number, _)) => {
+            Err(format!("levels: operation {number} was refused as too new after the raise"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Returns whether `reply` is an error that means that the command was not executed and may be retried.
@@ -124,7 +146,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 let is_full = reply.error_code() == Some(b"MISCONF");
                 (if is_full { "writes: disk full" } else { "writes: refused" }, is_once || ran.is_none())
             }
-            (Some(reply), _) if log.too_early.contains(&number) => (
+            (Some(reply), _) if log.too_early.contains_key(&number) => (
                 "writes: refused before the raise",
                 is_too_new(reply) || reply.error_code() == Some(b"EXECABORT"),
             ),

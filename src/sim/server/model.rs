@@ -1,7 +1,7 @@
 //! The reference model of the server. It replays the committed log by the rules of the manual, and computes the
 //! expected reply to each write, and the keys, users and messages at each log index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::clients::USERS;
 use super::collections::{self, Collections};
@@ -63,8 +63,8 @@ pub(super) struct Log {
     /// The log indexes of transactions with scripts that were refused because of `maxmemory`. These entries
     /// contain no operation number, so they cannot be matched to an operation.
     pub(super) out_of_memory: Vec<LogIndex>,
-    /// The operations for which the session has stored that they came before the raise. No later attempt may run.
-    pub(super) too_early: BTreeSet<usize>,
+    /// The log index at which the session has stored that an operation is too new. No later attempt may run.
+    pub(super) too_early: BTreeMap<usize, LogIndex>,
     pub(super) evictions: u64,
     /// Coverage counters for the situations that occurred in the log, such as writes beside a large collection.
     pub(super) met: Tally,
@@ -100,12 +100,14 @@ impl Log {
                     }
                 }
                 // A client uses the number of its operation as the sequence number.
-                Some(Request::Once { seq, .. }) if log.too_early.contains(&(seq as usize)) => {}
+                Some(Request::Once { seq, .. }) if log.too_early.contains_key(&(seq as usize)) => {}
                 Some(Request::Once { seq, command, .. }) if is_too_early(&command) => {
                     if !ops[seq as usize].parts().iter().any(|part| lowest.lacks(part)) {
                         return Err(format!("levels: entry {} refuses an operation of level 0", state.index));
                     }
-                    log.too_early.extend(Some(seq as usize).filter(|it| !log.ran.contains_key(it)));
+                    if !log.ran.contains_key(&(seq as usize)) {
+                        log.too_early.insert(seq as usize, state.index);
+                    }
                 }
                 Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
                 Some(Request::Amend(amendment)) => {
