@@ -83,11 +83,11 @@ processes_databases() {
   local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") releases release
   sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" "${run[@]}" kills large backup || return
   # The SQL server was first released together with quorate-tokio.
-  releases="$(python3 .ci/old_paths.py releases quorate-tokio)" || return
+  releases="$(.ci/releases commits quorate-tokio)" || return
   for release in $releases; do
     local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/$release/sqlite-server"
     local -x QUORATE_RELEASED_VERSION
-    QUORATE_RELEASED_VERSION="$(python3 .ci/old_paths.py release "$release" | cut -d ' ' -f 2)" &&
+    QUORATE_RELEASED_VERSION="$(.ci/releases fields "$release" | cut -d ' ' -f 2)" &&
       build_old_sql_server "$release" && sync && "${run[@]}" upgrade || return
   done
 }

@@ -5,13 +5,12 @@
 
 /// Re-export of the `bytes` crate, whose byte strings appear in this library's API.
 pub use bytes;
+#[doc(hidden)]
+pub use quorate_core::defrag;
 #[doc(inline)]
 pub use quorate_core::{
     budget, clerk, codec, contract, input, node, raft, redis, remote, replica, rng, storage, time, typed,
 };
-// The paths under which these modules were released.
-#[doc(hidden)]
-pub use quorate_core::{client, pubsub};
 #[doc(inline)]
 pub use quorate_store::{app, command, gateway, kv, script, shard};
 

@@ -6,10 +6,10 @@ use std::hint::black_box;
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use quorate::codec::frame::Decoder;
-use quorate::codec::input::Input;
 use quorate::codec::peer::PeerMessage;
-use quorate::codec::resp::{ReplyParser, RequestLimits, RequestParser, downgrade, write};
+use quorate::input::Input;
 use quorate::raft::{Entries, Entry, EntryKind, LogId, Message, Stamp};
+use quorate::redis::resp::{ReplyParser, RequestLimits, RequestParser, downgrade, write};
 
 /// The number of entries in one append message, and the number of commands in one pipeline.
 const MANY: usize = 64;

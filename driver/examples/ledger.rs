@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorate::app::{Words, pack_read, pack_write};
-use quorate::codec::resp::write;
 use quorate::gateway::{Commands, Service};
 use quorate::kv::CommandInfo;
+use quorate::redis::resp::write;
 use quorate::replica::{Context, RestoreError, Restorer, StateMachine, View};
 
 /// The number of payments in one block. A full block never changes, so snapshots can share it.

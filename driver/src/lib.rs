@@ -81,15 +81,7 @@ mod acl_file;
 mod address;
 pub mod cli;
 mod clients;
-/// Re-exports the data directory and the disk threads from `quorate-files`, so that their released paths in
-/// this crate keep working.
-#[doc(hidden)]
-pub mod disk {
-    pub use quorate_files::{Files as Disk, directory_lock, job_lane, log_lane};
-    pub(crate) use quorate_files::{SEGMENT_BYTES, history, sync_times};
-}
-#[doc(hidden)]
-pub mod event_loop;
+mod event_loop;
 mod flags;
 /// The bodies of the fuzz targets for this crate's parsers. See `quorate::sim::fuzz`.
 #[cfg(feature = "cli")]
@@ -104,23 +96,15 @@ mod lua;
 mod monitor;
 mod net;
 mod os;
-#[doc(hidden)]
-pub mod peer;
+mod peer;
 #[cfg(all(test, feature = "cli"))]
 mod reference;
 mod server;
 mod settings;
-#[doc(hidden)]
-pub mod timed;
+mod timed;
 mod tls;
 mod tools;
 
-#[doc(hidden)]
-pub use self::{
-    disk::{directory_lock, job_lane, log_lane},
-    os::{signals, stderr},
-    tools::node_info,
-};
 pub use cli::main;
 pub use handle::{CallError, Facts, Handle, Pending};
 pub use os::memory::await_memory_shortage;
@@ -130,6 +114,8 @@ pub use quorate::app::{Answer, App, Call, Command, Refusal, Timer, packed};
 pub use server::{Running, Server, ServerError};
 pub use settings::Settings;
 pub use tls::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
+#[doc(hidden)]
+pub use tools::node_info;
 pub use tools::{blocking_client, fleet};
 
 /// Runs the README's examples as doctests.

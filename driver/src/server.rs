@@ -24,7 +24,6 @@ use quorate::replica::Durable;
 
 use crate::acl_file::AclFile;
 use crate::address::{self, Site};
-use crate::disk::Disk;
 use crate::event_loop::{self, CreateNode, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
@@ -37,6 +36,7 @@ use crate::peer::PeerLimits;
 use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
+use quorate_files::Files;
 
 /// The handles through which other threads call a running node and reload its TLS settings.
 type Handles = (Handle, Weak<TlsReloader>);
@@ -281,7 +281,7 @@ pub(crate) fn locate(
 /// The bound sockets and the locked data directory of a node that has not been started yet.
 pub(crate) struct Prepared {
     pub(crate) site: Site,
-    pub(crate) disk: Disk,
+    pub(crate) disk: Files,
     client_listener: TcpListener,
     peer_listener: TcpListener,
     http_listener: Option<TcpListener>,
@@ -343,7 +343,7 @@ impl Prepared {
             UnixSocket::bind(path, settings.unixsocketperm, BACKLOG).map_err(failed)
         });
         let unix_socket = unix_socket.transpose()?;
-        let disk = Disk::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
+        let disk = Files::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
         Ok(Self {
             site,
             disk,
@@ -378,7 +378,7 @@ impl Prepared {
             stderr,
             stop,
         };
-        let mut server = EventLoop::serving(setup, S::commands(), settings, create)?;
+        let mut server = EventLoop::start(setup, S::commands(), settings, create)?;
         self.unix_socket.map_or(Ok(()), |socket| server.listen_also(socket)).map_err(ServerError::System)?;
         self.sentinel_listener
             .map_or(Ok(()), |it| server.listen_as_sentinel(it))

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate::defrag::{Pass, Walk};
 use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::raft::Version;
-use quorate::replica::defrag::{Pass, Walk};
+use quorate::replica::redis::{Answer, MemoryLimit, StateSize, Usage};
 use quorate::replica::{
-    Answer, Context, Durable, Export, Import, MemoryLimit, RawReader, RestoreError, Restorer, SharedDatabase,
-    StateError, StateMachine, StateSize, Usage, View,
+    Context, Durable, Export, Import, RawReader, RestoreError, Restorer, SharedDatabase, StateError,
+    StateMachine, View,
 };
 use quorate::time::Millis;
 
@@ -234,7 +235,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.limit_scripts(headroom);
     }
 
-    fn evictor(&mut self) -> Option<&mut dyn quorate::replica::Evictor> {
+    fn evictor(&mut self) -> Option<&mut dyn quorate::replica::redis::Evictor> {
         self.state.evictor()
     }
 
@@ -296,7 +297,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.has_dropped_published()
     }
 
-    fn take_published(&mut self) -> Vec<quorate::pubsub::Message> {
+    fn take_published(&mut self) -> Vec<quorate::redis::pubsub::Message> {
         self.state.take_published()
     }
 

@@ -14,8 +14,6 @@
 
 mod memory;
 
-/// An alias for [`MemoryBudget`], kept for backward compatibility.
-pub use self::memory::MemoryBudget as Allowance;
 pub use self::memory::{MemoryBudget, Pressure};
 
 /// The number of bytes of recent log entries that stay in memory for lagging followers. If an eighth of the

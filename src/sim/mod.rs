@@ -53,7 +53,6 @@
 //! | `on_disk` | tests of a state on disk, whose database and log lose writes independently |
 //! | `planted` | deliberate bugs that the checkers must find (feature `planted-bugs`) |
 //! | `server` | runs of the whole server, driven over RESP |
-//! | `scripts` | another path to `server::run` |
 //! | `shards` | runs of several Raft groups with slot migration |
 
 pub mod census;
@@ -77,7 +76,6 @@ mod on_disk;
 pub mod planted;
 pub mod queue;
 pub mod run;
-pub mod scripts;
 pub mod server;
 pub mod shards;
 pub mod shrink;

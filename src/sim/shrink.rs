@@ -124,8 +124,8 @@ fn leave_out<T: Clone>(best: &mut Shrunk, try_one: &mut Try<'_>, of: impl Fn(&mu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::resp::Value;
     use crate::kv::KvStore;
+    use crate::redis::resp::Value;
     use crate::rng::Rng;
     use crate::sim::KvWorkload;
     use crate::sim::check::{HistoryOf, KvModel, KvOp, Replayed};

@@ -24,7 +24,7 @@ extern crate std;
 #[macro_use(planted, test_assert)]
 extern crate quorate_core;
 
-use quorate_core::{budget, checksum, codec, cow_map, glob, node, pubsub, raft, replica, rng, time};
+use quorate_core::{budget, checksum, cow_map, defrag, input, node, raft, redis, replica, rng, time};
 
 mod address;
 pub mod app;

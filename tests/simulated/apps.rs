@@ -2,8 +2,8 @@
 //! feature levels and snapshots.
 
 use quorate::app::*;
-use quorate::codec::resp::Value;
 use quorate::gateway::Service;
+use quorate::redis::resp::Value;
 use quorate::replica::{Context, Outline, Restorer, StateMachine, View};
 use quorate::sim::{check_machine, lines};
 

@@ -11,9 +11,9 @@
 
 use std::cell::Cell;
 
-use quorate::client::{CallKind, ClerkError};
-use quorate::codec::resp::Value;
 use quorate::raft::NodeId;
+use quorate::redis::client::{CallKind, ClerkError};
+use quorate::redis::resp::Value;
 use quorate::replica::{Amendment, Catalog, Outcome, Request};
 use quorate::rng::Rng;
 use quorate::sim::{Answer, Checked, Cluster, Crash, Settings, Weather};

@@ -20,9 +20,7 @@
 extern crate self as quorate;
 
 pub use bytes;
-pub use quorate_core::{
-    budget, clerk, client, codec, node, pubsub, raft, replica, rng, storage, time, typed,
-};
+pub use quorate_core::{budget, clerk, codec, input, node, raft, redis, replica, rng, storage, time, typed};
 pub use quorate_store::{app, command, gateway, kv, script, shard};
 
 #[path = "../../src/sim/mod.rs"]

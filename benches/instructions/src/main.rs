@@ -26,7 +26,7 @@ use std::hint::black_box;
 use alone::{Follower, Leader};
 use client::Client;
 use nodes::Nodes;
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use store::Store;
 use trio::Trio;
 

@@ -28,7 +28,7 @@ pub struct Config {
     pub node: node::Config,
     /// Whether a founder with an empty directory founds a cluster. The default is `true`. Without a
     /// [name](Self::cluster), turn this off for every start but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
-    /// See [`Node::never_found`](node::Node::never_found).
+    /// See [`Options::may_found`](node::Options::may_found).
     pub may_found: bool,
     /// Whether this node, while it leads, adds and promotes the nodes that ask to join. The default is `true` with a
     /// [name](Self::cluster), and otherwise `false`. Give all members the same value. Whoever reaches their ports can then join, so use TLS or a closed network.

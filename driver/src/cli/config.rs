@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use lexopt::Parser;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
-use quorate::client::ClerkError;
+use quorate::redis::client::ClerkError;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, clusters, complain, printable, say};

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::Failure;
 use super::connect_flags::ConnectFlags;

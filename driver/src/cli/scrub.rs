@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use lexopt::Parser;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};

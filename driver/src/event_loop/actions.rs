@@ -10,9 +10,9 @@ use quorate::replica::StateMachine;
 use super::EventLoop;
 use super::threads::mailbox::Message;
 use super::threads::tasks;
-use crate::disk::log_lane::written_bytes;
 use crate::handle::Calls;
 use crate::timed::Timed;
+use quorate_files::log_lane::written_bytes;
 
 impl<S> EventLoop<Timed<S>>
 where

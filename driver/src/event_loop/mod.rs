@@ -32,9 +32,9 @@
 //! | thread | work | reason |
 //! | --- | --- | --- |
 //! | main | runs the loop | |
-//! | [`log`](crate::disk::log_lane) | writes and fsyncs the log; all waiting batches share one fsync | a stalled disk does not stall the loop |
-//! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at startup; then creates spare segments, and reads and writes snapshot chunks | recovery does not wait for the snapshot, and the log does not wait for other files |
-//! | [`snapshots`](crate::disk::job_lane) | runs recovery; loads snapshots, and saves them in the background | nothing waits for a snapshot |
+//! | [`log`](quorate_files::log_lane) | writes and fsyncs the log; all waiting batches share one fsync | a stalled disk does not stall the loop |
+//! | [`jobs`](quorate_files::job_lane) | loads the newest snapshot at startup; then creates spare segments, and reads and writes snapshot chunks | recovery does not wait for the snapshot, and the log does not wait for other files |
+//! | [`snapshots`](quorate_files::job_lane) | runs recovery; loads snapshots, and saves them in the background | nothing waits for a snapshot |
 //! | `garbage` | frees large values | the loop does not wait for the freeing, and the freeing does not wait for a snapshot |
 //! | `reclaim` | frees the disk space of deleted files in small steps | the log's fsyncs do not wait behind a large deletion |
 //! | `history` | removes old history, and measures the free disk space | a file system may take long to answer |
@@ -103,8 +103,6 @@ use self::threads::mailbox::{Mailbox, Message};
 use self::threads::scripts::Scripts;
 use crate::acl_file::AclReloader;
 use crate::clients::Clients;
-use crate::disk::job_lane::JobLanes;
-use crate::disk::log_lane::{LogLane, SyncTimes, written_bytes};
 use crate::handle::{Calls, Facts, Gauges, Handle};
 use crate::monitor::{Http, Notifier};
 use crate::os::clock::{Clock, micros};
@@ -116,6 +114,8 @@ use crate::peer::Peers;
 use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::TlsReloader;
+use quorate_files::job_lane::JobLanes;
+use quorate_files::log_lane::{LogLane, SyncTimes, written_bytes};
 
 const WAKEUP: Token = Token(0);
 const STOP: Token = Token(1);
@@ -186,9 +186,9 @@ pub struct EventLoop<S: StateMachine> {
     /// The settings that are currently in effect.
     settings: Settings,
     /// Backup requests that have to wait, because a background task has borrowed the state machine.
-    awaiting_state: Vec<(quorate::node::RequestId, gateway::Order)>,
+    awaiting_state: Vec<(quorate::node::RequestId, gateway::DriverRequest)>,
     backups: Backups,
-    history: Arc<crate::disk::history::History>,
+    history: Arc<quorate_files::history::History>,
     commands: &'static Commands,
     /// The calls that other threads of this process have made through a `Handle`.
     calls: Calls,
@@ -527,11 +527,6 @@ where
     /// Returns a handle through which other threads can call the node.
     pub(crate) fn handle(&self) -> Handle {
         Handle::new(self.calls.inbox(), self.commands)
-    }
-
-    /// Returns the node's id.
-    pub fn id(&self) -> NodeId {
-        self.id
     }
 }
 

@@ -6,10 +6,10 @@ use std::any::Any;
 use std::cell::LazyCell;
 use std::{io, thread};
 
-use quorate::codec::resp::write;
-use quorate::gateway::{Context, Order};
+use quorate::gateway::{Context, DriverRequest};
 use quorate::kv::KvStore;
 use quorate::node::{Event, RequestId};
+use quorate::redis::resp::write;
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
@@ -58,7 +58,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         for (id, order) in
             std::mem::take(&mut self.awaiting_state).into_iter().chain(self.clients.take_orders())
         {
-            if is_lent && matches!(order, Order::OpenBackup | Order::OpenDump { .. }) {
+            if is_lent && matches!(order, DriverRequest::OpenBackup | DriverRequest::OpenDump { .. }) {
                 self.awaiting_state.extend(self.clients.has(id.connection).then_some((id, order)));
             } else if let Some(answer) = self.perform_order(id, order).transpose() {
                 self.answer(id, answer);
@@ -68,19 +68,19 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
 
     /// Performs one driver request, and returns its reply or the text of its error. Returns `Ok(None)` if the
     /// reply is sent separately, usually by a helper thread.
-    fn perform_order(&mut self, request: RequestId, order: Order) -> Result<Option<Vec<u8>>, String> {
+    fn perform_order(&mut self, request: RequestId, order: DriverRequest) -> Result<Option<Vec<u8>>, String> {
         Ok(Some(match order {
-            Order::Kill(victims) => {
+            DriverRequest::Kill(victims) => {
                 let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
                 victims.reply(self.clients.kill(self.now, &victims, &context, &mut self.events))
             }
-            Order::Unblock { connection, is_error } => {
+            DriverRequest::Unblock { connection, is_error } => {
                 let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
                 let was_waiting =
                     self.clients.unblock(self.now, connection, is_error, &context, &mut self.events);
                 format!(":{}\r\n", u8::from(was_waiting)).into()
             }
-            Order::RandomDigits(count) => {
+            DriverRequest::RandomDigits(count) => {
                 let blocks = (0..count.div_ceil(32)).map(|_| Ok(format!("{:032x}", process::random_u128()?)));
                 let (mut digits, mut reply) =
                     (blocks.collect::<io::Result<String>>().map_err(refused)?, Vec::new());
@@ -88,45 +88,51 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 write::bulk(&mut reply, digits.as_bytes());
                 reply
             }
-            Order::Configure(values) => {
+            DriverRequest::Configure(values) => {
                 let failed = |(name, why)| {
                     format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
                 };
                 self.configure(self.settings.changed(&values).map_err(failed)?);
                 OK.into()
             }
-            Order::LoadUsers => return self.load_users(request).map(|()| None),
-            Order::OpenBackup => return self.take_backup(request).map(|()| None),
-            Order::ReadBackup { id, offset, count } => {
+            DriverRequest::LoadUsers => return self.load_users(request).map(|()| None),
+            DriverRequest::OpenBackup => return self.take_backup(request).map(|()| None),
+            DriverRequest::ReadBackup { id, offset, count } => {
                 return self.backups.read(self.now.mono, request, id, offset, count).map(|()| None);
             }
-            Order::CloseBackup(id) => {
+            DriverRequest::CloseBackup(id) => {
                 self.backups.close(id);
                 OK.into()
             }
-            Order::DeferBackup(id) => self.backups.defer(id).map(|()| OK.into())?,
-            Order::ConfirmBackup(digest) => format!(":{}\r\n", u8::from(self.backups.confirm(digest))).into(),
-            Order::Find(connection) => format!(":{}\r\n", u8::from(self.clients.has(connection))).into(),
-            Order::OpenDump { has_keys } => return self.open_dump(request, has_keys).map(|()| None),
-            Order::ReadDump => {
+            DriverRequest::DeferBackup(id) => self.backups.defer(id).map(|()| OK.into())?,
+            DriverRequest::ConfirmBackup(digest) => {
+                format!(":{}\r\n", u8::from(self.backups.confirm(digest))).into()
+            }
+            DriverRequest::Find(connection) => {
+                format!(":{}\r\n", u8::from(self.clients.has(connection))).into()
+            }
+            DriverRequest::OpenDump { has_keys } => return self.open_dump(request, has_keys).map(|()| None),
+            DriverRequest::ReadDump => {
                 // Do not send an error reply, because the client would take it for a part of the RDB file.
                 if !self.backups.read_dump(self.now.mono, request) {
                     self.end_order(request, Outcome::Undetermined);
                 }
                 return Ok(None);
             }
-            Order::Encode(encoding) => {
+            DriverRequest::Encode(encoding) => {
                 super::threads::tasks::start("encode", &self.mailbox, move || {
                     Message::Encoded(request, encoding.run())
                 });
                 return Ok(None);
             }
-            Order::Scrub => {
+            DriverRequest::Scrub => {
                 let number = self.node.start_scrub().ok_or("TRYAGAIN this node has no data yet")?;
                 self.events.push(Event::Wake);
                 format!(":{number}\r\n").into()
             }
-            Order::Stop => self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
+            DriverRequest::Stop => {
+                self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?
+            }
             _ => return Err("ERR the driver of this server does not support the command".into()),
         }))
     }

@@ -20,9 +20,6 @@ use super::threads::scripts::Scripts;
 use super::{CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER, WAKEUP};
 use crate::acl_file::{AclFile, AclReloader};
 use crate::clients::Clients;
-use crate::disk::Disk;
-use crate::disk::job_lane::JobLanes;
-use crate::disk::log_lane::LogLane;
 use crate::handle::Calls;
 use crate::monitor::{Http, Notifier, Probe};
 use crate::net::listener::Socket;
@@ -34,6 +31,9 @@ use crate::os::wakeup::Wakeup;
 use crate::peer::{PeerLimits, Peers};
 use crate::timed::Timed;
 use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
+use quorate_files::Files;
+use quorate_files::job_lane::JobLanes;
+use quorate_files::log_lane::LogLane;
 
 /// The function that creates the node: `Node::new`, or `Node::open` with a state on disk.
 pub(crate) type CreateNode<S> =
@@ -51,7 +51,7 @@ pub struct Setup {
     /// The maximum number of simultaneously connected clients.
     pub max_clients: usize,
     /// The data directory, which must already be locked.
-    pub disk: Disk,
+    pub disk: Files,
     /// The bound socket on which clients connect.
     pub client_listener: std::net::TcpListener,
     /// The bound socket on which other nodes connect.
@@ -104,17 +104,11 @@ where
     Job<Timed<S>>: Send,
     Garbage<Timed<S>>: Send,
 {
-    /// Starts the helper threads and the node, which begins to recover its state from disk. Clients can use the
-    /// commands of the key-value store.
-    #[cold]
-    pub fn start(setup: Setup) -> Result<Self, StartError> {
-        Self::serving(setup, &Commands::KEY_VALUE, &crate::Settings::default(), Box::new(Node::new))
-    }
-
-    /// Like `start`, but serves the command table `commands`. `settings` determine, among other things, whether
+    /// Starts the helper threads and the node, which begins to recover its state from disk. Clients can use
+    /// `commands`. `settings` determine, among other things, whether
     /// `io_uring` and `O_DIRECT` may be used.
     #[cold]
-    pub(crate) fn serving(
+    pub(crate) fn start(
         setup: Setup,
         commands: &'static Commands,
         settings: &crate::Settings,
@@ -124,7 +118,7 @@ where
         let wakeup = Arc::new(Wakeup::new(&poll, WAKEUP)?);
         let clock = Clock::start();
         let now = clock.now();
-        let mut actions = Actions::with_warnings();
+        let mut actions = Actions::new();
         let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
         let scripts = Scripts::new(&setup.node, &setup.gateway, &settings.options);
@@ -148,7 +142,7 @@ where
                     "ERR the command has panicked, and has changed nothing: {}",
                     message.escape_debug()
                 );
-                quorate::codec::resp::write::error(out, &text);
+                quorate::redis::resp::write::error(out, &text);
             }));
         }
         if let Some(runner) = scripts.runner() {

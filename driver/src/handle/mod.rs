@@ -16,11 +16,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
 use quorate::gateway::{Commands, Process};
 use quorate::kv;
 use quorate::node::Status;
 use quorate::raft::RoleChange;
+use quorate::redis::resp::Value;
 use quorate::replica::{Outcome, Request};
 use quorate::time::Millis;
 

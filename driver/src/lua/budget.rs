@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
-use quorate::replica::StopFlag;
+use quorate::replica::redis::StopFlag;
 use quorate::script::Abort;
 use rustix::time::{ClockId, clock_gettime};
 

@@ -33,8 +33,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::codec::resp::write;
-use quorate::replica::StopFlag;
+use quorate::redis::resp::write;
+use quorate::replica::redis::StopFlag;
 use quorate::script::{Abort, Function, Host, Interpreter, Script};
 
 use vm::Vm;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use bytes::{Bytes, BytesMut};
 use mlua::{Lua, MultiValue, Result, Table, Value};
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::script::{Abort, Host, sha1hex};
 use scoped_tls_hkt::scoped_thread_local;
 

@@ -1,7 +1,7 @@
 //! Converts RESP replies to Lua values and Lua values to RESP replies, following Redis's conversion rules.
 
 use mlua::{Lua, Result, Table, Value};
-use quorate::codec::resp::{parse_integer, write};
+use quorate::redis::resp::{parse_integer, write};
 use quorate::script::{Abort, MAX_EFFECTS};
 
 use super::redis::RESP3;

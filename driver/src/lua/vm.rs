@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mlua::{Function, Lua, LuaOptions, RegistryKey, Result, StdLib, Table, Value};
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::script::{self, Abort, Script};
 
 use super::{bit, budget, cause, cjson, cmsgpack, redis, strings, structs, values};

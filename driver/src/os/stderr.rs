@@ -118,11 +118,6 @@ type Sink = Box<dyn FnMut(Line) + Send>;
 pub struct Writer(JoinHandle<()>);
 
 impl Stderr {
-    /// Starts the writer thread. Each line begins with a timestamp and `prefix`.
-    pub fn start(prefix: &str) -> io::Result<(Self, Writer)> {
-        Self::printing(prefix.into(), 0)
-    }
-
     /// Starts the writer thread for node `id`, with the prefix `node <id>:`.
     pub(crate) fn of_node(id: u64) -> io::Result<(Self, Writer)> {
         Self::printing(format!("node {id}:"), id)

@@ -69,7 +69,7 @@ impl Side {
     fn new(limits: PeerLimits) -> Self {
         let poll = Poll::new().unwrap();
         let wakeup = Arc::new(Wakeup::new(&poll, Token(0)).unwrap());
-        let (stderr, _) = crate::os::stderr::Stderr::start("test:").unwrap();
+        let (stderr, _) = crate::os::stderr::Stderr::of_node(1).unwrap();
         let handshakes = Handshakes::new(crate::tls::Side::Peers, Arc::clone(&wakeup), stderr);
         let peers = Peers::new(poll.registry().try_clone().unwrap(), limits, FIRST, wakeup, handshakes);
         Self { poll, peers, events: Vec::new() }

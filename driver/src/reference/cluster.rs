@@ -7,12 +7,12 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
+use quorate::redis::resp::Value;
 use tempfile::TempDir;
 
 use crate::blocking_client::BlockingConnection;
-use crate::node_info::NodeInfo;
+use crate::tools::node_info::NodeInfo;
 use crate::{Running, Server, TlsMode};
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);

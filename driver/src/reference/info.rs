@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::cluster::{Cluster, Node, eventually};
 use super::{check_generated, check_same, in_repository, page_path, read, source, table_rows, wrapped};

@@ -86,10 +86,10 @@ pub struct Settings {
     /// Whether this node wants no vote. Needs `cluster_name`.
     pub learner: bool,
     /// Whether a founder with an empty directory founds a cluster. Turn this off after the first start, so that a
-    /// node that has lost its directory waits for its cluster. See [`Node::never_found`](node::Node::never_found).
+    /// node that has lost its directory waits for its cluster. See [`Options::may_found`](node::Options::may_found).
     pub may_found: bool,
     /// Whether a node whose directory is damaged, rolled back or empty asks the leader to replace it, instead of
-    /// exiting. See [`Node::repair_itself`](node::Node::repair_itself).
+    /// exiting. See [`Options::self_repair`](node::Options::self_repair).
     pub self_repair: bool,
     /// Whether to batch the reads and writes of many client sockets into one system call, where the system
     /// allows `io_uring`.
@@ -179,7 +179,7 @@ impl Default for Settings {
             is_snapshot_log_bytes_set: false,
             snapshot_growth_percent: 50,
             trailing_log_bytes: 4 << 20,
-            segment_bytes: crate::disk::SEGMENT_BYTES,
+            segment_bytes: quorate_files::SEGMENT_BYTES,
             history: None,
             history_bytes: 0,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),

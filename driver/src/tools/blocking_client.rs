@@ -7,9 +7,9 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate::client::{Action, CallKind, Clerk, ClerkError, Config, Event, LinkId};
-use quorate::codec::input::Input;
-use quorate::codec::resp::{ReplyParser, Value, write};
+use quorate::input::Input;
+use quorate::redis::client::{Action, CallKind, Clerk, ClerkError, Config, Event, LinkId};
+use quorate::redis::resp::{ReplyParser, Value, write};
 use quorate::time::Micros;
 
 pub use super::connector::Connector;

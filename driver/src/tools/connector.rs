@@ -64,7 +64,7 @@ impl Connector {
     /// `default`.
     pub fn with_login(self, user: &str, password: impl AsRef<[u8]>) -> Self {
         let mut command = Vec::new();
-        quorate::codec::resp::write::request(
+        quorate::redis::resp::write::request(
             &mut command,
             &[&b"AUTH"[..], user.as_bytes(), password.as_ref()],
         );

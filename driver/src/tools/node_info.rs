@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Instant;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::blocking_client::BlockingConnection;
 use crate::tools::server_error::ServerError;

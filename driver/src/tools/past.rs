@@ -12,7 +12,7 @@ use quorate::replica::{Replay, StateMachine};
 use quorate::storage::{FileName, HistoryReader, Identity};
 use quorate_files::recovery::{Until, backup_file};
 
-use crate::disk::history;
+use quorate_files::history;
 
 pub(crate) struct Past {
     identity: Identity,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate::storage::FileName;
 use quorate_files::recovery::{Input, RecoveryError, Salvage, other_folders, refuse_repeated};
 
-use crate::disk::{Disk, history};
+use quorate_files::{Files, history};
 
 /// Returns advice that names the folders into which the node of `directory` has moved its damaged files, or
 /// `None` if there is no such folder besides those in `given`.
@@ -21,7 +21,7 @@ pub(crate) fn moved_files(directory: &Path, given: &[PathBuf]) -> Option<String>
 pub(crate) fn with_moved_files(directories: &[PathBuf]) -> Vec<PathBuf> {
     let has_log = |it: &Path| history::files(it).any(|(name, ..)| matches!(name, FileName::Segment(_)));
     let is_emptied =
-        |it: &Path| !other_folders(it, &[]).is_empty() && !has_log(it) && Disk::open_to_read(it).is_ok();
+        |it: &Path| !other_folders(it, &[]).is_empty() && !has_log(it) && Files::open_to_read(it).is_ok();
     let resolve =
         |it: &PathBuf| if is_emptied(it) { other_folders(it, directories) } else { vec![it.clone()] };
     directories.iter().flat_map(resolve).collect()

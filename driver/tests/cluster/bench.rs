@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Output;
 use std::thread;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::support::{Cluster, PATIENCE, ask, command, ports};
 

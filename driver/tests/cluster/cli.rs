@@ -243,7 +243,7 @@ fn status_reports_that_a_cluster_has_not_formed_yet() {
 #[test]
 fn row_17_serve_rejects_a_locked_data_directory_and_names_the_lock_holder() {
     let directory = tempfile::tempdir().unwrap();
-    let _held = quorate_driver::disk::Disk::open(&directory.path().join("d")).unwrap();
+    let _held = quorate_files::Files::open(&directory.path().join("d")).unwrap();
     let process = format!("process {}", std::process::id());
     let line = &format!("serve --id 1 --data-dir d --cluster {}", members(1));
     refused(directory.path(), line, &["data directory d is in use", &process]);

@@ -1,6 +1,6 @@
 //! Tests numbered databases (`SELECT`) on real nodes, and how Lua scripts see RESP2 and RESP3 replies.
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::support::{Cluster, ask};
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Output;
 use std::{fs, thread};
 
-use quorate::codec::input::Input;
-use quorate::codec::resp::{ReplyParser, Value, write};
+use quorate::input::Input;
+use quorate::redis::resp::{ReplyParser, Value, write};
 
 use crate::support::{Cluster, ask, command, done};
 

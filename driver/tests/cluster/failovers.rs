@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::support::{Cluster, PATIENCE, SLOW_ELECTIONS, ask, done};
 

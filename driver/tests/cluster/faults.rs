@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 use redis::Commands;
 use rustix::process::Signal;

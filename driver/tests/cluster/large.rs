@@ -4,7 +4,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 use quorate::app::{Answer, App, Call, Command};
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::{Running, Server};
 use redis::{cmd, pipe};
 

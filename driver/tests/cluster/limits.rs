@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::support::{Cluster, PATIENCE, ask};
 

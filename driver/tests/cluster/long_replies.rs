@@ -4,8 +4,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use quorate::codec::resp::{Value, write};
 use quorate::kv::KvStore;
+use quorate::redis::resp::{Value, write};
 use quorate_driver::Server;
 
 use crate::support::{Alone, Cluster, PATIENCE, SLOW_ELECTIONS, ask, at, places};

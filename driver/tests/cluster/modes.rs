@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 
 use crate::support::{Cluster, PATIENCE, ask, done, ports};

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use quorate::app::{pack_read, pack_write};
-use quorate::codec::resp::{Value, write};
 use quorate::gateway::{Commands, Service};
 use quorate::kv::CommandInfo;
+use quorate::redis::resp::{Value, write};
 use quorate::replica::{Context, Durable, Export, Import, NoRestorer, StateError, StateMachine};
 use quorate_driver::Server;
 use quorate_driver::blocking_client::BlockingConnection;

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use rustix::process::Signal;
 
 use crate::support::{Alone, Cluster, PATIENCE, PATIENT, QUORATE, ask, command, done};

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::fleet::{Fleet, Logs, Place};
 
 use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, calm_flags, command, done, get};

@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::support::{Cluster, SLOW_ELECTIONS, ask};
 

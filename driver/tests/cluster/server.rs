@@ -5,8 +5,8 @@ use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
+use quorate::redis::resp::Value;
 use quorate_driver::fleet::Place;
 use quorate_driver::{CallError, Handle, Running, Server, ServerError};
 

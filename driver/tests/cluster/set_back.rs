@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use quorate_driver::fleet::{Fleet, Logs, Place};
 use rustix::process::Signal;

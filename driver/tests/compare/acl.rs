@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::rng::Rng;
 
 use crate::redis::Redis;

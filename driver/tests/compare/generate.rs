@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::rng::Rng;
 
 use super::arguments::{pick, recased, stray};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate::bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::redis::Redis;
 use super::support::Cluster;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::rng::Rng;
 
 use crate::redis::Redis;

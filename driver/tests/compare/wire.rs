@@ -48,7 +48,7 @@ impl Wire {
     /// Sends a command and returns its reply. A closed connection is an error.
     pub(crate) fn ask<W: AsRef<[u8]>>(&mut self, argv: &[W]) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        quorate::codec::resp::write::request(&mut bytes, argv);
+        quorate::redis::resp::write::request(&mut bytes, argv);
         self.send(&bytes)?;
         self.reply()?.ok_or_else(|| ErrorKind::UnexpectedEof.into())
     }

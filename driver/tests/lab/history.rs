@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 use quorate_driver::blocking_client::Client;
 

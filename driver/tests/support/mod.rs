@@ -20,8 +20,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(crate) use processes::{Alone, command, small_disk, works, write_script};
-use quorate::client::ClerkError;
-use quorate::codec::resp::Value;
+use quorate::redis::client::ClerkError;
+use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use quorate_driver::fleet::{Fleet, Logs, Place};
 use quorate_driver::node_info::NodeInfo;

@@ -16,9 +16,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use newer::Newer;
-use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
 use quorate::raft::{CLUSTER_VERSION, Version};
+use quorate::redis::resp::Value;
 use quorate::replica::StateMachine;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};

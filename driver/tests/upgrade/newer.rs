@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Instant;
 
-use quorate::codec::resp::{Value, write};
+use quorate::redis::resp::{Value, write};
 
 use crate::asks_for_retry;
 use crate::support::{Cluster, PATIENCE};

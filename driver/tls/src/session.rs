@@ -2,7 +2,6 @@
 //! side is at fault.
 
 use std::io::{self, IoSlice, Read, Write};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use rustls::pki_types::{ServerName, UnixTime};
@@ -39,12 +38,6 @@ struct Session {
     connection: Connection,
     has_ended: bool,
 }
-
-// The public blocking clients contain these types, and were released as `UnwindSafe` and `RefUnwindSafe`, so
-// they must keep both traits.
-impl RefUnwindSafe for Config {}
-impl RefUnwindSafe for Session {}
-impl UnwindSafe for Session {}
 
 impl Wire for Session {
     fn read(&mut self, received: &mut &[u8], plain: &mut [u8]) -> io::Result<usize> {

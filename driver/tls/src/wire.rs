@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::io::{self, IoSlice, Write};
 
 /// A TLS configuration that creates connections, either as a server or as a client.
-pub trait Tls: Debug + Send + Sync + std::panic::RefUnwindSafe {
+pub trait Tls: Debug + Send + Sync {
     /// Creates the TLS state for a new connection. As a client, it requires the server's certificate to be
     /// valid for `host`. As a server, it ignores `host`.
     fn open(&self, host: &str) -> io::Result<Box<dyn Wire>>;
@@ -12,7 +12,7 @@ pub trait Tls: Debug + Send + Sync + std::panic::RefUnwindSafe {
 
 /// The TLS state of one connection, which converts between plaintext and TLS records. TLS errors are reported
 /// as [refusals](crate::refusals::is_refusal), to distinguish them from network errors.
-pub trait Wire: Debug + Send + Sync + std::panic::UnwindSafe + std::panic::RefUnwindSafe {
+pub trait Wire: Debug + Send + Sync {
     /// Decrypts bytes from the front of `received` into `plain`, until `received` is empty or `plain` is full.
     /// Returns the number of plaintext bytes produced.
     fn read(&mut self, received: &mut &[u8], plain: &mut [u8]) -> io::Result<usize>;

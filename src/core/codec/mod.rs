@@ -24,9 +24,5 @@ pub mod peer;
 pub(crate) mod vitals;
 mod wire;
 
-// The paths under which these modules were released.
-#[doc(hidden)]
-pub use crate::{input, redis::resp};
-
 #[cfg(test)]
 mod golden_tests;

@@ -183,7 +183,7 @@ pub enum PeerMessage {
     /// The number of pub/sub subscribers that each of these topics has at the sender. The counts are valid only
     /// while this connection stays open.
     Subscribers(Vec<(crate::redis::pubsub::Topic, u32)>),
-    /// Hashes of the keys that the sender's clients [have read](crate::replica::Evictor::take_reads), which
+    /// Hashes of the keys that the sender's clients [have read](crate::replica::redis::Evictor::take_reads), which
     /// eviction takes into account. Encoded as little-endian integers.
     Reads(Vec<u32>),
     /// The sender's periodic health report.

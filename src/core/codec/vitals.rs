@@ -110,7 +110,7 @@ pub struct Vitals {
 }
 
 /// The progress of replacing a member that has lost its data. See
-/// [`Node::repair_itself`](crate::node::Node::repair_itself).
+/// [`Options::self_repair`](crate::node::Options::self_repair).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RepairReport {

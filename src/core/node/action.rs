@@ -29,7 +29,7 @@ pub enum Action<S: StateMachine> {
     /// `Event::JobDone` when the job has ended.
     Job(Job<S>),
     /// [Run](LongScript::run) this long script on another thread, then step `Event::ScriptDone`. Only emitted
-    /// if the script runner [asks for it](crate::replica::Runner::needs_more_time).
+    /// if the script runner [asks for it](crate::replica::redis::Runner::needs_more_time).
     ///
     /// Use a second engine, made with `for_long_script`. Its interpreter should end once the script's `StopFlag` is set.
     /// The node ignores a result that comes too late. If no result comes, the node refuses the request at its deadline,
@@ -37,7 +37,7 @@ pub enum Action<S: StateMachine> {
     RunScript(alloc::boxed::Box<LongScript<S>>),
     /// [Run](crate::replica::Task::run) this expensive command or query on another thread, then step
     /// `Event::TaskDone`. Only emitted after a call of
-    /// [`Node::defer_heavy_work`](super::Node::defer_heavy_work).
+    /// [`Options::heavy_work`](super::Options::heavy_work).
     ///
     /// The task may carry the state itself, so always give the task back. Meanwhile `Replica::state` is empty, and no
     /// backup can be taken. So let the gateway's driver requests that need the state wait while `Replica::is_state_lent`.
@@ -77,8 +77,7 @@ pub enum Action<S: StateMachine> {
     Discard(Garbage<S>),
     /// Write an informational line to the operator's log.
     Note(Note),
-    /// Write a warning to the operator's log. Only emitted into a list that was created by
-    /// [`Actions::with_warnings`].
+    /// Write a warning to the operator's log.
     Warn(Note),
     /// Deliver a pub/sub message by calling `Connection::deliver` on each subscriber.
     Deliver {
@@ -115,7 +114,6 @@ pub struct Note(pub String);
 #[derive(Debug)]
 pub struct Actions<S: StateMachine> {
     list: SmallVec<[Action<S>; 8]>,
-    has_warnings: bool,
 }
 
 impl<S: StateMachine> IntoIterator for Actions<S> {
@@ -129,7 +127,7 @@ impl<S: StateMachine> IntoIterator for Actions<S> {
 
 impl<S: StateMachine> Default for Actions<S> {
     fn default() -> Self {
-        Self { list: SmallVec::new(), has_warnings: false }
+        Self { list: SmallVec::new() }
     }
 }
 
@@ -139,14 +137,8 @@ impl<S: StateMachine> Actions<S> {
         Self::default()
     }
 
-    /// Creates an empty list for a driver that handles [`Action::Warn`]. A list from `new` receives warnings as
-    /// [`Action::Note`] instead.
-    pub fn with_warnings() -> Self {
-        Self { has_warnings: true, ..Self::default() }
-    }
-
     pub(super) fn warn(&mut self, text: String) {
-        self.push(if self.has_warnings { Action::Warn(Note(text)) } else { Action::Note(Note(text)) });
+        self.push(Action::Warn(Note(text)));
     }
 
     /// Appends an action to the list.
@@ -189,14 +181,5 @@ mod tests {
         ] {
             assert!(bytes <= 128, "{name} has {bytes} bytes");
         }
-    }
-
-    #[test]
-    fn warning_is_a_note_unless_the_driver_handles_warnings() {
-        let are_warnings = [node::Actions::<Tape>::new(), node::Actions::with_warnings()].map(|mut out| {
-            out.warn("text".into());
-            matches!(out.iter().next(), Some(node::Action::Warn(_)))
-        });
-        assert_eq!(are_warnings, [false, true]);
     }
 }

@@ -46,7 +46,7 @@ pub enum Event<S: StateMachine> {
     /// The number of free bytes on the disk. See
     /// [`Replica::set_free_disk_bytes`](crate::replica::Replica::set_free_disk_bytes).
     ///
-    /// A driver that [lets the log grow](super::Node::measure_log_by_restart) should report this after each
+    /// A driver that [lets the log grow](super::Options::entry_cost) should report this after each
     /// disk job, because only jobs allocate new disk space. So should a driver of a state [on
     /// disk](super::Node::open), whose copies may otherwise fill the disk.
     DiskFree(u64),

@@ -132,6 +132,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::defrag;
 use crate::gather::gather;
 use crate::raft::{LogId, NodeId, Role, Term};
 use crate::replica::{self, Frozen, Refused, Replica, StateMachine, Supervisor, Visit};
@@ -502,8 +503,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Continues a defragmentation pass over the state, between two steps.
     #[doc(hidden)]
-    pub fn defragment(&mut self, pass: &mut replica::defrag::Pass) -> replica::defrag::Walk {
-        self.member.as_mut().map_or(replica::defrag::Walk::Finished, |member| member.replica.defragment(pass))
+    pub fn defragment(&mut self, pass: &mut defrag::Pass) -> defrag::Walk {
+        self.member.as_mut().map_or(defrag::Walk::Finished, |member| member.replica.defragment(pass))
     }
 
     /// Returns a backup of the state that this node has applied. Returns `None` if nothing has been applied, if

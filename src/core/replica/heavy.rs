@@ -15,7 +15,7 @@
 //! votes and replication go on. Other commands wait, as they do behind a slow command in Redis.
 //!
 //! Where a command runs changes neither its reply nor the state. So each node decides alone, and the decision
-//! is not in the log. A driver opts in with `Node::defer_heavy_work`. The server sets the threshold to the
+//! is not in the log. A driver opts in with `Options::heavy_work`. The server sets the threshold to the
 //! work of three steps.
 //!
 //! # A heavy write, step by step

@@ -279,7 +279,7 @@ pub enum Outcome {
     /// reply is lost.
     ///
     /// This outcome occurs only if the driver has called
-    /// [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces), or for a write into which a client
+    /// [`Options::chunked_replies`](crate::node::Options::chunked_replies), or for a write into which a client
     /// connection has packed reads.
     Piece(Bytes),
     /// The session is open, and has this id.

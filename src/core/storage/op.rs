@@ -55,7 +55,7 @@ pub enum FileName {
     Temporary(u64),
     /// The folder that holds the files of a disk which has lost data: `damaged/<cluster 16 hex>-<disk 16 hex>`.
     ///
-    /// Only a node that [repairs itself](crate::node::Node::repair_itself) uses such a folder, so other drivers
+    /// Only a node that [repairs itself](crate::node::Options::self_repair) uses such a folder, so other drivers
     /// can ignore it. A driver lists each folder like an empty file. `Create` creates the folder unless it
     /// exists, `Sync` makes its list of files durable, and `Remove` deletes it with everything in it.
     Damaged {

@@ -43,7 +43,7 @@
 //!
 //! ```
 //! use bytes::Bytes;
-//! use quorate::codec::resp::Value;
+//! use quorate::redis::resp::Value;
 //! use quorate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 //!
 //! let words = |line: &'static str| {

@@ -6,9 +6,9 @@ use super::history::{HistoryOf, OpId};
 use super::kv_model::KvModel;
 use super::replay::{Committed, Replayed, SessionLimits, replay};
 use super::{Contradiction, Model};
-use crate::codec::resp::Value;
 use crate::kv;
 use crate::raft::Stamp;
+use crate::redis::resp::Value;
 use crate::replica::Request;
 
 pub(super) const LIMITS: SessionLimits =

@@ -9,7 +9,7 @@ const WHILE_SAVING: u64 = 64 << 10;
 
 impl<S: StateMachine> Cluster<S> {
     /// Makes nodes that start after this call [limit their logs by the time that a restart
-    /// takes](crate::node::Node::measure_log_by_restart).
+    /// takes](crate::node::Options::entry_cost).
     pub fn measure_logs_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
     }

@@ -10,8 +10,8 @@ use super::gateways::Gateway;
 use super::pipeline::{Ask, Ended, Pipeline};
 use super::settings::addresses;
 use super::{Cluster, Happening};
-use crate::client::{self, CallId, CallKind, Clerk, ClerkError};
-use crate::codec::resp::Value;
+use crate::redis::client::{self, CallId, CallKind, Clerk, ClerkError};
+use crate::redis::resp::Value;
 
 use crate::raft::NodeId;
 use crate::replica::{SessionId, StateMachine};

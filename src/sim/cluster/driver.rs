@@ -6,7 +6,8 @@ use bytes::Bytes;
 use super::{Cluster, Happening};
 use crate::node::{Event, Node, Options, RequestId, census};
 use crate::raft::NodeId;
-use crate::replica::{LongScript, Outcome, Request, ScriptDone, StateMachine};
+use crate::replica::redis::{LongScript, ScriptDone};
+use crate::replica::{Outcome, Request, StateMachine};
 use crate::rng::Rng;
 use crate::sim::census::met;
 use crate::time::Micros;
@@ -39,10 +40,16 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Gives a new node its options.
     pub(super) fn set_up(&self, node: &mut Node<S>) {
-        node.set_options(self.preset.clone());
-        self.options.iter().chain(&self.equip).for_each(|option| option(node));
-        if let Some(cost) = self.entry_cost {
-            node.measure_log_by_restart(cost);
+        let mut options = self.options.iter().fold(self.preset.clone(), |options, change| change(options));
+        if self.entry_cost.is_some() {
+            options = options.entry_cost(self.entry_cost);
+        }
+        node.set_options(options);
+        if self.has_memory_for_one_state {
+            Self::leave_memory_for_one_state(node);
+        }
+        if let Some(equip) = self.equip {
+            equip(node);
         }
         crate::sim::census::node::note_options(node.options());
     }

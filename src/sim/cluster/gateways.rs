@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::clients::{ClerkId, Wire};
 use super::settings::addresses;
 use super::{Cluster, Happening};
-use crate::client;
-use crate::codec::resp::write;
-use crate::gateway::{self, Connection, Order, Push};
+use crate::gateway::{self, Connection, DriverRequest, Push};
 use crate::node::{Event, Node, RequestId};
-use crate::pubsub::Delivery;
 use crate::raft::NodeId;
+use crate::redis::client;
+use crate::redis::pubsub::Delivery;
+use crate::redis::resp::write;
 use crate::replica::{Outcome, SessionError, StateMachine, View};
 use crate::time::Micros;
 
@@ -285,12 +285,12 @@ impl<S: StateMachine> Cluster<S> {
     /// Executes a driver request, of which the simulator supports only the encoding of a long command and
     /// SNAPSHOT OPEN. The reply to SNAPSHOT OPEN contains the whole backup, because sending it in chunks is the
     /// job of the real driver.
-    fn perform_order(&self, node: NodeId, order: Order) -> Outcome {
-        if let Order::Encode(encoding) = order {
+    fn perform_order(&self, node: NodeId, order: DriverRequest) -> Outcome {
+        if let DriverRequest::Encode(encoding) = order {
             return encoding.run();
         }
         let (mut reply, mut bytes) = (Vec::new(), Vec::new());
-        let running = self.machines[&node].node().filter(|_| order == Order::OpenBackup);
+        let running = self.machines[&node].node().filter(|_| order == DriverRequest::OpenBackup);
         match running.and_then(Node::backup) {
             Some(mut backup) => {
                 while backup.read(64 << 10, &mut bytes) {}

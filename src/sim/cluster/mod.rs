@@ -78,7 +78,7 @@ use super::tally::Tally;
 use super::trace::{MessageId, Trace, What};
 use crate::codec::frame::Decoder;
 
-use crate::node::{Event, Fault, LinkId, Node, RequestId, Status};
+use crate::node::{Event, Fault, LinkId, Node, Options, RequestId, Status};
 use crate::raft::{Configuration, NodeId, Role};
 use crate::replica::{Outcome, Replica, Request, StateMachine};
 use crate::rng::Rng;
@@ -164,7 +164,7 @@ pub type Checked<T> = Result<T, Violation>;
 /// A simulated cluster: the nodes, their machines, and the network between them.
 #[derive(Debug)]
 pub struct Cluster<S: StateMachine> {
-    settings: Settings,
+    pub(super) settings: Settings,
     now: Micros,
     queue: Queue<Happening<S>>,
     /// The simulated network. Use it to set fault rates and partitions.
@@ -175,21 +175,22 @@ pub struct Cluster<S: StateMachine> {
     promises: Promises,
     /// Samples of the leaders' log time, for the replay check.
     times: Times,
-    /// The argument of `Node::measure_log_by_restart` for newly started nodes, or `None` to not call that
-    /// method.
+    /// The argument of `Options::entry_cost` for newly started nodes, or `None` to keep that of the preset.
     entry_cost: Option<u64>,
     pub(super) tasks: Option<Tasks>,
     /// The setup function that turns each new node into a [complete server](Self::serve_all), if any.
     equip: Option<fn(&mut Node<S>)>,
     /// The options with which each node starts.
-    pub(super) preset: crate::node::Options,
+    pub(super) preset: Options,
     pub(super) long_scripts: Option<driver::RunScript<S>>,
     /// The time until which a write of the log may find its disk full.
     pub(super) log_fills_until: Micros,
     /// The chunks that have arrived of the replies to requests without a connection.
     chunks: BTreeMap<RequestId, Vec<u8>>,
-    /// The functions that are called on each new node before its first step, for example to turn on scrubs.
-    pub(super) options: Vec<fn(&mut Node<S>)>,
+    /// The changes that are made to the preset for each new node, for example to turn on scrubs.
+    pub(super) options: Vec<fn(Options) -> Options>,
+    /// Whether each new node has too little memory for two states.
+    pub(super) has_memory_for_one_state: bool,
     /// The data that has arrived at [raw client sockets](Self::open_socket) and has not been read yet. `None`
     /// marks the end of a connection.
     received: Vec<(ClerkId, Option<Bytes>)>,
@@ -242,6 +243,7 @@ impl<S: StateMachine> Cluster<S> {
             log_fills_until: 0,
             chunks: BTreeMap::new(),
             options: Vec::new(),
+            has_memory_for_one_state: false,
             tasks: None,
             received: Vec::new(),
             trace: Trace::default(),

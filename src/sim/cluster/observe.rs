@@ -4,10 +4,10 @@
 use bytes::Bytes;
 
 use super::{Answer, Ask, ClerkId, Cluster, Machine};
-use crate::client::{CallId, ClerkError};
-use crate::codec::resp::Value;
 use crate::node::{LinkId, RequestId};
 use crate::raft::NodeId;
+use crate::redis::client::{CallId, ClerkError};
+use crate::redis::resp::Value;
 use crate::replica::{Outcome, Request, StateMachine};
 use crate::sim::network::Delivery;
 use crate::sim::trace::{ClientName, Condition, Ending, Fate, MessageId, Said, What, in_text};

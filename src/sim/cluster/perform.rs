@@ -101,7 +101,7 @@ impl<S: StateMachine> Cluster<S> {
             process.wake = None;
             events.push(Event::Wake);
         }
-        let mut actions = Actions::with_warnings();
+        let mut actions = Actions::new();
         process.step(local, events, &mut actions);
         self.observe_step(node);
         self.watch_step(node)?;

@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::client::{Action, CallId, CallKind, ClerkError, Event, LinkId};
-use crate::codec::input::Input;
-use crate::codec::resp::{ReplyParser, Value, write};
+use crate::input::Input;
 use crate::kv::parse;
+use crate::redis::client::{Action, CallId, CallKind, ClerkError, Event, LinkId};
+use crate::redis::resp::{ReplyParser, Value, write};
 use crate::rng::Rng;
 use crate::sim::census::met;
 use crate::time::Micros;

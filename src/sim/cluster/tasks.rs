@@ -10,7 +10,7 @@ use crate::time::Micros;
 /// The estimated work in nanoseconds from which a real server treats a command as heavy.
 const HEAVY: u64 = 6_000_000;
 
-/// The settings for how simulated nodes [defer heavy work](crate::node::Node::defer_heavy_work) to background
+/// The settings for how simulated nodes [defer heavy work](crate::node::Options::heavy_work) to background
 /// tasks.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::sim) struct Tasks {

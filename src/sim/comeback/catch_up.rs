@@ -30,7 +30,7 @@ fn filled(mut world: World, keys: u64) -> Checked<World> {
 fn with_long_log(seed: u64, nodes: u64) -> Checked<World> {
     let mut settings = settings(seed, nodes);
     settings.node.snapshot_log_bytes = Some(48 << 10);
-    let mut world = filled(World::new(CHECKER, settings, &[|node| node.measure_log_by_restart(0)])?, 400)?;
+    let mut world = filled(World::new(CHECKER, settings, &[|it| it.entry_cost(Some(0))])?, 400)?;
     for node in world.cluster.nodes() {
         world.cluster.tell(node, Event::TakeSnapshot);
     }
@@ -130,7 +130,7 @@ pub(super) fn overwritten_entries(seed: u64) -> Checked<()> {
 pub(super) fn replaced_suffix(seed: u64) -> Checked<()> {
     let mut settings = settings(seed, 3);
     (settings.node.segment_bytes, settings.node.raft.trailing_bytes) = (512 << 10, 0);
-    let mut world = World::new(CHECKER, settings, &[|node| node.prefer_snapshots()])?;
+    let mut world = World::new(CHECKER, settings, &[|it| it.prefer_snapshots(true)])?;
     let (deposed, nodes) = (world.leader()?, world.cluster.nodes());
     world.cluster.network.partition(&[deposed], nodes);
     (0..40).for_each(|_| world.write_at(deposed));
@@ -200,7 +200,9 @@ pub(super) fn stuck_follower(seed: u64) -> Checked<()> {
 /// A follower has memory for one state only, and must drop its own before it loads the leader's. For odd
 /// seeds, the loading takes long, and a new leader sends it the log meanwhile.
 pub(super) fn small_memory(seed: u64) -> Checked<()> {
-    let mut world = filled(World::new(CHECKER, settings(seed, 3), &[Sim::leave_memory_for_one_state])?, 10)?;
+    let mut cluster = Sim::new(settings(seed, 3));
+    cluster.has_memory_for_one_state = true;
+    let mut world = filled(World::of(CHECKER, cluster)?, 10)?;
     let (leader, followers) = world.roles()?;
     let (follower, other) = (followers[0], followers[1]);
     if seed % 2 == 1 {

@@ -3,8 +3,7 @@
 
 use super::repairs::{all_are_back, remove};
 use super::world::{MS, SECOND, Sim, World, files, is_segment};
-use crate::kv::KvStore;
-use crate::node::{Fault, Node};
+use crate::node::{Fault, Options};
 use crate::raft::{Change, MemberChange, NodeId};
 use crate::replica::Request;
 use crate::sim::{Checked, Crash, Settings};
@@ -14,7 +13,7 @@ const CHECKER: &str = "repair";
 const FIRST: NodeId = NodeId(1);
 
 /// Starts a cluster of `founders` nodes, and adds voters until it has `size`. The founders keep their settings.
-fn grown(seed: u64, (founders, size): (u64, u64), options: &[fn(&mut Node<KvStore>)]) -> Checked<World> {
+fn grown(seed: u64, (founders, size): (u64, u64), options: &[fn(Options) -> Options]) -> Checked<World> {
     let settings = Settings { spares: size - founders, ..Settings::new(seed, founders) };
     let mut world = World::new(CHECKER, settings, options)?;
     let writes = 20 + world.rng.below(80);
@@ -44,7 +43,7 @@ fn cluster_of(sim: &Sim, node: NodeId) -> Option<u128> {
 /// others the nodes may not found, and are cut off for longer than a founder listens.
 pub(super) fn wiped_minority(seed: u64) -> Checked<()> {
     let shape = [(1, 3), (3, 5), (1, 5)][seed as usize % 3];
-    let mut world = grown(seed, shape, &[Node::repair_itself])?;
+    let mut world = grown(seed, shape, &[|it| it.self_repair(true)])?;
     for id in (2..=shape.0).map(NodeId).filter(|_| seed % 6 == 1) {
         remove(&mut world, id)?;
         world.run_for(SECOND)?;
@@ -61,7 +60,7 @@ pub(super) fn wiped_minority(seed: u64) -> Checked<()> {
     world.interval = Some(20 * MS);
     wiped.iter().for_each(|node| world.cluster.wipe(*node));
     if is_cut_off {
-        world.cluster.options.push(Node::never_found);
+        world.cluster.options.push(|it| it.may_found(false));
         world.cluster.network.partition(&wiped, voters.clone());
     }
     let absence = MS << world.rng.below(13);

@@ -2,7 +2,7 @@
 
 use super::scrubs::DAMAGE;
 use super::world::{MS, SECOND, Sim, World, files, is_segment, running};
-use crate::node::{Fault, Node};
+use crate::node::Fault;
 use crate::raft::{Change, DiskId, MemberChange, NodeId};
 use crate::replica::{Outcome, Refused, Request};
 use crate::sim::cluster::Tasks;
@@ -13,7 +13,7 @@ const CHECKER: &str = "repair";
 
 /// Starts a cluster of nodes that repair themselves, with a snapshot and some log on each disk.
 fn started(settings: Settings) -> Checked<World> {
-    let mut world = World::new(CHECKER, settings, &[Node::repair_itself])?;
+    let mut world = World::new(CHECKER, settings, &[|it| it.self_repair(true)])?;
     let writes = 70 + world.rng.below(60);
     world.write_many(writes)?;
     world.run_for(2 * SECOND)?;
@@ -356,7 +356,7 @@ pub(super) fn storm(seed: u64) -> Checked<()> {
     let mut world = started(Settings::new(seed, [3, 5][seed as usize % 2]))?;
     let voters = world.cluster.nodes();
     if seed % 4 < 2 {
-        world.cluster.options.push(Sim::leave_memory_for_one_state);
+        world.cluster.has_memory_for_one_state = true;
         world.cluster.network.set_weather(Weather::FOUL);
     }
     let mut losses: Vec<Loss> = Vec::new();

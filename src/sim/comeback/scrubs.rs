@@ -1,8 +1,7 @@
 //! Scenarios in which running nodes read their files, and replace the damaged files from memory.
 
 use super::world::{MS, SECOND, Sim, World, files, is_segment, running};
-use crate::kv::KvStore;
-use crate::node::Node;
+use crate::node::Options;
 use crate::raft::NodeId;
 use crate::sim::{Checked, Crash, DiskFault, Settings};
 use crate::storage::{DiskOp, FileName};
@@ -24,7 +23,7 @@ pub(super) const DAMAGE: [DiskFault; 9] = [
 
 /// Starts an idle cluster whose nodes have a snapshot and some log. The checks that read the disks are off,
 /// because they would report the injected damage.
-fn with_files(seed: u64, options: &[fn(&mut Node<KvStore>)]) -> Checked<World> {
+fn with_files(seed: u64, options: &[fn(Options) -> Options]) -> Checked<World> {
     let mut world = World::new(CHECKER, Settings { probed: 0, ..Settings::new(seed, 3) }, options)?;
     let writes = 40 + world.rng.below(80);
     world.write_many(writes)?;
@@ -77,7 +76,7 @@ pub(super) fn sound_disks(seed: u64) -> Checked<()> {
 /// All nodes are damaged in the same way while they run. After their regular scrubs, the power fails
 /// everywhere, and every node must start.
 pub(super) fn damage_at_all_nodes(seed: u64) -> Checked<()> {
-    let mut world = with_files(seed, &[|node| node.scrub_every(Some(2 * SECOND))])?;
+    let mut world = with_files(seed, &[|it| it.scrub_interval(Some(2 * SECOND))])?;
     let nodes = world.cluster.nodes();
     nodes.iter().for_each(|node| damage(&mut world, *node, seed));
     let wanted: Vec<u64> = nodes.iter().map(|node| world.counters(*node).scrubs + 2).collect();
@@ -122,7 +121,7 @@ pub(super) fn deleted_spares(seed: u64) -> Checked<()> {
 /// The power fails at a node that is replacing a damaged file, within the disk operation that the seed selects.
 /// The node must start with all that it has acknowledged, or find the damage and repair itself.
 pub(super) fn power_cut_during_a_rewrite(seed: u64) -> Checked<()> {
-    let mut world = with_files(seed, &[Node::repair_itself])?;
+    let mut world = with_files(seed, &[|it| it.self_repair(true)])?;
     let (nodes, kinds) = (world.cluster.nodes(), [DAMAGE[0], DAMAGE[3], DAMAGE[5], DAMAGE[6]]);
     let node = world.pick(&nodes);
     if world.cluster.machine(node).disk.strike(kinds[seed as usize % 4], &mut world.rng).is_none() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::kv::{Call, KvStore, parse};
-use crate::node::{Counters, Node, RequestId};
+use crate::node::{Counters, Node, Options, RequestId};
 use crate::raft::{Configuration, NodeId, Status};
 use crate::replica::{Outcome, Request, request_of};
 use crate::rng::Rng;
@@ -45,11 +45,16 @@ impl World {
     pub(super) fn new(
         checker: &'static str,
         settings: Settings,
-        options: &[fn(&mut Node<KvStore>)],
+        options: &[fn(Options) -> Options],
     ) -> Checked<Self> {
-        let rng = Rng::stream(settings.seed, 500);
         let mut cluster = Sim::new(settings);
         cluster.options.extend(options);
+        Self::of(checker, cluster)
+    }
+
+    /// Like `new`, for a `cluster` that has not been started yet.
+    pub(super) fn of(checker: &'static str, mut cluster: Sim) -> Checked<Self> {
+        let rng = Rng::stream(cluster.settings.seed, 500);
         cluster.start_all()?;
         let (asked, acknowledged) = (Vec::new(), Vec::new());
         let mut world = Self {

@@ -53,10 +53,10 @@ use super::run::{run, run_recorded};
 use super::shrink::shrink;
 use super::trace::{RunFacts, timeline};
 use super::workload::{Requests, Workload};
-use crate::codec::resp::split_inline;
 use crate::gateway::Service;
 use crate::kv::Call;
 use crate::raft::NodeId;
+use crate::redis::resp::split_inline;
 use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 

@@ -5,8 +5,8 @@
 //! loses.
 
 use super::server::Server;
-use crate::codec::resp::Value;
 use crate::gateway::{Commands, Settings, UserFile};
+use crate::redis::resp::Value;
 
 /// A prefix that is added to every password, so that a leaked password can be recognized in the output.
 const SECRET: &str = "s3cr3t";

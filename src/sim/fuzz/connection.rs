@@ -1,10 +1,10 @@
 //! A fuzz target that sends arbitrary bytes to a client connection, split into random chunks.
 
 use super::server::{Server, replies};
-use crate::codec::input::Input;
-use crate::codec::resp::{RequestLimits, RequestParser, Value};
 use crate::gateway::{Event, Settings};
+use crate::input::Input;
 use crate::raft::NodeId;
+use crate::redis::resp::{RequestLimits, RequestParser, Value};
 use crate::replica::{Outcome, Refused, StateMachine};
 use crate::rng::Rng;
 

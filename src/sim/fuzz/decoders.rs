@@ -5,13 +5,13 @@ use bytes::{Bytes, BytesMut};
 
 use super::Source;
 use crate::codec::frame::{Decoder, FRAME_HEADER};
-use crate::codec::input::Input;
 use crate::codec::peer::PeerMessage;
-use crate::codec::resp::{
-    ProtocolError, ReplyParser, RequestLimits, RequestParser, downgrade, is_whole_reply, reply_length,
-};
+use crate::input::Input;
 use crate::kv::{Call, KvStore, parse, unanswered};
 use crate::raft::{self, Configuration, Entries, Entry, EntryKind, LogId, NodeId, Recovered, Stamp};
+use crate::redis::resp::{
+    ProtocolError, ReplyParser, RequestLimits, RequestParser, downgrade, is_whole_reply, reply_length,
+};
 use crate::replica::{self, Context, Replica, Restorer, StateMachine};
 use crate::time::Now;
 

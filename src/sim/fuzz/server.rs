@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{Value, reply_length, write};
 use crate::gateway::{Action, Actions, Connection, Context, Event, Process, Settings};
 use crate::kv::KvStore;
 use crate::node::{Addresses, Counters, Phase, Status};
 use crate::raft::{self, CLUSTER_VERSION, LogId, NodeId, Role, Version};
+use crate::redis::resp::{Value, reply_length, write};
 use crate::replica::{self, Catalog, Outcome, Request, StateMachine};
 use crate::time::Now;
 
@@ -209,7 +209,7 @@ fn leader_of_three() -> Status {
         roster: Arc::default(),
         connected: ids.into(),
         digest: 0,
-        size: replica::StateSize::default(),
+        size: replica::redis::StateSize::default(),
         sessions: 0,
         pending: 0,
         saves: replica::Saves::default(),

@@ -2,7 +2,7 @@
 //! lab's reliable and unreliable networks.
 
 use super::LabTest;
-use crate::client;
+use crate::redis::client;
 use crate::replica::StateMachine;
 use crate::sim::cluster::{Cluster, Settings};
 use crate::sim::disk::{DiskWeather, Pace};

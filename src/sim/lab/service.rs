@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::servers::MS;
 use super::{LabReport, LabTest, pace};
-use crate::client::{CallId, CallKind};
-use crate::codec::resp::Value;
 use crate::kv::KvStore;
 use crate::raft::NodeId;
+use crate::redis::client::{CallId, CallKind};
+use crate::redis::resp::Value;
 use crate::rng::Rng;
 use crate::sim::check::{HistoryOf, KvModel, OpId, Verdict, linearizable};
 use crate::sim::cluster::{Checked, ClerkId, Cluster, Crash, Settings, Violation};

@@ -38,9 +38,6 @@ pub enum Care {
     Loose,
 }
 
-/// The earlier name of [`Packet`].
-pub use self::Packet as Parcel;
-
 /// The properties of a frame that the simulated network needs to decide on its delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet {

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::client::{CallId, ClerkError};
-use crate::codec::resp::Value;
 use crate::node::RequestId;
 use crate::raft::NodeId;
+use crate::redis::client::{CallId, ClerkError};
+use crate::redis::resp::Value;
 use crate::replica::{Outcome, Request, SessionError, SessionId, StateMachine};
 use crate::rng::Rng;
 use crate::sim::check::{HistoryOf, Model, OpId};

@@ -165,15 +165,15 @@ impl<'a, W: Workload> Run<'a, W> {
         }
         if plan.quirks.contains(&Quirk::EarlySnapshots) {
             // Frequent snapshots replace files all the time, which is when a scrub is most easily misled.
-            cluster.options.push(|node| node.scrub_every(Some(4 * SECOND)));
+            cluster.options.push(|it| it.scrub_interval(Some(4 * SECOND)));
         }
         if plan.quirks.iter().any(|it| matches!(it, Quirk::EarlySnapshots | Quirk::NoTrailing)) {
             // These quirks are meant to provoke installations, which a short log on disk would prevent.
-            cluster.options.push(|node| node.prefer_snapshots());
+            cluster.options.push(|it| it.prefer_snapshots(true));
         }
         if plan.quirks.contains(&Quirk::NoTrailing) && plan.seed.is_multiple_of(2) {
             // Without trailing entries, followers often install snapshots. Let them drop their states first.
-            cluster.options.push(Cluster::leave_memory_for_one_state);
+            cluster.has_memory_for_one_state = true;
         }
         let nemesis = Nemesis::new(plan.seed, &plan.faults, usual);
         let operator = Operator::new(plan.seed, &plan.errands);

@@ -5,8 +5,8 @@
 //! same keys.
 
 use super::{MS, Run};
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::rng::Rng;
 use crate::sim::Checked;
 

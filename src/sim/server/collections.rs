@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::ops::words;
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 use crate::rng::Rng;
 use crate::sim::Tally;
 use crate::time::Millis;

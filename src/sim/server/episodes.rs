@@ -3,10 +3,10 @@
 
 use super::collections::AMPLE;
 use super::{MS, Run, SECOND};
-use crate::codec::resp::Value;
 use crate::kv::{self, Call, KvStore};
 use crate::node::{Fault as Halt, Phase};
 use crate::raft::{Change, MemberChange, NodeId};
+use crate::redis::resp::Value;
 use crate::replica::Request;
 use crate::sim::cluster::Remnant;
 use crate::sim::faults::{Fault, Nemesis, Operator, Who};

@@ -4,8 +4,8 @@
 //! still served.
 
 use super::{Run, SECOND};
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::sim::Checked;
 
 impl Run {

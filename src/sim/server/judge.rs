@@ -40,9 +40,9 @@ use super::clients::{Ask, Call, Conversation, History};
 use super::failovers::Spared;
 use super::model::{Log, State};
 use super::ops::{Op, Part};
-use crate::codec::resp::Value;
 use crate::kv::OOM;
 use crate::raft::LogIndex;
+use crate::redis::resp::Value;
 use crate::sim::Tally;
 use crate::time::Micros;
 

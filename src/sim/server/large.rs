@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::ops::words;
 use super::pressure::{has_error, requests};
 use super::{MS, Run, SECOND};
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::sim::cluster::Tasks;
 use crate::sim::{Checked, ClerkId};
 

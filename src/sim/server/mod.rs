@@ -73,9 +73,9 @@ mod tracking;
 
 use super::faults::Quirk;
 use super::{Checked, Cluster, Crash, Disk, Settings, Tally, Violation};
-use crate::codec::resp::Value;
 use crate::kv::KvStore;
 use crate::raft::{CLUSTER_VERSION, NodeId, Version};
+use crate::redis::resp::Value;
 use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 use crate::script::Engine;

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::collections;
-use crate::codec::resp::write;
+use crate::redis::resp::write;
 use crate::rng::Rng;
 use crate::script::{Abort, Engine, Host, Interpreter, Script};
 

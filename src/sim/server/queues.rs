@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients::{Ask, History};
 use super::{MS, Run, SECOND};
-use crate::codec::resp::Value;
 use crate::kv::KvStore;
 use crate::raft::{EntryKind, NodeId};
+use crate::redis::resp::Value;
 use crate::rng::Rng;
 use crate::sim::{Checked, ClerkId, Cluster, Crash};
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::clients::Ask;
 use super::{MS, Run, SECOND};
-use crate::codec::resp::{Value, parse_integer};
 use crate::node::Event;
+use crate::redis::resp::{Value, parse_integer};
 use crate::rng::Rng;
 use crate::sim::Checked;
 use crate::time::Micros;

@@ -11,9 +11,9 @@
 use bytes::Bytes;
 
 use super::MS;
-use crate::codec::resp::Value;
 use crate::kv::{self, Call, KvStore};
 use crate::raft::{LogIndex, NodeId};
+use crate::redis::resp::Value;
 use crate::replica::{Context, EXPIRED_BY_ENTRY, StateMachine};
 use crate::rng::Rng;
 use crate::shard::{Group, MigrationStep, Mover, Slots, Table, slot_of};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::world::{Address, Shared, TICK, World, address};
 use super::{MS, SECOND, STORM};
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 use crate::sim::Clock;
 use crate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use super::world::{Shared, TICK, address, is_busy};
 use super::{MS, SECOND, STORM};
-use crate::codec::resp::Value;
 use crate::kv::KvStore;
+use crate::redis::resp::Value;
 use crate::replica::StateMachine;
 use crate::shard::{
     AdminCommand, Advice, Consent, Findings, Group, GroupId, Leads, Question, Repair, Search, Sighting,

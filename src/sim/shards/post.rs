@@ -7,9 +7,9 @@ use std::rc::Rc;
 
 use super::MS;
 use super::world::{Address, Shared, address, request_of};
-use crate::codec::resp::Value;
 use crate::kv::{Call, KvStore};
 use crate::raft::Term;
+use crate::redis::resp::Value;
 use crate::replica::StateMachine;
 use crate::shard::{Gossip, GossipMessage, MigrationStep, Move, Mover};
 

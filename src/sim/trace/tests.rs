@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::*;
-use crate::client::CallKind;
 use crate::kv::KvStore;
 use crate::raft::LogIndex;
+use crate::redis::client::CallKind;
 use crate::replica::Request;
 use crate::sim::network::{Kind, Kinds, Region};
 use crate::sim::{Cluster, Crash, Settings, Weather};

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::commands::{Line, MORE_READS, MORE_WRITES, READS, TOGETHER, UNIQUE, WRITES};
 use super::{Heard, Travel, Workload};
-use crate::client::CallKind;
-use crate::codec::resp::Value;
 use crate::kv::{KvStore, unwatched};
 use crate::raft::LogIndex;
+use crate::redis::client::CallKind;
+use crate::redis::resp::Value;
 use crate::replica::Request;
 use crate::rng::Rng;
 use crate::sim::census::met;

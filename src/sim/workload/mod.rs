@@ -10,8 +10,8 @@ mod kv;
 use bytes::Bytes;
 
 use super::check::{Committed, HistoryOf, Itself, Model, Replayed};
-use crate::client::CallKind;
-use crate::codec::resp::Value;
+use crate::redis::client::CallKind;
+use crate::redis::resp::Value;
 use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 pub use kv::KvWorkload;

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use core::fmt;
 
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 
 /// The result of a command handler: the value to send to the client, or an error.
 pub type Answer = Result<Value, Refusal>;

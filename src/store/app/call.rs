@@ -5,7 +5,7 @@ use core::fmt::Display;
 use serde::de::DeserializeOwned;
 
 use super::{Refusal, Words};
-use crate::codec::resp::parse_integer;
+use crate::redis::resp::parse_integer;
 use crate::replica::Context;
 use crate::time::Millis;
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
-use crate::codec::resp::write;
+use crate::redis::resp::write;
 use crate::replica::{
     Context, Demands, Fingerprint, Outline, Program, RestoreError, Restorer, StateError, StateMachine, View,
 };

@@ -6,7 +6,7 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::{MAX_KEY, MAX_KEYS};
-use crate::codec::resp::write;
+use crate::redis::resp::write;
 
 /// The reason why a command is rejected. `Display` produces the same error message as Redis, including the
 /// `ERR` prefix.

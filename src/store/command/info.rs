@@ -9,7 +9,7 @@ use super::error::CommandError;
 use super::flags::{Categories, Flag, Group, READ, WRITE};
 use super::keys::{KeyAccess, KeyPositions, KeySpec};
 use super::syntax::{self, Argument};
-use crate::pubsub::Scope;
+use crate::redis::pubsub::Scope;
 
 /// A command that has been validated and encoded for the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]

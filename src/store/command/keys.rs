@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::resp::parse_integer;
+use crate::redis::resp::parse_integer;
 
 /// The positions of the keys among a command's arguments. Position 0 is the command's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

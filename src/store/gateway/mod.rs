@@ -1,7 +1,7 @@
 //! A client connection as a state machine: parses bytes into commands, and answers them in order.
 //!
 //! ```text
-//!  bytes ─► codec::resp ─► spec ─► admission ─┬─► node, which answers later ─┬─► queue ─► bytes
+//!  bytes ─► redis::resp ─► spec ─► admission ─┬─► node, which answers later ─┬─► queue ─► bytes
 //!                                             ├─► a server command ──────────┤  (in order of
 //!                                             └─► refused ───────────────────┘   the commands)
 //! ```
@@ -74,8 +74,6 @@ mod usage;
 
 pub use acl::{Access, UserFile, UserFileError};
 pub(crate) use caller::Caller;
-/// The earlier name of [`DriverRequest`].
-pub use connection::DriverRequest as Order;
 pub use connection::{
     Action, Actions, ClientMemory, Connection, Context, DriverRequest, Encoding, Event, Notice, Push,
     RunQueue, Victims,

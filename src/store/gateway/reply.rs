@@ -13,9 +13,9 @@ use bytes::Bytes;
 
 use super::topology::Look;
 use crate::address::split_address;
-use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::command::CommandError;
 use crate::raft::ChangeRefused;
+use crate::redis::resp::{ProtocolError, downgrade, write};
 use crate::replica::{Outcome, Refused, SessionError};
 
 /// The protocol version of a connection.

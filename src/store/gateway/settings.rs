@@ -12,7 +12,7 @@ pub struct Settings {
     /// The maximum length of a value, in bytes.
     ///
     /// If this field and `max_command` have their defaults, and the node [defers heavy
-    /// work](crate::node::Node::defer_heavy_work), the cluster's `proto-max-bulk-len` setting applies instead.
+    /// work](crate::node::Options::heavy_work), the cluster's `proto-max-bulk-len` setting applies instead.
     pub max_value: usize,
     /// The maximum length of a key, in bytes.
     pub max_key: usize,

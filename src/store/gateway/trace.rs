@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{Value, reply_length, write};
+use crate::redis::resp::{Value, reply_length, write};
 
 /// The maximum size of a report, and of each argument in a report, in bytes.
 const MAX_REPORT: usize = 1 << 20;

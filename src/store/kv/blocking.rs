@@ -20,8 +20,8 @@ use super::encoding::*;
 use super::scripts::effects;
 use super::store::{Db, Kind, KvStore, Value};
 use super::{reply, table};
-use crate::codec::resp;
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, Pack, TimeoutAt, command};
+use crate::redis::resp;
 use crate::time::Micros;
 
 /// The opcode of a probe: a query that wraps a blocking command, and asks whether that command is ready to run.

@@ -22,10 +22,11 @@ use super::limits::MAX_VALUE;
 use super::scripts::{effects, scripted};
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::{blocking, headroom, level, shard, table};
-use crate::pubsub::Message;
+use crate::defrag::{Pass, Walk};
 use crate::raft::Version;
-use crate::replica::defrag::{Pass, Walk};
-use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
+use crate::redis::pubsub::Message;
+use crate::replica::redis::{Answer, Evictor, MemoryLimit, StateSize, Usage};
+use crate::replica::{Context, StateMachine};
 use crate::shard_table::news;
 use crate::time::Millis;
 

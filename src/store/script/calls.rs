@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::runs_on::{Apart, MOST_WORK_IN_STEP, RunsOn};
 use super::{Abort, Host, MAX_EFFECTS, messages};
-use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::{Caller, Report};
 use crate::kv::{Draft, OOM, Prefix};
-use crate::pubsub::{Audience, MAX_NAME};
+use crate::redis::pubsub::{Audience, MAX_NAME};
+use crate::redis::resp::write;
 use crate::replica::Context;
 use crate::rng::Rng;
 

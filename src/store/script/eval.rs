@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, functions, messages};
-use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
 use crate::kv::script_flags::{self as flags, unhex};
 use crate::kv::{Draft, Prefix, Sha, Shelf, level, sha_of};
-use crate::pubsub::MAX_NAME;
+use crate::redis::pubsub::MAX_NAME;
+use crate::redis::resp::{parse_integer, write};
 
 /// The reply to SCRIPT KILL when no script is running. While a long script runs, the replica answers SCRIPT
 /// KILL itself.

@@ -14,13 +14,13 @@ use bytes::Bytes;
 use super::calls::Calls;
 use super::eval::{Failure, NOT_BUSY, is_flush_mode, permit, split_keys};
 use super::{Function, Interpreter, MAX_TEXT, Script};
-use crate::codec::resp::{parse_integer, split_inline, write};
 use crate::gateway::function_stats;
 use crate::kv::dump::Value;
 use crate::kv::dump::rdb::{Payload, write_payload};
 use crate::kv::script_flags::{Flags, flags_in};
 use crate::kv::{Draft, Libraries, Library, OOM, sha_of};
-use crate::pubsub::{MAX_NAME, matches};
+use crate::redis::pubsub::{MAX_NAME, matches};
+use crate::redis::resp::{parse_integer, split_inline, write};
 
 const HAS_DESCRIPTION: u8 = 0x80;
 

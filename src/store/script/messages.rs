@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::gateway::is_sentinel_channel;
 use crate::kv::Effects;
-use crate::pubsub::{Audience, MAX_NAME, Scope, Topic};
+use crate::redis::pubsub::{Audience, MAX_NAME, Scope, Topic};
+use crate::redis::resp::write;
 
 pub(super) const NAME_TOO_LONG: &str = "ERR the name of a channel has at most 66560 bytes";
 

@@ -41,13 +41,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{NO_MEMORY, NO_REPLICAS};
 use crate::gateway::{Caller, Commands, Settings};
 pub use crate::kv::script_flags::MAX_TEXT;
 use crate::kv::{self, Draft, Effects, KvStore, scripted};
-use crate::pubsub::Audience;
-use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
+use crate::redis::pubsub::Audience;
+use crate::redis::resp::write;
+use crate::replica::Context;
+use crate::replica::redis::{Kill, Ran, Runner, StopFlag};
 use calls::Calls;
 pub use functions::{check_library, library_name};
 use runs_on::{Apart, MOST_BYTES_IN_STEP, RunsOn};
@@ -266,12 +267,12 @@ impl<I: Interpreter> Engine<I> {
     }
 
     /// Configures the engine for running long scripts on their own thread, with
-    /// [`LongScript::run`](crate::replica::LongScript::run). In this mode, KEYS may scan any number of keys.
+    /// [`LongScript::run`](crate::replica::redis::LongScript::run). In this mode, KEYS may scan any number of keys.
     ///
     /// `most_work` limits the script's writes, because a node may have to apply all of them in one step. The
     /// limit is in nanoseconds. Each write counts as the time that it took according to `clock`, which returns
     /// nanoseconds, but at most as its estimated work. Pass `u64::MAX` if all nodes [defer heavy
-    /// work](crate::node::Node::defer_heavy_work).
+    /// work](crate::node::Options::heavy_work).
     #[must_use]
     pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
         Self { place: RunsOn::Apart(Apart { stop, most_work, clock }), ..self }

@@ -1,7 +1,7 @@
 //! Defines where an engine runs its scripts: within a step of the node, or on a separate thread. The choice
 //! determines the limits of a script.
 
-use crate::replica::StopFlag;
+use crate::replica::redis::StopFlag;
 
 /// The maximum estimated work, in nanoseconds, of a command that a script calls within a step. A script that
 /// calls a slower command is moved to the long-script thread.

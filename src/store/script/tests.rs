@@ -260,7 +260,7 @@ fn xreadgroup_in_a_script_returns_all_entries_or_aborts_the_script() {
     // The reply limit is 16 MiB here, and each entry has about 1 MiB. Outside a script, XREADGROUP stops at
     // half of the limit. Below feature level 3, it also does so within a script.
     for (level, entries, delivered) in [(3, 12, 12), (3, 20, 0), (2, 12, 9)] {
-        let (store, mut limit) = (&mut store_at(level), crate::replica::MemoryLimit::default());
+        let (store, mut limit) = (&mut store_at(level), crate::replica::redis::MemoryLimit::default());
         limit.command_limits[0] = 1 << 20;
         store.limit_memory(limit);
         run(store, script(0, "XGROUP CREATE s g 0 MKSTREAM"));

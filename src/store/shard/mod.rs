@@ -44,21 +44,13 @@ pub(crate) mod tests;
 
 use bytes::Bytes;
 
-/// The earlier name of [`Gossip`].
-pub use self::gossip::Gossip as Courier;
 pub use self::gossip::Gossip;
-/// The earlier name of [`GossipMessage`].
-pub use self::gossip_message::GossipMessage as Letter;
 pub use self::gossip_message::GossipMessage;
-/// The earlier name of [`MigrationStep`].
-pub use self::mover::MigrationStep as Errand;
 pub use self::mover::{MigrationStep, Mover};
 pub use self::refusal::{Advice, Refusal};
 pub use self::repair::{Consent, Repair};
 pub use self::search::{Findings, Leads, Question, Search, Sighting};
 pub use self::survey::Survey;
-/// The earlier name of [`AdminCommand`].
-pub use crate::shard_table::AdminCommand as Order;
 pub use crate::shard_table::{
     AdminCommand, Caller, Callers, Capacity, Epoch, Group, GroupId, MAX_GROUPS, Member, Move, Moves, Plan,
     Sizes, Slots, Table,

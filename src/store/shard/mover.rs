@@ -156,9 +156,9 @@ use alloc::vec::Vec;
 
 use super::gossip_message::{Failures, GossipMessage, Stopwatch};
 use super::{AdminCommand, Epoch, GroupId, Move, Slots, Table};
-use crate::codec::resp::Value;
 use crate::command::Call;
 use crate::kv::{KeyBatch, KvStore, Sha, level};
+use crate::redis::resp::Value;
 use crate::replica::{Replica, StateMachine};
 use crate::shard_table::moves::Cursor;
 use crate::shard_table::news::{self, Kind, Offer, Piece, Scripts, Text};

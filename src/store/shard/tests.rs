@@ -10,11 +10,11 @@ mod repairs;
 use bytes::BytesMut;
 
 use super::*;
-use crate::codec::resp::Value;
 use crate::command::Call;
 use crate::kv::{Effects, KvStore};
-use crate::pubsub::Scope;
 use crate::raft::NodeId;
+use crate::redis::pubsub::Scope;
+use crate::redis::resp::Value;
 use crate::replica::{Context, Restorer, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Micros;

@@ -6,8 +6,6 @@ mod damage;
 mod golden;
 mod migrations;
 mod nodes;
-mod old_paths;
-mod program;
 mod random;
 
 use quorate_core::Context;

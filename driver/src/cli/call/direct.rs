@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::show;
 use crate::cli::connect_flags::ConnectFlags;

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lexopt::{Arg, Parser};
-use quorate::client::ClerkError;
-use quorate::codec::resp::Value;
 use quorate::command::Call;
 use quorate::gateway::Service;
 use quorate::kv::KvStore;
+use quorate::redis::client::ClerkError;
+use quorate::redis::resp::Value;
 use quorate::replica::StateMachine;
 
 use super::connect_flags::{ConnectFlags, print_help};

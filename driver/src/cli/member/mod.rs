@@ -60,9 +60,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
-use quorate::codec::resp::Value;
 use quorate::node::Addresses;
 use quorate::raft::{CLUSTER_VERSION, NodeId, Priority};
+use quorate::redis::resp::Value;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};

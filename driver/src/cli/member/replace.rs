@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::{Options, PATIENCE, PAUSE, applications, ask_leader, field};
 use crate::cli::{Failure, printable, say};

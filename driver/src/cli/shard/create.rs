@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::shard::{MAX_GROUPS, Table};
 
 use super::groups::Groups;

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::io;
 use std::time::{Duration, Instant};
 
-use quorate::client::ClerkError;
-use quorate::codec::resp::{Value, write};
 use quorate::raft::NodeId;
+use quorate::redis::client::ClerkError;
+use quorate::redis::resp::{Value, write};
 use quorate::shard::{AdminCommand, Caller, Group, Slots, Table};
 
 use crate::cli::connect_flags::ConnectFlags;

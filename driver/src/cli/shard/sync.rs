@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::shard::GroupId;
 
 use super::groups::{Groups, refused};

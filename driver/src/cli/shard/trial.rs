@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate::codec::resp::{Value, split_inline};
+use quorate::redis::resp::{Value, split_inline};
 use quorate::shard::{keys_of, slot_of};
 
 use super::site::{GREETING, Site};

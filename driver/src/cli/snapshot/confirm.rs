@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Instant;
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::nodes::{Nodes, accepted};

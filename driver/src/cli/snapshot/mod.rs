@@ -149,7 +149,7 @@ fn save_all(
         let (address, contents) = save::save(&nodes, is_stale, inspect, &mut output)?;
         let info = nodes
             .connect(&address)
-            .and_then(|mut it| crate::node_info::NodeInfo::ask(&mut it, nodes.until()))
+            .and_then(|mut it| crate::tools::node_info::NodeInfo::ask(&mut it, nodes.until()))
             .map_err(Failure::not_done)?;
         if info.number("shard_group") != Some(group.id) {
             return Err(Failure::not_done(format!(

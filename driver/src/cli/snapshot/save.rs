@@ -9,7 +9,7 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_files::recovery::backup_file;
 
 use super::{Contents, Inspect, Output};

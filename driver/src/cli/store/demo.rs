@@ -9,8 +9,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
-use quorate::client::ClerkError;
-use quorate::codec::resp::Value;
+use quorate::redis::client::ClerkError;
+use quorate::redis::resp::Value;
 
 use crate::cli::{Failure, NOT_DONE, say};
 use crate::flags::Usage;

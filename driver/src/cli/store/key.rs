@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use lexopt::{Arg, Parser};
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use crate::cli::call::failure;
 use crate::cli::connect_flags::{ConnectFlags, print_help};

@@ -10,9 +10,9 @@ use quorate::replica::StateMachine;
 use quorate::storage::DiskError;
 use quorate::time::Micros;
 
-use crate::disk::sync_times::STALLED;
 use crate::event_loop::EventLoop;
 use crate::timed::Timed;
+use quorate_files::sync_times::STALLED;
 
 /// An fsync of the log that takes at least this many microseconds is logged as a warning, because it delays
 /// elections and clients.

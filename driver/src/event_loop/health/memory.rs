@@ -2,8 +2,8 @@
 //! [`MemoryBudget`] derives from it to the node and the clients. Also defragments the state in the background.
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
+use quorate::defrag::{Defragmenter, LoadMeter};
 use quorate::replica::StateMachine;
-use quorate::replica::defrag::{Defragmenter, LoadMeter};
 use quorate::time::Micros;
 
 use crate::event_loop::EventLoop;

@@ -15,10 +15,10 @@ use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
 use super::disk_health::Resumption;
-use crate::disk::history::Retention;
 use crate::event_loop::EventLoop;
 use crate::os::clock::micros;
 use crate::timed::Timed;
+use quorate_files::history::Retention;
 
 const PERIOD: Micros = 1_000_000;
 

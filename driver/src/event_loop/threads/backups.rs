@@ -32,11 +32,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
 use quorate::budget::MemoryBudget;
-use quorate::codec::resp::write;
 use quorate::kv::KvStore;
 use quorate::kv::dump::rdb::{Dialect, Writer};
 use quorate::kv::dump::{Entry, show};
 use quorate::node::RequestId;
+use quorate::redis::resp::write;
 use quorate::replica::View;
 use quorate::time::{Micros, Millis};
 

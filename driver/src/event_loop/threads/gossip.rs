@@ -18,8 +18,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use quorate::codec::resp::Value;
 use quorate::kv::{Call, KvStore};
+use quorate::redis::resp::Value;
 use quorate::replica::{Request, StateMachine};
 use quorate::shard::{Gossip, GossipMessage, Group, GroupId, MigrationStep, Mover};
 use quorate::time::Micros;

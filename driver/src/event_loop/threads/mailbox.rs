@@ -9,7 +9,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use quorate::gateway::UserFile;
 use quorate::node::RequestId;
 use quorate::raft::LogId;
-use quorate::replica::{Outcome, ScriptDone};
+use quorate::replica::Outcome;
+use quorate::replica::redis::ScriptDone;
 use quorate::storage::Backup;
 
 use crate::os::wakeup::Wakeup;
@@ -32,7 +33,7 @@ pub(crate) enum Message {
     Reply(RequestId, Answer),
     /// The backup that a database's thread has taken for `SNAPSHOT OPEN`.
     Backup(RequestId, Box<Taken>),
-    /// The result of encoding a large command on a helper thread (`Order::Encode`).
+    /// The result of encoding a large command on a helper thread (`DriverRequest::Encode`).
     Encoded(RequestId, Outcome),
     /// A chunk of a streamed reply, other than the last chunk.
     Piece(RequestId, Vec<u8>),

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use quorate::gateway::{Options, Process, Settings};
 use quorate::kv::KvStore;
 use quorate::node;
-use quorate::pubsub::Audience;
-use quorate::replica::{Context, Kill, LongScript, Ran, Runner, StateMachine};
+use quorate::redis::pubsub::Audience;
+use quorate::replica::redis::{Kill, LongScript, Ran, Runner};
+use quorate::replica::{Context, StateMachine};
 use quorate::script::Engine;
 
 use super::mailbox::{Mailbox, Message};
@@ -145,7 +146,7 @@ mod without {
     pub(super) struct Lua;
 
     impl Lua {
-        pub(super) fn new(_: Duration, _: Option<(quorate::replica::StopFlag, usize)>) -> Self {
+        pub(super) fn new(_: Duration, _: Option<(quorate::replica::redis::StopFlag, usize)>) -> Self {
             Self
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mlua::{Function, LuaOptions, StdLib};
-use quorate::codec::resp::Value;
-use quorate::replica::StopFlag;
+use quorate::redis::resp::Value;
+use quorate::replica::redis::StopFlag;
 use quorate::script::{Abort, Host, Interpreter, Script};
 
 use super::Lua;

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 
 use crate::support::{Cluster, PATIENCE, QUORATE, ask, small_disk, works, write_script};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 
-use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
+use quorate::redis::resp::Value;
 use quorate_driver::{Server, TlsMode};
 
 use super::*;

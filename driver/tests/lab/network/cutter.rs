@@ -3,9 +3,9 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate::codec::frame::Decoder;
-use quorate::codec::input::Input;
 use quorate::codec::peer::PeerMessage;
-use quorate::codec::resp::{ReplyParser, RequestLimits, RequestParser};
+use quorate::input::Input;
+use quorate::redis::resp::{ReplyParser, RequestLimits, RequestParser};
 
 use super::fate::Class;
 
@@ -153,10 +153,10 @@ fn speaker_of(payload: &Bytes) -> Option<u64> {
 mod tests {
     use super::*;
     use quorate::codec::peer::{Facts, Severity};
-    use quorate::codec::resp::write;
     use quorate::raft::{
         DiskId, Entries, LogId, Message as Core, NodeId, QueryId, SnapshotId, SnapshotProgress,
     };
+    use quorate::redis::resp::write;
 
     fn wire(message: &PeerMessage) -> Vec<u8> {
         message.seal(|_: &Entries| Bytes::new()).0.concat()

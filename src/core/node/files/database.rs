@@ -51,7 +51,7 @@ impl<S: StateMachine + Durable> Node<S> {
     ///
     /// [`Config::snapshot_log_bytes`] is then the length of log that stays on disk for lagging followers. The
     /// state is synced after each eighth of that length. The node ignores
-    /// [`defer_heavy_work`](Self::defer_heavy_work).
+    /// [`heavy_work`](crate::node::Options::heavy_work).
     ///
     /// # Errors
     ///

@@ -42,7 +42,7 @@ fn directory_of_another_node_halts_a_node_that_repairs_itself() {
     let mut config = Lone::only().node.config;
     config.raft.id = NodeId(2);
     let mut lone = Lone::with(config, Lone::only().disk);
-    lone.node.repair_itself();
+    lone.node.options.repairs_itself = true;
     assert!(matches!(lone.settle().end, Some(Err(Fault::Directory(_)))));
 }
 
@@ -398,7 +398,7 @@ fn intact_snapshot_that_this_build_cannot_load_halts_a_node_that_repairs_itself(
     let follower = Lone::follower();
     for (error, text) in [(RestoreError::Version(99), "Outdated"), (RestoreError::Length, "file is intact")] {
         let mut lone = Lone::with(follower.node.config.clone(), follower.disk.clone());
-        lone.node.repair_itself();
+        lone.node.options.repairs_itself = true;
         lone.finish_job("recovery");
         lone.call(|node, out| node.loaded(Err(LoadError::Restore(error)), out));
         crate::node::tests::rig::assert_says(&lone.steps(Vec::new()).end, text);

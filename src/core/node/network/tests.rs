@@ -5,7 +5,7 @@ use crate::codec::letter::{Content, Order, Receipt};
 use crate::codec::peer::{MAX_TEXT, PeerMessage, Severity};
 use crate::node::belonging::Rejection;
 use crate::node::network::links::Incarnation;
-use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, named, unnamed};
+use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, named, never_founding, unnamed};
 use crate::node::{Event, Node, Phase};
 use crate::raft::{CLUSTER_VERSION, Member, MemberChange, Message, NodeId, Promise};
 use crate::replica::{self, Refused};
@@ -203,8 +203,8 @@ fn refusal_of_an_empty_stranger_is_not_logged_where_nodes_join_by_themselves() {
 #[test]
 fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair() {
     let repairing: Setup = |node| {
-        node.never_found();
-        node.repair_itself();
+        node.options.may_found = false;
+        node.options.repairs_itself = true;
     };
     for (setup, warnings, missing) in [(unnamed as Setup, 2, 1), (repairing, 1, 0)] {
         let mut rig = Rig::empty(3, setup);
@@ -275,7 +275,7 @@ fn reads_of_an_embedded_leader_wait_for_the_writes_of_a_peer_that_has_restarted(
 
 #[test]
 fn only_a_node_that_seeks_its_cluster_redials_a_higher_id_without_a_delay() {
-    for (setup, dials) in [(Node::never_found as Setup, 3), (unnamed, 2)] {
+    for (setup, dials) in [(never_founding as Setup, 3), (unnamed, 2)] {
         let mut rig = Rig::empty(3, setup);
         rig.pass(1_000_000);
         rig.step(Event::DialFailed { peer: NodeId(2) });
@@ -340,7 +340,7 @@ fn node_reports_a_leader_to_a_seeker_only_while_it_is_connected_to_that_leader()
 
 #[test]
 fn link_is_closed_after_five_silent_rounds() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, Node::close_silent_links);
+    let mut rig = Rig::founded(CLUSTER_VERSION, |node| node.options.closes_silent_links = true);
     let (alive, dead) = (rig.link(2), rig.link(3));
     for _ in 0..6 {
         assert_eq!(rig.closed, [0; 0]);
@@ -493,7 +493,7 @@ fn search_asks_the_peers_redials_at_a_sighting_and_ends_with_the_link_to_the_lea
 
 #[test]
 fn long_election_timeout_extends_the_patience_with_silent_links_and_a_lost_leader() {
-    let mut rig = Rig::following(Node::close_silent_links);
+    let mut rig = Rig::following(|node| node.options.closes_silent_links = true);
     rig.hang_up(2);
     rig.node.config.raft.election_timeout = 1_000_000;
     for (time, is_cut_off) in [(7_999_999, false), (1, true)] {

@@ -1,7 +1,6 @@
 //! The options of a node, and the presets from which its drivers and tests start.
 //!
-//! [`Config`](super::Config) is built with struct literals, so it cannot get new fields. Options can.
-//! `setters.rs` changes single options of an existing node, and `advice.rs` words the advice in its messages.
+//! `setters.rs` changes the options of an existing node, and `advice.rs` words the advice in its messages.
 
 mod advice;
 mod setters;
@@ -105,44 +104,75 @@ impl Options {
             .max_tracked_keys(1_000_000)
     }
 
-    /// Sets whether a leader sends sequential writes only to a majority at once. See [`Node::set_thrifty`].
+    /// Sets whether a leader sends sequential writes only to a majority at once, and to the other peers in batches. See
+    /// [`Replica::set_thrifty`](crate::replica::Replica::set_thrifty).
     pub const fn thrifty(self, is_thrifty: bool) -> Self {
         Self { is_thrifty, ..self }
     }
 
-    /// Sets the time in microseconds for which a leader may hold back writes. See [`Node::gather_writes`].
+    /// Sets the time in microseconds for which a leader may hold back new writes, while its disk is still fsyncing
+    /// earlier uncommitted writes. The disk could not take the new writes any sooner, and as a batch they share their
+    /// messages to the followers. With 0, the leader holds nothing back.
+    ///
     /// An [embedded node](crate::node::embedded) also keeps a batch of calls open for at most this long.
     pub const fn gathering(self, gathering: Micros) -> Self {
         Self { gathering, ..self }
     }
 
-    /// Sets whether long replies come in chunks. See [`Node::reply_in_pieces`].
+    /// Sets whether a read may return its reply in chunks ([`Outcome::Piece`](crate::replica::Outcome::Piece)), so
+    /// that even a very large reply does not stall a step. All members need the same value.
+    ///
+    /// The gateway's `Connection` requests the remaining chunks automatically. The node keeps a frozen view of
+    /// the data until the last chunk is read or [`ConnectionClosed`](crate::node::Event::ConnectionClosed) arrives. If
+    /// a chunk arrives for a connection that is already closed, step that event again so that the view is freed.
+    ///
+    /// Any other caller sends [`Request::NextPiece`](crate::replica::Request::NextPiece) under the id of the read,
+    /// until the outcome is a `Reply`. A `Connection` can get chunks even without this option, for reads that it has
+    /// put into one log entry with writes.
     pub const fn chunked_replies(self, replies_in_chunks: bool) -> Self {
         Self { replies_in_chunks, ..self }
     }
 
-    /// Sets the estimated work in nanoseconds from which a command runs as a task. See [`Node::defer_heavy_work`].
+    /// Sets the estimated work in nanoseconds from which a command leaves the event loop, as
+    /// [`RunTask`](crate::node::Action::RunTask). This also allows commands that are larger than a log entry, which
+    /// are replicated in fragments. Either all members have a threshold, or none. See
+    /// [`Replica::defer_heavy_work`](crate::replica::Replica::defer_heavy_work).
     pub const fn heavy_work(self, heavy_work: Option<u64>) -> Self {
         Self { heavy_work, ..self }
     }
 
-    /// Sets the cost of replaying an entry, in bytes, by which the log is measured. See
-    /// [`Node::measure_log_by_restart`].
+    /// Lets the log on disk grow beyond [its size](crate::node::Config::snapshot_log_bytes), as long as replaying it at
+    /// a restart takes no longer. The [replica](crate::replica::Replica::measure_log_by_restart) explains
+    /// `entry_cost`, which is in bytes.
     pub const fn entry_cost(self, entry_cost: Option<u64>) -> Self {
         Self { entry_cost, ..self }
     }
 
-    /// Sets whether the node pings its peers, and closes silent connections. See [`Node::close_silent_links`].
+    /// Sets whether the node pings its peers once a second, and closes a connection on which nothing has arrived for
+    /// 5 s or ten election timeouts, whichever is longer. Turn this on if the transport may not notice a dead
+    /// connection.
     pub const fn keep_alive(self, closes_silent_links: bool) -> Self {
         Self { closes_silent_links, ..self }
     }
 
-    /// Sets the time in microseconds within which the node reads all its files once. See [`Node::scrub_every`].
+    /// Sets the time in microseconds within which the node reads all its files once, and replaces any damaged file
+    /// from its memory. `None` turns regular scrubs off.
+    ///
+    /// A scrub runs as a series of jobs, for which the driver should [bypass the page
+    /// cache](crate::node::Job::reads_past_cache).
     pub const fn scrub_interval(self, scrub_interval: Option<Micros>) -> Self {
         Self { scrub_interval, ..self }
     }
 
-    /// Sets whether a node that has lost data asks to be replaced. See [`Node::repair_itself`].
+    /// Sets whether the node asks to be replaced, instead of halting, if its data directory is damaged, rolled back or
+    /// empty.
+    ///
+    /// The node moves its files into a [folder](crate::storage::FileName::Damaged), and starts again with a new disk
+    /// id. The leader then removes the member, adds it again, and promotes it if it was a voter. The folder stays
+    /// until an operator deletes it. This needs a majority without the node.
+    ///
+    /// The driver must support [`DiskOp::SetAside`](crate::storage::DiskOp::SetAside), as `quorate-files` does.
+    /// The ids of log batches start at 1 again after a repair.
     ///
     /// A node whose state is [on disk](Node::open) also does this if its database is lost or too old. Once a majority
     /// has taken the node back, an import overwrites the database. The database of another node or cluster halts it.
@@ -150,17 +180,23 @@ impl Options {
         Self { repairs_itself, ..self }
     }
 
-    /// Sets whether a founder with an empty directory founds a cluster. See [`Node::never_found`].
+    /// Sets whether one of [the founders](crate::node::Config::founders) founds a cluster if its directory is empty.
+    /// Otherwise it waits to be added or repaired. Turn this off at every start after the first.
+    ///
+    /// A founder that has lost its directory otherwise founds a second cluster, if it reaches the other founders
+    /// with empty directories, or is the only founder, and no old member reaches it in time.
     pub const fn may_found(self, may_found: bool) -> Self {
         Self { may_found, ..self }
     }
 
-    /// Sets whether old log segments are deleted instead of being reused. See [`Node::keep_segments`].
+    /// Sets whether old log segments are deleted instead of being reused. Their contents are then never
+    /// overwritten, so a driver can archive them as hard links.
     pub const fn keep_segments(self, keeps_segments: bool) -> Self {
         Self { keeps_segments, ..self }
     }
 
-    /// Sets the number of keys that the node tracks for the caches of Redis clients. See [`Node::limit_tracked_keys`].
+    /// Sets the number of keys that the node tracks for the caches of Redis clients. Beyond the limit, keys are
+    /// invalidated even though they have not changed.
     pub const fn max_tracked_keys(self, max_tracked_keys: usize) -> Self {
         Self { max_tracked_keys, ..self }
     }

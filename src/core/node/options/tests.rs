@@ -15,19 +15,12 @@ fn unstarted() -> Node<Tape> {
 #[test]
 fn each_setter_changes_the_option_of_its_name_and_no_other() {
     let default = Options::default;
-    let setters: [(Setup, Options); 12] = [
+    let setters: [(Setup, Options); 5] = [
         (|it| it.set_thrifty(true), default().thrifty(true)),
-        (|it| it.gather_writes(7), default().gathering(7)),
-        (Node::reply_in_pieces, default().chunked_replies(true)),
         (|it| it.defer_heavy_work(7), default().heavy_work(Some(7))),
-        (|it| it.measure_log_by_restart(7), default().entry_cost(Some(7))),
-        (Node::close_silent_links, default().keep_alive(true)),
         (|it| it.scrub_every(Some(7)), default().scrub_interval(Some(7))),
-        (Node::repair_itself, default().self_repair(true)),
-        (Node::never_found, default().may_found(false)),
         (|it| it.keep_segments(true), default().keep_segments(true)),
         (|it| it.limit_tracked_keys(7), default().max_tracked_keys(7)),
-        (Node::prefer_snapshots, default().prefer_snapshots(true)),
     ];
     for (set, expected) in setters {
         let mut node = unstarted();
@@ -48,11 +41,10 @@ fn all_options_are_replaced_only_before_the_directory_has_been_read() {
 }
 
 #[test]
-fn node_with_a_database_defers_no_work_and_repairs_itself_only_by_its_options() {
+fn node_with_a_database_defers_no_work() {
     let mut node = unstarted();
     node.disk.copies = Some(Box::default());
     node.defer_heavy_work(7);
-    node.repair_itself();
     assert_eq!(*node.options(), Options::default());
     node.set_options(Options::server().self_repair(true));
     assert_eq!(*node.options(), Options::server().self_repair(true).heavy_work(None));

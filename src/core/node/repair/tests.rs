@@ -2,7 +2,7 @@
 
 use super::is_only_voter;
 use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::tests::rig::{Rig, Setup, assert_says, disk, named, unnamed};
+use crate::node::tests::rig::{Rig, Setup, assert_says, disk, named, repairing, unnamed};
 use crate::node::{Action, Event, Fault, Node, Pace};
 use crate::raft::testing::configuration;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
@@ -21,7 +21,7 @@ fn replace(rig: &mut Rig) {
 
 #[test]
 fn replaced_node_closes_its_links_and_applies_with_an_empty_directory() {
-    let mut rig = Rig::following(Node::repair_itself);
+    let mut rig = Rig::following(repairing);
     let link = rig.link(3);
     assert_eq!(rig.node.own_repair(), None);
     replace(&mut rig);
@@ -38,7 +38,7 @@ fn replaced_node_closes_its_links_and_applies_with_an_empty_directory() {
 #[test]
 fn files_move_only_after_all_earlier_jobs_and_tasks_have_ended() {
     for has_task in [false, true] {
-        let mut rig = Rig::following(Node::repair_itself);
+        let mut rig = Rig::following(repairing);
         rig.node.background_tasks = usize::from(has_task);
         rig.held_jobs = Some(Vec::new());
         replace(&mut rig);
@@ -56,7 +56,7 @@ fn node_that_is_shutting_down_halts_instead_of_starting_over() {
     let shutdowns: [fn(&mut Rig); 2] =
         [|it| it.step(Event::Drain), |it| it.node.postponed_stop = Some(u64::MAX)];
     for shut_down in shutdowns {
-        let mut rig = Rig::following(Node::repair_itself);
+        let mut rig = Rig::following(repairing);
         shut_down(&mut rig);
         replace(&mut rig);
         assert_eq!((has_folder(&rig), rig.halted), (false, Some(Fault::Fenced("no".into()))));
@@ -67,9 +67,9 @@ fn node_that_is_shutting_down_halts_instead_of_starting_over() {
 fn damaged_directory_is_given_up_only_by_a_node_that_lists_another_or_is_embedded() {
     let Rig { node, mut disk, .. } = Rig::leading(unnamed);
     disk.spoil(FileName::Vote, |bytes| bytes.fill(7));
-    let server: Setup = Node::repair_itself;
+    let server: Setup = repairing;
     let embedded: Setup = |node| {
-        node.repair_itself();
+        node.options.repairs_itself = true;
         node.is_embedded = true;
     };
     for (founders, setup, repairs) in [(3, server, true), (1, server, false), (1, embedded, true)] {
@@ -82,7 +82,7 @@ fn damaged_directory_is_given_up_only_by_a_node_that_lists_another_or_is_embedde
 
 #[test]
 fn empty_node_counts_and_logs_its_repair_once() {
-    let mut rig = Rig::empty(3, Node::repair_itself);
+    let mut rig = Rig::empty(3, repairing);
     // The founder with the lowest id leaves the first dial to its peers.
     rig.pass(1_000_000);
     for id in [2, 3] {
@@ -102,7 +102,7 @@ fn only_damage_restarts_a_node_in_place_and_only_if_it_repairs_itself_and_has_an
         rig
     };
     let damage = || Box::new(Damaged("page 7".into()));
-    let repairing: Setup = Node::repair_itself;
+    let repairing: Setup = repairing;
     let mut alone = Rig::empty(1, repairing);
     alone.pass_until(Node::leads);
     assert!(fail(alone, damage()).halted.is_some());
@@ -123,7 +123,7 @@ fn only_damage_restarts_a_node_in_place_and_only_if_it_repairs_itself_and_has_an
 
 #[test]
 fn repair_ends_only_when_the_addition_of_the_new_disk_is_committed() {
-    let mut rig = Rig::following(Node::repair_itself);
+    let mut rig = Rig::following(repairing);
     let (leader, mut members) = (rig.member(2), rig.node.roster.configuration.clone());
     replace(&mut rig);
     rig.call(&leader);
@@ -158,7 +158,7 @@ fn repair_ends_only_when_the_addition_of_the_new_disk_is_committed() {
 
 #[test]
 fn member_that_lists_nobody_gives_up_its_directory_too() {
-    let mut rig = Rig::following(Node::repair_itself);
+    let mut rig = Rig::following(repairing);
     rig.node.config.founders.retain(|id, _| *id == NodeId(1));
     replace(&mut rig);
     assert!(has_folder(&rig));
@@ -166,7 +166,7 @@ fn member_that_lists_nobody_gives_up_its_directory_too() {
 
 #[test]
 fn node_on_trial_founds_nothing_and_keeps_its_directory_until_a_leader_has_added_it() {
-    let mut rig = Rig::empty(3, Node::repair_itself);
+    let mut rig = Rig::empty(3, repairing);
     rig.with(|node, out| node.apply_on_trial("the database is lost".into(), out));
     assert!(rig.node.founding().is_joining() && rig.node.asks_for_repair());
     let application = rig.node.application().unwrap();
@@ -189,7 +189,7 @@ fn node_is_the_only_voter_if_the_newest_configuration_in_its_log_has_no_other() 
 
 #[test]
 fn unrelated_fault_halts_a_node_that_has_just_found_a_loss_or_damage() {
-    let mut rig = Rig::following(Node::repair_itself);
+    let mut rig = Rig::following(repairing);
     rig.node.note_loss("a loss".into());
     rig.node.rejoining.has_damaged_database = true;
     assert!(!rig.with(|node, out| node.start_over(&Fault::Diverged { index: 1 }, out)));
@@ -197,7 +197,7 @@ fn unrelated_fault_halts_a_node_that_has_just_found_a_loss_or_damage() {
 
 #[test]
 fn files_move_only_after_the_last_write_to_the_log_has_ended() {
-    let mut rig = Rig::leading(Node::repair_itself);
+    let mut rig = Rig::leading(repairing);
     let actions = rig.node.step(rig.node.now, Event::request(99, Request::Write("a".into())));
     let batch = actions
         .into_iter()
@@ -214,7 +214,7 @@ fn files_move_only_after_the_last_write_to_the_log_has_ended() {
 fn node_that_starts_over_keeps_what_its_driver_has_set_and_its_counters() {
     let mut rig = Rig::following(|node| {
         named(node);
-        node.repair_itself();
+        node.options.repairs_itself = true;
         node.is_embedded = true;
     });
     let kept = |rig: &Rig| {
@@ -229,13 +229,13 @@ fn node_that_starts_over_keeps_what_its_driver_has_set_and_its_counters() {
     let before = kept(&rig);
     replace(&mut rig);
     assert_eq!((has_folder(&rig), kept(&rig)), (true, before));
-    let restarted = rig.restart(|_| {}, Node::repair_itself);
+    let restarted = rig.restart(|_| {}, repairing);
     assert!(restarted.node.own_repair().is_some(), "the folder shows that the repair goes on");
 }
 
 #[test]
 fn node_with_a_database_starts_over_with_that_database_and_with_the_answers_for_its_clerk() {
-    let mut rig = Rig::following(Node::repair_itself);
+    let mut rig = Rig::following(repairing);
     rig.node.disk.copies = Some(Box::default());
     rig.node.requests.for_clerk.push((7, Outcome::Undetermined));
     rig.node.note_loss("a loss".into());

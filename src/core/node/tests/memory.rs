@@ -16,7 +16,7 @@ fn with_a_long_log() -> World {
         let config = &mut world.machine(id).config;
         (config.snapshot_log_bytes, config.raft.trailing_bytes) = (Some(16 << 10), 0);
         world.start(id);
-        world.machine(id).node.as_mut().unwrap().measure_log_by_restart(0);
+        world.machine(id).node.as_mut().unwrap().options.entry_cost = Some(0);
     }
     world.settle();
     (0..10).for_each(|_| _ = world.write_through(world.leader(), &[b'a'; 1000]));
@@ -88,7 +88,7 @@ fn write_batching_does_not_wait_for_a_stalled_leader_disk() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.write_through(leader, b"a");
-    world.machine(leader).node.as_mut().unwrap().gather_writes(60_000_000);
+    world.machine(leader).node.as_mut().unwrap().options.gathering = 60_000_000;
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
     let [(_, first), (write, second)] = [b"b", b"c"].map(|command| {
         let write = world.write(leader, command);

@@ -117,7 +117,7 @@ fn compacting_by_restart() -> World {
     for id in 1..=3 {
         world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
         world.start(id);
-        world.machine(id).node.as_mut().expect("it runs").measure_log_by_restart(0);
+        world.machine(id).node.as_mut().expect("it runs").options.entry_cost = Some(0);
     }
     world.settle();
     world

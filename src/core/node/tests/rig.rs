@@ -31,6 +31,14 @@ pub(in crate::node) fn named(node: &mut Node<Tape>) {
     node.name_cluster("shop", false).unwrap();
 }
 
+pub(in crate::node) fn repairing(node: &mut Node<Tape>) {
+    node.options.repairs_itself = true;
+}
+
+pub(in crate::node) fn never_founding(node: &mut Node<Tape>) {
+    node.options.may_found = false;
+}
+
 pub(in crate::node) fn addresses(id: u64) -> Addresses {
     Addresses { peer: format!("n{id}"), client: format!("c{id}") }
 }

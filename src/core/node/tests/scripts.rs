@@ -5,8 +5,9 @@ use super::*;
 use crate::node::RequestId;
 use crate::raft::{Change, MemberChange};
 use crate::redis::pubsub::Audience;
+use crate::replica::redis::{Kill, Ran};
 use crate::replica::testing::Tape;
-use crate::replica::{Context, Kill, LongScript, Ran, Runner, StateMachine};
+use crate::replica::{Context, LongScript, Runner, StateMachine};
 
 const SECOND: u64 = 1_000_000;
 

@@ -5,7 +5,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct MemoryLimit {
-    /// The limit for [`Usage::bytes`](crate::replica::Usage::bytes). 0 means no limit.
+    /// The limit for [`Usage::bytes`](crate::replica::redis::Usage::bytes). 0 means no limit.
     pub bytes: u64,
     /// Whether the policy is `volatile-ttl`, which frees memory by evicting the keys that expire soonest.
     pub evicts: bool,

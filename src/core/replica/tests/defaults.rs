@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::raft::Version;
 use crate::redis::pubsub::Audience;
 use crate::replica::apply::Machine;
-use crate::replica::{Context, NoRestorer, Ran, Runner, StateError, StateMachine, View};
+use crate::replica::redis::Ran;
+use crate::replica::{Context, NoRestorer, Runner, StateError, StateMachine, View};
 
 /// A state machine and a runner with only the required methods. As a view, it fails at once.
 struct Bare;

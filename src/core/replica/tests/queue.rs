@@ -10,10 +10,10 @@ use crate::raft::{CLUSTER_VERSION, LogId, Message, NodeId, Version};
 use crate::redis::pubsub::Audience;
 use crate::replica::pending::Waiter;
 use crate::replica::queue::LogSpace;
+use crate::replica::redis::{Kill, Ran};
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Kill, Outcome, Ran, Refused, Request, Runner,
-    StateMachine,
+    Action, Config, Context, ENTRY_OVERHEAD, Event, Garbage, Outcome, Refused, Request, Runner, StateMachine,
 };
 use crate::time::Now;
 

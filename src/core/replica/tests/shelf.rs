@@ -7,9 +7,10 @@ use bytes::Bytes;
 
 use crate::raft::{LogIndex, Version};
 use crate::redis::pubsub::{Message, Scope, Topic};
+use crate::replica::redis::Demand;
 use crate::replica::{
-    Context, Demand, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError,
-    StateMachine, Usage, View, Whole,
+    Context, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError, StateMachine, Usage,
+    View, Whole,
 };
 
 /// The estimated work of a command or query that begins with `heavy`.

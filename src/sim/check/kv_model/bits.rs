@@ -7,8 +7,8 @@ use super::arguments::{Refusal, SYNTAX, integer, is, number, range};
 use super::command::{Command, Parsed};
 use super::keys::Keys;
 use super::replies::count;
-use crate::codec::resp::Value;
 use crate::kv::{MAX_BULK_LEN, MAX_VALUE};
+use crate::redis::resp::Value;
 
 const NO_BIT: &str = "ERR bit is not an integer or out of range";
 

@@ -7,7 +7,7 @@ use super::arguments::{Refusal, SYNTAX, about, integer, is};
 use super::command::{Command, Parsed};
 use super::keys::Keys;
 use super::replies::{bulk, count};
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 
 /// The TTL or absolute expiry time that a command's arguments specify.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use super::glob::Glob;
 use super::keys::Keys;
 use super::replies::{REPLY_TOO_LONG, count, encoded_len, error, ok, scanned, simple, strings};
 use super::strings::{Condition, delex_condition};
-use crate::codec::resp::Value;
 use crate::kv::MAX_REPLY;
+use crate::redis::resp::Value;
 
 /// The arguments of SCAN. COUNT is omitted, because it is only a hint and guarantees nothing about the reply.
 #[derive(Debug, Clone, PartialEq, Eq)]

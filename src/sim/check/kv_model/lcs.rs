@@ -6,8 +6,8 @@ use super::arguments::{Refusal, SYNTAX, integer, is};
 use super::command::{Command, Parsed};
 use super::keys::Keys;
 use super::replies::{count, error};
-use crate::codec::resp::Value;
 use crate::kv::MAX_VALUE;
+use crate::redis::resp::Value;
 
 /// The arguments of LCS.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -55,11 +55,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::model::{Model, Part};
-use crate::codec::input::Input;
-use crate::codec::resp::{ReplyParser, Value};
+use crate::input::Input;
 use crate::kv::scripted::is_read;
 use crate::kv::{Versions, pipelined};
 use crate::raft::LogIndex;
+use crate::redis::resp::{ReplyParser, Value};
 use crate::replica::{Context, Request};
 use crate::time::Millis;
 use command::Command;

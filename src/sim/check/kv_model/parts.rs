@@ -13,7 +13,7 @@ use super::arguments::distinct;
 use super::command::Command;
 use super::replies::{scanned, strings};
 use super::transaction::{KvOp, refusal};
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 
 type KvPart = Part<KvOp, Value>;
 

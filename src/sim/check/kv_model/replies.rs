@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 
 pub(super) const REPLY_TOO_LONG: &str = "ERR reply exceeds maximum allowed size";
 

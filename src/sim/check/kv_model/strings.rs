@@ -8,8 +8,8 @@ use super::expiry::{DeadlineOption, TtlChange, Until, deadline_option};
 use super::float;
 use super::keys::Keys;
 use super::replies::{REPLY_TOO_LONG, bulk, count, encoded_len, error, ok};
-use crate::codec::resp::Value;
 use crate::kv::{MAX_REPLY, MAX_VALUE};
+use crate::redis::resp::Value;
 
 /// A condition that a key must satisfy for a command to modify it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use super::command::{Command, unfit};
 use super::keys::Keys;
 use super::replies::{array_head_len, encoded_len, error};
-use crate::codec::resp::Value;
 use crate::kv::{Call, MAX_REPLY, Versions, parse, transaction, versions};
 use crate::raft::LogIndex;
+use crate::redis::resp::Value;
 use crate::replica::Request;
 
 const DONE_AND_TOO_LONG: &str = "ERR the command ran, and its reply exceeds maximum allowed size";

@@ -193,7 +193,7 @@ fn linearizable_history_with_many_unknown_outcomes_needs_few_search_steps() {
         }
         number += 1;
         let id = history.ask(1, at, words("incr n"));
-        history.replied(id, at, crate::codec::resp::Value::Integer(number));
+        history.replied(id, at, crate::redis::resp::Value::Integer(number));
     }
     let verdict = linearizable(&KvModel::default(), &history, 10_000);
     assert!(matches!(verdict, Verdict::Ok { steps, .. } if steps < 7_000), "{verdict:?}");

@@ -479,7 +479,7 @@ fn run(rng: &mut Rng, operations: usize, clients: u64) -> Run {
     let mut history = HistoryOf::<KvModel>::new();
     let (mut log, mut model) = (Vec::new(), KvModel::default());
     // The in-flight operation of each client, with its reply once the operation has taken effect.
-    let mut open: Vec<Option<(OpId, Option<crate::codec::resp::Value>)>> = vec![None; clients as usize];
+    let mut open: Vec<Option<(OpId, Option<crate::redis::resp::Value>)>> = vec![None; clients as usize];
     let mut now = 0;
     while history.operations().len() < operations || open.iter().any(Option::is_some) {
         now += rng.below(3);

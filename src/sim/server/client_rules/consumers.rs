@@ -6,8 +6,8 @@
 
 use super::super::Run;
 use super::SMALL_BUDGET;
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::sim::{Checked, ClerkId};
 
 /// The number of jobs in a batch. Each job has 1,000 bytes, which makes the `LRANGE` reply long enough to be

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::super::{MS, Run, SECOND};
 use super::LONGEST_SILENCE;
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::sim::{Checked, ClerkId};
 use crate::time::Micros;
 
@@ -152,7 +152,7 @@ impl Reader {
             }
         } else if let Some(least) = self.least.take() {
             let value = match last_reply(run, reading) {
-                Some(Value::Bulk(digits)) => crate::codec::resp::parse_integer(&digits).unwrap_or(0),
+                Some(Value::Bulk(digits)) => crate::redis::resp::parse_integer(&digits).unwrap_or(0),
                 Some(Value::Null) => 0,
                 _ => return Ok(()),
             };

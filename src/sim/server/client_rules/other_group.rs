@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::super::ops::words;
 use super::super::{MS, Run};
-use crate::codec::resp::Value;
 use crate::kv::{Call, KvStore};
 use crate::raft::Term;
+use crate::redis::resp::Value;
 use crate::replica::{Context, Request, StateMachine};
-use crate::shard::{Errand, Group, Mover, Order, Slots, Survey, Table};
+use crate::shard::{AdminCommand, Group, MigrationStep, Mover, Slots, Survey, Table};
 use crate::sim::Checked;
 
 pub(super) struct OtherGroup {
@@ -70,7 +70,7 @@ impl OtherGroup {
 
     /// Sends an admin command to the group that it addresses. Group 1 applies it directly, and group 0 receives
     /// it through its leader.
-    fn give(&mut self, run: &mut Run, order: &Order) -> Checked<()> {
+    fn give(&mut self, run: &mut Run, order: &AdminCommand) -> Checked<()> {
         let argv = [&b"SHARD"[..], b"ORDER", &order.encode()];
         if order.to() == 1 {
             return self
@@ -113,11 +113,13 @@ impl OtherGroup {
             self.mover = (replica.status().term, Mover::new(16 << 10));
         }
         match self.mover.1.step(now, replica.state()) {
-            Some(Errand::Call(Call::Write(command))) => {
+            Some(MigrationStep::Call(Call::Write(command))) => {
                 _ = run.cluster.request(leader, Request::Write(command))
             }
-            Some(Errand::Call(Call::Read(query))) => _ = run.cluster.request(leader, Request::Read(query)),
-            Some(Errand::Letter(letter)) => {
+            Some(MigrationStep::Call(Call::Read(query))) => {
+                _ = run.cluster.request(leader, Request::Read(query))
+            }
+            Some(MigrationStep::Letter(letter)) => {
                 let answer = self.apply(letter.call());
                 self.mover.1.answered(now, answer);
             }

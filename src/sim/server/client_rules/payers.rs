@@ -3,8 +3,8 @@
 
 use super::super::Run;
 use super::other_group::OtherGroup;
-use crate::codec::resp::Value;
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::sim::{Checked, ClerkId};
 
 /// The error codes after which the manual tells a client to retry with the same sequence number.

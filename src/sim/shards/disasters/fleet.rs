@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codec::resp::Value;
 use crate::kv::{self, Call, KvStore};
 use crate::raft::NodeId;
+use crate::redis::resp::Value;
 use crate::replica::{Context, StateMachine};
 use crate::rng::Rng;
 use crate::shard::{

@@ -3,8 +3,8 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use crate::codec::resp::write;
 use crate::gateway::reply::{fields, number};
+use crate::redis::resp::write;
 use crate::time::{Micros, Millis, Now};
 
 /// The number of most recent entries that are searched for a duplicate of a new denial.

@@ -8,12 +8,12 @@ use bytes::Bytes;
 
 use super::DEFAULT;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
-use crate::codec::resp::write;
 use crate::command::{Categories, CommandInfo, Flag, KeyAccess, Permissions};
 use crate::gateway::process::{SWITCH_MASTER, is_sentinel_channel};
 use crate::gateway::table::Commands;
-use crate::glob;
-use crate::pubsub::{Scope, Topic};
+use crate::redis::glob;
+use crate::redis::pubsub::{Scope, Topic};
+use crate::redis::resp::write;
 
 /// The budget of glob-matching steps for checking one command's keys, which amounts to a few milliseconds. Keys
 /// that cannot be matched within the budget are denied.

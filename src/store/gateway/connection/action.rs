@@ -17,9 +17,9 @@ use bytes::{Bytes, BytesMut};
 use super::batching::pipeline::Batch;
 use super::inspection::filter::Filter;
 use super::{Connection, Continuation, Kind, Step};
-use crate::codec::resp::write;
 use crate::gateway::reply::{NO_DRIVER, Reply, number};
 use crate::node::RequestId;
+use crate::redis::resp::write;
 use crate::replica::Request;
 
 /// An action that a connection asks its driver to perform.
@@ -56,13 +56,13 @@ pub enum Action {
     /// [`Process::delivers`](crate::gateway::Process::delivers) is set.
     Listen {
         /// The channel, pattern or shard channel.
-        topic: crate::pubsub::Topic,
+        topic: crate::redis::pubsub::Topic,
         /// `true` to subscribe, `false` to unsubscribe.
         listens: bool,
     },
     /// Tell the node which keys or topics this connection is interested in, by stepping `node::Event::Observe`.
     /// Emitted only if [`Process::relays`](crate::gateway::Process::relays) is set.
-    Observe(crate::pubsub::Interest),
+    Observe(crate::redis::pubsub::Interest),
     /// Deliver a message to another connection, by stepping `Event::Notice` on it. If that connection does not
     /// exist, step `Event::Missing` on the sender instead. Emitted only if
     /// [`Process::relays`](crate::gateway::Process::relays) is set.
@@ -135,7 +135,7 @@ pub enum DriverRequest {
     /// SHUTDOWN: stop the node gracefully. The reply is empty.
     Stop,
     /// [Run](super::Encoding::run) this encoding job on another thread, and reply with the outcome that it
-    /// returns. Requested only if the node [defers heavy work](crate::node::Node::defer_heavy_work).
+    /// returns. Requested only if the node [defers heavy work](crate::node::Options::heavy_work).
     Encode(super::Encoding),
     /// SCRUB: [start a scrub](crate::node::Node::start_scrub), and reply with the integer that this returns.
     Scrub,

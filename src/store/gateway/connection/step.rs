@@ -22,12 +22,12 @@ use super::lifecycle::run_queue::Slice;
 use super::replies::output::Output;
 use super::replies::queue::{Queue, Stamp};
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Replies, Step};
-use crate::codec::input::Input;
-use crate::codec::resp::{ProtocolError, RequestParser, write};
 use crate::gateway::reply::{self, Protocol, Reply};
 use crate::gateway::settings::{Deadlines, Settings};
 use crate::gateway::table::Commands;
 use crate::gateway::topology::Look;
+use crate::input::Input;
+use crate::redis::resp::{ProtocolError, RequestParser, write};
 use crate::replica::{Outcome, Refused};
 use crate::time::{Micros, Now};
 

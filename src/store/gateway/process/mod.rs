@@ -47,7 +47,7 @@ use self::node_facts::NodeFacts;
 use super::acl::Access;
 use crate::kv::CommandLimits;
 use crate::raft::Version;
-use crate::replica::Usage;
+use crate::replica::redis::Usage;
 use crate::time::Micros;
 
 /// The state that all connections of a server share, including the facts that INFO, CONFIG GET and CLIENT
@@ -160,7 +160,7 @@ pub struct Process {
     /// How many channels, patterns and shard channels have subscribers in the cluster.
     pub topics: [usize; 3],
     /// The number of bytes that this node's subscriptions use, out of
-    /// [`MAX_TOPIC_BYTES`](crate::pubsub::MAX_TOPIC_BYTES).
+    /// [`MAX_TOPIC_BYTES`](crate::redis::pubsub::MAX_TOPIC_BYTES).
     pub topic_bytes: usize,
     /// The total size of the replies that `ONCE` sessions store for retries, in bytes.
     pub session_bytes: u64,

@@ -38,7 +38,7 @@ impl Process {
         (self.node.subscribers, self.node.awaited_keys) =
             (node.subscribed_connections(), node.awaited_topics());
         self.node.has_keyspace_audience = node.audience().hears_keyspace();
-        self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
+        self.topics = crate::redis::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
             self.access.adopt(replica.catalog());

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Process;
 use crate::kv::{KvStore, Sources, scripted};
-use crate::replica::{LongScript, StopFlag};
+use crate::replica::redis::{LongScript, StopFlag};
 use crate::time::Micros;
 
 #[derive(Debug, Clone, Default)]

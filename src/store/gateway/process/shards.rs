@@ -92,7 +92,7 @@ impl Process {
             let is_retired = (self.sharding.is_stray || table.is_removed)
                 && !planted!("removed-group-keeps-its-subscribers");
             wakes |= !core::mem::replace(&mut self.sharding.is_retired, is_retired) && is_retired;
-            wakes |= has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
+            wakes |= has_other_slots && self.topics[crate::redis::pubsub::Scope::Shard as usize] > 0;
         }
         wakes
     }

@@ -8,9 +8,9 @@ use core::cell::{Cell, RefCell};
 use bytes::Bytes;
 
 use super::waits::{Cause, Clocks, History};
-use crate::codec::resp::write;
 use crate::gateway::reply::number;
 use crate::kv;
+use crate::redis::resp::write;
 use crate::time::{Micros, Millis, Now};
 
 /// Rate-limits the slow log, because every command is slow on an overloaded node. Within this interval after an

@@ -41,7 +41,7 @@ pub(super) use scripts::running_function;
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
 use crate::command::{Categories, CommandError, CommandInfo, Group, describe};
-use crate::glob;
+use crate::redis::glob;
 use crate::time::Millis;
 
 /// All server commands, sorted by name.
@@ -291,7 +291,7 @@ fn unsigned(argument: &[u8]) -> Result<u64, CommandError> {
 
 /// Parses a timeout in milliseconds.
 fn timeout(argument: &[u8]) -> Result<Millis, Reply> {
-    match crate::codec::resp::parse_integer(argument) {
+    match crate::redis::resp::parse_integer(argument) {
         None => Err(Reply::error("ERR timeout is not an integer or out of range")),
         Some(millis) => millis.try_into().map_err(|_| Reply::error("ERR timeout is negative")),
     }

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::resp::write;
 use crate::command::{
     Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Needs, Pause,
     describe, help,
@@ -13,6 +12,7 @@ use crate::command::{
 use crate::gateway::connection::Step;
 use crate::gateway::reply::Reply;
 use crate::kv::{Libraries, scripted};
+use crate::redis::resp::write;
 
 const COUNTED: KeyPositions = KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL };
 const BY_TEXT: &str = "script numkeys:int [key...] [arg...]";

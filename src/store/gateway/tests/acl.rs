@@ -3,8 +3,8 @@
 
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
-use crate::pubsub::{Delivery, Message, Scope, Topic};
 use crate::raft::Version;
+use crate::redis::pubsub::{Delivery, Message, Scope, Topic};
 use crate::replica::{Catalog, Outcome, Owner, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::super::{Connection, Event, Settings};
 use super::Harness;
-use crate::codec::resp::Value;
+use crate::redis::resp::Value;
 use crate::replica::{Outcome, Refused, Request, SessionError};
 use crate::rng::Rng;
-use quorate_core::client::{self, CallKind, Clerk, ClerkError, LinkId};
+use quorate_core::redis::client::{self, CallKind, Clerk, ClerkError, LinkId};
 
 /// A clerk with a single connection to a simulated server. The server stores the replies of session 100, so
 /// that it can deduplicate retries.

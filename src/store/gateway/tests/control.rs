@@ -268,7 +268,7 @@ fn keys_command_lists_a_large_keyspace_in_chunks() {
     h.feed(b"KEYS key:1234*\r\nKEYS *\r\n");
     h.settle();
     let reply = h.output();
-    let length = crate::codec::resp::reply_length(&reply).unwrap().unwrap();
+    let length = crate::redis::resp::reply_length(&reply).unwrap().unwrap();
     let mut some: Vec<_> =
         reply[..length].split(|b| *b == b'\n').filter(|line| line.starts_with(b"key:")).collect();
     some.sort_unstable();

@@ -5,9 +5,9 @@ use bytes::Bytes;
 
 use super::super::{Deadlines, Event, Settings};
 use super::Harness;
-use crate::codec::forward::payload;
 use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, SessionError};
+use quorate_core::codec::forward::payload;
 
 /// Returns settings that disable batching, so that each command becomes a separate request.
 fn apart() -> Settings {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::super::{Event, Settings};
 use super::Harness;
-use crate::codec::input::Input;
-use crate::codec::resp::ReplyParser;
+use crate::input::Input;
+use crate::redis::resp::ReplyParser;
 use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
 

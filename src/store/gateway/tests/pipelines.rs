@@ -5,9 +5,9 @@ use bytes::Bytes;
 
 use super::super::{Event, Settings};
 use super::Harness;
-use crate::codec::forward::payload;
 use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
+use quorate_core::codec::forward::payload;
 
 /// Returns the request numbers of the pending requests.
 fn numbers(h: &Harness) -> Vec<u64> {

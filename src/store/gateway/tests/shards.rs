@@ -2,8 +2,8 @@
 //! migration.
 
 use super::*;
-use crate::codec::resp::write;
 use crate::gateway::{Options, UserFile};
+use crate::redis::resp::write;
 use crate::shard::{Caller, Gossip, Group, MigrationStep, Mover, Slots, Table, tests::table};
 
 fn node(sharded: &str) -> Harness {
@@ -68,7 +68,7 @@ fn info_warns_about_gossip_from_an_unknown_shard() {
     h.say(request(&Gossip::default().letters(0, &other)[0].words()));
     h.now.mono += 7;
     h.feed(b"SHARD CALLERS\r\n");
-    let reply = crate::codec::resp::Value::parse(&h.connection.take_output().into()).unwrap();
+    let reply = crate::redis::resp::Value::parse(&h.connection.take_output().into()).unwrap();
     let callers = Caller::decode_all(reply.text().unwrap()).unwrap();
     assert_eq!((callers[0].group, callers[0].keys, callers[0].age), (1, Some(0), 7));
     assert!(h.say("INFO quorate\r\n").contains("a repair has missed group 1 at g1:1"));
@@ -103,7 +103,7 @@ fn stuck_slot_migration_does_not_delay_replies_for_other_slots() {
         mover.step(0, &h.store);
         mover.answered(
             0,
-            Ok(crate::codec::resp::Value::Bulk(crate::shard_table::news::encode(&None::<u8>).into())),
+            Ok(crate::redis::resp::Value::Bulk(crate::shard_table::news::encode(&None::<u8>).into())),
         );
         let Some(MigrationStep::Call(release)) = mover.step(0, &h.store) else {
             panic!("the slot is not released")

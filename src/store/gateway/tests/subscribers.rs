@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::gateway::Push;
-use crate::pubsub::{Delivery, Message, Scope, Topic};
+use crate::redis::pubsub::{Delivery, Message, Scope, Topic};
 
 /// Advances the clock by `seconds`, and delivers a message with a payload of `bytes` bytes. Returns whether the
 /// connection stays open.

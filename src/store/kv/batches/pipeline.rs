@@ -24,7 +24,8 @@ use crate::kv::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use crate::kv::scripted::is_read;
 use crate::kv::store::{KvStore, Placed};
 use crate::kv::{level, reply, table};
-use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
+use crate::replica::redis::Answer;
+use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes. `READS` is the opcode of a pipeline of reads.
 pub(in crate::kv) const WRITES: u8 = 0x41;
@@ -99,7 +100,7 @@ pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
 ///
 /// The reply to a pipeline of writes contains one reply for each command. If the replies to a pipeline of reads
 /// would be too long together, only the first reads are answered, but always at least one. [`unanswered`]
-/// returns the remaining reads. A reply that is streamed in [chunks](crate::replica::Answer::Pieces) answers
+/// returns the remaining reads. A reply that is streamed in [chunks](crate::replica::redis::Answer::Pieces) answers
 /// only the first read.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
     join(commands, !commands.first().is_some_and(|first| is_read(first)), space)

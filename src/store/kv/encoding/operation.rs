@@ -18,7 +18,7 @@ use crate::command::{Call, CommandError, CommandInfo};
 use crate::kv::Returns;
 use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Db, DbMut};
-use crate::replica::Answer;
+use crate::replica::redis::Answer;
 
 /// A cost threshold in nanoseconds. If a command's worst-case cost is no higher, looking at the data for a
 /// better estimate is not worth the time.

@@ -1,4 +1,4 @@
-//! The encoding of commands for the script [runner](crate::replica::Runner).
+//! The encoding of commands for the script [runner](crate::replica::redis::Runner).
 //!
 //! These commands are sent between nodes, but only the runner executes them. The store itself rejects them like
 //! any unknown opcode.

@@ -11,8 +11,8 @@ use super::{Sharding, arrival};
 use crate::kv::encoding::meter::{FIND, NEXT, STORE};
 use crate::kv::store::{DbIndex, KeyHasher};
 use crate::kv::{KvStore, level, reply};
-use crate::pubsub::{MAX_NAME, Scope};
 use crate::raft::LogIndex;
+use crate::redis::pubsub::{MAX_NAME, Scope};
 use crate::shard_table::news::{self, Kind, News, Piece, REPLACED, Report};
 use crate::shard_table::{AdminCommand, Change, Claim, MALFORMED, Slots, Table};
 use crate::time::Millis;
@@ -154,7 +154,7 @@ pub(in crate::kv) fn read(store: &KvStore, packed: &[u8], out: &mut Vec<u8>) {
         (_, Some((_, count, None))) => reply::count(out, count),
         (_, Some((first, count, Some(most)))) => {
             let entries = db.entries_from(first).take(count).filter(|(_, it)| db.is_live(*it));
-            crate::codec::resp::write::request(
+            crate::redis::resp::write::request(
                 out,
                 &entries.take(most).map(|(_, it)| it.key()).collect::<Vec<_>>(),
             );

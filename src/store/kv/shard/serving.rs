@@ -6,10 +6,10 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::codec::resp::parse_integer;
 use crate::kv::batches::transaction;
 use crate::kv::encoding::READ_BIT;
 use crate::kv::{KvStore, Prefix, reply, scripted, table};
+use crate::redis::resp::parse_integer;
 use crate::slot;
 
 pub(crate) const ONE_DATABASE: &str = "ERR SELECT is not allowed in cluster mode";

@@ -79,10 +79,10 @@ pub use snapshot::{
 };
 pub(super) use value::{Entry, Value};
 
+use crate::defrag::{Pass, Walk};
 use crate::kv::limits::CommandLimits;
 use crate::kv::shard::{Outbox, Sharding};
-use crate::replica::MemoryLimit;
-use crate::replica::defrag::{Pass, Walk};
+use crate::replica::redis::MemoryLimit;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {

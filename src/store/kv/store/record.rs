@@ -37,8 +37,8 @@ pub(super) use self::pages::Pages;
 pub(super) use self::reference::RecordRef;
 pub(super) use self::short::{Draft, Short, overwrite_meta};
 use super::collection::Large;
+use crate::defrag::Pass;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY, MAX_VALUE};
-use crate::replica::defrag::Pass;
 
 /// The size in bytes of the header that precedes a record's key in a snapshot.
 pub(super) const HEADER: usize = 20;

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::kv::{CommandInfo, Prefix, may_join, pipeline, transaction, versions};
-use crate::replica::MemoryLimit;
+use crate::replica::redis::MemoryLimit;
 
 fn database(number: &str) -> Prefix {
     Prefix::select(&words(&format!("select {number}"))).unwrap()

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::kv::{pipeline, transaction};
-use crate::replica::{Demand, Evictor, MemoryLimit, Restorer};
+use crate::replica::Restorer;
+use crate::replica::redis::{Demand, Evictor, MemoryLimit};
 use crate::rng::Rng;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.|";

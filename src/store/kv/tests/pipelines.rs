@@ -8,7 +8,8 @@ use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, unanswered};
 use super::{Client, SEED, words};
 use crate::kv::batches::pipeline::{READS, WRITES};
 use crate::kv::{pipeline, transaction};
-use crate::replica::{Answer, Context, StateMachine};
+use crate::replica::redis::Answer;
+use crate::replica::{Context, StateMachine};
 use crate::rng::Rng;
 
 fn packed(line: &str) -> Bytes {

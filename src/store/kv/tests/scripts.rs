@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 use crate::kv::store::DbIndex;
 use crate::kv::{Call, Draft, Effects, KvStore, Shelf, parse, sha_of, transaction};
-use crate::replica::{Context, MemoryLimit, Restorer, StateMachine, View};
+use crate::replica::redis::MemoryLimit;
+use crate::replica::{Context, Restorer, StateMachine, View};
 use crate::rng::Rng;
 
 const AT: Context = Context::at(9, 1_000);

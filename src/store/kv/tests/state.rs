@@ -2,10 +2,10 @@
 //! versions, and the handling of malformed encoded commands.
 
 use super::*;
-use crate::codec::resp::reply_length;
 use crate::kv::batches::pipeline;
 use crate::kv::encoding::Packer;
 use crate::kv::{MAX_KEY, MAX_VALUE};
+use crate::redis::resp::reply_length;
 use crate::rng::Rng;
 use alloc::collections::BTreeMap;
 

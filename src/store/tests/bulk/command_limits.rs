@@ -1,7 +1,8 @@
 //! Tests of the configurable command limits of feature level 2. Large commands run if they are within the
 //! limits, and a command that exceeds a limit changes nothing.
 
-use quorate_core::replica::{Answer, MemoryLimit, StateMachine};
+use quorate_core::replica::StateMachine;
+use quorate_core::replica::redis::{Answer, MemoryLimit};
 use quorate_store::kv::test_client::{Client, packed, parse_long, words};
 use quorate_store::kv::{Call, transaction};
 

@@ -1,7 +1,8 @@
 //! Tests that need very many commands, or values of many megabytes.
 
-use quorate_core::replica::defrag::{Pass, Walk};
-use quorate_core::replica::{Answer, Context, StateMachine};
+use quorate_core::defrag::{Pass, Walk};
+use quorate_core::replica::redis::Answer;
+use quorate_core::replica::{Context, StateMachine};
 use quorate_core::rng::Rng;
 use quorate_store::kv::test_client::{Client, exec, packed, read_all, watch};
 use quorate_store::kv::{Call, KvStore, transaction};

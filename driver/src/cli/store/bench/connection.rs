@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-use quorate::codec::resp::{ReplyError, reply_length};
+use quorate::redis::resp::{ReplyError, reply_length};
 
 use super::Nanos;
 use super::clock::Clock;

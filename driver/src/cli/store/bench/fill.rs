@@ -5,7 +5,7 @@ use std::io;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::{Value, write};
+use quorate::redis::resp::{Value, write};
 use quorate::rng::Rng;
 
 use super::Options;

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::rng::Rng;
 
 use super::Nanos;

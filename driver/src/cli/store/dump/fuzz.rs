@@ -3,8 +3,8 @@
 use std::io::{BufReader, Cursor, Read};
 
 use bytes::Bytes;
-use quorate::codec::resp::{self, write};
 use quorate::kv::{self, Call, KvStore};
+use quorate::redis::resp::{self, write};
 use quorate::replica::{Context, Restorer, StateMachine, View};
 use quorate::time::Millis;
 

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 use quorate::rng::Rng;
 
 use super::*;

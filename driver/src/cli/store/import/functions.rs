@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::sender::Sender;
 use super::server::{Batch, Done, Server, field, items, unlike_redis};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::time::Millis;
 
 use super::server::{Batch, Done, Server, info_of, is_transient};

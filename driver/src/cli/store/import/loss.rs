@@ -7,7 +7,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::census::Census;
 use super::groups::Groups;

@@ -6,8 +6,8 @@
 use std::mem;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value as Reply;
 use quorate::kv::StreamId;
+use quorate::redis::resp::Value as Reply;
 use quorate::time::Millis;
 
 use super::fingerprint::{BLOCK, Fingerprint, Type};

@@ -3,7 +3,7 @@
 //! are rewritten.
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 
 use super::census::can_exist;
 use super::fingerprint::{Type, difference};

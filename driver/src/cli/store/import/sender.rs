@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use quorate::codec::resp::Value as Reply;
 use quorate::kv::MAX_KEY;
+use quorate::redis::resp::Value as Reply;
 
 use super::census::Census;
 use super::server::{Batch, Done, Server, items, quoted};

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use quorate::codec::resp::{Value, reply_length, write};
+use quorate::redis::resp::{Value, reply_length, write};
 use quorate::time::Millis;
 
 use crate::cli::{Failure, printable};

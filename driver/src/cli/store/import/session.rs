@@ -4,7 +4,7 @@
 //! A stalled node may forward an abandoned attempt at any later time. The cluster then rejects that attempt,
 //! because its sequence number has been used or its session is closed.
 
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::shard::keys_of;
 use quorate::time::Millis;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{env, fmt, io, thread};
 
 use percent_encoding::percent_decode_str;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::time::Millis;
 
 use super::functions::Mark;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use quorate::codec::resp::{Value, reply_length};
 use quorate::kv::KvStore;
+use quorate::redis::resp::{Value, reply_length};
 use quorate::rng::Rng;
 use quorate::sim::{Clock, Cluster, Crash, Settings};
 use quorate::time::Millis;

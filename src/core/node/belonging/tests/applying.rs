@@ -4,15 +4,15 @@ use super::super::{Answer, Lack};
 use super::*;
 use crate::codec::letter::{Content, Wish};
 use crate::codec::peer::Severity;
-use crate::node::tests::rig::Setup;
-use crate::node::{Event, Fault, Node};
+use crate::node::tests::rig::{Setup, never_founding};
+use crate::node::{Event, Fault};
 use crate::replica::Refused;
 
 /// Returns a named node with an empty directory that dials the nodes 2 and 3.
 fn joining() -> Rig {
     Rig::empty(3, |node| {
         named(node);
-        node.never_found();
+        node.options.may_found = false;
     })
 }
 
@@ -182,7 +182,7 @@ fn decision_in_a_refusal_counts_only_from_the_chosen_cluster() {
 
 #[test]
 fn node_without_a_cluster_to_apply_to_warns_but_a_member_that_lacks_nothing_does_not() {
-    let mut waiting = Rig::empty(3, Node::never_found);
+    let mut waiting = Rig::empty(3, never_founding);
     for id in [2, 3] {
         waiting.step(Event::DialFailed { peer: NodeId(id) });
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::codec::letter::Wish;
 use crate::codec::peer::{PeerMessage, Severity};
 use crate::node::options::Advice;
-use crate::node::tests::rig::Setup;
+use crate::node::tests::rig::{Setup, never_founding, repairing};
 use crate::node::{Actions, Event, Node};
 use crate::raft::{CLUSTER_VERSION, MemberChange, Promise};
 use crate::replica::testing::Tape;
@@ -78,9 +78,9 @@ fn leader_that_has_removed_itself_halts_without_being_refused() {
 
 #[test]
 fn replaced_node_repairs_itself_unless_it_has_started_as_the_only_voter() {
-    let mut alone = Rig::empty(1, Node::repair_itself);
+    let mut alone = Rig::empty(1, repairing);
     alone.pass_until(Node::leads);
-    for (mut rig, repairs) in [(Rig::following(Node::repair_itself), true), (alone, false)] {
+    for (mut rig, repairs) in [(Rig::following(repairing), true), (alone, false)] {
         let mut peer = rig.member(2);
         peer.facts.last = 99;
         rig.call(&peer);
@@ -102,13 +102,13 @@ fn refusal_is_logged_only_with_advice_that_fits_this_node() {
         (Severity::Stranger(9), Severity::Replaced(9), "node 2 refuses this node: no");
     assert_eq!(logged(Rig::empty(3, unnamed), "no", stranger), plain);
     assert_eq!(logged(Rig::empty(3, named), "no", stranger), "");
-    assert_says(&logged(Rig::empty(3, Node::never_found), "no", stranger), "not a member yet");
+    assert_says(&logged(Rig::empty(3, never_founding), "no", stranger), "not a member yet");
     assert_eq!(logged(Rig::empty(1, named), "no", stranger), plain);
     assert_eq!(logged(Rig::empty(1, named), "no", replaced), "");
     assert_eq!(logged(Rig::empty(1, unnamed), "no", replaced), plain);
     assert_eq!(logged(Rig::empty(3, named), "no", replaced), plain);
-    assert_eq!(logged(Rig::following(Node::repair_itself), "no", replaced), plain);
-    assert_says(&logged(Rig::empty(3, Node::repair_itself), "no", replaced), "self-repair needs no command");
+    assert_eq!(logged(Rig::following(repairing), "no", replaced), plain);
+    assert_says(&logged(Rig::empty(3, repairing), "no", replaced), "self-repair needs no command");
     let in_program: Setup = |node| node.options.advice = Advice::Methods;
     let remedy = Advice::Methods.replace_and_start(NodeId(1));
     assert_eq!(logged(Rig::empty(3, in_program), "no", replaced), format!("{plain}; in a program, {remedy}"));

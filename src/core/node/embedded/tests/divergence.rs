@@ -307,7 +307,7 @@ fn node_is_not_ready_until_it_has_compared_its_replay_and_logs_a_change_once() {
     assert_eq!(node.why_not_ready().unwrap(), "it compares its state with that from before its restart");
     await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
     for warnings in [1, 0] {
-        let mut out = Actions::with_warnings();
+        let mut out = Actions::new();
         node.store_results(&mut out);
         assert_eq!(out.iter().filter(|it| matches!(it, node::Action::Warn(_))).count(), warnings);
     }
@@ -389,7 +389,7 @@ fn results_are_written_one_at_a_time_and_again_after_a_failure() {
     for (index, has_failed, expected) in
         [(5, false, (1, 0)), (6, false, (0, 0)), (6, true, (1, 1)), (6, true, (1, 0))]
     {
-        let mut out = Actions::with_warnings();
+        let mut out = Actions::new();
         if has_failed {
             node.results_written(Err(DiskError::Io(None, 5)), &mut out);
         }

@@ -166,7 +166,7 @@ fn new_process_waits_for_no_predecessor_with_another_disk_or_without_pings() {
 
 #[test]
 fn unreadable_file_of_records_causes_only_a_warning() {
-    let (node, mut out) = (&mut Hosts::of(1)[1].node, Actions::with_warnings());
+    let (node, mut out) = (&mut Hosts::of(1)[1].node, Actions::new());
     node.promises_read(Err(DiskError::Io(None, 5)), &mut out);
     assert!(matches!(out.iter().as_slice(), [node::Action::Warn(_)]));
     assert!(node.promises.is_open() && node.fault.is_none());
@@ -194,7 +194,7 @@ fn node_announces_new_entries_once_and_writes_its_records_one_at_a_time() {
         node.publish_promises(&mut out);
         assert_eq!((jobs_and_warnings(&out).0, messages(out).len()), (count, count));
     }
-    let mut out = Actions::with_warnings();
+    let mut out = Actions::new();
     node.promises_written(Err(DiskError::Io(None, 5)), &mut out);
     assert_eq!(jobs_and_warnings(&out), (0, 1));
 }

@@ -54,7 +54,7 @@ fn replaces_database(mut lone: Lone, reporting: usize, damaged: Option<NodeId>) 
 }
 
 fn repairing(mut lone: Lone) -> Lone {
-    lone.node.repair_itself();
+    lone.node.options.repairs_itself = true;
     lone
 }
 

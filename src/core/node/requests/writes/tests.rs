@@ -236,7 +236,7 @@ fn refused_write_returns_to_the_queue_after_its_backoff_even_without_a_leader() 
 #[test]
 fn leader_gathers_writes_for_a_limited_time_while_an_earlier_one_is_being_written() {
     let mut only = Lone::only();
-    only.node.gather_writes(1_000);
+    only.node.options.gathering = 1_000;
     assert_eq!([1, 2].map(|number| only.ask(number, write("a")).log_writes), [1, 0]);
     assert_eq!([999, 1].map(|time| only.after(time).log_writes), [0, 1]);
 }
@@ -244,7 +244,7 @@ fn leader_gathers_writes_for_a_limited_time_while_an_earlier_one_is_being_writte
 #[test]
 fn write_is_not_gathered_behind_an_entry_for_which_no_client_of_the_leader_waits() {
     let mut leader = Lone::leader();
-    leader.node.gather_writes(1_000);
+    leader.node.options.gathering = 1_000;
     leader.forward(7, write("a"));
     assert_eq!(leader.ask(1, write("b")).log_writes, 1);
 }
@@ -308,7 +308,7 @@ fn write_of_the_leader_is_left_to_its_replica() {
 #[test]
 fn write_is_not_gathered_once_the_earlier_ones_are_on_disk() {
     let mut leader = Lone::leader();
-    leader.node.gather_writes(1_000);
+    leader.node.options.gathering = 1_000;
     leader.ask(1, write("a"));
     leader.sync();
     assert_eq!(leader.ask(2, write("b")).log_writes, 1);

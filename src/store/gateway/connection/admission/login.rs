@@ -11,7 +11,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{RequestLimits, Value};
 use crate::command::{CommandInfo, Flag, Group};
 use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::connection::batching::assembly::split_reply;
@@ -21,6 +20,7 @@ use crate::gateway::process::Process;
 use crate::gateway::reply::{self, Reply};
 use crate::gateway::server::kills_sessions_of_others;
 use crate::gateway::table::CommandSpec;
+use crate::redis::resp::{RequestLimits, Value};
 use crate::replica::Owner;
 use crate::time::Micros;
 

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{reply_length, write};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::kv::{self, Prefix};
+use crate::redis::resp::{reply_length, write};
 
 /// What is needed to build the reply to EXEC once the node has answered: the gateway's own replies, their
 /// positions and the protocol version.

@@ -16,11 +16,11 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::resp::reply_length;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::gateway::table::Joining;
 use crate::kv;
+use crate::redis::resp::reply_length;
 use crate::replica::{Outcome, Refused, Request};
 
 /// The maximum number of commands in a batch of writes. The batch becomes one log entry, which is applied

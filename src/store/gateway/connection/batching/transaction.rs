@@ -17,7 +17,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::assembly::Assembly;
-use crate::codec::resp::{RequestLimits, write};
 use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::connection::admission::guards::NO_ROOM_FOR_REQUEST;
@@ -31,6 +30,7 @@ use crate::gateway::server::{InMulti, ServerCommand};
 use crate::gateway::table::{CommandSpec, Transactions};
 use crate::gateway::topology;
 use crate::kv::{self, Prefix};
+use crate::redis::resp::{RequestLimits, write};
 use crate::replica::{Outcome, Request};
 
 /// The number of queued commands from which a transaction encodes them in its own shared buffers, instead of

@@ -11,11 +11,11 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::resp::parse_integer;
 use crate::command::{Call, CommandError};
 use crate::gateway::connection::{Connection, Continuation, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::kv;
+use crate::redis::resp::parse_integer;
 
 /// The maximum number of keys that a connection can watch. The keys are sorted within a single step, which must
 /// stay short.

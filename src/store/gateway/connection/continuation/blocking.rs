@@ -21,12 +21,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::Call;
 use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::kv;
+use crate::redis::resp::write;
 use crate::replica::{Outcome, Request};
 use crate::time::Micros;
 

@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::resp::{reply_length, write};
 use crate::command::Call;
 use crate::kv::{self, MAX_REPLY, MAX_SCAN_KEYS, Prefix};
+use crate::redis::resp::{reply_length, write};
 use crate::replica::{Outcome, Request};
 
 /// The state of a pending KEYS command.

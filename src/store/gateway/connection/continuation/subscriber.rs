@@ -23,14 +23,14 @@ use core::cell::OnceCell;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::gateway::connection::action::Action;
 use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply, number};
-use crate::pubsub::{Delivery, Interest, Scope, Topic};
 use crate::raft::LogIndex;
+use crate::redis::pubsub::{Delivery, Interest, Scope, Topic};
+use crate::redis::resp::write;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::codec::resp::write;
 use crate::gateway::connection::Connection;
 use crate::gateway::table::{CommandId, Commands};
 use crate::kv::Prefix;
+use crate::redis::resp::write;
 use crate::time::{Micros, Now};
 
 /// The maximum number of bytes of a command's name that CLIENT LIST shows.

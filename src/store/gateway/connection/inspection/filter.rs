@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::parse_integer;
 use crate::command::CommandError;
 use crate::gateway::acl::Access;
 use crate::gateway::reply::Reply;
+use crate::redis::resp::parse_integer;
 
 /// A list of tests, each with its expected result (`false` for a negated filter). A connection is selected if
 /// all tests give their expected results.

@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{Flag, Pause};
 use crate::gateway::acl::REDACTED;
 use crate::gateway::connection::replies::notice::Content;
@@ -18,6 +17,7 @@ use crate::gateway::process::{Clocks, SlowCommand};
 use crate::gateway::table::CommandSpec;
 use crate::gateway::trace::Report;
 use crate::kv::scripted::is_read;
+use crate::redis::resp::write;
 use crate::replica::Request;
 
 /// The maximum number of bytes of a command that a MONITOR line shows.

@@ -19,13 +19,13 @@
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::codec::resp::RequestParser;
 use crate::gateway::connection::action::Action;
 use crate::gateway::connection::batching::pipeline::Pipelines;
 use crate::gateway::connection::replies::output::Output;
 use crate::gateway::connection::replies::queue::Queue;
 use crate::gateway::connection::step::Phase;
 use crate::gateway::connection::{Connection, Step};
+use crate::redis::resp::RequestParser;
 use crate::time::{Micros, Now};
 
 impl Connection {

@@ -11,8 +11,8 @@ use core::mem;
 
 use bytes::{Buf, Bytes};
 
-use crate::codec::resp::{Downgrade, ReplyError};
 use crate::gateway::reply::{Protocol, Reply};
+use crate::redis::resp::{Downgrade, ReplyError};
 
 /// The capacity that an empty buffer keeps, in bytes. Replies and messages up to this size are always copied
 /// into the buffer.

@@ -21,12 +21,12 @@ use bytes::Bytes;
 
 use super::notice::Content;
 use super::queue::Stamp;
-use crate::codec::resp::write;
 use crate::command::{Flag, Group};
 use crate::gateway::connection::{Action, Connection, Step};
 use crate::gateway::reply::{Protocol, Reply, number};
 use crate::gateway::table::CommandSpec;
-use crate::pubsub::Interest;
+use crate::redis::pubsub::Interest;
+use crate::redis::resp::write;
 
 /// The approximate memory overhead of a tracked key or prefix, in bytes, not counting its own length.
 const PER_KEY: usize = 128;

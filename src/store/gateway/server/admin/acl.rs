@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::acl::{
     DEFAULT, Denial, MAX_ARG_BYTES, REDACTED, Rule, User, before_password, escaped, is_password, is_word,
@@ -18,6 +17,7 @@ use crate::gateway::reply::Reply;
 use crate::gateway::server::{
     ADMIN, Answer, NO_SCRIPT, ServerCommand, answer, argument, container, help, ok, rest, too_many_arguments,
 };
+use crate::redis::resp::{parse_integer, write};
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const ACL: ServerCommand = container("acl", Group::Server, "6.0.0", "Users and their permissions.", &[

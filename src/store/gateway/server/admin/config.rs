@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{self, CommandError, Group, describe};
 use crate::gateway::acl::{DEFAULT, REDACTED, Rule, before_password};
 use crate::gateway::connection::{Connection, Context, DriverRequest, Edit, Response, Step};
@@ -20,7 +19,9 @@ use crate::gateway::server::{
 };
 use crate::gateway::settings::parse_size;
 use crate::kv::{CommandLimits, MAX_BULK_LEN, MAX_VALUE, level};
-use crate::replica::{Catalog, MemoryLimit};
+use crate::redis::resp::write;
+use crate::replica::Catalog;
+use crate::replica::redis::MemoryLimit;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const CONFIG: ServerCommand = container("config", Group::Server, "2.0.0", "Settings.", &[

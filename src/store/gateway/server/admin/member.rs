@@ -24,7 +24,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{self, CommandError, Group, describe};
 use crate::gateway::Context;
 use crate::gateway::connection::{Connection, Edit, Kind, NodeRequest, Response, Step};
@@ -34,6 +33,7 @@ use crate::gateway::server::{
 };
 use crate::node::Status;
 use crate::raft::{Change, DEFAULT_PRIORITY, DiskId, Member, MemberChange, NodeId, Priority, Version};
+use crate::redis::resp::write;
 use crate::replica::Request;
 
 #[rustfmt::skip]

@@ -6,7 +6,6 @@
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
 use crate::gateway::connection::{
     Action, Connection, Continuation, DriverRequest, Kind, NodeRequest, Response, Step,
@@ -16,6 +15,7 @@ use crate::gateway::server::{
     ADMIN, ANY_TIME_FAST, Answer, Handler, Requires, ServerCommand, answer, argument, container, help, ok,
     rest, unsigned,
 };
+use crate::redis::resp::write;
 use crate::replica::Request;
 
 pub(in crate::gateway::server) const BGSAVE: ServerCommand =

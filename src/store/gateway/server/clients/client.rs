@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, Pause, describe};
 use crate::gateway::connection::{
     Connection, Content, DriverRequest, Filter, Replies, Response, Step, Victims,
@@ -15,6 +14,7 @@ use crate::gateway::server::{
     ADMIN, Answer, NO_SCRIPT, Requires, ServerCommand, answer, argument, clients::tracking, container, help,
     ok, rest, timeout, too_many_arguments,
 };
+use crate::redis::resp::{parse_integer, write};
 
 macro_rules! filters {
     () => {

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::client::checked_name;
-use crate::codec::resp::{parse_integer, write};
 use crate::command::{CommandError, Group, Needs, Pause, describe};
 use crate::gateway::acl::DEFAULT;
 use crate::gateway::connection::{Connection, Context, Replies, Step};
@@ -15,6 +14,7 @@ use crate::gateway::server::diagnostics::info::REDIS_VERSION;
 use crate::gateway::server::{ANY_TIME_FAST, Answer, InMulti, ServerCommand, answer, argument, ok, rest};
 use crate::gateway::topology;
 use crate::kv::Prefix;
+use crate::redis::resp::{parse_integer, write};
 use crate::time::Millis;
 
 const NO_AUTH: &[&str] = &["noscript", "loading", "stale", "fast", "no_auth", "allow_busy"];

@@ -6,11 +6,11 @@ use alloc::format;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
 use crate::gateway::connection::{Connection, Response, Step, Tracking};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 use crate::gateway::server::{Answer, answer, argument, ok, rest};
+use crate::redis::resp::{parse_integer, write};
 
 /// The maximum number of key prefixes that one connection may track. `MAX_PREFIX` is the maximum length of each
 /// prefix, in bytes.

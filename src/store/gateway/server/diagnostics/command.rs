@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{
     self, Argument, ArgumentKind, Categories, CommandError, CommandInfo, Flag, Group, KeyAccess,
     KeyPositions, KeySpec, describe,
@@ -16,6 +15,7 @@ use crate::gateway::connection::{Connection, Step};
 use crate::gateway::reply::{Reply, fields, number};
 use crate::gateway::server::{ANY_TIME, Answer, ServerCommand, answer, argument, rest, retain_matching};
 use crate::gateway::table::{CommandSpec, Commands};
+use crate::redis::resp::write;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const COMMAND: ServerCommand = row("command", -1, "", "Returns details about all commands.")

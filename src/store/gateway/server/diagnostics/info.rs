@@ -8,7 +8,6 @@ use core::fmt::Write;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{Categories, Group, describe};
 use crate::gateway::connection::{Connection, Context, Step};
 use crate::gateway::reply::Reply;
@@ -17,7 +16,9 @@ use crate::gateway::{Caller, topology};
 use crate::kv::Draft;
 use crate::node::Phase;
 use crate::raft::{self, Entry, PACKED_HEADER};
-use crate::replica::{Saves, StateSize, Usage};
+use crate::redis::resp::write;
+use crate::replica::Saves;
+use crate::replica::redis::{StateSize, Usage};
 use crate::time::Now;
 
 pub(in crate::gateway::server) const INFO: ServerCommand =
@@ -193,7 +194,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     // fragmentation.
     let hundredths = process.memory.saturating_mul(100).checked_div(used).unwrap_or(100);
     write!(to, "mem_fragmentation_ratio:{}.{:02}\r\n", hundredths / 100, hundredths % 100)?;
-    let crate::replica::Usage { scripts, libraries, functions, .. } = process.usage;
+    let crate::replica::redis::Usage { scripts, libraries, functions, .. } = process.usage;
     write!(to, "number_of_cached_scripts:{scripts}\r\nnumber_of_libraries:{libraries}\r\n")?;
     write!(to, "number_of_functions:{functions}\r\n")?;
     write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;

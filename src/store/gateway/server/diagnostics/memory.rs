@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::command::{self, Group, describe};
 use crate::gateway::Health;
 use crate::gateway::connection::{Connection, Step};
 use crate::gateway::reply::{Reply, number};
 use crate::gateway::server::{Answer, ServerCommand, answer, container, help, ok};
+use crate::redis::resp::write;
 
 /// The MEMORY subcommands that the gateway answers. The key-value store defines the MEMORY command itself, and
 /// MEMORY USAGE.

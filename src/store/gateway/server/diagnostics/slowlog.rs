@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Group, describe};
 use crate::gateway::connection::{Connection, Step};
 use crate::gateway::process::Cause;
 use crate::gateway::reply::{Reply, number};
 use crate::gateway::server::{Answer, ServerCommand, answer, container, help, ok, rest, too_many_arguments};
+use crate::redis::resp::{parse_integer, write};
 
 const ADMIN: &[&str] = &["admin", "loading", "stale"];
 

@@ -17,7 +17,6 @@ use alloc::string::String;
 use bytes::Bytes;
 
 use super::maps::{self, Map};
-use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::connection::{Connection, Response, Step};
 use crate::gateway::reply::{LOADING, Reply};
@@ -27,6 +26,7 @@ use crate::gateway::server::{
 use crate::gateway::topology::{durable_replicas, leader, leads};
 use crate::node::{Phase, Status};
 use crate::raft::NodeId;
+use crate::redis::resp::{parse_integer, write};
 use crate::shard_table::news::{self, Kind};
 use crate::slot;
 

@@ -8,11 +8,11 @@ use alloc::{format, vec};
 
 use super::cluster::{is_online, master, offset, serves};
 use crate::address::split_address;
-use crate::codec::resp::write;
 use crate::gateway::Context;
 use crate::gateway::reply::{fields, number};
 use crate::node::Status;
 use crate::raft::{NodeId, Term};
+use crate::redis::resp::write;
 use crate::shard_table::{GroupId, Table};
 use crate::slot::SLOTS;
 

@@ -18,7 +18,6 @@ use bytes::Bytes;
 
 use super::cluster::{is_online, master, name, offset, serves};
 use crate::address::split_address;
-use crate::codec::resp::write;
 use crate::command::{self, Categories, CommandInfo, Group, describe};
 use crate::gateway::connection::{Connection, Context, Step};
 use crate::gateway::process::{Process, SWITCH_MASTER};
@@ -28,8 +27,9 @@ use crate::gateway::server::{
 };
 use crate::gateway::topology::{leader, leads};
 use crate::node::Status;
-use crate::pubsub::{Message, Scope, Topic};
 use crate::raft::NodeId;
+use crate::redis::pubsub::{Message, Scope, Topic};
+use crate::redis::resp::write;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const SENTINEL: ServerCommand = container("sentinel", Group::Cluster, "2.8.4", "Finds the leader.", &[

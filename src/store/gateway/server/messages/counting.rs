@@ -27,11 +27,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::codec::resp::write;
 use crate::gateway::connection::{Connection, Step};
 use crate::gateway::reply::Reply;
 use crate::gateway::topology::leads;
-use crate::pubsub::{Audience, MAX_NAME, Scope, matches};
+use crate::redis::pubsub::{Audience, MAX_NAME, Scope, matches};
+use crate::redis::resp::write;
 
 /// The commands seen on a connection that reveal whether a cluster client uses it as a connection to a replica.
 #[derive(Debug, Default)]

@@ -13,8 +13,8 @@ use crate::gateway::connection::{Connection, Response, Step};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 use crate::gateway::server::scripts::{reads, writes};
 use crate::gateway::server::{Answer, Handler, Requires, ServerCommand, rest};
-use crate::pubsub::Scope::{self, Channel, Pattern, Shard};
-use crate::pubsub::{MAX_NAME, MAX_TOPIC_BYTES, counted};
+use crate::redis::pubsub::Scope::{self, Channel, Pattern, Shard};
+use crate::redis::pubsub::{MAX_NAME, MAX_TOPIC_BYTES, counted};
 
 const SUBSCRIBES: &[&str] = &["pubsub", "noscript", "loading", "stale"];
 const PUBLISHES: &[&str] = &["pubsub", "loading", "stale", "fast"];

@@ -17,7 +17,8 @@ use crate::kv::encoding::{Done, Operation, OperationSpec, Refused, Replied, Run,
 use crate::kv::limits::{CommandLimits, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
-use crate::replica::{Answer, View};
+use crate::replica::View;
+use crate::replica::redis::Answer;
 
 /// The maximum size, in bytes, of a reply that is written at once instead of being streamed. A client may have
 /// about a thousand replies pending, and the driver disconnects a client that has 64 MiB of unsent output, so a

@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 
 use super::by_kind;
-use crate::codec::resp::write;
 use crate::command::CommandError;
 use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
 use crate::kv::store::{Db, Kind};
+use crate::redis::resp::write;
 
 /// Encodes a read that fails with `WRONGTYPE` if `key` holds a type other than `kind`, and with `error`
 /// otherwise. If `is_scan` is true, a missing key gets an empty scan result instead of the error, as in Redis.

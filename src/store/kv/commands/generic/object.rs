@@ -12,7 +12,7 @@ use crate::kv::encoding::*;
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Collection, Db, Kind, Value};
-use crate::replica::Answer;
+use crate::replica::redis::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

@@ -2,7 +2,8 @@
 
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, transaction};
-use crate::replica::{Context, MemoryLimit, StateMachine};
+use crate::replica::redis::MemoryLimit;
+use crate::replica::{Context, StateMachine};
 
 pub(super) const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 

@@ -14,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(in crate::kv) use self::group::ReadGroup;
 use super::arguments::{INVALID_ID, Rest, id};
 use super::shared::{group_of, prepend, quoting, row, showing};
-use crate::codec::resp::Value;
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
 use crate::kv::commands::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching, walking};
@@ -22,6 +21,7 @@ use crate::kv::encoding::*;
 use crate::kv::limits::{CommandLimits, MAX_BULK_LEN};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, StreamId, StreamRef};
+use crate::redis::resp::Value;
 use crate::time::Millis;
 
 #[rustfmt::skip]

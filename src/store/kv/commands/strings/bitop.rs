@@ -218,7 +218,8 @@ mod tests {
 
     use super::*;
     use crate::kv::tests::{Client, packed};
-    use crate::replica::{MemoryLimit, StateMachine};
+    use crate::replica::StateMachine;
+    use crate::replica::redis::MemoryLimit;
 
     fn flat<const N: usize>(all: [&[u8]; N]) -> [Text<'_>; N] {
         all.map(Text::Flat)

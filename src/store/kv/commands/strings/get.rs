@@ -11,7 +11,7 @@ use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::store::{Db, DbMut, Entry, Text};
 use crate::kv::{Returns, reply};
-use crate::replica::Answer;
+use crate::replica::redis::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

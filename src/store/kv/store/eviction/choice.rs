@@ -13,7 +13,8 @@ use super::victims::{self, Victim};
 use super::{BY_NOMINATION, NOMINATION};
 use crate::kv::store::KvStore;
 use crate::raft::LogIndex;
-use crate::replica::{Choice, Demand, Evictor, Rank, StateMachine};
+use crate::replica::redis::{Demand, Evictor};
+use crate::replica::{Choice, Rank, StateMachine};
 use crate::rng::Rng;
 
 /// The number of keys that one round of eviction samples.

@@ -31,7 +31,8 @@ use super::access::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
 use crate::kv::level;
 use crate::kv::limits::{CommandLimits, MAX_VALUE};
-use crate::replica::{MemoryLimit, Rank};
+use crate::replica::Rank;
+use crate::replica::redis::MemoryLimit;
 use crate::rng::Rng;
 
 /// The opcode of a nomination: the log entry in which the leader names the keys to evict. Its arguments are

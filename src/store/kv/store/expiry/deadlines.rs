@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 use crate::cow_map::CowMap;
-use crate::replica::defrag::{Pass, Walk};
+use crate::defrag::{Pass, Walk};
 use crate::rng::Rng;
 use crate::time::Millis;
 

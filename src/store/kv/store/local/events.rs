@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::kv::number::Decimal;
 use crate::kv::store::access::database::DbIndex;
-use crate::pubsub::{Message, Scope, Topic};
+use crate::redis::pubsub::{Message, Scope, Topic};
 
 /// The letters of `notify-keyspace-events`, in the order in which Redis shows them.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";

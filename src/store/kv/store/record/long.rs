@@ -16,9 +16,9 @@ use core::mem;
 use bytes::Bytes;
 use triomphe::Arc;
 
+use crate::defrag::Pass;
 use crate::kv::number::Decimal;
 use crate::kv::store::collection::Large;
-use crate::replica::defrag::Pass;
 
 const CRLF: &[u8] = b"\r\n";
 

@@ -28,8 +28,8 @@ use core::ops::Range;
 use triomphe::{Arc, HeaderSlice};
 
 use super::Span;
+use crate::defrag::{Pass, size_class};
 use crate::kv::store::record::{Record, RecordRef, Short, ZEROS};
-use crate::replica::defrag::{Pass, size_class};
 
 /// The maximum length of a packed record, in bytes. So few longer records would fit into a leaf that packing them
 /// would save no memory.

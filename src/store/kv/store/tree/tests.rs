@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use super::leaf::MAX_BYTES;
 use super::*;
+use crate::defrag::{Pass, Walk};
 use crate::kv::store::record::{Draft, Meta, Record};
-use crate::replica::defrag::{Pass, Walk};
 
 /// For each hash and key, the metadata and the value.
 type Model = BTreeMap<(u64, Vec<u8>), (Meta, Vec<u8>)>;

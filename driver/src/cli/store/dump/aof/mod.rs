@@ -25,7 +25,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate::codec::resp::split_inline;
+use quorate::redis::resp::split_inline;
 use quorate::time::Millis;
 
 pub(crate) use self::replay::{Replay, target, without_limit};

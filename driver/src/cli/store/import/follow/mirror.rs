@@ -13,8 +13,8 @@ use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
 use quorate::kv;
+use quorate::redis::resp::Value;
 
 use super::doubts::{Doubts, Span};
 use super::repairs::Repairs;

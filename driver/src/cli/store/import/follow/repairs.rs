@@ -2,7 +2,7 @@
 //! and writing them to the cluster.
 
 use bytes::Bytes;
-use quorate::codec::resp::Value;
+use quorate::redis::resp::Value;
 use quorate::time::Millis;
 
 use super::doubts::{Doubt, Doubts};

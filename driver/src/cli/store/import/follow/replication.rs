@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::codec::resp::write;
+use quorate::redis::resp::write;
 
 use super::mirror::{Command, Position};
 use crate::cli::store::dump::{self, Visit};
