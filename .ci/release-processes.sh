@@ -54,15 +54,6 @@ step_limits() {
   return "$failed"
 }
 
-# Builds the SQL server of the release $1 into QUORATE_OLD_SERVER, unless it is there.
-build_old_sql_server() (
-  [ ! -x "$QUORATE_OLD_SERVER" ] || exit 0
-  tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT && git archive "$1" | tar -x -C "$tree" &&
-    cd "$tree/examples/databases" &&
-    CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --target-dir target &&
-    install -D target/debug/sqlite-server "$QUORATE_OLD_SERVER"
-)
-
 # A program links only one SQLite, so quorate-sqlite must accept the version that sqlx and diesel choose.
 sqlite_builds_beside_others() (
   crate="$PWD/driver/sqlite" tree="$(mktemp -d)" && trap 'rm -rf "$tree"' EXIT &&
@@ -80,16 +71,12 @@ processes_databases() {
     cargo build "${example[@]}" --release || return
     profile=release
   fi
-  local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") releases release
+  local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") release old
   sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" "${run[@]}" kills large backup || return
-  # The SQL server was first released together with quorate-tokio.
-  releases="$(.ci/releases commits quorate-tokio)" || return
-  for release in $releases; do
-    local -x QUORATE_OLD_SERVER="${XDG_CACHE_HOME:-$HOME/.cache}/quorate/$release/sqlite-server"
-    local -x QUORATE_RELEASED_VERSION
-    QUORATE_RELEASED_VERSION="$(.ci/releases fields "$release" | cut -d ' ' -f 2)" &&
-      build_old_sql_server "$release" && sync && "${run[@]}" upgrade || return
+  for release in $(.ci/releases commits quorate-sqlite); do
+    old="$(.ci/released sql "$release")" && sync && QUORATE_OLD_SERVER="$old" "${run[@]}" stopped || return
   done
+  QUORATE_OLD_SERVER="$old" "${run[@]}" upgrade
 }
 
 step_large() {

@@ -53,9 +53,7 @@ def await_level(cluster: Cluster, leader: int, node: int) -> tuple[float, int, f
 
 def add_member(cluster: Cluster, leader: int) -> None:
     cluster.client[4], cluster.peer[4] = free_ports(2)
-    cluster.start(4, among=["--join", ",".join(f"{i}={cluster.address(i)}" for i in cluster.ids)])
-    words = ["member", "add", f"4={cluster.address(4)}", f"--connect=127.0.0.1:{cluster.client[leader]}"]
-    subprocess.run([cluster.binary, *words], check=True, capture_output=True)
+    cluster.start(4, among=["--cluster", ",".join(f"{i}={cluster.address(i)}" for i in (*cluster.ids, 4))])
 
 
 def stay_away(cluster: Cluster, seconds: float) -> None:
@@ -95,7 +93,7 @@ def catch_up(options: argparse.Namespace) -> Result:
 
 def repair(options: argparse.Namespace) -> Result:
     times = []
-    with filled("--self-repair=yes") as cluster:
+    with filled() as cluster:
         leader = cluster.leader()
         node = leader % 3 + 1
         log = Path(cluster.dir, f"n{leader}.log")

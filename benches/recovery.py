@@ -147,7 +147,7 @@ def replace(cluster, keys, busy):
         shutil.rmtree(cluster.data_dir(i))
         member(cluster, leader, "remove", str(i))
         ready, begun, committed = Ready(cluster, i), time.monotonic(), commit(cluster, leader)
-        cluster.start(i, wait=False, among=["--join", ",".join(f"{j}={cluster.address(j)}" for j in others)])
+        cluster.start(i, wait=False)
         soon(f"node {i} is ready", ready)
         figures["ready"] = time.monotonic() - begun
         member(cluster, leader, "add", f"{i}={cluster.address(i)}")

@@ -1,4 +1,4 @@
-# From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.1.9 .
+# From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.2.0 .
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .

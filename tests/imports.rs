@@ -130,3 +130,38 @@ fn import_checker_finds_the_top_level_modules_in_a_grouped_use() {
     let code = product_code("use crate::{a::B, c::{D, e}, f,};\nlet x = crate::g::h(1, i); // crate::j");
     assert_eq!(Vec::from_iter(names_after(&code, "crate::")), ["a", "c", "f", "g"]);
 }
+
+/// The folders with the code that serves requests.
+const SERVING: [&str; 4] = ["src/core/node", "src/store/gateway", "src/store/script", "driver"];
+
+/// Returns the names of the replay's rules that `code` uses. `rules` is the text of `replay_rules.rs`.
+fn old_rules_in<'a>(code: &'a str, rules: &str) -> Vec<&'a str> {
+    let is_rule = |name: &&str| rules.contains(&format!("const fn {name}(self)"));
+    // `Commands` has a method with the name of a rule.
+    let calls = code.split("version").skip(1).map(|it| it.trim_start_matches("()").trim_start());
+    let calls = calls
+        .filter_map(|it| it.strip_prefix('.'))
+        .filter_map(|it| it.split_once("()"))
+        .map(|it| it.0)
+        .filter(is_rule);
+    // A command's spec says from which level a log may have the command.
+    let levels = code.split("level::").zip(code.split("level::").skip(1));
+    let levels = levels.filter(|(before, _)| !before.ends_with("from_level(") && !before.ends_with('_'));
+    let levels = levels.filter_map(|(_, rest)| identifiers(rest).next());
+    calls.chain(levels).collect()
+}
+
+#[test]
+fn only_the_replay_asks_for_versions_below_the_floor() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let rules = fs::read_to_string(root.join("src/core/raft/replay_rules.rs")).expect("the file is text");
+    let sample = "version.has_catalog() && at >= level::BLOCKING && it.from_level(level::SHARDS).is_empty()";
+    assert_eq!(old_rules_in(sample, &rules), ["has_catalog", "BLOCKING"]);
+    for folder in SERVING {
+        walk(&root.join(folder), &[], &mut |_, path| {
+            let code = product_code(&fs::read_to_string(path).expect("the file is text"));
+            let found = old_rules_in(&code, &rules);
+            assert!(found.is_empty(), "{} asks for {found:?}, which holds for every request", path.display());
+        });
+    }
+}

@@ -30,7 +30,8 @@ fn pages() -> Vec<PathBuf> {
 /// The manual with its table of contents, and the pages beside the code.
 fn all_pages() -> BTreeSet<PathBuf> {
     let beside = ["benches", "dist", "tests"].into_iter().flat_map(|it| markdown(&root().join(it)));
-    let front = ["README.md", "CONTRIBUTING.md", "src/docs/README.md"].map(|it| root().join(it));
+    let front =
+        ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "src/docs/README.md"].map(|it| root().join(it));
     pages().into_iter().chain(beside).chain(front).collect()
 }
 

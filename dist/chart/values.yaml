@@ -28,7 +28,7 @@ cpu: "1"
 storage:
   size: 8Gi
   className: ""
-# More settings of `quorate serve`. The chart turns self-repair on, unless you set it to "no" here.
+# More settings of `quorate serve`.
 settings:
   election-timeout-ms: 1000
   log-format: json

@@ -121,4 +121,5 @@ pub use tools::{blocking_client, fleet};
 /// Runs the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../src/docs/library/service.md")]
 struct Readme;

@@ -44,6 +44,10 @@ type Handles = (Handle, Weak<TlsReloader>);
 /// The listen backlog to request. The operating system may cap it at a lower value.
 const BACKLOG: i32 = 4096;
 
+const NO_NAME: &str = "the cluster has no name: add .set(|it| it.cluster_name = Some(\"NAME\".into())) to the Server, \
+    with a NAME that all nodes of this cluster share and no other cluster has. A node that has run without a name also \
+    needs all members in its list, and Settings::learner if it has no vote";
+
 /// A builder for one node of a cluster. Call `start` to run the node.
 ///
 /// ```no_run
@@ -52,7 +56,8 @@ const BACKLOG: i32 = 4096;
 /// use std::time::Duration;
 ///
 /// let members = "1=127.0.0.1:7201/127.0.0.1:7101";
-/// let node = Server::<KvStore>::new(1, "data", members).start()?;
+/// let server = Server::<KvStore>::new(1, "data", members);
+/// let node = server.set(|settings| settings.cluster_name = Some("shop".into())).start()?;
 /// let reply = node.handle().call(&["SET", "greeting", "hello"]).wait()?;
 /// node.stop(Duration::from_secs(3))?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -128,12 +133,12 @@ impl From<event_loop::StartError> for ServerError {
 }
 
 impl<S: Service> Server<S> {
-    /// Creates a server for node `id`, with its data in `directory`. `members` lists the founding nodes as
-    /// `1=PEER/CLIENT,2=PEER/CLIENT,…`, where each address is `host:port`. Pass the same values after a
-    /// restart.
+    /// Creates a server for node `id`, with its data in `directory`. `members` lists all nodes as
+    /// `1=PEER/CLIENT,2=PEER/CLIENT,…`, where each address is `host:port`. The server also needs
+    /// [`Settings::cluster_name`].
     ///
-    /// A node that is not in the list joins the cluster of the listed nodes, and waits until `MEMBER ADD` adds
-    /// it. Such a node needs [`Settings::listen_client`] and [`Settings::listen_peer`].
+    /// A node that is not in the list does not know its own address, and waits until `MEMBER ADD` adds it. Such a node
+    /// needs [`Settings::listen_client`] and [`Settings::listen_peer`].
     pub fn new(id: u64, directory: impl Into<PathBuf>, members: &str) -> Self {
         Self {
             id,
@@ -186,6 +191,9 @@ impl<S: Service> Server<S> {
     /// Fails if a setting, an address or the data directory cannot be used, or if the data on disk is damaged.
     pub fn start(self) -> Result<Running, ServerError> {
         self.settings.check()?;
+        if self.settings.cluster_name.is_none() {
+            return Err(ServerError::Setting(NO_NAME.into()));
+        }
         let site = self.site()?;
         let given = self.create.and_then(|it| it.downcast::<CreateNode<S::Machine>>().ok());
         let create: CreateNode<S::Machine> = given.map_or(Box::new(Node::new), |it| *it);

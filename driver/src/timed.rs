@@ -94,6 +94,7 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     type Restorer = TimedRestorer<S>;
 
     const LEVEL: u64 = S::LEVEL;
+    const OLDEST_LEVEL: u64 = S::OLDEST_LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
     const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
     const PROGRAM: Option<quorate::replica::Program> = S::PROGRAM;

@@ -34,5 +34,6 @@ macro_rules! pages_of_drivers {
 
 pages_of_drivers!(tokio, clients, cluster, guarantees, database);
 pages!(layers, transitions, fuzzing, runtime, io_contract, groups);
-#[cfg(feature = "sim")]
+// The server's crate tests the example of this page.
+#[cfg(all(feature = "sim", not(doctest)))]
 pages!(service);

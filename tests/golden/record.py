@@ -25,7 +25,7 @@ CLUSTERS = {
     # name: nodes, the one that is kept, flags
     "log": (1, 1, ["--snapshot-log-bytes=none"]),
     "snapshot": (1, 1, ["--snapshot-log-bytes=16KiB", "--trailing-log-bytes=1KiB"]),
-    "member": (3, 2, ["--snapshot-log-bytes=none", "--self-repair=yes"]),
+    "member": (3, 2, ["--snapshot-log-bytes=none"]),
     "group": (1, 1, ["--snapshot-log-bytes=none"]),
 }
 SHIM = Path(__file__).parent.parent.parent / "driver/tests/cluster/clocks/shim.c"
@@ -175,7 +175,7 @@ def free_ports(count: int) -> list[int]:
 
 def serve(quorate: str, *flags: str, env: dict[str, str] | None = None) -> subprocess.Popen[str]:
     """Starts a node, and waits until it accepts connections."""
-    line = [quorate, "serve", "--segment-bytes=64KiB", *flags]
+    line = [quorate, "serve", "--cluster-name=golden", "--segment-bytes=64KiB", *flags]
     process = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, env=env)
     assert process.stdout and process.stdout.readline().startswith("ready ")
     return process
@@ -214,7 +214,7 @@ def restore_group(quorate: str, backup: Path, into: Path) -> None:
         return serve(quorate, f"--data-dir={root}/{name}", *flags)
 
     def follow() -> subprocess.Popen[str]:
-        place = f"--join=1={peer}/{first}", f"--listen-peer={own_peer}", f"--listen-client={own}"
+        place = f"--cluster=1={peer}/{first},2={own_peer}/{own}", "--learner=yes"
         return serve(quorate, "--id=2", f"--data-dir={root}/learner", *place, "--snapshot-log-bytes=none")
 
     ports = free_ports(6)
@@ -262,7 +262,7 @@ def move_slots(quorate: str, port: int, root: str) -> None:
     for database in range(1, 16):
         connection.send(["SELECT", str(database)], ["FLUSHDB"], ["SELECT", "0"])
     connection.send(["SETRANGE", "long", "400000", "x"])
-    place = "--id=1", f"--data-dir={root}/other", f"--cluster=1=127.0.0.1:{peer}/127.0.0.1:{client}"
+    place = "--id=1", f"--data-dir={root}/other", f"--cluster=1=127.0.0.1:{peer}/127.0.0.1:{client}", "--cluster-name=other"
     other = subprocess.Popen([quorate, "serve", *place], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         first, second = f"127.0.0.1:{port}", f"127.0.0.1:{client}"

@@ -89,6 +89,8 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
         fresh_disk: DiskId(1),
         segment_bytes: 64 << 10,
         max_record_bytes: 64 << 20,
+        name: None,
+        former_name: None,
     };
     let mut recovery = Recovery::new(settings);
     run(directory, &mut recovery);

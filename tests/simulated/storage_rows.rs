@@ -21,9 +21,15 @@ use quorate::sim::{
 use quorate::storage::survey::raise_version;
 use quorate::storage::{DiskOp, FileName};
 
-use crate::support::{
-    Appender, SECOND, Sim, ask, check_end, formed, read, total, value, with_seeds, work, write,
-};
+use crate::support::{Appender, SECOND, Sim, ask, check_end, read, total, value, with_seeds, work, write};
+
+/// Returns a running cluster whose nodes halt after a loss of data, and say what they have found. The simulator's module
+/// `comeback` has the same faults with self-repair.
+fn formed(settings: Settings, slot: &mut Option<Sim>) -> Checked<&mut Sim> {
+    let sim = slot.insert(Sim::new(settings));
+    sim.without_self_repair();
+    crate::support::form(sim)
+}
 
 /// Returns the settings for a cluster of three in which a node may halt without failing the test. A halt for a
 /// Raft fault or for diverged state still fails it.

@@ -47,7 +47,11 @@ pub(crate) fn with_seeds(
 
 /// Creates a simulated cluster in `slot`, starts its nodes, and waits until it has a leader.
 pub(crate) fn formed(settings: Settings, slot: &mut Option<Sim>) -> Checked<&mut Sim> {
-    let sim = slot.insert(Cluster::new(settings));
+    form(slot.insert(Cluster::new(settings)))
+}
+
+/// Starts all nodes of `sim`, and waits for a leader.
+pub(crate) fn form(sim: &mut Sim) -> Checked<&mut Sim> {
     if std::env::var("QUORATE_SEED").is_ok() {
         sim.trace.keep_lines();
     }

@@ -19,7 +19,7 @@ use crate::nodes::{Node, Spawn, leadership, peak_mib, reset_peak};
 
 /// Runs the node `id`, which obeys the lines of its input. The last of the `addresses` is that of no founder.
 pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &[&str]) -> Result<()> {
-    let mut config = Config::new(id, (1..).zip(&addresses[..addresses.len() - 1]));
+    let mut config = Config::cluster("bench", id, (1..).zip(&addresses[..addresses.len() - 1]));
     // A call waits for the restart, and for the copy of the state.
     config.call_timeout = Duration::from_secs(600);
     let port = TcpListener::bind(addresses[id as usize - 1])?;

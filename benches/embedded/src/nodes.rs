@@ -103,7 +103,7 @@ pub fn with_leader<M: Model, D: Spawn>(
     let addresses = ports.iter().map(TcpListener::local_addr).collect::<std::io::Result<Vec<_>>>()?;
     for (id, port) in (1u64..).zip(ports) {
         let files = Files::open(&root.path().join(id.to_string()))?;
-        nodes.push(D::spawn(runtime, Config::new(id, (1..).zip(&addresses)), files, port)?);
+        nodes.push(D::spawn(runtime, Config::cluster("bench", id, (1..).zip(&addresses)), files, port)?);
     }
     let (term, leader) = leadership(runtime, &nodes[0])?;
     work(&nodes[leader as usize - 1])?;

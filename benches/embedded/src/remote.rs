@@ -52,7 +52,7 @@ pub fn run<D: Spawn>(runtime: &Runtime, etcd: &[&str]) -> Result<()> {
     with_leader::<Map, D>(runtime, |leader| {
         map::fill(runtime, leader, KEYS, false)?;
         let port = TcpListener::bind("127.0.0.1:0")?;
-        let config = ClientConfig::new("", [port.local_addr()?]);
+        let config = ClientConfig::new("bench", [port.local_addr()?]);
         let client = D::serve_and_connect(runtime, leader, port, config)?;
         let mut rounds = Vec::new();
         for _ in 0..ROUNDS {

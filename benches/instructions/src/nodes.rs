@@ -40,7 +40,7 @@ impl Nodes {
         let at = |id| (NodeId(id), Addresses { peer: format!("n{id}:1"), client: format!("n{id}:2") });
         let founders: BTreeMap<_, _> = (1..=3).map(at).collect();
         let machine = |id: u64| {
-            let config = Config::new(NodeId(id), founders.clone(), DiskId(id.into()), id);
+            let config = Config::new(NodeId(id), founders.clone(), DiskId(id.into()), id).named("bench");
             let (config, mut actions) = (Config { segment_bytes: 8 << 20, ..config }, Actions::new());
             let node = Node::new(config, Now::new(0, 0), &mut actions).expect("the defaults work");
             Machine { node, disk: Disk::new(), events: Vec::new(), actions, wake: Micros::MAX }

@@ -169,7 +169,8 @@ fn start_in_memory() -> Result<Vec<Node<Tokio>>> {
     let network = memory::Network::default();
     // The in-memory network accepts any string as an address, so each node uses its id.
     let founders = NODES.map(|id| (id, id));
-    let start = |id| Ok(spawn(Config::new(id, founders), memory::Disk::default(), network.bind(id))?);
+    let start =
+        |id| Ok(spawn(Config::cluster("bench", id, founders), memory::Disk::default(), network.bind(id))?);
     NODES.into_iter().map(start).collect()
 }
 
@@ -187,7 +188,7 @@ async fn start_with_files<T>(
     }
     let start = |(id, transport): (u64, TcpListener)| {
         let directory = directory.join(id.to_string());
-        spawn(Config::new(id, founders.clone()), Files::open(&directory)?, transport, &directory)
+        spawn(Config::cluster("bench", id, founders.clone()), Files::open(&directory)?, transport, &directory)
     };
     NODES.into_iter().zip(transports).map(start).collect()
 }

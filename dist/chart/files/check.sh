@@ -12,7 +12,7 @@ tool="kubectl -n $NAMESPACE exec $first-0 -- quorate"
 
 refuse() { echo "refused, and nothing was changed: $*" >&2; exit 1; }
 
-# deployed NAME DEFAULT     The chart 0.1.6 has recorded no values, so DEFAULT stands in for them.
+# deployed NAME DEFAULT     Prints a value of the deployed release, or DEFAULT before the first.
 deployed() { cat "/chart/deployed-$1" 2>/dev/null || echo "$2"; }
 
 # would_replace FILE HASH     Whether FILE exists, and the change would put something else in its place.
@@ -37,7 +37,7 @@ cannot_ask() {
 
 # A running node keeps its old users if the new ones are invalid, but it would not start again.
 users=$(cat /secrets/users/users.acl 2>/dev/null || echo "${USERS:-#}")
-said=$(quorate serve --check --id 1 --data-dir /none --cluster 1=127.0.0.1:1/127.0.0.1:2 --aclfile <(echo "$users") 2>&1) ||
+said=$(quorate serve --check --id 1 --data-dir /none --cluster-name check --cluster 1=127.0.0.1:1/127.0.0.1:2 --aclfile <(echo "$users") 2>&1) ||
   [[ $said != *--aclfile:* ]] || refuse "the users are invalid: ${said#*, }"
 
 # A tool that cannot read the cluster generates new Secrets each time that it renders the chart, and a rollback brings

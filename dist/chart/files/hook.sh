@@ -7,12 +7,6 @@
 set -euo pipefail
 job=$1 account=/var/run/secrets/kubernetes.io/serviceaccount first=${SETS%% *} ids=$(seq "$NODES")
 
-# Before a return to the chart 0.1.6, the hook of that chart runs this script, and lacks some variables.
-if [ "$job" = check ]; then
-  NAMESPACE=$(<$account/namespace) RESTORE_FROM='' TLS_SOURCE=$(</chart/deployed-tls-source) \
-    USERS_SECRET=$(</chart/deployed-users-secret) exec bash /chart/check.sh
-fi
-
 core=api/v1/namespaces/$NAMESPACE sets=apis/apps/v1/namespaces/$NAMESPACE/statefulsets
 
 fail() { echo "$*" >&2; exit 1; }
@@ -146,14 +140,6 @@ check_memory() {
     fail "$set has more than $MAXMEMORY_MIB MiB of data, so maxmemory was not changed. Give it more memory, or delete keys"
 }
 
-# Founders of 0.1.7 that restart before their first election stay at version 1, which has no maxmemory. Such a group
-# has no data and no earlier build to go back to, so it is upgraded without asking.
-upgrade_new_group() {
-  if [[ $bytes = 0 && $({ group status --json || true; } | jq -s 'map(.cluster_version) | max') = 1 ]]; then
-    group upgrade --yes
-  fi
-}
-
 # Sets $layout to the groups of the cluster, which is empty if it has no shards. Fails if the cluster does not say.
 read_layout() {
   layout=$(quorate shard status --brief 2>&1) && return
@@ -198,7 +184,6 @@ apply() {
     join_group
     renew_group
     check_memory
-    upgrade_new_group
     if [[ -n $RESTORE_FROM && $(group health 2>&1) = *"shard repair"* ]]; then restored+=("$(addresses)"); fi
   done
   [ -z "$RESTORE_FROM" ] || check_restore

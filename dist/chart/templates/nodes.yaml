@@ -1,7 +1,4 @@
 {{- $domain := include "quorate.domain" . }}
-{{- /* An image of these releases refuses the flags that came later. */}}
-{{- $isOld := regexMatch "^v?0\\.1\\.[0-6]$" (.Values.image.tag | default "") }}
-{{- $knowsNoNames := regexMatch "^v?0\\.1\\.[0-8]$" (.Values.image.tag | default "") }}
 {{- $drainSeconds := div (int64 (get .Values.settings "drain-ms")) 1000 }}
 {{- /*
 Clients reach the leader by its name, and DNS may give the old address of a restarted pod for dnsCacheSeconds. A node
@@ -12,9 +9,10 @@ with a higher priority takes over 20 election timeouts after its start, so it wa
 {{- range $position := until (int .Values.groups) }}
 {{- $set := include "quorate.set" (list $ $position) }}
 {{- $labels := printf "{%s, quorate/group: %q}" (include "quorate.nodes" $) $set }}
-{{- /* A new pod with a name cannot join pods without one, so a group that grows gets its name at the next upgrade. */}}
 {{- $deployed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $set }}
-{{- $growsUnnamed := and $deployed (lt (int (dig "spec" "replicas" 0 $deployed)) (int $.Values.nodes)) (not (contains "--cluster-name" (toJson $deployed))) }}
+{{- if and $deployed (lt (int (dig "spec" "replicas" 0 $deployed)) (int $.Values.nodes)) (not (contains "--cluster-name" (toJson $deployed))) }}
+{{- fail "the running pods have no cluster name, and a new pod could not join them. Upgrade first with the old number of nodes" }}
+{{- end }}
 {{- $members := list }}
 {{- $hosts := list }}
 {{- range until (int $.Values.nodes) }}
@@ -100,7 +98,7 @@ spec:
             - --id=hostname+1
             - --data-dir=/data/node
             - --cluster={{ join "," $members }}
-            {{- if not (or $knowsNoNames $growsUnnamed (hasKey $.Values.settings "cluster-name")) }}
+            {{- if not (hasKey $.Values.settings "cluster-name") }}
             - --cluster-name={{ $.Release.Namespace }}/{{ $set }}
             {{- end }}
             # All IPv4 and IPv6 addresses of the pod.
@@ -111,9 +109,6 @@ spec:
             - --listen-sentinel=[::]:7401
             {{- end }}
             - --redis-mode={{ $.Values.mode }}
-            {{- if not (or $isOld (hasKey $.Values.settings "self-repair")) }}
-            - --self-repair=yes
-            {{- end }}
             - --aclfile=/secrets/users/users.acl
             - --tls-cert-file=/secrets/client/tls.crt
             - --tls-key-file=/secrets/client/tls.key
@@ -129,7 +124,7 @@ spec:
             - --shard-password-file=/secrets/users/shard-password
             - --shard-tls-ca-file=/secrets/client/ca.crt
             {{- end }}
-            {{- if and (gt (int $.Values.groups) 1) (not $isOld) (not (hasKey $.Values.settings "sharded")) }}
+            {{- if and (gt (int $.Values.groups) 1) (not (hasKey $.Values.settings "sharded")) }}
             - --sharded={{ ternary "first" "yes" (eq $position 0) }}
             {{- end }}
             {{- range $name, $value := $.Values.settings }}

@@ -27,7 +27,7 @@
 //! let mut lanes = Lanes::start(&Files::open(directory.path())?, Waker::noop())?;
 //!
 //! let founders = [(NodeId(1), Addresses { peer: "a:1".into(), client: "a:2".into() })];
-//! let mut config = Config::new(NodeId(1), founders.into(), DiskId(7), 42);
+//! let mut config = Config::new(NodeId(1), founders.into(), DiskId(7), 42).named("example");
 //! config.segment_bytes = 1 << 20;
 //! let (started, mut actions, mut events) = (Instant::now(), Actions::new(), Vec::new());
 //! let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut actions)?;

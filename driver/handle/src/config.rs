@@ -26,25 +26,20 @@ pub struct Config {
     /// The settings of the underlying node: timeouts, limits and snapshots. Each start overwrites
     /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
-    /// Whether a founder with an empty directory founds a cluster. The default is `true`. Without a
-    /// [name](Self::cluster), turn this off for every start but the first, so that a node that has lost its directory cannot found a second cluster beside the first.
-    /// See [`Options::may_found`](node::Options::may_found).
+    /// Whether peers that all have empty directories found a cluster. The default is `true`. See
+    /// [`Options::may_found`](node::Options::may_found).
     pub may_found: bool,
-    /// Whether this node, while it leads, adds and promotes the nodes that ask to join. The default is `true` with a
-    /// [name](Self::cluster), and otherwise `false`. Give all members the same value. Whoever reaches their ports can then join, so use TLS or a closed network.
-    pub admits_joiners: bool,
     /// Whether a member whose directory is lost or damaged gets its data and its vote back from the others, instead of
-    /// halting. The default is `true` with a [name](Self::cluster), and otherwise `false`. The others must form a
-    /// majority without the node, and without a name it must keep its address. A new founder first listens for an older
-    /// cluster for 2.5 s. A database that is lost or too old is repaired
-    /// too, by an import that overwrites it. The database of another node or cluster halts the node.
+    /// halting. The default is `true`. The others must form a majority without the node. A new founder first listens for
+    /// an older cluster for 2.5 s. A database that is lost or too old is repaired too, by an import that overwrites it.
+    /// The database of another node or cluster halts the node.
     pub self_repair: bool,
     /// The bytes of commands and replies that are kept for [watchers](crate::Handle::watch) that lag. The default is 64
     /// MiB. All watchers of a node share them, and each change counts about 100 bytes more.
     pub watch_bytes: usize,
     /// How long a call is retried before it fails, for example while there is no leader. The default is 10 s.
     pub call_timeout: Duration,
-    /// The time within which the node reads all its files once, and [replaces](node::Node::scrub_every) any
+    /// The time within which the node reads all its files once, and [replaces](node::Options::scrub_interval) any
     /// damaged file from its memory. The default is a day, and `None` means never.
     pub scrub_interval: Option<Duration>,
     /// How much of its old log and its old snapshots the node keeps in the folder `history`, for a
@@ -56,12 +51,6 @@ pub struct Config {
     /// The function that reads the wall clock, which a simulation can replace. Elapsed time always comes from
     /// the driver's clock.
     pub wall_clock: fn() -> SystemTime,
-    /// The own address and the seeds of a node that joins.
-    joining: Option<(String, Vec<String>)>,
-    name: Option<String>,
-    is_learner: bool,
-    /// A lasting warning for the node's health.
-    pub(crate) flaw: Option<String>,
     /// These two are for `start`, which opens the port.
     listen_at: Option<String>,
     security: Security,
@@ -71,7 +60,8 @@ impl Config {
     /// Returns the settings for the node `id` of the cluster `name`. They serve for the node's whole life.
     ///
     /// `peers` are the nodes of the cluster, including this one, each with the address at which the others reach it. Ids
-    /// start at 1. The name has 1 to 255 bytes, and no other cluster that these nodes can reach may have it.
+    /// start at 1. The name has 1 to 255 bytes, and no other cluster that these nodes can reach may have it. The data
+    /// directory stores the name, and the node halts on the directory of a cluster with another name.
     ///
     /// | to | start |
     /// | --- | --- |
@@ -87,16 +77,38 @@ impl Config {
         id: I,
         peers: impl IntoIterator<Item = (I, A)>,
     ) -> Self {
-        Self { name: Some(name.into()), admits_joiners: true, self_repair: true, ..Self::new(id, peers) }
+        let embedded::Config { node, call_timeout, .. } = embedded::Config::new(id, peers, 0).named(name);
+        Self {
+            node,
+            may_found: true,
+            self_repair: true,
+            watch_bytes: 64 << 20,
+            listen_at: None,
+            security: Security::Plain,
+            call_timeout: Duration::from_micros(call_timeout),
+            scrub_interval: Some(Duration::from_secs(24 * 3600)),
+            history: None,
+            seed: None,
+            wall_clock: SystemTime::now,
+        }
+    }
+
+    /// Lets the node start on a directory that still has the cluster's `former` name, and store the new name there.
+    ///
+    /// Nodes with different names do not connect. So stop all nodes, and then start each with the new name and with this
+    /// setting, which is not needed afterwards. Remote clients need the new name too.
+    #[must_use]
+    pub fn renamed_from(mut self, former: impl Into<String>) -> Self {
+        self.node.renamed_from = Some(former.into());
+        self
     }
 
     /// Makes this node a permanent learner. It keeps a copy of the state and takes calls, but has no vote and never leads.
-    /// This needs a [name](Self::cluster) or [seeds](Self::joining). A voter that starts with this setting is demoted.
-    ///
-    /// A leader of release 0.1.8 may promote a node that joins through seeds. The next newer leader demotes it again.
+    /// A voter that starts with this setting is demoted.
     #[must_use]
-    pub fn learner(self) -> Self {
-        Self { is_learner: true, ..self }
+    pub const fn learner(mut self) -> Self {
+        self.node.is_learner = true;
+        self
     }
 
     /// Sets the time without a leader after which this node campaigns, and the interval of heartbeats to a sixth of that.
@@ -122,78 +134,14 @@ impl Config {
         Self { listen_at: Some(address.to_string()), ..self }
     }
 
-    /// Returns the default settings for the node `id` of a cluster without a name. Prefer [`cluster`](Self::cluster), which
-    /// also tells two clusters apart when an address changes hands. Node ids start at 1.
-    ///
-    /// `founders` are the cluster's initial members, each with the address at which the other nodes
-    /// reach it. All founders need the same list, and the cluster forms once
-    /// all of them are running. Pass the same values on later starts, although the membership is then read from
-    /// the log, and turn [`may_found`](Self::may_found) off.
-    ///
-    /// A node whose `id` is not among the `founders` waits until it is [added](crate::Handle::add_learner).
-    pub fn new<I: Into<NodeId>, A: ToString>(id: I, founders: impl IntoIterator<Item = (I, A)>) -> Self {
-        let embedded::Config { node, call_timeout, .. } = embedded::Config::new(id, founders, 0);
-        Self {
-            node,
-            may_found: true,
-            admits_joiners: false,
-            self_repair: false,
-            watch_bytes: 64 << 20,
-            joining: None,
-            name: None,
-            is_learner: false,
-            flaw: None,
-            listen_at: None,
-            security: Security::Plain,
-            call_timeout: Duration::from_micros(call_timeout),
-            scrub_interval: Some(Duration::from_secs(24 * 3600)),
-            history: None,
-            seed: None,
-            wall_clock: SystemTime::now,
-        }
-    }
-
-    /// Returns the default settings for a node that joins a running cluster, and never founds one. The other nodes reach
-    /// it at `address`. `seeds` are the addresses of one or more members, and may include its own.
-    ///
-    /// If the members [admit it](Self::admits_joiners), the node becomes a learner, catches up and gets its vote.
-    /// [`Handle::health`](crate::Handle::health) says what it waits for. Use the same settings at every start, even if the
-    /// seeds have left since. The node halts if another member has its `id`.
-    ///
-    /// ```
-    /// # use quorate_handle::Config;
-    /// let mut config = Config::joining(4, "d:7200", ["a:7200"]);
-    /// (config.admits_joiners, config.self_repair) = (true, true);
-    /// ```
-    pub fn joining(
-        id: impl Into<NodeId>,
-        address: impl ToString,
-        seeds: impl IntoIterator<Item = impl ToString>,
-    ) -> Self {
-        let joining = Some((address.to_string(), seeds.into_iter().map(|it| it.to_string()).collect()));
-        Self { joining, may_found: false, ..Self::new::<_, &str>(id, []) }
-    }
-
-    /// Lets the transport `check` the node's own address. A named node does not start with a flaw. Any other node only
-    /// warns, because the address in its settings need not be the one that the members dial.
+    /// Fails if the transport's `check` finds that the others could not dial the node at its own address.
     #[doc(hidden)]
-    pub fn check_address(self, check: impl FnOnce(&str) -> io::Result<()>) -> Result<Self, StartError> {
-        let Some(flaw) = self.own_address().and_then(|it| check(it).err()) else { return Ok(self) };
-        if self.name.is_some() {
-            return Err(StartError::Config(flaw.to_string()));
-        }
-        let flaw = format!("node {} cannot be dialled at its own address: {flaw}", self.node.raft.id);
-        tracing::warn!("{flaw}");
-        Ok(Self { flaw: Some(flaw), ..self })
+    pub fn check_address(&self, check: impl FnOnce(&str) -> io::Result<()>) -> Result<(), StartError> {
+        self.own_address().map_or(Ok(()), |it| check(it)).map_err(|flaw| StartError::Config(flaw.to_string()))
     }
 
     fn own_address(&self) -> Option<&String> {
-        let as_founder = self.node.founders.get(&self.node.raft.id).map(|it| &it.peer);
-        self.joining.as_ref().map(|it| &it.0).or(as_founder)
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or_default()
+        self.node.founders.get(&self.node.raft.id).map(|it| &it.peer)
     }
 
     /// Takes out the address and the security of the port that `start` opens.
@@ -219,10 +167,6 @@ impl Config {
     /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.
     pub(crate) fn for_one_start(self) -> io::Result<embedded::Config> {
         let mut config = embedded::Config::of_node(self.node, random()?);
-        if let Some(name) = self.name {
-            config = config.named(name);
-        }
-        config.is_learner = self.is_learner;
         config.node.raft.seed = self.seed.unwrap_or(config.node.raft.seed);
         config.options = config
             .options
@@ -231,10 +175,6 @@ impl Config {
             .keep_segments(self.history.is_some())
             .scrub_interval(self.scrub_interval.map(micros));
         config.call_timeout = micros(self.call_timeout);
-        config.admits_joiners = self.admits_joiners;
-        Ok(match self.joining {
-            Some((address, seeds)) => config.joining(address, seeds),
-            None => config,
-        })
+        Ok(config)
     }
 }

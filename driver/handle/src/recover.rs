@@ -221,8 +221,7 @@ impl<S: StateMachine> Recovery<S> {
     /// or empty. The only member is the node `id`, which the others will reach at `address`. This function blocks, and
     /// needs memory for a second copy of the state, because it reads the result back.
     ///
-    /// Then start that node, and the others with empty directories and with that node among their peers. In a cluster
-    /// without a name, make it the only founder, turn [`may_found`](crate::Config::may_found) off, and add the others.
+    /// Then start that node, and the others with empty directories and with that node among their peers.
     /// **Never start a node in an old directory again.** It cannot join the new cluster, but enough old nodes would
     /// continue the old cluster beside it.
     ///

@@ -3,14 +3,14 @@
 use std::io::{self, Read, Seek};
 use std::sync::mpsc::{Receiver, channel};
 
-use quorate_core::raft::{DiskId, NodeId};
+use quorate_core::node::embedded;
+use quorate_core::raft::NodeId;
 use quorate_core::replica::{Export, RestoreError, StateError, View};
 use quorate_core::storage::{
-    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, remains_of, successor_id,
+    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, Settings, remains_of, successor_id,
 };
 use quorate_files::Files;
 
-use crate::Config;
 use crate::random::random;
 
 /// The number of bytes that are read or written at once.
@@ -21,12 +21,11 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// its start.
 ///
 /// Then start that node, with a new database if its state is on disk. Start the others with empty directories and with
-/// that node among their peers. In a cluster without a name, make it the only founder, turn [`Config::may_found`] off,
-/// and use [`add_learner`](crate::Handle::add_learner). The new cluster has a new id, so the old nodes cannot join it.
+/// that node among their peers. The new cluster has a new id, so the old nodes cannot join it.
 ///
 /// The new cluster uses the indexes after the backup again. So fencing tokens go back. A session that was opened after
-/// the backup has expired. The new cluster keeps the backup's feature level, and takes the cluster version of the build
-/// that first starts it.
+/// the backup has expired. The new cluster keeps the backup's feature level, and takes at least the
+/// [oldest cluster version](quorate_core::raft::OLDEST_SERVED) that the build which first starts it serves.
 ///
 /// # Errors
 ///
@@ -95,9 +94,10 @@ fn check_target(files: &Files, id: NodeId) -> io::Result<()> {
 }
 
 fn found(files: &Files, id: NodeId, remains: Remains<impl View>) -> io::Result<()> {
-    let mut settings = Config::new(id, [(id, &remains.peer_address)]).node;
-    settings.fresh_disk = DiskId(random()?);
-    let mut job = Refounding::new(settings.storage(), successor_id(random()?), remains);
+    let config = embedded::Config::new(id, [(id, &remains.peer_address)], random()?).node;
+    // The directory takes the name with which its node first starts.
+    let mut job =
+        Refounding::new(Settings { name: None, ..config.storage() }, successor_id(random()?), remains);
     files.run(&mut job);
     job.take().map(drop).map_err(io::Error::other)
 }

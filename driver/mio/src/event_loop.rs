@@ -77,7 +77,7 @@ fn run<S: StateMachine>(
     tcp: Tcp,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
-    let config = config.check_address(|address| tcp.security.check_address(address))?;
+    config.check_address(|address| tcp.security.check_address(address))?;
     let mut event_loop = EventLoop::new(tcp, config.wall_clock).map_err(StartError::System)?;
     let (now, waker) = (event_loop.clocks.now(), event_loop.poller.waker());
     let (mut host, handle) = Host::start(config, storage, |config| create(config, now), waker, Mio(()))?;

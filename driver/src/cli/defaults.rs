@@ -142,12 +142,8 @@ struct Node {
 
 fn of_node(path: &Path) -> Result<Node, Usage> {
     let chosen = Sources { config: Some(path.into()), given: Vec::new() }.gather()?;
-    let mut members = chosen
-        .cluster
-        .or(chosen.join)
-        .map(|it| address::cluster("cluster", &it))
-        .transpose()?
-        .unwrap_or_default();
+    let mut members =
+        chosen.cluster.map(|it| address::cluster("cluster", &it)).transpose()?.unwrap_or_default();
     let own = chosen.id.and_then(|id| members.remove(&NodeId(id))).map(|it| it.client);
     let listens_at = chosen.settings.listen_client.clone().or(own.clone());
     let own = own.or(chosen.settings.listen_client.filter(|it| address::reachable("", it).is_ok()));

@@ -114,10 +114,7 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
             say(failure.into_parts().1);
         }
     }
-    let can_be_limited =
-        |info: &NodeInfo| info.number(VERSION) >= Some(quorate::replica::Catalog::SINCE.into());
-    let is_unlimited =
-        |info: &&NodeInfo| info.leads() && can_be_limited(info) && info.number("data_limit") == Some(0);
+    let is_unlimited = |info: &&NodeInfo| info.leads() && info.number("data_limit") == Some(0);
     if !options.json && infos.iter().any(is_unlimited) {
         super::complain(super::named(&format!("warning: {}", crate::settings::NO_MAXMEMORY)));
     }

@@ -132,9 +132,6 @@ where
         let is_set =
             settings.is_snapshot_log_bytes_set || log_bytes != crate::Settings::default().snapshot_log_bytes;
         node.set_options(if is_set { options.entry_cost(None) } else { options });
-        if let Some(name) = &settings.cluster_name {
-            node.name_cluster(name, settings.learner).map_err(StartError::Config)?;
-        }
         // An `App` gives no estimates of its work, unlike the store.
         if S::PROGRAM.is_some() {
             node.supervise(quorate_files::SUPERVISOR.reply_to_panic(|message, out| {

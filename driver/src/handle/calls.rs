@@ -11,12 +11,8 @@ use quorate::raft::RoleChange;
 use quorate::replica::{Outcome, Refused, Request, StateMachine};
 use quorate::time::Micros;
 
-use super::{Answer, Facts, Inbox, LoopRequest, OldForm, Orders, Sender};
+use super::{Answer, Facts, Inbox, LoopRequest, Orders, Sender};
 use crate::os::wakeup::Wakeup;
-
-/// The start of the store's error reply to an operation that requires a higher feature level than the cluster
-/// has.
-const UNKNOWN_OPCODE: &[u8] = b"-ERR no command of this version has the opcode";
 
 /// The first connection id used for calls. The ids of client connections are far lower, so the two never
 /// collide.
@@ -41,7 +37,6 @@ struct Call {
     request: Request,
     /// The minimum feature level that the cluster must have for this command.
     level: u64,
-    old_form: OldForm,
     /// The deadline of the call, after which it is not retried.
     until: Micros,
     /// The chunks of a long reply that have arrived so far.
@@ -103,12 +98,12 @@ impl Calls {
                     self.watchers.retain(|(_, old)| Arc::strong_count(&old.slot) > 1);
                     self.watchers.push((known, slot));
                 }
-                LoopRequest::Request { request, level: needs, old_form, slot } => {
+                LoopRequest::Request { request, level: needs, slot } => {
                     let until = now.saturating_add(patience);
                     self.send(
                         now,
                         level,
-                        Call { request, level: needs, old_form, until, chunks: Vec::new(), slot },
+                        Call { request, level: needs, until, chunks: Vec::new(), slot },
                         events,
                     );
                 }
@@ -172,16 +167,7 @@ impl Calls {
         events.push(Event::ConnectionClosed { connection });
         let Some(call) = self.under_way.get_mut(&connection) else { return };
         let is_over = now.saturating_add(PAUSE) >= call.until;
-        let is_unknown = matches!(&outcome, Outcome::Reply(reply) if reply.starts_with(UNKNOWN_OPCODE));
-        let (has_old_form, outcome) = match call.old_form.take_if(|_| is_unknown) {
-            Some(Ok(request)) => {
-                call.request = request;
-                (true, outcome)
-            }
-            Some(Err(error)) => (false, Outcome::Reply(format!("-{error}\r\n").into())),
-            None => (false, outcome),
-        };
-        if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.chunks.is_empty()) {
+        if may_help(&call.request, &outcome) && !is_over && call.chunks.is_empty() {
             // The request was definitely not executed, so report that if the node stops before the retry.
             call.slot.otherwise = Answer::Gone;
             self.again.push(connection);
@@ -230,11 +216,11 @@ fn may_help(request: &Request, outcome: &Outcome) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate::gateway::Commands;
+
     use quorate::kv;
 
     use super::*;
-    use crate::handle::{outcome, pending, value};
+    use crate::handle::{outcome, pending};
 
     #[test]
     fn command_that_needs_a_cluster_upgrade_waits_until_its_timeout() {
@@ -249,12 +235,7 @@ mod tests {
                 watchers: Vec::new(),
             };
             let (slot, call) = pending(outcome);
-            let order = LoopRequest::Request {
-                request: Request::Write("new".into()),
-                level: 1,
-                old_form: None,
-                slot,
-            };
+            let order = LoopRequest::Request { request: Request::Write("new".into()), level: 1, slot };
             calls.inbox.orders().waiting.push(order);
             let mut events = Vec::<Event<kv::KvStore>>::new();
             calls.take(0, 0, PAUSE, || unreachable!(), &mut events);
@@ -262,44 +243,6 @@ mod tests {
             calls.retry(PAUSE, level_later, &mut events);
             let is_refused = matches!(call.slot.state().answer, Some(Answer::Impossible(_)));
             assert_eq!((events.len() as u64, is_refused), (level_later, level_later == 0));
-        }
-    }
-
-    #[test]
-    fn flushall_falls_back_to_flushdb_only_on_a_single_database_store() {
-        for level in [0, 1] {
-            let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
-            let mut calls = Calls {
-                inbox,
-                next: FIRST,
-                under_way,
-                again: Vec::new(),
-                again_at: None,
-                watchers: Vec::new(),
-            };
-            let (mut store, mut events) = (kv::KvStore::empty(1), Vec::<Event<kv::KvStore>>::new());
-            store.raised(level);
-            let argv = [Bytes::from("FLUSHALL")];
-            let form = |level| match Commands::KEY_VALUE.parse_at(level, &argv, || 0) {
-                Ok(kv::Call::Write(command)) => Request::Write(command),
-                other => panic!("{other:?}"),
-            };
-            let (slot, call) = pending(value);
-            let order =
-                LoopRequest::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
-            calls.inbox.orders().waiting.push(order);
-            // The calling node assumes feature level 0, whatever the store's real level is.
-            calls.take(0, 0, 10 * PAUSE, || unreachable!(), &mut events);
-            let mut sent = Vec::new();
-            while let Some(Event::Request { id, request: Request::Write(command), .. }) = events.pop() {
-                let mut reply = Vec::new();
-                store.apply(quorate::replica::Context::at(1, 1), &command, &mut reply);
-                sent.extend(kv::words(&command));
-                calls.answer(0, id, Outcome::Reply(reply.into()), &mut events);
-                calls.retry(PAUSE, 0, &mut events);
-            }
-            assert_eq!(sent, ["FLUSHALL", "FLUSHDB"][..2 - level as usize]);
-            assert!(call.wait().is_ok());
         }
     }
 }

@@ -110,19 +110,16 @@ impl Handle {
     pub fn call<A: AsRef<[u8]>>(&self, command: &[A]) -> Pending<Value> {
         let argv: Vec<Bytes> = command.iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
         let draw = || process::random_u128().unwrap_or_default() as u64;
-        let parse_at = |level| {
-            self.commands.parse_at(level, &argv, draw).map(|call| match call {
-                kv::Call::Write(command) => Request::Write(command),
-                kv::Call::Read(query) => Request::Read(query),
-            })
-        };
         let (slot, pending) = pending(value);
-        match parse_at(u64::MAX) {
-            Ok(request) => {
+        match self.commands.parse(&argv, draw) {
+            Ok(call) => {
+                let request = match call {
+                    kv::Call::Write(command) => Request::Write(command),
+                    kv::Call::Read(query) => Request::Read(query),
+                };
                 let name = argv.first().map_or(&[][..], |name| name);
                 let level = self.commands.find(name).map_or(0, |info| info.level());
-                let old_form = self.commands.has_old_encoding(name).then(|| parse_at(0));
-                self.inbox.push(LoopRequest::Request { request, level, old_form, slot });
+                self.inbox.push(LoopRequest::Request { request, level, slot });
             }
             Err(error) => slot.fill(Answer::Impossible(error.to_string())),
         }
@@ -133,7 +130,7 @@ impl Handle {
     /// (which runs exactly once), or a membership change.
     pub fn request(&self, request: Request) -> Pending<Outcome> {
         let (slot, pending) = pending(outcome);
-        self.inbox.push(LoopRequest::Request { request, level: 0, old_form: None, slot });
+        self.inbox.push(LoopRequest::Request { request, level: 0, slot });
         pending
     }
 
@@ -340,7 +337,6 @@ enum LoopRequest {
     Request {
         request: Request,
         level: u64,
-        old_form: OldForm,
         slot: Sender,
     },
     Status(Sender),
@@ -381,8 +377,3 @@ impl Inbox {
         wakeup.notify();
     }
 }
-
-/// The fallback for a command that also has an older encoding: the request to send if the store replies that it
-/// does not know the new opcode, or the error to report if the old encoding cannot express the command. The
-/// store's reply decides, and not this node's feature level, because this node may lag behind the cluster.
-type OldForm = Option<Result<Request, kv::CommandError>>;

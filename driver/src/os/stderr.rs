@@ -118,12 +118,9 @@ type Sink = Box<dyn FnMut(Line) + Send>;
 pub struct Writer(JoinHandle<()>);
 
 impl Stderr {
-    /// Starts the writer thread for node `id`, with the prefix `node <id>:`.
-    pub(crate) fn of_node(id: u64) -> io::Result<(Self, Writer)> {
-        Self::printing(format!("node {id}:"), id)
-    }
-
-    fn printing(prefix: String, node: u64) -> io::Result<(Self, Writer)> {
+    /// Starts the writer thread for `node`, with a prefix such as `node 1:`.
+    pub(crate) fn of_node(node: u64) -> io::Result<(Self, Writer)> {
+        let prefix = format!("node {node}:");
         Self::spawn(Box::new(move |line| {
             let (time, level) = (timestamp(line.unix_ms), Choice::word(Some(line.level)));
             let text = match line.is_json {

@@ -60,6 +60,7 @@ impl Cluster {
         let start = |id: u64, client, http: String| {
             let server = Server::<KvStore>::new(id, directory.path().join(id.to_string()), &members);
             let server = server.log(|_| ()).set(|settings| {
+                settings.cluster_name = Some("reference".into());
                 settings.segment_bytes = 1 << 20;
                 settings.listen_http = Some(http.clone());
                 settings.tls.clients.certificate = Some(certificate.clone());

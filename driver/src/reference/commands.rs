@@ -1,10 +1,7 @@
 //! Generates the list of commands from the command specs.
 
-use std::collections::BTreeMap;
-
 use quorate::command::CommandInfo;
 use quorate::gateway::Commands;
-use quorate::raft::Version;
 
 use super::{check_generated, wrapped};
 
@@ -35,29 +32,9 @@ const GROUPS: [(&str, &str); 17] = [
 /// Commands of Valkey that Redis does not have.
 const OF_VALKEY: [&str; 3] = ["client|capa", "delifeq", "script|show"];
 
-/// Whether a cluster at this version accepts a command.
-type Gate = fn(Version) -> bool;
-
-/// The commands that check the cluster version when they run. A command spec has only the feature level.
-const GATES: [(&[&str], Gate); 4] = [
-    (&["acl|deluser", "acl|setuser"], Version::has_catalog),
-    (&["eval", "evalsha", "script|load", "publish", "spublish"], Version::has_scripts),
-    (&["member|priority"], Version::has_priorities),
-    (&["session|kill"], Version::has_session_budget),
-];
-
 fn group(command: &CommandInfo) -> &'static str {
     // An own command has a release of Quorate in `since`. Those of Redis begin at 1.0.0.
     if command.since.starts_with("0.") { OWN } else { command.group.name() }
-}
-
-fn requirement(command: &CommandInfo) -> Option<String> {
-    let gate = GATES.iter().find(|(names, _)| names.contains(&command.name));
-    let version = gate.and_then(|(_, gate)| (1..u16::MAX).find(|&it| gate(Version::new(it, 0))));
-    match command.level() {
-        0 => version.map(|version| format!("cluster version {version}")),
-        level => Some(format!("feature level {level}")),
-    }
 }
 
 /// The name of a command, as a link to the documentation of Redis or Valkey.
@@ -72,22 +49,15 @@ fn link(command: &CommandInfo) -> String {
     }
 }
 
-/// The links to `commands`, in one paragraph for each requirement.
+/// The links to `commands`, in one paragraph.
 fn links<'a>(commands: impl Iterator<Item = &'a CommandInfo>) -> String {
-    let mut paragraphs = BTreeMap::<String, Vec<String>>::new();
-    for command in commands {
-        let title = requirement(command).map(|it| format!("With {it}:\n")).unwrap_or_default();
-        paragraphs.entry(title).or_default().push(link(command));
-    }
-    let texts = paragraphs.iter().map(|(title, links)| format!("{title}{}\n", links.join(",\n")));
-    texts.collect::<Vec<_>>().join("\n")
+    commands.map(link).collect::<Vec<_>>().join(",\n") + "\n"
 }
 
 /// The syntax and the summary of one of Quorate's own commands.
 fn item(command: &CommandInfo, usage: &str) -> String {
     let summary = command.summary.trim_end_matches('.');
-    let needs = requirement(command).map(|it| format!("Needs {it}.")).unwrap_or_default();
-    wrapped('*', &format!("`{usage}`:")) + &wrapped(' ', &format!("{summary}. {needs}"))
+    wrapped('*', &format!("`{usage}`:")) + &wrapped(' ', &format!("{summary}."))
 }
 
 #[test]
@@ -95,7 +65,7 @@ fn documentation_lists_every_command() {
     let mut all = Commands::KEY_VALUE.usages();
     all.retain(|(command, _)| !command.name.ends_with("|help"));
     all.sort_by(|(_, left), (_, right)| left.cmp(right));
-    for name in GATES.iter().flat_map(|(names, _)| *names).chain(&OF_VALKEY) {
+    for name in &OF_VALKEY {
         assert!(all.iter().any(|(command, _)| command.name == *name), "{name} is no command");
     }
     for (command, _) in &all {

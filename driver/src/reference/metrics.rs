@@ -73,7 +73,7 @@ fn of_embedded_node() -> Metrics {
     };
     let founders = ports.each_ref().map(|(id, tcp)| (*id, tcp.local_addr().unwrap()));
     let nodes = ports.map(|(id, tcp)| {
-        let mut config = Config::new(id, founders);
+        let mut config = Config::cluster("reference", id, founders);
         config.node.segment_bytes = 1 << 20;
         let files = Files::open(&directory.path().join(id.to_string())).unwrap();
         quorate_mio::spawn::<Tape>(config, files, tcp).unwrap()

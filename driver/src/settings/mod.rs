@@ -80,10 +80,12 @@ pub struct Settings {
     /// The time within which the node reads all its files once, and replaces any damaged file from its memory.
     /// `None` turns regular scrubs off.
     pub scrub_interval: Option<Duration>,
-    /// The name of the cluster, of 1 to 255 bytes. With a name, a node joins and moves by itself, and nodes with different
-    /// names stay apart. Also turn on `self_repair`, as the flag does.
+    /// The name of the cluster: 1 to 255 bytes, which all its nodes share and no other cluster has. A node does not start
+    /// without it. See [`node::Config::name`].
     pub cluster_name: Option<String>,
-    /// Whether this node wants no vote. Needs `cluster_name`.
+    /// The name that the cluster had until now, for a renaming. See [`node::Config::renamed_from`].
+    pub renamed_from: Option<String>,
+    /// Whether this node wants no vote.
     pub learner: bool,
     /// Whether a founder with an empty directory founds a cluster. Turn this off after the first start, so that a
     /// node that has lost its directory waits for its cluster. See [`Options::may_found`](node::Options::may_found).
@@ -184,9 +186,10 @@ impl Default for Settings {
             history_bytes: 0,
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             cluster_name: None,
+            renamed_from: None,
             learner: false,
             may_found: true,
-            self_repair: false,
+            self_repair: true,
             io_uring: true,
             direct_io: true,
             max_clients: 10_000,
@@ -228,7 +231,6 @@ pub(crate) struct Chosen {
     pub(crate) id: Option<u64>,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) cluster: Option<String>,
-    pub(crate) join: Option<String>,
     pub(crate) settings: Settings,
     pub(crate) id_is_of_host: bool,
     /// The settings that were given explicitly, by name. Each has the text of its effective value, and the
@@ -318,9 +320,6 @@ impl Settings {
                 row.set(&mut Chosen::default(), shown.plain().into())?;
             }
         }
-        if self.learner && self.cluster_name.is_none() {
-            return Err(Usage::flag("learner", "needs --cluster-name"));
-        }
         if self.options.is_standalone() && !self.forward {
             return Err(Usage::flag(
                 "redirect",
@@ -355,6 +354,9 @@ impl Settings {
         raft.trailing_bytes = usize::try_from(self.trailing_log_bytes).unwrap_or(usize::MAX);
         node::Config {
             raft,
+            name: self.cluster_name.clone().unwrap_or_default(),
+            renamed_from: self.renamed_from.clone(),
+            is_learner: self.learner,
             request_timeout: micros(self.request_timeout),
             forward: self.forward,
             segment_bytes: self.segment_bytes,

@@ -53,32 +53,31 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "cluster",
         "LIST",
         |to, flag, value| set(&mut to.cluster, flags::text(flag, value).map(Some)),
-        "the founding nodes: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach \
-         it. Once the cluster exists, the membership stored in it takes precedence. If a node starts with \
-         another address of its own than last time, the cluster adopts the new one. If all founding nodes have \
-         lost their data, they form a new cluster. A node that is started with --join or --may-found no never does",
+        "all members: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach it. If all \
+         of them have empty directories, they found a cluster. Otherwise an empty node joins theirs. If a node \
+         starts with another address of its own than last time, the cluster adopts the new one",
     ),
     setting(
         "cluster-name",
         "NAME",
         |to, flag, value| set(&mut to.settings.cluster_name, flags::text(flag, value).map(Some)),
         |of| Shown::Path(of.cluster_name.as_ref().map(Into::into)),
-        "a name that all nodes of this cluster have, and no other cluster. With it, a node that --cluster lists \
-         joins, moves and repairs itself, and no setting changes after the first start",
+        "a name that all nodes of this cluster have, and no other cluster. It is required. The data directory \
+         stores it, and a node with another name does not start there",
+    ),
+    setting(
+        "renamed-from",
+        "NAME",
+        |to, flag, value| set(&mut to.settings.renamed_from, flags::text(flag, value).map(Some)),
+        |of| Shown::Path(of.renamed_from.as_ref().map(Into::into)),
+        "to rename a cluster, stop all nodes, and start each once with the old name here",
     ),
     setting(
         "learner",
         "yes|no",
         |to, flag, value| set(&mut to.settings.learner, yes_or_no(flag, &value)),
         |of| switch(of.learner),
-        "yes: with --cluster-name, keep a copy of the data and serve clients, but have no vote",
-    ),
-    about(
-        "join",
-        "LIST",
-        |to, flag, value| set(&mut to.join, flags::text(flag, value).map(Some)),
-        "instead of --cluster, for a node that is added to a running cluster: some of its members. The node \
-         waits until 'quorate member add' adds it",
+        "yes: keep a copy of the data and serve clients, but have no vote",
     ),
     setting(
         "may-found",
@@ -329,8 +328,7 @@ set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
         "yes|no",
         |to, flag, value| set(&mut to.settings.self_repair, yes_or_no(flag, &value)),
         |of| switch(of.self_repair),
-        "yes: if the directory is damaged, rolled back or empty, ask the leader to replace this node; no: exit. \
-         With --cluster-name, the default is yes",
+        "yes: if the directory is damaged, rolled back or empty, ask the leader to replace this node; no: exit",
     ),
     setting(
         "timeout",

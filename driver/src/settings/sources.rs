@@ -44,21 +44,12 @@ impl Sources {
         }
         take(&mut chosen, of_environment(|name| env::var_os(name)))?;
         take(&mut chosen, self.given.clone())?;
-        if chosen.settings.cluster_name.is_some() && !chosen.given.contains_key("self-repair") {
-            chosen.settings.self_repair = true;
-        }
         Ok(chosen)
     }
 }
 
 /// Applies the settings from one source to `to`, overriding earlier values.
 fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
-    // `cluster` and `join` are mutually exclusive, so a source that sets either one clears both from earlier
-    // sources.
-    if source.iter().any(|(row, ..)| matches!(row.name, "cluster" | "join")) {
-        (to.cluster, to.join) = (None, None);
-        to.given.retain(|name, _| !matches!(*name, "cluster" | "join"));
-    }
     for (row, value, place) in source {
         let origin = place.strip_suffix(&format!(": {}", row.name)).unwrap_or(&place);
         to.given.insert(row.name, (value.to_string_lossy().into(), origin.into()));
@@ -234,7 +225,7 @@ mod tests {
         let mut chosen = file("max-clients = 100\nheartbeat-ms = 5\ncluster = \"1=a:1/a:2\"").unwrap();
         let variables = |name: &str| match name {
             "QUORATE_MAX_CLIENTS" => Some("200".into()),
-            "QUORATE_JOIN" => Some("1=b:1/b:2".into()),
+            "QUORATE_CLUSTER" => Some("1=b:1/b:2".into()),
             // Kubernetes injects this variable for a Service named `quorate`.
             "QUORATE_PORT" => Some("tcp://10.0.0.1:7101".into()),
             _ => None,
@@ -243,7 +234,7 @@ mod tests {
         let flag = |name: &str, value: &str| (find(name).unwrap(), value.into(), format!("--{name}"));
         take(&mut chosen, vec![flag("heartbeat-ms", "7")]).unwrap();
         assert_eq!((chosen.settings.max_clients, chosen.settings.heartbeat.as_millis()), (200, 7));
-        assert_eq!((chosen.cluster, chosen.join.as_deref()), (None, Some("1=b:1/b:2")));
+        assert_eq!(chosen.cluster.as_deref(), Some("1=b:1/b:2"));
         let Usage(said) = take(&mut Chosen::default(), of_environment(|_| Some("x".into()))).unwrap_err();
         assert!(said.starts_with("QUORATE_ID: 'x' is not"), "{said}");
     }

@@ -115,11 +115,6 @@ impl TlsReloader {
         state.change(change).inspect_err(|_| state.failures += 1)
     }
 
-    /// Returns the TLS configuration with which this node connects to the client ports of other nodes.
-    pub(crate) fn dialler(&self) -> Option<Arc<dyn Tls>> {
-        self.state().loaded.policy.clients.dial.clone()
-    }
-
     pub(crate) fn for_probes(&self) -> Option<Arc<dyn Tls>> {
         self.state().loaded.policy.clients.for_probes.clone()
     }

@@ -61,6 +61,9 @@ impl fmt::Display for FleetError {
 
 impl std::error::Error for FleetError {}
 
+/// The name of a fleet's cluster, unless its flags give another. Its nodes listen only on this machine.
+const NAME: &str = "local";
+
 /// The child process of a running node.
 #[derive(Debug)]
 struct Running {
@@ -78,8 +81,8 @@ pub struct Fleet {
     own_flags: BTreeMap<u64, Vec<String>>,
     /// The executables of the nodes that run a different build than `executable`, by node id.
     own_executables: BTreeMap<u64, PathBuf>,
-    /// The nodes that are started with `--join`, each with the ids of the nodes in its `--join` list. `None`
-    /// stands for all other nodes.
+    /// The nodes that were added later, each with the other nodes that its `--cluster` lists. `None` stands for all. The
+    /// founders list only each other.
     joining: BTreeMap<u64, Option<BTreeSet<u64>>>,
     logs: Logs,
     running: BTreeMap<u64, Running>,
@@ -112,13 +115,12 @@ impl Fleet {
         self.own_flags.insert(id, flags);
     }
 
-    /// Adds a node, or changes an existing node, so that it starts with `--join` and the addresses of all other
-    /// nodes.
+    /// Adds a node, or changes an existing node, so that it joins the cluster of all other nodes, and never founds one.
     pub fn join(&mut self, place: Place) {
         self.add(place, None);
     }
 
-    /// Like `join`, but the `--join` list contains only the nodes in `others`.
+    /// Like `join`, but the node knows only the nodes in `others`.
     pub fn join_by(&mut self, place: Place, others: &[u64]) {
         self.add(place, Some(others.iter().copied().collect()));
     }
@@ -165,16 +167,16 @@ impl Fleet {
         let joins = known.is_some();
         let is_known = |p: &Place| known.and_then(Option::as_ref).is_none_or(|known| known.contains(&p.id));
         let founds = |p: &&Place| {
-            if joins { p.id != place.id && is_known(p) } else { !self.joining.contains_key(&p.id) }
+            if joins { p.id == place.id || is_known(p) } else { !self.joining.contains_key(&p.id) }
         };
         let member = |p: &Place| format!("{}={}/{}", p.id, p.peer, p.client);
         let cluster: Vec<_> = self.places.iter().filter(founds).map(member).collect();
         let mut command = Command::new(self.own_executables.get(&place.id).unwrap_or(&self.executable));
         command.arg("serve").args(["--id", &place.id.to_string()]);
         command.arg("--data-dir").arg(&place.directory);
-        command.args([if joins { "--join" } else { "--cluster" }, &cluster.join(",")]);
+        command.args(["--cluster-name", NAME, "--cluster", &cluster.join(",")]);
         if joins {
-            command.args(["--listen-client", &place.client, "--listen-peer", &place.peer]);
+            command.args(["--may-found", "no"]);
         }
         command.args(&self.flags);
         command.args(self.own_flags.get(&place.id).into_iter().flatten());

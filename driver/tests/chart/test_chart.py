@@ -124,14 +124,13 @@ def test_users_change_without_a_restart_and_another_secret_is_rolled_out(kuberne
 
 def test_a_release_of_the_last_chart_is_upgraded_with_its_old_values(kubernetes, tmp_path):
     it = Release(kubernetes, "older")
-    sh(f"git -C {ROOT} archive 6a98960 dist/chart | tar -x -C {tmp_path}")
+    sh(f"git -C {ROOT} archive 51bd09d dist/chart | tar -x -C {tmp_path}")
     sh(f"helm -n older install q {tmp_path}/dist/chart --set {it.values}")
     client = it.client()
     assert client.set("k", "v")
     with workers(client), it.logs_on_failure():
         sh(f"helm -n older upgrade q {CHART} --reuse-values")
     assert client.get("k") == b"v" and it.backup("upgraded")
-    assert "--self-repair=yes" in it.pod("q-0").spec["containers"][0]["command"]
     with it.logs_on_failure():
         sh("helm -n older rollback q 1")
     assert client.get("k") == b"v"

@@ -92,14 +92,6 @@ def test_values_reach_the_pods_that_need_them(tmp_path):
     assert node["initContainers"][0]["command"] == ["sleep", "10"]
 
 
-def test_an_image_of_an_earlier_release_gets_no_flag_that_it_lacks():
-    for tag, count in ("0.1.6", 0), ("0.1.7", 2):
-        nodes = rendered(f"groups=2,mode=cluster,image.tag={tag}")["StatefulSet", "q"]
-        assert len(re.findall("--self-repair=yes|--sharded=first", str(nodes))) == count
-    for tag, count in ("0.1.8", 0), ("0.1.9", 1):
-        assert str(rendered(f"image.tag={tag}")["StatefulSet", "q"]).count("--cluster-name=") == count
-
-
 def test_an_upgrade_renders_what_an_install_does():
     line = f"helm template q {CHART} --set usersSecret=mine,tls.source=secrets,restoreFrom=s3:bucket/x"
     assert sh(line) == sh(f"{line} --is-upgrade")

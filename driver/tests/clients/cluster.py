@@ -33,7 +33,7 @@ class Cluster:
         ports = free_ports(2 * nodes)
         self.client = dict(zip(self.ids, ports[:nodes]))
         self.peer = dict(zip(self.ids, ports[nodes:]))
-        self.processes = {}
+        self.processes, self.name = {}, os.path.basename(self.dir)
 
     def __enter__(self):
         # A script that is told to stop takes its nodes with it.
@@ -80,7 +80,7 @@ class Cluster:
         with open(os.path.join(self.dir, f"n{i}.log"), "ab") as log:
             self.processes[i] = subprocess.Popen(
                 [*within, self.binary, "serve", "--id", str(i), "--data-dir", self.data_dir(i), "--listen-client", f"{host}:{self.client[i]}",
-                 "--listen-peer", f"{host}:{self.peer[i]}", *among, *self.flags, *more], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+                 "--listen-peer", f"{host}:{self.peer[i]}", *among, *([f"--cluster-name={self.name}"] if self.name else []), *self.flags, *more], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         if wait:
             self.await_ready(i)
 

@@ -14,7 +14,7 @@ const CLUSTER: &str = "1=127.0.0.1:27201/127.0.0.1:27101,2=127.0.0.1:27202/127.0
 
 fn quorate(directory: &Path, line: &str) -> Output {
     let words = line.split_whitespace().map(|word| word.replace("CLUSTER", CLUSTER));
-    command().current_dir(directory).args(words).output().unwrap()
+    command().current_dir(directory).env("QUORATE_CLUSTER_NAME", "test").args(words).output().unwrap()
 }
 
 /// Returns a value for `--cluster` with `nodes` members at unused ports.
@@ -184,7 +184,13 @@ fn serve_rejects_the_data_directory_of_another_node() {
     let cluster = &members(2);
     let serve = |id: u64| {
         let mut command = command();
-        command.current_dir(directory.path()).args(["serve", "--data-dir=d", "--cluster", cluster]);
+        command.current_dir(directory.path()).args([
+            "serve",
+            "--data-dir=d",
+            "--cluster-name=test",
+            "--cluster",
+            cluster,
+        ]);
         command.args(["--id", &id.to_string()]);
         command
     };
@@ -213,12 +219,33 @@ fn serve_rejects_the_data_directory_of_another_node() {
 }
 
 #[test]
+fn serve_rejects_the_data_directory_of_another_cluster_unless_that_is_renamed() {
+    let mut cluster = crate::support::Cluster::start(1, &["--cluster-name=shop"]);
+    cluster.client().write(&["SET", "k", "v"]).unwrap();
+    cluster.fleet.kill(1);
+    let before = crate::recover::contents(&cluster.data(1));
+    cluster.fleet.set_flags(1, vec!["--cluster-name=staging".into()]);
+    let (code, log) = cluster.refused(1);
+    assert!(code == Some(2) && log.contains("\"shop\"") && log.contains("--renamed-from"), "{log}");
+    let mut after = crate::recover::contents(&cluster.data(1));
+    after.extend(before.clone().into_iter().filter(|(name, _)| name == "lock"));
+    assert!(after == before, "nothing may be changed");
+
+    for flags in [&["--cluster-name=staging", "--renamed-from=shop"][..], &["--cluster-name=staging"]] {
+        cluster.fleet.set_flags(1, flags.iter().map(|it| (*it).into()).collect());
+        cluster.restart(1);
+        assert_eq!(crate::support::get(&mut cluster.client(), "k").unwrap().as_deref(), Some("v"));
+        cluster.fleet.kill(1);
+    }
+}
+
+#[test]
 fn status_reports_that_a_cluster_has_not_formed_yet() {
     let directory = tempfile::tempdir().unwrap();
     let places = places(directory.path(), 2);
     let mut first = command()
         .current_dir(directory.path())
-        .args(["serve", "--id=1", "--data-dir=d", "--exit-with-parent", "--cluster"])
+        .args(["serve", "--id=1", "--data-dir=d", "--exit-with-parent", "--cluster-name=test", "--cluster"])
         .arg(crate::server::members(&places))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -281,7 +308,14 @@ fn warning_about_an_ignored_environment_variable_omits_its_value() {
     for flag in ["--check", "--exit-with-parent"] {
         let output = command()
             .current_dir(directory.path())
-            .args(["serve", "--id=1", "--data-dir=d", flag, &format!("--cluster={}", members(1))])
+            .args([
+                "serve",
+                "--id=1",
+                "--data-dir=d",
+                "--cluster-name=test",
+                flag,
+                &format!("--cluster={}", members(1)),
+            ])
             .env_clear()
             .envs(ignored.iter().chain(&others).map(|name| (format!("QUORATE_{name}"), "SECRET")))
             .envs([("QUORATE_PORT", "tcp://q:1"), ("QUORATE_SEGMENT_BYTES", "1MiB"), ("QUORATE_EMPTY", "")])

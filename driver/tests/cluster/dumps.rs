@@ -153,7 +153,7 @@ fn import_fails_if_a_partly_imported_key_is_deleted() {
 }
 
 #[test]
-fn import_below_feature_level_1_accepts_only_strings_and_suggests_upgrade() {
+fn cluster_from_a_backup_of_feature_level_0_imports_collections_at_once() {
     let mut cluster = Cluster::calm(1, &[]);
     let (place, data) = (cluster.fleet.place(1).unwrap().clone(), cluster.data(1));
     let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");
@@ -163,10 +163,6 @@ fn import_below_feature_level_1_accepts_only_strings_and_suggests_upgrade() {
     cluster.leader();
     ask(&mut cluster.connection(1), &["CONFIG", "SET", "maxmemory", "0"]);
     ask(&mut cluster.connection(1), &["FLUSHALL"]);
-    assert!(said(cluster.run(&["import", DUMP, "--partial"]), 2).contains("run 'quorate upgrade'"));
-    assert!(keys(&cluster).is_empty());
-    done(&cluster, &["import", DUMP, "--strings-only"]);
-    done(&cluster, &["upgrade", "--yes"]);
     done(&cluster, &["import", DUMP, "--partial"]);
     assert_eq!(keys(&cluster).len(), 14);
 }

@@ -287,7 +287,7 @@ fn graceful_shutdown_is_fast_and_loses_no_data() {
 
 #[test]
 fn row_19_node_with_a_wiped_directory_is_refused_and_told_how_to_rejoin() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--self-repair=no"]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     let wiped = cluster.follower();
     cluster.fleet.kill(wiped);
@@ -319,7 +319,13 @@ fn row_17_a_second_process_on_one_directory_is_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(1);
     let output = command()
-        .args(["serve", "--id=1", &format!("--cluster={}", at(&places(&data, 1)[0])), "--data-dir"])
+        .args([
+            "serve",
+            "--id=1",
+            "--cluster-name=local",
+            &format!("--cluster={}", at(&places(&data, 1)[0])),
+            "--data-dir",
+        ])
         .arg(&data)
         .output()
         .unwrap();
@@ -334,7 +340,7 @@ fn row_17_a_second_process_on_one_directory_is_refused() {
 fn row_02_node_with_a_corrupt_log_refuses_to_start_while_the_others_serve() {
     // Eager replication gives every node many log records. The test needs that, because damage to the last
     // record would look like a torn write instead of corruption.
-    let mut cluster = Cluster::start(3, &["--replication", "eager"]);
+    let mut cluster = Cluster::start(3, &["--replication", "eager", "--self-repair=no"]);
     let mut client = cluster.client();
     for n in 0..50 {
         client.write(&["SET", &format!("key-{n}"), &"v".repeat(400)]).unwrap();

@@ -69,7 +69,8 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
     let places = places(directory.path(), 3);
     let members = crate::server::members(&places);
     let start = |place: &quorate_driver::fleet::Place| {
-        let server = Server::<Slow>::new(place.id, &place.directory, &members).log(|_| ());
+        let server =
+            Server::<Slow>::new(place.id, &place.directory, &members).set(crate::server::named).log(|_| ());
         // A follower campaigns after at most two election timeouts, which is less than the five seconds.
         server
             .set(|it| (it.segment_bytes, it.election_timeout) = (1 << 20, Duration::from_secs(2)))
@@ -109,6 +110,7 @@ fn a_panic_of_the_state_machine_is_reported_with_its_message() {
     let places = places(directory.path(), 1);
     let (sender, lines) = std::sync::mpsc::channel();
     let server = Server::<Slow>::new(1, &places[0].directory, &members(&places))
+        .set(crate::server::named)
         .log(move |line| drop(sender.send(line.0.clone())));
     let node = server.set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE)).start().unwrap();
     assert_eq!(node.handle().call(&["CRASH"]).wait(), Err(quorate_driver::CallError::NotKnown));
@@ -145,7 +147,8 @@ fn app_survives_a_panicking_read_and_is_cloned_on_another_thread() {
     let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let server =
-        Server::<Careless>::new(places[0].id, &places[0].directory, &crate::server::members(&places));
+        Server::<Careless>::new(places[0].id, &places[0].directory, &crate::server::members(&places))
+            .set(crate::server::named);
     let node = server.log(|_| ()).set(|it| it.request_timeout = PATIENCE).start().unwrap();
     // The first read of a kind runs as a task, and later reads in the step.
     for _ in 0..3 {

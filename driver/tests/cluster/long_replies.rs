@@ -71,7 +71,8 @@ fn follower_finishes_a_large_reply_after_its_key_is_deleted() {
 fn in_process_call_receives_a_large_reply_in_full() {
     let Some(directory) = Alone::enter() else { return };
     let place = &places(directory.path(), 1)[0];
-    let server = Server::<KvStore>::new(place.id, &place.directory, &at(place)).log(|_| ());
+    let server =
+        Server::<KvStore>::new(place.id, &place.directory, &at(place)).set(crate::server::named).log(|_| ());
     let server =
         server.set(|settings| (settings.segment_bytes, settings.request_timeout) = (1 << 20, PATIENCE));
     let node = server.start().unwrap();

@@ -197,8 +197,6 @@ fn cluster_restarted_at_new_addresses_reconnects_and_updates_its_member_list() {
     }
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.leader();
-    let advice = "if it has moved there: quorate member move 2=";
-    cluster.wait_for(advice, || cluster.log(1).contains(advice).then_some(()));
     let mut client = Client::new(vec![cluster.address(1).to_owned()], PATIENCE).unwrap();
     assert_eq!(get(&mut client, "k").unwrap().as_deref(), Some("v"));
     let places: Vec<_> = (1..=3).map(|id| at(cluster.fleet.place(id).unwrap())).collect();
@@ -212,7 +210,7 @@ fn cluster_restarted_at_new_addresses_reconnects_and_updates_its_member_list() {
 
 #[test]
 fn wiped_node_can_rejoin_after_it_is_removed_and_added_again() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--self-repair=no"]);
     let mut client = cluster.client();
     client.write(&["SET", "k", "v"]).unwrap();
     cluster.fleet.kill(3);

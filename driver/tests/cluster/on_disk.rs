@@ -109,7 +109,8 @@ impl Durable for Counter {
 
 fn server(places: &[Place], at: usize, synced: &Arc<Mutex<Content>>) -> Server<Counter> {
     let state = Counter { content: synced.lock().unwrap().clone(), synced: Arc::clone(synced), applied: 0 };
-    let server = Server::<Counter>::new(places[at].id, &places[at].directory, &members(places));
+    let server = Server::<Counter>::new(places[at].id, &places[at].directory, &members(places))
+        .set(crate::server::named);
     server
         .log(|_| ())
         .with_state(state)

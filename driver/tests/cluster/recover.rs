@@ -10,7 +10,7 @@ use std::process::{Command, Output, Stdio};
 use quorate::redis::resp::Value;
 use quorate_driver::fleet::{Fleet, Logs, Place};
 
-use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, calm_flags, command, done, get};
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, calm_flags, command, get};
 
 fn recover(old: &Path, new: &Path, flags: &[&str]) -> Output {
     let mut command = command();
@@ -28,7 +28,7 @@ fn refused(old: &Path, new: &Path, flags: &[&str], expected: &str) {
     assert!(made.is_empty(), "something was made: {made:?}");
 }
 
-fn contents(directory: &Path) -> BTreeMap<OsString, Vec<u8>> {
+pub(crate) fn contents(directory: &Path) -> BTreeMap<OsString, Vec<u8>> {
     let files = fs::read_dir(directory).unwrap().map(Result::unwrap);
     files.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect()
 }
@@ -89,7 +89,7 @@ fn recover_builds_a_new_cluster_from_one_surviving_disk() {
     let places = cluster.fleet.places().to_vec();
     let start = format!("quorate serve --id 3 --data-dir {} --cluster {}", new.display(), at(&places[2]));
     assert!(said.contains(&start), "{said}");
-    assert!(said.contains(&format!("quorate member add {}", at(&places[1]))), "{said}");
+    assert!(said.contains(&format!("--cluster {},{}", at(&places[2]), at(&places[1]))), "{said}");
 
     // The recovered node serves at its old addresses, and clients of the old cluster continue with their
     // existing sessions. All nodes keep their original flags.
@@ -105,8 +105,10 @@ fn recover_builds_a_new_cluster_from_one_surviving_disk() {
     // A wiped node can join the recovered cluster. Regression test: such a node waited forever to found the old
     // cluster.
     cluster.restart(2);
-    done(&cluster, &["member", "add", &at(&places[1])]);
-    done(&cluster, &["member", "promote", "2"]);
+    cluster.wait_for("the join", || {
+        let listed = String::from_utf8(cluster.run(&["member", "list"]).stdout).unwrap();
+        (listed.matches("voter").count() == 2).then_some(())
+    });
     agree(&cluster);
 
     // A node that still has its data from the old cluster must be refused.

@@ -62,7 +62,7 @@ fn scrub_replaces_the_same_damaged_segment_at_all_nodes_before_they_restart() {
 
 #[test]
 fn damaged_wiped_and_rolled_back_nodes_become_voters_again_without_a_command() {
-    let (mut cluster, diary) = with_diary(&["--self-repair=yes"]);
+    let (mut cluster, diary) = with_diary(&[]);
     let (node, copy) = (cluster.follower(), tempfile::tempdir().unwrap());
     let data = cluster.data(node);
     let copy_files = |from: &Path, to: &Path| {

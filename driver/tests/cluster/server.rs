@@ -12,8 +12,12 @@ use quorate_driver::{CallError, Handle, Running, Server, ServerError};
 
 use crate::support::{Alone, ELECTION_TIMEOUT, PATIENCE, places};
 
+pub fn named(settings: &mut quorate_driver::Settings) {
+    settings.cluster_name = Some("test".into());
+}
+
 fn server(place: &Place, members: &str) -> Server<KvStore> {
-    let server = Server::new(place.id, &place.directory, members);
+    let server = Server::new(place.id, &place.directory, members).set(crate::server::named);
     server.log(|_| ()).set(|settings| {
         settings.segment_bytes = 1 << 20;
         settings.election_timeout = ELECTION_TIMEOUT;
@@ -115,7 +119,7 @@ fn server_start_names_an_invalid_setting_before_creating_any_file() {
         other => panic!("{other:?}"),
     };
     let members = "1=127.0.0.1:7299/127.0.0.1:7199";
-    let server = |id, members: &str| Server::<KvStore>::new(id, &data, members);
+    let server = |id, members: &str| Server::<KvStore>::new(id, &data, members).set(crate::server::named);
     assert!(said(server(1, "one")).starts_with("members:"));
     assert!(said(server(0, members)).starts_with("id:"));
     assert!(

@@ -108,7 +108,7 @@ fn names_the_cure(log: &str) -> bool {
 #[ignore = "slow; see .ci/release set-back"]
 fn node_restored_from_an_old_backup_is_refused_after_a_power_cut() {
     runs(|_| {
-        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
+        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS, "--self-repair=no"]);
         let mut diary = Diary::new(&cluster);
         diary.write(100, Duration::ZERO);
         let backup = back_up(&mut cluster, 3);
@@ -138,7 +138,7 @@ fn node_restored_from_an_old_backup_is_refused_after_a_power_cut() {
 #[test]
 fn former_leader_restarted_from_an_old_backup_is_refused() {
     runs(|run| {
-        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS]);
+        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS, "--self-repair=no"]);
         let mut diary = Diary::new(&cluster);
         let leader = run % 3 + 1;
         let backup = back_up(&mut cluster, leader);
@@ -221,7 +221,8 @@ fn clone_of_a_running_leader_is_refused_without_disturbing_the_original() {
 #[ignore = "slow; see .ci/release set-back"]
 fn cluster_with_a_rolled_back_node_serves_writes_or_logs_the_problem() {
     runs(|_| {
-        let mut cluster = Cluster::start(3, &[QUICK_ELECTIONS, "--request-timeout-ms=1000"]);
+        let mut cluster =
+            Cluster::start(3, &[QUICK_ELECTIONS, "--self-repair=no", "--request-timeout-ms=1000"]);
         let mut diary = Diary::new(&cluster);
         let first = cluster.leader();
         let [kept, back] =

@@ -115,6 +115,14 @@ class Nodes(Cluster):
         self.ready(*self.alive())
         return until(lambda: [i for i in self.alive() if self.metric(i, "quorate_raft_is_leader")])[0]
 
+    def await_voters(self, count: int) -> None:
+        self.leader()
+        until(lambda: len(re.findall(r"\b(voter|leader)\b", self.run("member", "list"))) == count)
+
+    def start_unknown(self, i: int) -> None:
+        """Starts a node that knows no other, and so waits until an operator adds it."""
+        self.start(i, "--may-found=no", among=["--cluster", f"{i}={self.address(i)}"])
+
     def stop(self, i: int) -> None:
         self.processes[i].terminate()
         assert self.processes[i].wait(30) == 0
@@ -142,10 +150,7 @@ def restored(backup: Path, count: int = 3) -> Iterator[Nodes]:
         )
         for i in nodes.ids:
             nodes.start(i)
-        for i in nodes.ids[1:]:
-            nodes.run("member", "add", f"{i}={nodes.address(i)}")
-            nodes.run("member", "promote", i)
-        nodes.leader()
+        nodes.await_voters(count)
         yield nodes
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from nodes import Nodes, amount, missing, quorate, until
 
-FLAGS = "--self-repair=yes", "--segment-bytes=64KiB", "--snapshot-log-bytes=128KiB"
+FLAGS = "--segment-bytes=64KiB", "--snapshot-log-bytes=128KiB"
 
 
 @contextlib.contextmanager
@@ -113,7 +113,7 @@ def test_leader_is_a_voter_again_after_its_directory_is(fault, tmp_path):
 
 def test_damaged_majority_waits_and_recover_returns_every_write(tmp_path):
     done = []
-    with Nodes(3, "--self-repair=yes") as nodes:
+    with Nodes(3) as nodes:
         nodes.leader()
         with writing(nodes, nodes.ids, done):
             until(lambda: len(done) > 600)

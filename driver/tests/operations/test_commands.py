@@ -13,20 +13,23 @@ from recipe import certificates
 
 def test_changes_of_members_can_be_repeated():
     with Nodes() as nodes:
-        nodes.start(4, among=["--join", f"1={nodes.address(1)}"])
+        nodes.start_unknown(4)
         changes = (
             f"member add 4={nodes.address(4)}",
-            "member promote 4",
             "transfer 4",
             "member demote 3",
             "member remove 3",
         )
         for line in changes:
             assert ["done already" in nodes.run(*line.split()) for _ in range(2)] == [False, True], line
+            nodes.run("member", "promote", 4)
         assert "member move" in nodes.run("member", "add", f"4={nodes.address(3)}", code=3)
         assert [json.loads(it)["id"] for it in nodes.run("member", "list", "--json").splitlines()] == [1, 2, 4]
-        other = "--id=2", "--data-dir", nodes.data_dir(1), "--cluster", f"2={nodes.address(2)}"
+        other = "--id=2", "--cluster-name=other", "--data-dir", nodes.data_dir(1), "--cluster", f"2={nodes.address(2)}"
         assert "belongs to node 1" in quorate("serve", "--check", *other, code=2)
+        other = "--id=1", "--cluster-name=other", "--data-dir", nodes.data_dir(1), "--cluster", f"1={nodes.address(1)}"
+        assert nodes.name in quorate("serve", "--check", *other, code=2)
+        quorate("serve", "--check", *other, f"--renamed-from={nodes.name}")
 
 
 def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tmp_path):
@@ -56,7 +59,7 @@ def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tm
 
 DEFAULTS = """ip link set lo up
 export HOME=$PWD QUORATE_CONFIG=$PWD/node.toml
-settings() { printf 'id = 1\\ncluster = "1=127.0.0.1:%s/%s"\\n' $1 $2; }
+settings() { printf 'id = 1\\ncluster-name = "a"\\ncluster = "1=127.0.0.1:%s/%s"\\n' $1 $2; }
 serve() { $0 serve --config $1.toml --data-dir $1 >&2 & $0 put name $1 --config $1.toml >&2; }
 settings 7201 127.0.0.2:7101 >node.toml; serve node
 $0 get name
@@ -108,7 +111,7 @@ def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
     openssl(sign)
     # From OpenSSL 3.2 on, this line makes version 3.
     if b"Version: 1" in subprocess.check_output(["openssl", "x509", "-text", "-in", tmp_path / "crt"]):
-        node = "--id=1", "--data-dir=d", "--cluster=1=127.0.0.1:1/127.0.0.1:2"
+        node = "--id=1", "--data-dir=d", "--cluster-name=a", "--cluster=1=127.0.0.1:1/127.0.0.1:2"
         assert "-extfile" in quorate("serve", "--check", *node, *flags, code=2)
     (tmp_path / "names").write_text("subjectAltName=IP:127.0.0.1")
     openssl(f"{sign} -extfile names")

@@ -42,7 +42,7 @@ def test_each_probe_in_each_phase(stalling, tmp_path):
     nodes.start(2)
     nodes.start(3)
     leader = nodes.leader()
-    nodes.start(4, among=["--join", f"{leader}={nodes.address(leader)}"])
+    nodes.start_unknown(4)
     alive_but(4, "member none")
     nodes.run("member", "add", f"4={nodes.address(4)}")
     nodes.ready(4)

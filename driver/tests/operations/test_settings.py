@@ -9,6 +9,7 @@ from nodes import Nodes, quorate, until
 from recipe import CERTIFICATES
 
 FILE = "cluster = '1=127.0.0.1:1/127.0.0.1:2'\nID = 1\nMax_Clients = 1\ntimeout = 1\nlog-level = 'WARN' # é\n"
+FILE += "cluster-name = 'shop'\n"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
@@ -22,7 +23,7 @@ def test_check_shows_who_wins(encoding, tmp_path):
     assert list(tmp_path.iterdir()) == [file]
     assert "--aclfile: " in quorate(*line, "--aclfile", tmp_path / "none", code=2)
     file.write_text(FILE + "max-client = 1", encoding=encoding, newline="\r\n")
-    assert "line 6: there is no setting 'max-client'" in quorate(*line, code=2)
+    assert "line 7: there is no setting 'max-client'" in quorate(*line, code=2)
     file.write_text(FILE, encoding="latin-1")
     assert "line 5: is neither UTF-8 nor UTF-16" in quorate(*line, code=2)
 

@@ -60,8 +60,9 @@ cd desk
 AFTER = """
 prometheus --config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address=127.0.0.1:9090 2>/dev/null &
 until promtool query instant http://127.0.0.1:9090 'sum(quorate_keys)' 2>&1 | grep '=> 3'; do sleep 1; done
-ssh db1 quorate serve --id 1 --data-dir /var/d --cluster 1=db1:1/db1:2,2=db2:1/db2:2 --check
-./quorate serve --id 1 --data-dir d --cluster 1=10.9.0.9:7201/10.9.0.9:7101 --insecure --segment-bytes 1MiB &
+ssh db1 quorate serve --id 1 --data-dir /var/d --cluster-name a --cluster 1=db1:1/db1:2,2=db2:1/db2:2 --check
+./quorate serve --id 1 --data-dir d --cluster-name b --cluster 1=10.9.0.9:7201/10.9.0.9:7101 --insecure \
+  --segment-bytes 1MiB &
 until ./quorate status | grep '10.9.0.9:7101.*leader'; do sleep 0.2; done
 """
 

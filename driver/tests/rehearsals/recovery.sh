@@ -2,7 +2,7 @@
 n1=1=127.0.0.1:7201/127.0.0.1:7101 n2=2=127.0.0.1:7202/127.0.0.1:7102 n3=3=127.0.0.1:7203/127.0.0.1:7103
 all=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103
 export QUORATE_CONNECT=127.0.0.1:7101
-printf 'cluster = "%s"\nhistory-seconds = 3600\n' $n1,$n2,$n3 > quorate.toml
+printf 'cluster-name = "shop"\ncluster = "%s"\nhistory-seconds = 3600\n' $n1,$n2,$n3 > quorate.toml
 start() { quorate serve --config quorate.toml --id $1 --data-dir d$1 --listen-http $2 2>> node$1.log & }
 start1() { start 1 127.0.0.1:7301; one=$!; }
 start2() { start 2 127.0.0.1:7302; two=$!; }
@@ -26,8 +26,8 @@ rm -r d2 d3
 # NEXT BLOCK
 start1; ready 127.0.0.1:7301
 test "$(quorate get greeting)" = hello
-start2; quorate member add $n2; quorate member promote 2
-start3; quorate member add $n3; quorate member promote 3
+start2; start3
+until quorate member list | grep -c voter | grep -qx 3; do sleep 0.1; done
 
 # Old nodes return: node 1 is recovered while nodes 2 and 3 keep their directories.
 kill $one $two $three; wait

@@ -6,8 +6,5 @@ ssh root@db3 'quorate snapshot restore "$(ls -t /var/lib/quorate-backups/*.qs | 
   --into /var/lib/quorate/node --id 3 --peer db3:7201 --client db3:7101'
 ssh root@db3 chown -R quorate: /var/lib/quorate/node
 for host in db3 db1 db2; do ssh root@$host systemctl start quorate.service; done
-for id in 1 2; do
-  ./quorate member add $id=db$id:7201/db$id:7101 --config admin.toml
-  ./quorate member promote $id --config admin.toml
-done
+until ./quorate member list --config admin.toml | grep -c voter | grep -qx 3; do sleep 0.2; done
 test "$(./quorate get greeting --config shop.toml)" = hello

@@ -1,5 +1,6 @@
 # Starts a cluster with the files of certificates.sh, connects as security.md shows, and renews a certificate.
 cat > quorate.toml <<END
+cluster-name = "shop"
 cluster = "1=127.0.0.1:7201/127.0.0.1:7101,2=127.0.0.1:7202/127.0.0.1:7102,\
 3=127.0.0.1:7203/127.0.0.1:7103"
 tls-cert-file = "server.crt"

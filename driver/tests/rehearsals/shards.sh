@@ -1,7 +1,7 @@
 # Causes the disasters of shards.md in three groups of one node, and checks that the page's commands repair them.
 start() {   # PORT [FLAGS]
   port=$1; shift
-  quorate serve --id 1 --data-dir "data-$port" --cluster "1=127.0.0.1:$((port + 1))/127.0.0.1:$port" "$@" &
+  quorate serve --id 1 --data-dir "data-$port" --cluster-name "$port" --cluster "1=127.0.0.1:$((port + 1))/127.0.0.1:$port" "$@" &
   echo $! >"pid-$port"
   until quorate status --connect "127.0.0.1:$port" >/dev/null 2>&1; do sleep 0.2; done
 }

@@ -1,9 +1,8 @@
 //! Rolling upgrade tests: a cluster switches between a released build and the current build, node by node,
 //! while it serves clients. `.ci/upgrade` builds the release and runs these tests.
 //!
-//! `newer.rs` checks the commands that become available only after the cluster version is upgraded.
+//! `test_releases.py` has the clusters without a name, and those of earlier releases.
 
-mod newer;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -15,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use newer::Newer;
 use quorate::kv::KvStore;
 use quorate::raft::{CLUSTER_VERSION, Version};
 use quorate::redis::resp::Value;
@@ -170,7 +168,7 @@ impl Load {
 }
 
 /// State other than plain values that must survive an upgrade: an ACL user, a session of that user, a cached
-/// script, and a TTL. Only releases that support scripts can store all of it.
+/// script, and a TTL.
 struct Kept {
     session: String,
     script: String,
@@ -179,7 +177,6 @@ struct Kept {
 }
 
 impl Kept {
-    const SINCE: u16 = 5;
     const TTL_MS: i64 = 900_000;
 
     fn store(cluster: &Cluster) -> Self {
@@ -229,22 +226,19 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
     cluster.wait_for(command[0], || Some(ask(connection, command)).filter(|reply| !asks_for_retry(reply)))
 }
 
-/// Asserts that a backup which no node has served is not confirmed. That is an error only if every node can be
-/// asked, and releases before cluster version 8 cannot.
-fn check_unknown_backup(cluster: &Cluster, has_old_nodes: bool) {
+/// Asserts that a backup which no node has served is not confirmed.
+fn check_unknown_backup(cluster: &Cluster) {
     let output = cluster.run(&["snapshot", "confirm", &"0".repeat(32)]);
-    let asks_all = !has_old_nodes || released_version() >= 8;
-    let (code, text) = if asks_all { (3, &output.stderr) } else { (0, &output.stdout) };
-    assert_eq!(output.status.code(), Some(code), "{output:?}");
-    assert!(String::from_utf8_lossy(text).contains("is not confirmed"), "{output:?}");
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is not confirmed"), "{output:?}");
 }
 
 #[test]
 fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
-    let (released, has_collections) = (released(), released_level() >= 1);
+    let released = released();
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
-        let kept = (released_version() >= Kept::SINCE).then(|| Kept::store(&cluster));
+        let kept = Kept::store(&cluster);
         cluster.client().write(&["SET", "old:kept", "0"]).unwrap();
         let [first, second, third] = *order;
         let new = Path::new(QUORATE);
@@ -261,23 +255,11 @@ fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
             cluster.fleet.set_executable(id, build);
             cluster.restart(id);
             cluster.leader();
-            if has_collections {
-                cluster
-                    .ids()
-                    .into_iter()
-                    .for_each(|id| Newer(&cluster).has_transactions_of_level(released_level(), id));
-            } else if build == new {
-                Newer(&cluster).are_refused(id);
-            }
             load.finish(&cluster, step);
-            kept.iter().for_each(|kept| kept.check(&cluster));
-            check_unknown_backup(&cluster, step + 1 < steps.len());
+            kept.check(&cluster);
+            check_unknown_backup(&cluster);
         }
         let load = Load::start(&cluster, steps.len());
-        if !has_collections {
-            cluster.ids().into_iter().for_each(|id| Newer(&cluster).are_refused(id));
-            Newer(&cluster).are_not_imported();
-        }
         let done = if is_newer() {
             format!("done, the cluster is at version {CLUSTER_VERSION}\n")
         } else {
@@ -286,19 +268,16 @@ fn rolling_upgrades_and_downgrades_under_load_lose_no_data() {
         cluster.wait_for("a cluster that is raised", || {
             cluster.run(&["upgrade", "--yes"]).stdout.starts_with(done.as_bytes()).then_some(())
         });
-        Newer(&cluster).work();
         load.finish(&cluster, steps.len());
         // Upgrading the cluster version may change how data is stored, so restart every node and check the data
         // again as read from disk. If there was nothing to upgrade, the released build must still read all of it.
-        kept.iter().for_each(|kept| kept.check(&cluster));
+        kept.check(&cluster);
         for id in cluster.ids() {
             cluster.fleet.stop(id, PATIENCE);
             cluster.fleet.set_executable(id, if is_newer() { new } else { &released });
             cluster.restart(id);
         }
-        kept.iter().for_each(|kept| kept.check(&cluster));
-        Newer(&cluster).are_kept();
-        cluster.ids().into_iter().for_each(|id| Newer(&cluster).has_transactions_of_level(2, id));
+        kept.check(&cluster);
     }
 }
 
@@ -355,13 +334,7 @@ fn older_release_cannot_join_an_upgraded_cluster_or_open_its_data() {
         ))
         .then_some(())
     });
-    let mut early = cluster.connection(3);
-    let mut eval = || ask(&mut early, &["EVAL", "return redis.call('incr', 'scripted')", "0"]);
-    if old < Kept::SINCE {
-        assert!(matches!(eval(), Value::Error(text) if text.ends_with(b"run 'quorate upgrade'")));
-    }
     let output = cluster.run(&["upgrade", "--yes"]);
-    assert_eq!(eval(), Value::Integer(1));
     let done = format!("done, the cluster is at version {CLUSTER_VERSION}\n");
     assert_eq!(String::from_utf8(output.stdout).unwrap(), done);
     cluster.converged();
@@ -381,13 +354,11 @@ fn older_release_cannot_join_an_upgraded_cluster_or_open_its_data() {
         cluster.fleet.set_executable(3, &released);
         let mark = cluster.log(3).len();
         let (code, log) = cluster.refused(3);
-        // The first release already rejects the `identity` file (exit code 2). Later releases find the newer
-        // version in the log or the snapshot (exit code 6).
-        assert_eq!(code, Some(if old == 1 { 2 } else { 6 }), "{log}");
+        assert_eq!(code, Some(6), "{log}");
         assert!(log[mark..].contains("newer") && !log[mark..].contains("remove"), "{}", &log[mark..]);
         let mut after = bytes(&cluster.data(3));
-        if old > 1 && !has_snapshot {
-            // Later releases record their start in these two files before they apply the log and find the
+        if !has_snapshot {
+            // The release records its start in these two files before it applies the log and finds the
             // upgrade entry, so ignore changes to these files.
             after.extend(["identity", "vote"].map(|name| (name.to_owned(), before[name].clone())));
         }

@@ -183,22 +183,15 @@ async fn upgrade(node: Node) {
 }
 
 async fn serve() -> Result<(), Box<dyn std::error::Error>> {
-    const USAGE: &str = "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS (cluster NAME ID=PEER… | found | join SEED… | leave SEED…)";
+    const USAGE: &str =
+        "usage: http_store ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS (cluster | leave) NAME ID=PEER…";
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [id, directory, http, own, mode, seeds @ ..] = &arguments[..] else { return Err(USAGE.into()) };
-    let mut config = match (id.parse::<u64>(), mode.as_str()) {
-        (Ok(id), "cluster") => {
-            let (name, peers) = seeds.split_first().ok_or(USAGE)?;
-            let peers =
-                peers.iter().map(|it| it.split_once('=').and_then(|(id, at)| Some((id.parse().ok()?, at))));
-            Config::cluster(name, id, peers.collect::<Option<Vec<_>>>().ok_or(USAGE)?)
-        }
-        // These three modes serve a cluster without a name.
-        (Ok(id), "found") => Config::new(id, [(id, own)]),
-        (Ok(id), "join" | "leave") => Config::joining(id, own, seeds),
-        _ => return Err(USAGE.into()),
-    };
-    (config.admits_joiners, config.self_repair) = (true, true);
+    let [id, directory, http, own, mode, name, peers @ ..] = &arguments[..] else { return Err(USAGE.into()) };
+    if mode != "cluster" && mode != "leave" {
+        return Err(USAGE.into());
+    }
+    let peers = peers.iter().map(|it| it.split_once('=').and_then(|(id, at)| Some((id.parse().ok()?, at))));
+    let config = Config::cluster(name, id.parse::<u64>()?, peers.collect::<Option<Vec<_>>>().ok_or(USAGE)?);
     let pems =
         std::env::var("TLS").map(|at| ["ca.pem", "node.pem", "node.key"].map(|it| format!("{at}/{it}")));
     let tls = pems.ok().map(|[ca, own, key]| Tls::from_pem_files(ca, own, key)).transpose()?;

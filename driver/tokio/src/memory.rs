@@ -12,7 +12,7 @@
 //! let (network, founders) = (memory::Network::default(), [(1, "a"), (2, "b"), (3, "c")]);
 //! let mut nodes = Vec::new();
 //! for (id, address) in founders {
-//!     nodes.push(spawn::<Tape>(Config::new(id, founders), memory::Disk::default(), network.bind(address))?);
+//!     nodes.push(spawn::<Tape>(Config::cluster("tape", id, founders), memory::Disk::default(), network.bind(address))?);
 //! }
 //! nodes[0].call(Call::Write("hello".into())).await?;
 //! assert_eq!(nodes[2].inspect(|tape| tape.items().len()).await?, 1);

@@ -117,7 +117,7 @@ fn run<S: StateMachine>(
     transport: impl Transport,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
-    let config = config.check_address(|address| transport.check_own_address(address))?;
+    config.check_address(|address| transport.check_own_address(address))?;
     let (mut clock, waker) = (Clock::start(config.wall_clock), Arc::new(TaskWaker::default()));
     let watchdog = Watchdog::start(config.node.raft.heartbeat_interval, Arc::clone(&waker).into())
         .map_err(StartError::System)?;

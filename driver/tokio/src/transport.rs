@@ -29,8 +29,8 @@ pub trait Transport: Send + Sync + 'static {
     type Incoming: Send + 'static;
 
     /// Connects to `peer`. `address` is the string from the [`Config`](crate::Config) or from
-    /// [`add_learner`](crate::Handle::add_learner), and the transport is free to interpret it. `peer` is 0 for a
-    /// [seed](crate::Config::joining), and for the addresses of a [client](crate::connect_over).
+    /// [`add_learner`](crate::Handle::add_learner), and the transport is free to interpret it. `peer` is 0 for
+    /// the addresses of a [client](crate::connect_over).
     ///
     /// The node calls this again after an error, and also if a second passes without a result. It drops the future when
     /// another attempt has succeeded, or after 20 seconds.

@@ -59,10 +59,10 @@ class Cluster:
         make_certificates(root / "ours")
         make_certificates(root / "theirs")
 
-    def start(self, node, mode, *seeds, tls="ours"):
-        arguments = [str(node), self.root / str(node), self.http[node], self.peer[node], mode]
+    def start(self, node, mode, *peers, tls="ours"):
+        arguments = [str(node), self.root / str(node), self.http[node], self.peer[node], mode, "shop"]
         with open(self.root / f"{node}.log", "a") as log:
-            command = [self.program, *arguments, *(self.peer[seed] for seed in seeds)]
+            command = [self.program, *arguments, *(f"{it}={self.peer[it]}" for it in (node, *peers))]
             self.processes[node] = subprocess.Popen(command, stderr=log, env=os.environ | {"TLS": self.root / tls})
         return self.processes[node]
 
@@ -157,18 +157,18 @@ class Clients:
 
 
 def live(cluster, clients, new_program):
-    cluster.start(1, "found")
+    cluster.start(1, "cluster")
     clients.write_more()
-    cluster.start(STRANGER, "join", 1, tls="theirs")
+    cluster.start(STRANGER, "cluster", 1, tls="theirs")
     for node in NODES[1:]:
-        cluster.start(node, "join", node - 1)
+        cluster.start(node, "cluster", node - 1)
     cluster.await_members(NODES)
     wait_for("the stranger's refusal", lambda: "certificate" in cluster.ask(STRANGER, "GET", "/readyz")[1])
     clients.write_more()
 
     cluster.kill(1)
     shutil.rmtree(cluster.root / "1")
-    cluster.start(1, "join", 3)
+    cluster.start(1, "cluster", 3)
     cluster.await_members(NODES)
     clients.write_more()
 
@@ -176,7 +176,7 @@ def live(cluster, clients, new_program):
         cluster.kill(node)
         wait_for("a node to leave", lambda node=node: cluster.start(node, "leave", 5).wait(PATIENCE) == 0)
         clients.write_more()
-    assert cluster.start(2, "join", 1).wait(PATIENCE) == 1, "a node that has left does not come back"
+    assert cluster.start(2, "cluster", 1).wait(PATIENCE) == 1, "a node that has left does not come back"
 
     cluster.program = new_program
     cluster.insist(1, "PUT", "/keys/old", "value")
@@ -184,7 +184,7 @@ def live(cluster, clients, new_program):
         cluster.await_members(STAYING)
         wait_for("a refusal", lambda: "needs level 1" in cluster.ask(1, "DELETE", "/keys/old")[1])
         cluster.kill(node)
-        cluster.start(node, "join", 2)
+        cluster.start(node, "cluster", 2)
         clients.write_more()
     cluster.await_members(STAYING)
     cluster.insist(4, "DELETE", "/keys/old")

@@ -9,8 +9,7 @@
 //! curl localhost:8083/query   --json '{"sql": "SELECT * FROM notes"}'    # [[1,"hello"]]
 //! ```
 //!
-//! With the name before the `@`, nodes join, move and repair themselves. A cluster without a name needs `--never-found`
-//! at every later start, so that a node that has lost its directory founds no second cluster.
+//! With the name before the `@`, nodes join, move and repair themselves.
 //!
 //! | route | effect |
 //! | --- | --- |
@@ -43,7 +42,7 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 const USAGE: &str =
-    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS [NAME@]ID=PEER_ADDRESS,... [LOG_BYTES] [--never-found]
+    "usage: sqlite-server ID DIRECTORY HTTP_ADDRESS PEER_ADDRESS NAME@ID=PEER_ADDRESS,... [LOG_BYTES]
        sqlite-server restore BACKUP ID DIRECTORY PEER_ADDRESS
        sqlite-server found SQLITE_FILE ID DIRECTORY PEER_ADDRESS
        sqlite-server unpack BACKUP SQLITE_FILE";
@@ -166,8 +165,6 @@ async fn serve(
 
 async fn run(arguments: &[&str]) -> Result<(), StateError> {
     let number = |id: &str| id.parse::<u64>().map_err(|_| USAGE);
-    let (may_found, arguments) =
-        arguments.strip_suffix(&["--never-found"]).map_or((true, arguments), |it| (false, it));
     match *arguments {
         ["unpack", backup, file] => {
             let mut plain = PlainBackup::create(file)?;
@@ -180,23 +177,16 @@ async fn run(arguments: &[&str]) -> Result<(), StateError> {
                 "restore" => restore(File::open(file)?, &files()?, id, peer)?,
                 _ => found_from(export_file(file)?, &files()?, id, peer)?,
             }
-            eprintln!(
-                "start it: sqlite-server {id} {directory} HTTP_ADDRESS {peer} {id}={peer} --never-found"
-            );
+            eprintln!("start it: sqlite-server {id} {directory} HTTP_ADDRESS {peer} NAME@{id}={peer}");
             Ok(())
         }
         [id, directory, http, peer, cluster, ref rest @ ..] if rest.len() <= 1 => {
-            let (name, peers) = cluster.rsplit_once('@').map_or((None, cluster), |it| (Some(it.0), it.1));
+            let (name, peers) = cluster.rsplit_once('@').ok_or(USAGE)?;
             let peers = peers
                 .split(',')
                 .map(|it| it.split_once('=').ok_or(USAGE).and_then(|(id, at)| Ok((number(id)?, at))));
             let (id, peers) = (number(id)?, peers.collect::<Result<Vec<_>, _>>()?);
-            let mut config = match name {
-                Some(name) => Config::cluster(name, id, peers),
-                None => Config::new(id, peers),
-            };
-            config.may_found = may_found;
-            serve(config, directory.into(), http, peer, rest).await
+            serve(Config::cluster(name, id, peers), directory.into(), http, peer, rest).await
         }
         _ => Err(USAGE.into()),
     }

@@ -9,7 +9,8 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
         to make cgroups.
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
 upgrade Replaces the released server in QUORATE_OLD_SERVER node by node while clients write. Each build imports the
-        other's database, and refuses the same SQL until the upgrade. QUORATE_RELEASED_VERSION is its cluster version.
+        other's database, and runs the same SQL.
+stopped Starts the directories and the backup of a cluster without a name that ran the server in QUORATE_OLD_SERVER.
 
 QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
@@ -61,13 +62,12 @@ def free_ports(count):
 class Cluster(contextlib.ExitStack):
     """The founders, and room for further nodes up to the id 4."""
 
-    def __init__(self, founders=3, log_bytes=None, memory=None, name=None):
+    def __init__(self, founders=3, log_bytes=None, memory=None):
         super().__init__()
         self.root = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="quorate-sqlite-")))
         ports = list(free_ports(8))
         self.http, self.peer = dict(enumerate(ports[:4], 1)), dict(enumerate(ports[4:], 1))
-        self.founders = ",".join(f"{i}=127.0.0.1:{self.peer[i]}" for i in range(1, founders + 1))
-        self.founders = f"{name}@{self.founders}" if name else self.founders
+        self.founders = set(range(1, founders + 1))
         self.options, self.processes, self.groups = [str(log_bytes)] * bool(log_bytes), {}, {}
         for i in self.http if memory else ():
             self.groups[i] = own_cgroup() / f"quorate-sqlite-{os.getpid()}-{i}"
@@ -82,12 +82,13 @@ class Cluster(contextlib.ExitStack):
             print(f"node {i}:", *self.log(i).splitlines()[-12:], sep="\n  ")
         return super().__exit__(*error)
 
-    def start(self, i, wrapper=(), server=SERVER):
+    def start(self, i, wrapper=(), server=SERVER, name="notes@"):
         if self.groups:
             wrapper = ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', self.groups[i], *wrapper]
         addresses = [f"127.0.0.1:{ports[i]}" for ports in (self.http, self.peer)]
+        peers = name + ",".join(f"{it}=127.0.0.1:{self.peer[it]}" for it in self.founders | {i})
         with open(self.root / f"{i}.log", "a") as log:
-            command = [*wrapper, server, str(i), self.root / str(i), *addresses, self.founders, *self.options]
+            command = [*wrapper, server, str(i), self.root / str(i), *addresses, peers, *self.options]
             self.processes[i] = subprocess.Popen(command, stderr=log, start_new_session=True)
 
     def kill(self, i, how=signal.SIGKILL):
@@ -212,7 +213,7 @@ def kill_in_installation(cluster, i, writers):
 
 
 def kills():
-    with Cluster(log_bytes=64 << 10, name="kills") as cluster:
+    with Cluster(log_bytes=64 << 10) as cluster:
         found(cluster)
         ballast, witness = Writer(cluster, 4 * MIB), Writer(cluster)
         ballast.write()
@@ -279,8 +280,6 @@ def large():
         writer, leader, began = Writer(cluster), cluster.leader(), time.monotonic()
         with writing([writer]):
             cluster.start(4)
-            address = f"127.0.0.1:{cluster.peer[4]}"
-            wait("the new voter", lambda: cluster.ask(leader, "/members/4", address, "PUT"), 600)
             wait("the import", lambda: "has imported" in cluster.log(4), 600)
             cluster.insist("/query", {"sql": "SELECT 1"}, node=4)
             seconds = time.monotonic() - began
@@ -305,7 +304,7 @@ def backup():
         new.start(1)
         assert new.insist(*request[:2]) == request[2]
         new.start(2)
-        new.insist("/members/2", f"127.0.0.1:{new.peer[2]}", node=1, method="PUT")
+        new.insist("/query", {"sql": "SELECT 1"}, node=2)
         rows = new.stop_and_compare()
         assert before.items() <= rows.items() <= {**writer.replies, **witness.replies}.items()
         print(f"backup: a new cluster has {len(rows)} rows, and the sessions")
@@ -323,8 +322,6 @@ def backup():
 
 def upgrade():
     old = os.environ["QUORATE_OLD_SERVER"]
-    has_newer_sql = int(os.environ["QUORATE_RELEASED_VERSION"]) >= 10
-    old_replies = [[] if has_newer_sql else "refused"] * 6
     with Cluster(log_bytes=64 << 10) as cluster:
         found(cluster, old)
         witness, writers = Writer(cluster), [Writer(cluster) for _ in range(4)]
@@ -344,12 +341,12 @@ def upgrade():
             wait("writes", lambda: sum(len(it.replies) for it in writers) > goal)
             cluster.start(i, server=server)
             wait(f"an import at node {i}", lambda: "has imported" in cluster.log(i)[seen:], 30)
-            assert send_newer_sql() == old_replies
+            assert send_newer_sql() == [[]] * 6
 
-        # The new build applies entries that the old build has written and refused.
-        assert cluster.kill(2) and send_newer_sql() == old_replies
+        # The new build applies entries that the old build has written.
+        assert cluster.kill(2) and send_newer_sql() == [[]] * 6
         cluster.start(2)
-        assert cluster.insist("/query", {"sql": "SELECT count(*) FROM later"}, node=2) == [[3 * has_newer_sql]]
+        assert cluster.insist("/query", {"sql": "SELECT count(*) FROM later"}, node=2) == [[3]]
         with writing(writers):
             for step in (1, SERVER), (1, old), (1, SERVER), (2, SERVER), (3, old), (3, SERVER):
                 restart_behind_the_log(*step)
@@ -362,6 +359,30 @@ def upgrade():
         print(f"upgrade: all nodes have the {len(rows)} acknowledged rows")
 
 
+def stopped():
+    with Cluster(log_bytes=64 << 10) as cluster, Cluster(founders=1) as new:
+        for i in (1, 2, 3):
+            cluster.start(i, server=os.environ["QUORATE_OLD_SERVER"], name="")
+        cluster.insist("/execute", {"sql": "CREATE TABLE IF NOT EXISTS t (name, padding, note)"})
+        writer = Writer(cluster)
+        request = [writer.write() for _ in range(300)][-1]
+        cluster.insist("/backup", node=2)
+        saved = dict(writer.replies)
+        cluster.kill(1, signal.SIGINT), cluster.kill(2), cluster.kill(3)
+        found(cluster)
+        assert cluster.insist(*request[:2]) == request[2]
+        writer.write()
+        assert cluster.stop_and_compare() == writer.replies
+
+        address = f"127.0.0.1:{new.peer[1]}"
+        subprocess.run([SERVER, "restore", cluster.root / "2/backup", "1", new.root / "1", address], check=True)
+        new.start(1)
+        later = Writer(new)
+        later.write()
+        assert new.stop_and_compare() == saved | later.replies
+        print(f"stopped: the directories and the backup have all {len(saved)} rows, and take a write")
+
+
 if __name__ == "__main__":
     for test in sys.argv[2:] or ["kills", "large", "backup"]:
-        {"kills": kills, "large": large, "backup": backup, "upgrade": upgrade}[test]()
+        {"kills": kills, "large": large, "backup": backup, "upgrade": upgrade, "stopped": stopped}[test]()

@@ -6,18 +6,14 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use super::letter::{Application, Decision};
-use super::peer::Facts;
 use crate::raft::NodeId;
 use crate::replica::Outline;
-
-/// The lowest link level of a build that encloses cards, and takes applications on an open link.
-pub(crate) const CARD_LEVEL: u16 = 6;
 
 /// What a node says about itself, and about the receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Card {
     pub(crate) node: NodeId,
-    /// The name of the cluster in the sender's settings.
+    /// The name of the cluster in the sender's settings. Only a node of release 0.1.9 can have none.
     pub(crate) name: Option<String>,
     /// A hash of the name and the peers in the sender's settings.
     pub(crate) settings: u128,
@@ -38,9 +34,6 @@ pub(crate) struct Card {
     pub(crate) stored: String,
     #[serde(default, skip_serializing_if = "Outline::is_unknown")]
     pub(crate) program: Outline,
-    /// Whether the sender has a build without cards, so that the receiver has filled this card in.
-    #[serde(skip)]
-    pub(crate) is_guessed: bool,
 }
 
 /// What the sender of a card knows about the receiver's id.
@@ -56,15 +49,16 @@ pub(crate) enum Memory {
     Met(u128),
 }
 
+#[cfg(test)]
 impl Card {
-    /// Returns the card of `node`, whose build has sent none. Its refusals have no `facts` either.
-    pub(crate) fn guessed(node: NodeId, facts: Option<&Facts>) -> Self {
+    /// Returns a card that says nothing but the id of its sender.
+    pub(crate) fn blank(node: NodeId) -> Self {
         Self {
             node,
             name: None,
-            settings: facts.map_or(0, |it| it.founders),
+            settings: 0,
             address: String::new(),
-            cluster: facts.and_then(|it| it.cluster),
+            cluster: None,
             seeks: None,
             leader: None,
             dialled: None,
@@ -72,7 +66,6 @@ impl Card {
             memory: Memory::Member,
             stored: String::new(),
             program: Outline::default(),
-            is_guessed: true,
         }
     }
 }
@@ -85,4 +78,11 @@ pub(crate) struct Enclosure {
     pub(crate) application: Option<Application>,
     /// A refusing leader's answer to such an application.
     pub(crate) decision: Option<Decision>,
+}
+
+impl Enclosure {
+    /// Returns whether the sender asks the leader to replace its lost disk.
+    pub(crate) fn asks_for_repair(&self) -> bool {
+        self.application.as_ref().is_some_and(|it| it.terms.repairs)
+    }
 }

@@ -47,8 +47,7 @@ pub const FORWARDED_HEADER: usize = 60;
 /// Size of the header of an encoded [`Answered`], in bytes.
 pub const ANSWERED_HEADER: usize = 28;
 
-/// A flag in the header's `kind` field: the payload starts with the id of the session's owner. Sent only from
-/// cluster version 6 on.
+/// A flag in the header's `kind` field: the payload starts with the id of the session's owner.
 const OWNED: u32 = 0x100;
 /// The size of an encoded owner id (a `u128`), in bytes.
 const OWNER: usize = 16;
@@ -77,10 +76,8 @@ impl Forwarded {
             // can decode them.
             Request::NextPiece => (7, 0, 0, 0),
             Request::DropPieces => (8, 0, 0, 0),
-            // Kinds 9 and 10 are sent only from cluster version 6 on.
             Request::Block { is_query, waited, .. } => (9, u64::from(*is_query), *waited, 0),
             Request::Unblock => (10, 0, 0, 0),
-            // Kind 11 is sent only from cluster version 7 on.
             Request::Part { offset, len, .. } => (11, *offset, *len, 0),
             // The remaining requests are never forwarded. They map to kind 5, which `unpack` rejects.
             Request::ReadLocal(_)

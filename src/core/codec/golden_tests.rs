@@ -1,6 +1,5 @@
-//! Holds the messages of link levels 5 and 6 to the bytes of releases 0.1.8 and 0.1.9. Letters and cards carry the names of
-//! their fields and variants, so a renaming would break a cluster with two builds. `QUORATE_UPDATE=RELEASE` has written
-//! each file.
+//! Holds letters and handshakes to the bytes of release 0.1.9. They carry the names of their fields and variants, so a
+//! renaming would break a cluster with two builds.
 
 use bytes::Bytes;
 
@@ -28,12 +27,23 @@ fn lines(letters: impl Iterator<Item = Content>, others: impl IntoIterator<Item 
     messages.map(|it| line(&it.seal(|_| Bytes::new()), &it)).collect()
 }
 
-fn assert_released(release: &str, found: &str) {
-    let path = format!("{}/../../tests/golden/{release}/peers.txt", env!("CARGO_MANIFEST_DIR"));
-    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == release) {
-        std::fs::write(&path, found).unwrap();
+/// Returns the frames that release 0.1.9 sends. It has kept those that release 0.1.8 has added.
+fn released() -> String {
+    let read = |release| {
+        std::fs::read_to_string(format!(
+            "{}/../../tests/golden/{release}/peers.txt",
+            env!("CARGO_MANIFEST_DIR")
+        ))
+    };
+    ["0.1.8", "0.1.9"].map(|it| read(it).unwrap()).concat()
+}
+
+#[track_caller]
+fn assert_released(found: &str) {
+    let released = released();
+    for line in found.lines() {
+        assert!(released.lines().any(|it| it == line), "{line}");
     }
-    assert_eq!(found, std::fs::read_to_string(path).unwrap());
 }
 
 fn letters() -> impl Iterator<Item = Content> {
@@ -64,44 +74,44 @@ fn letters() -> impl Iterator<Item = Content> {
         Receipt::Refused(Refused::Raise(RaiseRefused::Outdated(id, version))),
         Receipt::Undetermined,
     ];
+    orders
+        .map(|order| Content::Order { id: 1, term: 2, timeout: 3, order })
+        .chain(receipts.map(|receipt| Content::Receipt { id: 1, receipt }))
+}
+
+#[test]
+fn orders_and_receipts_keep_their_bytes() {
+    assert_released(&lines(letters(), [PeerMessage::Replies { after: 7, last: 4096, hash: u64::MAX }]));
+}
+
+#[test]
+fn decisions_keep_their_names() {
     let decisions = [
-        Decision::Wait("why".into()),
         Decision::Refused(Refused::Busy),
         Decision::Settled,
         Decision::Removed,
         Decision::Rejected("why".into()),
     ];
-    let application = Application {
-        node: id,
-        disk,
-        cluster: Some(1 << 127),
-        process: 5,
-        term: 6,
-        can_do: version,
-        address: "peer".into(),
-        is_leaving: true,
-        has_lost_data: false,
-        terms: None,
-    };
-    orders
-        .map(|order| Content::Order { id: 1, term: 2, timeout: 3, order })
-        .chain(receipts.map(|receipt| Content::Receipt { id: 1, receipt }))
-        .chain(decisions.map(|decision| Content::Decision {
-            decision,
-            leader: Some(id),
-            members: vec![(id, "peer".into())],
-            card: None,
-        }))
-        .chain([Content::Application(application), Content::WhoIsThere])
+    for decision in decisions {
+        let mut bytes = Vec::new();
+        ciborium::into_writer(&decision, &mut bytes).unwrap();
+        assert!(released().contains(&format!("{:x}", Bytes::from(bytes))), "{decision:?}");
+    }
 }
 
 #[test]
-fn messages_of_link_level_5_keep_their_bytes() {
-    let others = [
-        PeerMessage::Replies { after: 7, last: 4096, hash: u64::MAX },
-        PeerMessage::Claim { node: NodeId(1), cluster: 1 << 127 },
-    ];
-    assert_released("0.1.8", &lines(letters(), others));
+fn wish_of_a_released_founder_without_a_name_asks_for_nothing() {
+    let modest = released()
+        .lines()
+        .find(|it| it.contains(&format!("{:x}", Bytes::from("Modest"))))
+        .unwrap()
+        .to_owned();
+    let bytes = (16..modest.len()).step_by(2).map(|at| u8::from_str_radix(&modest[at..at + 2], 16).unwrap());
+    let expected = Content::Application(application_with_terms(Wish::Nothing));
+    assert_eq!(
+        PeerMessage::open(&bytes.collect()).unwrap().0,
+        PeerMessage::Letter(Box::new(Letter(expected)))
+    );
 }
 
 fn full_card(memory: Memory) -> Card {
@@ -118,7 +128,6 @@ fn full_card(memory: Memory) -> Card {
         memory,
         stored: "stored".into(),
         program: Outline::new(&["Put", "Delete"], &["rows"]),
-        is_guessed: false,
     }
 }
 
@@ -143,19 +152,19 @@ fn application_with_terms(wish: Wish) -> Application {
         address: "peer".into(),
         is_leaving: false,
         has_lost_data: true,
-        terms: Some(terms),
+        terms,
     }
 }
 
-fn letters_of_level_6() -> impl Iterator<Item = Content> {
-    let wishes = [Wish::Nothing, Wish::Modest, Wish::Learner, Wish::Voter];
+fn letters_of_members() -> impl Iterator<Item = Content> {
+    let wishes = [Wish::Nothing, Wish::Learner, Wish::Voter];
     let fingerprint = Fingerprint { content: u64::MAX, order: 2, lists: 3, work: 4 };
     wishes.map(application_with_terms).map(Content::Application).into_iter().chain([
         Content::Decision {
             decision: Decision::Settled,
             leader: None,
             members: Vec::new(),
-            card: Some(full_card(Memory::Member)),
+            card: full_card(Memory::Member),
         },
         Content::CallMe("peer".into()),
         Content::Readable { id: 1, problem: None },
@@ -167,10 +176,10 @@ fn letters_of_level_6() -> impl Iterator<Item = Content> {
 }
 
 /// Returns the lines of a `Hello`, a `Welcome` and a `Refuse`, each with an enclosure.
-fn handshakes_of_level_6() -> String {
+fn handshakes() -> String {
     let (node, disk) = (NodeId(4), DiskId(1 << 100));
     let facts = Facts { node, disk, cluster: Some(5), boots: 4, last: 99, founders: 1 << 90, complete: true };
-    let bare = Card { memory: Memory::Stranger, is_guessed: false, ..Card::guessed(node, None) };
+    let bare = Card { memory: Memory::Stranger, ..Card::blank(node) };
     let refusal = PeerMessage::Refuse { text: "no".into(), severity: Severity::Proof };
     let handshakes = [
         (
@@ -182,27 +191,20 @@ fn handshakes_of_level_6() -> String {
         (PeerMessage::Welcome(facts), bare, None, None),
         (refusal, full_card(Memory::Met(1 << 80)), None, Some(Decision::Wait("why".into()))),
     ];
-    let said = Announcement {
-        link_level: 6,
-        can_do: Version::new(10, 4),
-        process: Some(5),
-        amendment: Some(LogId::new(2, 9)),
-    };
+    let said = Announcement { can_do: Version::new(10, 4), process: 5, amendment: Some(LogId::new(2, 9)) };
     let mut found = String::new();
     for (message, card, application, decision) in handshakes {
-        let applies = application.is_some();
         let enclosure = Enclosure { card, application, decision };
-        let frame = said.seal_with(&message, applies, Some(&enclosure));
+        let frame = said.seal(&message, &enclosure);
         let payload: Bytes = frame.0.iter().flatten().copied().skip(8).collect();
-        assert_eq!((Announcement::read(&payload), Announcement::applies(&payload)), (said, applies));
-        assert_eq!(Announcement::enclosure(&payload), Some(enclosure));
+        assert_eq!(Announcement::read(&payload), Some((said, enclosure)));
         found += &line(&frame, &message);
     }
     found
 }
 
 #[test]
-fn messages_of_link_level_6_keep_their_bytes() {
+fn applications_handshakes_and_comparisons_keep_their_bytes() {
     let vitals = Vitals {
         build: "0.1.9".into(),
         headroom: Some((1 << 30, 1 << 20)),
@@ -219,5 +221,5 @@ fn messages_of_link_level_6_keep_their_bytes() {
         PeerMessage::ForwardReply(vec![Answered { id: 1, outcome: Outcome::Unreadable("why".into()) }]),
         PeerMessage::Vitals(Box::new(vitals)),
     ];
-    assert_released("0.1.9", &(lines(letters_of_level_6(), others) + &handshakes_of_level_6()));
+    assert_released(&(lines(letters_of_members(), others) + &handshakes()));
 }

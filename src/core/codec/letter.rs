@@ -22,19 +22,10 @@ pub(crate) enum Content {
     Order { id: u64, term: Term, timeout: Micros, order: Order },
     /// The result of the order `id`.
     Receipt { id: u64, receipt: Receipt },
-    /// A node asks to join, to move or to leave. This comes on an open link, takes the place of a `Hello`, or answers
-    /// `WhoIsThere`.
+    /// A node asks to join, to move or to leave.
     Application(Application),
-    /// The answer to an application. An applicant of release 0.1.8 asks the `members` next, and sends no `card`.
-    Decision {
-        decision: Decision,
-        leader: Option<NodeId>,
-        members: Vec<(NodeId, String)>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        card: Option<Card>,
-    },
-    /// A leader of release 0.1.8 asks the node at an applicant's address for its application, in place of a `Hello`.
-    WhoIsThere,
+    /// The answer to an application. `members` is always empty, but release 0.1.9 reads no answer without it.
+    Decision { decision: Decision, leader: Option<NodeId>, members: Vec<(NodeId, String)>, card: Card },
     /// A leader asks a follower to dial it at this address, which it cannot check by itself.
     CallMe(String),
     /// The answer to the question `id` whether the sender can read a command. With a `problem`, it cannot.
@@ -45,12 +36,6 @@ pub(crate) enum Content {
     Fingerprint { index: LogIndex, fingerprint: Fingerprint, has_changed: bool },
     /// All members have taken the leader's state, so the differences up to this index are gone.
     Aligned(LogIndex),
-}
-
-impl Content {
-    pub(super) const fn concerns_builds(&self) -> bool {
-        matches!(self, Self::Readable { .. } | Self::Compare(_) | Self::Fingerprint { .. } | Self::Aligned(_))
-    }
 }
 
 /// A call that only the leader can carry out.
@@ -106,12 +91,10 @@ pub(crate) struct Application {
     pub(crate) is_leaving: bool,
     /// Whether the directory is empty only because self-repair has moved its files aside.
     pub(crate) has_lost_data: bool,
-    /// `None` from a node of release 0.1.8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) terms: Option<Terms>,
+    pub(crate) terms: Terms,
 }
 
-/// The part of an application that release 0.1.8 lacks.
+/// What an applicant's settings and files say.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Terms {
     /// The name of the cluster in the node's settings.
@@ -133,12 +116,11 @@ pub(crate) struct Terms {
 /// The place in its cluster that a node's settings ask for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Wish {
-    /// An operator adds and moves this node.
+    /// An operator adds and moves this node, which is not among its own peers. A founder of release 0.1.9 without a name
+    /// sends the alias.
     #[default]
+    #[serde(alias = "Modest")]
     Nothing,
-    /// The node joins as a voter if it is new and the leader lists it, and moves if its stored address fails. Otherwise an operator's changes
-    /// stay. This is the wish of an embedded founder without a name.
-    Modest,
     /// The node has no vote, and the address in its settings.
     Learner,
     /// The node has a vote, and the address in its settings.

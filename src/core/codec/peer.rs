@@ -128,7 +128,7 @@ pub enum PeerMessage {
         requests: Vec<Forwarded>,
     },
     /// Like [`Forward`](Self::Forward), but only for writes whose log entries record the forwarding process and
-    /// its request id. The forwarding node can then find its writes in the log. Sent from cluster version 6 on.
+    /// its request id. The forwarding node can then find its writes in the log.
     Submit {
         /// The term in which the sender believes the receiver to be the leader.
         term: u64,
@@ -139,7 +139,7 @@ pub enum PeerMessage {
         requests: Vec<Forwarded>,
     },
     /// Reports that a heavy (long-running) command has delayed requests at the sending leader by this number of
-    /// microseconds. Followers extend their request deadlines accordingly. Sent from cluster version 7 on.
+    /// microseconds. Followers extend their request deadlines accordingly.
     Paused(u64),
     /// Asks whether the receiver is in contact with a leader, because the sender is not. The reply is a
     /// [`Sighting`](Self::Sighting).
@@ -197,14 +197,6 @@ pub enum PeerMessage {
         /// The hash of the replies.
         hash: u64,
     },
-    /// An answer to a [`Refuse`](Self::Refuse), which says that the sender has dialled this address to reach a member
-    /// of its cluster. A node of release 0.1.8 with that id halts if it has just founded another cluster.
-    Claim {
-        /// The id of the member.
-        node: NodeId,
-        /// The id of the sender's cluster.
-        cluster: u128,
-    },
     /// A message about the management of the cluster.
     Letter(alloc::boxed::Box<super::letter::Letter>),
     /// Asks whether the receiver's build can read a command. A letter answers.
@@ -219,43 +211,7 @@ pub enum PeerMessage {
     },
 }
 
-/// The lowest link level of a build that reads letters.
-pub(crate) const LETTER_LEVEL: u16 = 5;
-
-/// The lowest link level of a node that compares builds (`node/guards/builds/`).
-pub(crate) const BUILDS_LEVEL: u16 = 6;
-
 impl PeerMessage {
-    /// Returns the lowest [link level](super::announcement::LINK_LEVEL) (peer protocol level) that includes
-    /// this message. The message must not be sent to a node with a lower level, because a node closes the
-    /// connection when it receives an unknown kind of message. A new kind of message gets the level of the
-    /// release that adds it.
-    #[inline]
-    pub const fn level(&self) -> u16 {
-        match self {
-            Self::Raft(message) => message.level(),
-            Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
-            Self::Subscribers(_) => 3,
-            Self::Submit { .. }
-            | Self::Paused(_)
-            | Self::Seeking
-            | Self::Sighting { .. }
-            | Self::Reads(_)
-            | Self::Vitals(_) => 4,
-            Self::Replies { .. } | Self::Claim { .. } => 5,
-            Self::CanRead { .. } => BUILDS_LEVEL,
-            Self::Letter(letter) if letter.0.concerns_builds() => BUILDS_LEVEL,
-            Self::Letter(_) => LETTER_LEVEL,
-            Self::Hello(_)
-            | Self::Welcome(_)
-            | Self::Refuse { .. }
-            | Self::Formed { .. }
-            | Self::Forward { .. }
-            | Self::ForwardReply(_)
-            | Self::Digest { .. } => 0,
-        }
-    }
-
     /// Encodes this message as a frame. The callback `pack` encodes the message's log entries. It may return
     /// cached bytes, because the same encoded entries go to all peers and to the disk.
     pub fn seal(&self, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
@@ -274,7 +230,6 @@ impl PeerMessage {
             Self::Formed { cluster } => header(kind::FORMED, &(Halves::from(*cluster),)),
             Self::Digest { index, digest } => header(kind::DIGEST, &(index, Halves::from(*digest))),
             Self::Replies { after, last, hash } => numbers(kind::REPLIES, [*after, *last, *hash]),
-            Self::Claim { node, cluster } => header(kind::CLAIM, &(node.0, Halves::from(*cluster))),
             Self::Promised { disk, promise } => {
                 let Promise { term, vote, held } = *promise;
                 header(kind::PROMISED, &(Halves::from(disk.0), term, vote.map_or(0, |id| id.0), held))
@@ -590,7 +545,6 @@ mod tests {
                     member: meta().configuration.members[&NodeId(1)].clone(),
                 })),
             }))),
-            PeerMessage::Claim { node: NodeId(1), cluster: 1 << 127 },
             PeerMessage::Promised {
                 disk: DiskId(1 << 99),
                 promise: Promise { term: 3, vote: None, held: 7 },

@@ -65,7 +65,7 @@ pub(super) mod kind {
     pub(in crate::codec) const ASLEEP: u8 = 39;
     pub(in crate::codec) const TAKEOVER: u8 = 40;
     pub(in crate::codec) const REPLIES: u8 = 41;
-    pub(in crate::codec) const CLAIM: u8 = 42;
+    // Release 0.1.8 has used the kind 42.
     pub(in crate::codec) const LETTER: u8 = 43;
     pub(in crate::codec) const RETIRING: u8 = 44;
     pub(in crate::codec) const CAN_READ: u8 = 45;
@@ -129,7 +129,6 @@ pub(super) enum Wire {
     Vitals((alloc::boxed::Box<super::vitals::Vitals>,)),
     Digest((u64, Halves)),
     Replies((u64, u64, u64)),
-    Claim((u64, Halves)),
     Letter((Box<super::letter::Letter>,)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
@@ -228,9 +227,6 @@ impl Wire {
                 return Ok(PeerMessage::Digest { index, digest: digest.whole() });
             }
             Self::Replies((after, last, hash)) => return Ok(PeerMessage::Replies { after, last, hash }),
-            Self::Claim((node, cluster)) => {
-                return Ok(PeerMessage::Claim { node: NodeId(node), cluster: cluster.whole() });
-            }
             Self::Promised((disk, term, vote, held)) => {
                 let vote = Some(NodeId(vote)).filter(|id| id.0 > 0);
                 let promise = Promise { term, vote, held };
@@ -375,7 +371,6 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::DIGEST => Wire::Digest(next(&mut seq)?),
             kind::REPLIES => Wire::Replies(next(&mut seq)?),
             kind::LETTER => Wire::Letter(next(&mut seq)?),
-            kind::CLAIM => Wire::Claim(next(&mut seq)?),
             kind::PROMISED => Wire::Promised(next(&mut seq)?),
             kind::PING => Wire::Ping(next(&mut seq)?),
             kind::PONG => Wire::Pong(next(&mut seq)?),

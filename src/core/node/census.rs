@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn switches_name_the_options_that_a_preset_turns_on() {
         assert_eq!(names_of(&Options::default()), ["may_found"]);
-        let embedded = ["gathering", "keep_alive", "scrub_interval", "may_found", "advice of methods"];
+        let embedded =
+            ["gathering", "keep_alive", "scrub_interval", "self_repair", "may_found", "advice of methods"];
         assert_eq!(names_of(&Options::embedded()), embedded);
     }
 

@@ -3,12 +3,13 @@
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use super::belonging::{check_name, check_peers};
 use super::requests;
 use crate::codec::forward::{ANSWERED_HEADER, FORWARDED_HEADER};
 use crate::codec::peer::MAX_HEADER;
-use crate::raft::{DiskId, NodeId, PACKED_HEADER};
+use crate::raft::{ConfigError, DiskId, NodeId, PACKED_HEADER};
 use crate::replica;
-use crate::storage::Settings;
+use crate::storage::{Settings, StoredName};
 use crate::time::Micros;
 
 /// The network addresses of a cluster member.
@@ -25,10 +26,19 @@ pub struct Addresses {
 pub struct Config {
     /// The settings of the Raft core.
     pub raft: crate::raft::Config,
-    /// The founders: the initial members from which a new cluster is formed.
+    /// The name of the cluster: 1 to 255 bytes, which all its nodes share and no other cluster has. It has no default,
+    /// because clusters with equal names adopt each other's empty nodes. The data directory stores the name, and a node
+    /// halts on the directory of a cluster with another name.
+    pub name: String,
+    /// The name that the cluster had until now, for a renaming. The data directory may then have this name too, and takes
+    /// the new name. Nodes with different names do not connect, so stop all nodes before you start the first again.
+    pub renamed_from: Option<String>,
+    /// Whether this node wants no vote, and only keeps a copy of the state.
+    pub is_learner: bool,
+    /// The peers. If all of them have empty directories, they found a cluster. Otherwise this node joins theirs.
     ///
-    /// Once the cluster is formed, the membership in the log applies instead. The addresses here remain a
-    /// fallback, which is dialled if a member cannot be reached at its address in the log.
+    /// The leader stores this node's own address and role, as these settings give them. A node that is not among its
+    /// peers does not know its address, and waits for an operator to add it.
     pub founders: BTreeMap<NodeId, Addresses>,
     /// A random id for this node's disk. Only used if the data directory is empty.
     pub fresh_disk: DiskId,
@@ -64,7 +74,7 @@ pub struct Config {
 
 impl Config {
     /// Returns the default settings for node `id` of a cluster with the given `founders`. `fresh_disk` and
-    /// `seed` must be random.
+    /// `seed` must be random. The cluster still needs [a name](Self::named).
     ///
     /// The defaults are:
     ///
@@ -82,6 +92,9 @@ impl Config {
     ) -> Self {
         Self {
             raft: crate::raft::Config::new(id, seed),
+            name: String::new(),
+            renamed_from: None,
+            is_learner: false,
             founders,
             fresh_disk,
             request_timeout: 5_000_000,
@@ -95,6 +108,33 @@ impl Config {
             session_ttl_ms: 3_600_000,
             step_work: 2_000_000,
         }
+    }
+
+    /// Sets the [name](Self::name) of the cluster.
+    #[must_use]
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..self }
+    }
+
+    /// Checks all settings.
+    ///
+    /// # Errors
+    ///
+    /// The name is missing or invalid, the peers are no valid list, or a limit is out of its range.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        self.raft.validate()?;
+        self.replica().validate()?;
+        if self.name.is_empty() {
+            return Err(ConfigError(
+                "the cluster has no name: add .named(\"NAME\") to the Config, with a NAME that all nodes of this cluster \
+                 share and no other cluster has",
+            ));
+        }
+        check_name(&self.name)?;
+        if self.founders.contains_key(&self.raft.id) {
+            check_peers(&self.founders)?;
+        }
+        Ok(())
     }
 
     /// Returns the size in bytes of the largest frame payload that a node with these settings sends. Use it as
@@ -133,6 +173,8 @@ impl Config {
             fresh_disk: self.fresh_disk,
             segment_bytes: self.segment_bytes,
             max_record_bytes: batch + self.raft.max_entry_bytes + PACKED_HEADER,
+            name: Some(StoredName::of(&self.name)),
+            former_name: self.renamed_from.as_deref().map(StoredName::of),
         }
     }
 }

@@ -168,7 +168,7 @@ use timers::Timers;
 ///
 /// let founders = [(NodeId(1), Addresses { peer: "a:1".into(), client: "a:2".into() })];
 /// let (mut now, mut actions, mut disk) = (Now::new(0, 0), Actions::new(), MemoryDisk::default());
-/// let config = Config::new(NodeId(1), founders.into(), DiskId(7 << 100), 42);
+/// let config = Config::new(NodeId(1), founders.into(), DiskId(7 << 100), 42).named("example");
 /// let mut node = Node::<Tape>::new(config, now, &mut actions)?;
 ///
 /// let mut write = Some(Event::request(1, Request::Write("hello".into())));
@@ -221,6 +221,7 @@ pub struct Node<S: StateMachine> {
 
     // State for startup and shutdown.
     startup: Startup<S>,
+    floor: lifecycle::floor::Floor,
     belonging: belonging::Belonging,
     draining: Option<lifecycle::stop::Draining>,
     stopping: Option<Stopping>,
@@ -293,8 +294,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
-        config.raft.validate()?;
-        config.replica().validate()?;
+        config.validate()?;
         let node = Self::blank(config, now);
         node.open_directory(out);
         Ok(node)
@@ -325,6 +325,7 @@ impl<S: StateMachine> Node<S> {
             search: None,
             process_number: 0,
             startup: Startup::new(),
+            floor: lifecycle::floor::Floor::new(S::OLDEST_LEVEL),
             belonging,
             draining: None,
             stopping: None,
@@ -460,8 +461,7 @@ impl<S: StateMachine> Node<S> {
     pub fn budgets(&self) -> [(&'static str, usize, usize); 6] {
         use crate::budget;
         use crate::redis::pubsub;
-        let sessions =
-            self.replica().filter(|it| it.version().has_session_budget()).map_or(0, Replica::session_bytes);
+        let sessions = self.replica().filter(|_| !self.floor.is_below()).map_or(0, Replica::session_bytes);
         [
             ("sessions", sessions as usize, budget::SESSION_BYTES as usize),
             ("queued commands", self.queued_bytes(), 2 * budget::QUEUED),

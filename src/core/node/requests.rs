@@ -105,11 +105,7 @@
 //! leader's reply arrives, the client gets `UNDETERMINED`. The snapshot may also contain the marker, so the
 //! follower sends a new marker. (`writes.rs`; `covered-write-is-sent-again`, `covered-marker-is-awaited`)
 //!
-//! **8. A write whose entry names no origin is never sent again after its leader was lost.** Entries name
-//! their origin from cluster version 6 on. In a cluster that has not been upgraded that far, the follower
-//! cannot recognize the entry, and answers `UNDETERMINED`. (`writes.rs`; `lost-forward-is-sent-again`)
-//!
-//! **9. After a refused write, the later writes of the same pipeline are refused too.** If `SET balance 0`
+//! **8. After a refused write, the later writes of the same pipeline are refused too.** If `SET balance 0`
 //! has failed, the following `SET paid yes` must not run. A refusal for a passing reason, such as a busy
 //! leader or a leadership transfer, does not reach the client at first: the follower sends the writes again,
 //! in order, until their deadline. (`refusals.rs`; `pipeline-goes-on-after-a-refusal`)
@@ -373,16 +369,14 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Returns the reason to refuse `request` outright, if there is any: the node is stopping or not ready, the
-    /// request is too large, or it needs a newer cluster version.
+    /// Returns the reason to refuse `request` outright, if there is any: the node is stopping or not ready, or the
+    /// request is too large.
     fn check_request(&self, request: &Request) -> Option<Refused> {
         let long = self.is_long(request);
         match request {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
-            Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
+            Request::ReadLocal(_) => self.floor.is_below().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
-            Request::Amend(_) if !self.version().has_catalog() => Some(Refused::NotRaised),
-            Request::Block { .. } if !self.version().has_origins() => Some(Refused::NotRaised),
             Request::Part { .. } => Some(Refused::TooLarge),
             _ if long => self.check_long(request),
             _ => None,
@@ -396,32 +390,24 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the reason to refuse a request that is larger than a log entry, if there is any. Only plain
-    /// commands and queries may be that large, and only if the driver defers heavy work and the cluster version
-    /// supports fragments.
+    /// commands and queries may be that large, and only if the driver defers heavy work.
     #[cold]
     fn check_long(&self, request: &Request) -> Option<Refused> {
         let has_parts = request.command().is_some() || matches!(request, Request::Read(_));
-        if !has_parts || request.payload().len() > replica::MAX_REQUEST || !self.defers_heavy_work() {
-            return Some(Refused::TooLarge);
-        }
-        let knows_version = |it: &replica::Replica<S>| {
-            self.leader.is_some()
-                && it.applied().term == self.term
-                && it.applied().index >= it.status().commit
-        };
-        match self.replica() {
-            Some(replica) if replica.takes_long_requests() => None,
-            Some(replica) if knows_version(replica) => Some(Refused::TooLarge),
-            // This node has not caught up, and may be about to apply the upgrade entry that allows large
-            // requests. Refuse with `Busy`, so that the client retries.
-            _ => Some(Refused::Busy),
-        }
+        let fits = has_parts && request.payload().len() <= replica::MAX_REQUEST && self.defers_heavy_work();
+        (!fits).then_some(Refused::TooLarge)
     }
 
-    /// Returns where to send requests now. Returns `None` if no leader is reachable, or if this node is
-    /// transferring its leadership.
+    /// Returns where to send requests now. Returns `None` if no leader is reachable, if this node is
+    /// transferring its leadership, or if it expects the upgrade to the floor.
     fn destination(&self) -> Option<Destination> {
         let replica = self.replica()?;
+        if self.floor.is_below() {
+            return self
+                .leader
+                .filter(|_| self.floor.is_overdue() && !self.leads())
+                .map(Destination::Elsewhere);
+        }
         if self.role == Role::Leader {
             return replica.raft().transferring().is_none().then_some(Destination::Here);
         }
@@ -483,7 +469,7 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(delegated) = self.requests.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
         } else if !self.end_stop_transfer(tag)
-            && self.startup.raise.take_if(|it| *it == tag).is_none()
+            && !self.floor.end_proposal(tag)
             && !self.end_step(tag, &outcome, out)
             && !self.end_stray(tag, outcome, out)
         {
@@ -546,7 +532,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Stops waiting for the answers to the forwarded reads and writes whose link and term match `which`.
     fn give_up_forwards(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
-        self.give_up_writes(&which, out);
+        self.give_up_writes(&which);
         self.give_up_reads(&which, out);
     }
 

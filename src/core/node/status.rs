@@ -171,7 +171,7 @@ impl<S: StateMachine> Node<S> {
     /// loaded, a stalled state or disk, a peer whose state or replies differ, settings that could found a second
     /// cluster, and an own address that cannot be dialled.
     pub fn warnings(&self) -> Vec<String> {
-        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.risky_settings());
+        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
         let all = all
             .chain(self.database_warnings())
             .chain(self.session_shortage())

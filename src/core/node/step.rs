@@ -116,7 +116,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.report_reads(out);
         loop {
-            self.raise_new_cluster();
+            self.tend_floor();
             self.tend_read_gate();
             self.tend_subscriptions(out);
             self.release_writes();
@@ -235,7 +235,7 @@ impl<S: StateMachine> Node<S> {
         let space = LogSpace { bytes: member.log.room().unwrap_or(0), grows: member.log.makes_room() };
         member.replica.set_log_space(space);
         member.replica.await_forwarded(awaited);
-        member.replica.hold_own_commands(self.startup.awaits_raise);
+        member.replica.hold_own_commands(self.floor.holds_requests);
         let switches = member.replica.switches();
         if self.tracking.is_some() {
             member.replica.keep_invalidated(true);
@@ -345,10 +345,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends a message to the peer `to`. The message is dropped if the peer is not connected or its build does
-    /// not support the message; callers must tolerate lost messages anyway.
+    /// Sends a message to the peer `to`. The message is dropped if the peer is not connected, because callers must
+    /// tolerate lost messages anyway.
     pub(super) fn send(&mut self, to: NodeId, message: &PeerMessage, out: &mut Actions<S>) {
-        let Some(route) = self.links.route_to(to).filter(|route| route.level >= message.level()) else {
+        let Some(route) = self.links.route_to(to) else {
             return;
         };
         if let PeerMessage::Raft(Message::Append { term, previous, .. }) = message
@@ -486,7 +486,7 @@ mod tests {
     #[test]
     fn held_write_goes_to_the_replica_when_the_leadership_ends() {
         let mut leader = Lone::leader();
-        leader.node.startup.awaits_raise = true;
+        leader.node.floor.holds_requests = true;
         leader.ask(1, write("a"));
         for (role, held) in [(Role::Leader, 1), (Role::Follower, 0)] {
             leader.call(|node, out| node.role_changed(RoleChange { role, ..node.role() }, out));

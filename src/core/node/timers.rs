@@ -107,6 +107,7 @@ impl<S: StateMachine> Node<S> {
         self.housekeep_disk(out);
         self.log_ailment(out);
         self.housekeep_database(out);
+        self.housekeep_floor(out);
         self.review_belonging();
         self.end_rejoining(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();

@@ -15,32 +15,19 @@
 //! | loses its link before `TimeoutNow` was sent | moves on |
 //! | loses its link afterwards, and the leader was removed | is done, because a candidate closes its links to non-members |
 //! | has not taken over within an election timeout | moves on if it retires, and otherwise steps down |
-//!
-//! The leader of an older build cannot read `Retiring`, and would wait in vain. A retiring node therefore obeys the
-//! `TimeoutNow` of a leader that it has not informed, and then transfers the leadership to a third node.
 
 use super::progress::Sending;
 use super::role::State;
-use super::{Actions, NodeId, Raft, Term, TransferFailed};
-
-/// The state of a node that is about to stop.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Retirement {
-    /// The latest term whose leader knows that this node retires.
-    informed: Option<Term>,
-    /// The uninformed leader whose `TimeoutNow` this node has obeyed. That node may be about to stop too.
-    predecessor: Option<NodeId>,
-}
+use super::{Actions, NodeId, Raft, TransferFailed};
 
 impl Raft {
-    /// Keeps this node from starting elections for the rest of its process. It still votes. `informed` is the latest
-    /// term to whose leader the caller has sent `Retiring`.
-    pub(crate) fn retire(&mut self, informed: Option<Term>) {
-        self.retirement.get_or_insert_default().informed = informed;
+    /// Keeps this node from starting elections for the rest of its process. It still votes.
+    pub(crate) const fn retire(&mut self) {
+        self.is_retired = true;
     }
 
     pub(super) fn is_retiring(&self) -> bool {
-        self.retirement.is_some() && !planted!("stopping-node-campaigns")
+        self.is_retired && !planted!("stopping-node-campaigns")
     }
 
     /// Returns whether the others would have to wait for an election timeout if this node stopped now, although it
@@ -66,22 +53,9 @@ impl Raft {
             .is_some_and(|it| !(it.was_told && !self.streams_to(it.to) && self.is_outside()))
     }
 
-    /// Returns whether this node obeys the `TimeoutNow` of `leader`, as far as its retirement is concerned.
-    pub(super) fn accepts_succession(&mut self, leader: NodeId) -> bool {
-        let Some(retirement) = &mut self.retirement else { return true };
-        if retirement.informed == Some(self.hard.term) || planted!("uninformed-leader-is-ignored") {
-            return false;
-        }
-        retirement.predecessor = Some(leader);
-        true
-    }
-
     /// Returns whether this leader may choose `id` as its successor.
     pub(super) fn can_succeed(&self, id: NodeId) -> bool {
-        let is_predecessor = self.retirement.is_some_and(|it| it.predecessor == Some(id));
-        self.is_in_contact(id)
-            && self.progress_of(id).is_some_and(|it| !it.is_passed_over)
-            && (!is_predecessor || planted!("leadership-returns-to-the-predecessor"))
+        self.is_in_contact(id) && self.progress_of(id).is_some_and(|it| !it.is_passed_over)
     }
 
     /// Handles `Retiring` from `peer`. A transfer to that peer moves on, or fails if it was meant for that peer alone.
@@ -100,7 +74,7 @@ impl Raft {
         let State::Leader(lead) = &self.state else { return };
         let Some(handover) = &lead.handover else { return };
         let may_campaign = handover.was_told && !planted!("closed-link-means-a-failed-successor");
-        let departs = self.retirement.is_some() || self.has_lost_its_vote();
+        let departs = self.is_retired || self.has_lost_its_vote();
         if departs && !may_campaign && !self.streams_to(handover.to) {
             self.try_next_successor();
         }
@@ -109,7 +83,7 @@ impl Raft {
     /// Lets a retiring leader move on from `successor`, whose time is up. Returns whether the transfer goes on.
     pub(super) fn replace_late_successor(&mut self, successor: NodeId) -> bool {
         planted!("late-successor-is-the-last" => return false);
-        if self.retirement.is_none() {
+        if !self.is_retired {
             return false;
         }
         self.pass_over(successor);

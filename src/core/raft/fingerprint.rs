@@ -66,7 +66,7 @@ impl Raft {
             // Only a replica with a database sets this, and no search has one.
             state_health: _,
             // Only a whole node sets this.
-            retirement: _,
+            is_retired: _,
             commit,
             applied,
             life,

@@ -293,33 +293,6 @@ impl Message {
 }
 
 impl Message {
-    /// Returns the lowest peer protocol level that supports this message. See
-    /// [`PeerMessage::level`](crate::codec::peer::PeerMessage::level).
-    #[inline]
-    pub(crate) const fn level(&self) -> u16 {
-        match self {
-            Self::PreVote { .. }
-            | Self::PreVoteReply { .. }
-            | Self::Vote { .. }
-            | Self::VoteReply { .. }
-            | Self::Append { .. }
-            | Self::AppendAccepted { .. }
-            | Self::AppendRejected { .. }
-            | Self::Heartbeat { .. }
-            | Self::HeartbeatReply { .. }
-            | Self::TimeoutNow { .. }
-            | Self::ReadIndex { .. }
-            | Self::ReadIndexReply { .. }
-            | Self::SnapshotChunk { .. }
-            | Self::SnapshotReply { .. } => 0,
-            Self::Lease { .. } | Self::LeaseGranted { .. } => 1,
-            Self::VoteGranted { .. } | Self::TimedHeartbeat { .. } | Self::TimedReadIndexReply { .. } => 2,
-            // No `Node` sends these messages.
-            Self::Sleep { .. } | Self::Asleep { .. } | Self::Takeover { .. } => 5,
-            Self::Retiring { .. } => 6,
-        }
-    }
-
     /// Returns whether this message is a reply. A reply must be accepted only from a member whose disk id
     /// matches the configuration.
     pub fn is_reply(&self) -> bool {

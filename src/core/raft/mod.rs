@@ -152,6 +152,7 @@ mod quorum;
 mod reads;
 mod reconfigure;
 mod recovered;
+mod replay_rules;
 mod replication;
 mod role;
 mod settle;
@@ -198,7 +199,7 @@ pub(crate) use quorum::is_majority;
 pub use recovered::Recovered;
 pub use status::{SnapshotPoint, Status};
 pub use transfer::{TransferFailed, TransferId};
-pub use version::{CLUSTER_VERSION, Version};
+pub use version::{CLUSTER_VERSION, OLDEST_SERVED, Version};
 
 use alloc::boxed::Box;
 use core::borrow::BorrowMut;
@@ -285,7 +286,7 @@ pub struct Raft {
     is_full: bool,
     state_health: StateHealth,
     /// `Some` once the node is about to stop.
-    retirement: Option<departure::Retirement>,
+    is_retired: bool,
 
     commit: LogIndex,
     applied: LogIndex,
@@ -459,7 +460,7 @@ impl Raft {
             staged_bytes: 0,
             is_full: false,
             state_health: StateHealth::Fit,
-            retirement: None,
+            is_retired: false,
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),

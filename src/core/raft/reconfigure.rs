@@ -37,12 +37,13 @@ impl Raft {
 
     /// Handles a request to upgrade the cluster version at the leader. Upgrades follow the same rules as
     /// membership changes (traps 15 and 16): one at a time, and only after the leader has committed an entry of
-    /// its own term.
+    /// its own term. A committed joint configuration is no obstacle, because a cluster below the floor could never
+    /// serve otherwise.
     pub(super) fn on_raise(&mut self, proposal: ProposalId, version: Version, out: &mut Actions) {
         let State::Leader(lead) = &self.state else { return };
         let checked = match &lead.handover {
             Some(handover) => Err(Refusal::Transferring(handover.to)),
-            None => self.check_alone(false).map_err(Refusal::Change),
+            None => self.check_alone(true).map_err(Refusal::Change),
         };
         match checked {
             Ok(()) => {
@@ -60,15 +61,10 @@ impl Raft {
         }
     }
 
-    /// Returns whether this node leads, and has committed an entry of its term.
-    pub(crate) fn has_committed_own_entry(&self) -> bool {
-        matches!(&self.state, State::Leader(lead) if self.commit >= lead.first)
-    }
-
     /// Checks that a membership change or version upgrade may start now. The leader must have committed an
-    /// entry of its own term, and no other change or upgrade may be in progress. `leaves` marks the change that
-    /// exits a joint configuration, which is allowed while that configuration is in effect.
-    fn check_alone(&self, leaves: bool) -> Result<(), ChangeRefused> {
+    /// entry of its own term, and no other change or upgrade may be in progress. `may_be_joint` allows a committed joint
+    /// configuration.
+    fn check_alone(&self, may_be_joint: bool) -> Result<(), ChangeRefused> {
         let State::Leader(lead) = &self.state else { return Err(ChangeRefused::TooEarly) };
         // Wait until this leader has committed an entry of its own term. Otherwise its change and an
         // uncommitted change of an earlier leader could have majorities that do not overlap (trap 15).
@@ -78,7 +74,7 @@ impl Raft {
             return Err(ChangeRefused::TooEarly);
         }
         let index = self.membership.latest_index();
-        let mut overlaps = index > self.commit || (self.membership.latest().is_joint() && !leaves);
+        let mut overlaps = index > self.commit || (self.membership.latest().is_joint() && !may_be_joint);
         planted!("changes-overlap" => overlaps = false);
         if overlaps {
             return Err(ChangeRefused::UnderWay { index });

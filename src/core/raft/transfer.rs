@@ -235,10 +235,7 @@ impl Raft {
     /// Handles `TimeoutNow` from the leader by starting an election immediately, without a pre-vote. A node
     /// with a failing disk ignores the message, so the transfer times out.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, out: &mut Actions) {
-        if self.hear_leader(from, out)
-            && self.may_campaign()
-            && self.is_fit_to_succeed()
-            && self.accepts_succession(from)
+        if self.hear_leader(from, out) && self.may_campaign() && self.is_fit_to_succeed() && !self.is_retired
         {
             self.campaign(true);
         }

@@ -11,6 +11,10 @@ use core::fmt;
 /// The highest cluster version that this build supports.
 pub const CLUSTER_VERSION: u16 = 10;
 
+/// The lowest cluster version at which a [`Node`](crate::node::Node) serves: that of the previous release. A node replays
+/// the entries of every version, and a leader below this version upgrades its cluster before any request.
+pub const OLDEST_SERVED: u16 = 10;
+
 /// A version of the log format and of the state machine. Describes either what a cluster's log may contain, or
 /// what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
@@ -47,6 +51,11 @@ impl Version {
         Self { cluster, machine }
     }
 
+    /// Returns the lowest version that covers both `self` and `other`.
+    pub(crate) fn at_least(self, other: Self) -> Self {
+        Self { cluster: self.cluster.max(other.cluster), machine: self.machine.max(other.machine) }
+    }
+
     /// Encodes this version as CBOR, for the data of an upgrade entry.
     pub(crate) fn to_cbor(self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -69,115 +78,6 @@ impl Version {
         let secret =
             if data.is_empty() { [0; 16] } else { data.try_into().ok().filter(|_| version.has_secret())? };
         (cluster > 0).then_some((version, u128::from_le_bytes(secret)))
-    }
-}
-
-/// Feature checks for each cluster version. Other code should call these functions instead of comparing version
-/// numbers. A state machine's commands depend on its feature level instead. The manual's page on upgrades has
-/// the table for operators.
-impl Version {
-    /// Returns whether an unknown entry halts the node (from version 2). Release 0.1.0 skips such entries.
-    pub(crate) const fn halts_at_unknown_entries(self) -> bool {
-        self.cluster >= 2
-    }
-
-    /// Returns whether log time counts elapsed time instead of following wall clocks (from version 3). See
-    /// `log_time.rs`.
-    pub(crate) const fn has_steady_time(self) -> bool {
-        self.cluster >= 3
-    }
-
-    /// Returns whether users and settings are replicated in the catalog, and sessions have owners (from version
-    /// 4).
-    #[doc(hidden)]
-    pub const fn has_catalog(self) -> bool {
-        self.cluster >= 4
-    }
-
-    /// Returns whether the upgrade entry ends with a random secret, which keys the state machine's hashes (from
-    /// version 5).
-    pub(crate) const fn has_secret(self) -> bool {
-        self.cluster >= 5
-    }
-
-    /// Returns whether scripts and pub/sub messages are supported (from version 5).
-    #[doc(hidden)]
-    pub const fn has_scripts(self) -> bool {
-        self.cluster >= 5
-    }
-
-    /// Returns whether each user has an identity in addition to its name, and session owners are 128-bit values
-    /// (from version 6).
-    #[doc(hidden)]
-    pub const fn has_identities(self) -> bool {
-        self.cluster >= 6
-    }
-
-    /// Returns whether the log entry of a forwarded write records where the write came from (from version 6).
-    #[doc(hidden)]
-    pub const fn has_origins(self) -> bool {
-        self.cluster >= 6
-    }
-
-    /// Returns whether all sessions share one memory budget, and a session ends when its user is deleted or an
-    /// administrator kills it (from version 6).
-    #[doc(hidden)]
-    pub const fn has_session_budget(self) -> bool {
-        self.cluster >= 6
-    }
-
-    /// Returns whether the budget for the cached replies of sessions scales with `maxmemory` (from version 7).
-    pub(crate) const fn has_scaled_sessions(self) -> bool {
-        self.cluster >= 7
-    }
-
-    /// Returns whether a large request may be split into fragments across several entries (from version 7).
-    /// From the same version, a leader tells its followers how long slow commands have blocked it.
-    #[doc(hidden)]
-    pub const fn has_parts(self) -> bool {
-        self.cluster >= 7
-    }
-
-    /// Returns whether a leader replaces a member that has lost its data and asks for that (from version 8). An
-    /// older leader would not cancel the repair when an operator removes the member.
-    #[doc(hidden)]
-    pub const fn has_repair(self) -> bool {
-        self.cluster >= 8
-    }
-
-    /// Returns whether a leader that can admit nodes records the nodes that it removes (from version 9). Only then may nodes join by
-    /// themselves.
-    pub(crate) const fn has_bars(self) -> bool {
-        self.cluster >= 9
-    }
-
-    /// Returns whether a leader keeps seats for several nodes at once (from version 10). An older leader knows only the
-    /// record of one repair.
-    pub(crate) const fn has_seats(self) -> bool {
-        self.cluster >= 10
-    }
-
-    /// Returns whether a member's new session closes its earlier one, and a restored cluster gives out session ids of its
-    /// own (from version 10).
-    pub(crate) const fn has_unique_sessions(self) -> bool {
-        self.cluster >= 10
-    }
-
-    /// Returns whether a typed command is refused for an unknown variant despite `#[serde(other)]` (from version 10).
-    pub(crate) const fn has_exact_variants(self) -> bool {
-        self.cluster >= 10
-    }
-
-    /// Returns whether typed commands and snapshots are refused for any unknown field, even within `flatten`, `tag`
-    /// or `untagged` (from version 9). Earlier builds skipped such fields, so what they have stored may have some.
-    pub(crate) const fn has_exact_types(self) -> bool {
-        self.cluster >= 9
-    }
-
-    /// Returns whether the replicated catalog stores the leadership priorities of members (from version 6).
-    #[doc(hidden)]
-    pub const fn has_priorities(self) -> bool {
-        self.cluster >= 6
     }
 }
 
@@ -217,36 +117,5 @@ mod tests {
         assert!(newer.covers(&Version::FIRST) && newer.covers(&newer));
         assert!(!newer.covers(&other) && !other.covers(&newer));
         assert_eq!(newer.common(other), Version::new(2, 1));
-    }
-
-    /// Released logs and clusters depend on these numbers, so none of them may ever change.
-    #[test]
-    fn each_feature_begins_at_its_cluster_version() {
-        type Feature = fn(Version) -> bool;
-        let features: [(u16, &[Feature]); 9] = [
-            (2, &[Version::halts_at_unknown_entries]),
-            (3, &[Version::has_steady_time]),
-            (4, &[Version::has_catalog]),
-            (5, &[Version::has_secret, Version::has_scripts]),
-            (
-                6,
-                &[
-                    Version::has_identities,
-                    Version::has_origins,
-                    Version::has_session_budget,
-                    Version::has_priorities,
-                ],
-            ),
-            (7, &[Version::has_scaled_sessions, Version::has_parts]),
-            (8, &[Version::has_repair]),
-            (9, &[Version::has_bars, Version::has_exact_types]),
-            (10, &[Version::has_seats, Version::has_unique_sessions, Version::has_exact_variants]),
-        ];
-        for (first, features) in features {
-            for has in features {
-                let around = [first - 1, first, first + 1].map(|cluster| has(Version::new(cluster, 0)));
-                assert_eq!(around, [false, true, true], "version {first}");
-            }
-        }
     }
 }

@@ -62,17 +62,6 @@ pub enum Amended {
 }
 
 impl Catalog {
-    /// The first cluster version that has a catalog.
-    pub const SINCE: u16 = 4;
-
-    /// The first cluster version that supports leader [priorities](Self::priorities).
-    #[doc(hidden)]
-    pub const PRIORITIES_SINCE: u16 = 6;
-
-    /// The first cluster version that supports every `maxmemory-policy`.
-    #[doc(hidden)]
-    pub const POLICIES_SINCE: u16 = 6;
-
     /// The maximum size of the encoded catalog, in bytes.
     pub const MAX_BYTES: usize = 1 << 20;
 

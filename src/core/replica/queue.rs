@@ -49,7 +49,7 @@ pub(crate) struct LogSpace {
 pub(super) struct Queue {
     pub(super) requests: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
-    space: LogSpace,
+    pub(super) space: LogSpace,
     /// Whether the request at the front of the queue is waiting for more log space to be allocated.
     awaits_space: bool,
     pub(super) turns: Turns,

@@ -73,7 +73,8 @@ impl Sealer {
         Self { bytes: [0; BLOCK], at: 0 }.put(&magic).put(&version.to_le_bytes()).put(&[0; 2])
     }
 
-    fn put(mut self, field: &[u8]) -> Self {
+    /// Appends a field of bytes.
+    pub(super) fn put(mut self, field: &[u8]) -> Self {
         let end = self.at + field.len();
         test_assert!(end <= CHECKED, "a block's fields fit it");
         if let Some(space) = self.bytes.get_mut(self.at..end) {
@@ -165,7 +166,8 @@ pub(super) fn raise_version(block: &mut [u8; BLOCK]) {
 }
 
 impl Fields<'_> {
-    fn take<const N: usize>(&mut self) -> [u8; N] {
+    /// Reads the next field as `N` bytes.
+    pub(super) fn take<const N: usize>(&mut self) -> [u8; N] {
         // The fields of every type of block fit into 128 bytes, so this never reads past the end. If it did, it
         // would yield zeros instead of panicking.
         let (head, rest) = self.0.split_first_chunk().unwrap_or((&[0; N], &[]));

@@ -1,11 +1,12 @@
 //! The errors of opening a data directory and of loading a snapshot. Where an operator can fix the problem, the
 //! message says how.
 
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use core::fmt;
 
 use super::block::Owner;
-use super::{ClusterId, DiskError, FileName};
+use super::{ClusterId, DiskError, FileName, StoredName};
 use crate::raft::{DiskId, LogIndex, NodeId};
 use crate::replica::RestoreError;
 
@@ -25,6 +26,8 @@ pub enum OpenError {
         /// The id of the node that tried to open the directory.
         expected: NodeId,
     },
+    /// The directory belongs to a cluster with the first of these names, and the settings have the second.
+    WrongName(Box<[StoredName; 2]>),
     /// A file carries the id of another disk, so it must have been copied from another data directory.
     WrongDisk {
         /// The file that carries the wrong disk id.
@@ -127,6 +130,7 @@ impl OpenError {
             | Self::SnapshotLost { .. } => true,
             Self::Disk(_)
             | Self::WrongNode { .. }
+            | Self::WrongName(_)
             | Self::WrongDisk { .. }
             | Self::WrongCluster { .. }
             | Self::Version { .. }
@@ -169,6 +173,12 @@ impl fmt::Display for OpenError {
             Self::WrongNode { file, found, expected } => write!(
                 f,
                 "{file} belongs to node {found}, and this is node {expected}: give each node its own data directory"
+            ),
+            Self::WrongName(names) => write!(
+                f,
+                "this directory belongs to the cluster {:?}, but this node was given the name {:?}; nothing was changed: \
+                 correct the name, or the path of the directory",
+                names[0], names[1]
             ),
             Self::WrongDisk { file, found, expected } => write!(
                 f,

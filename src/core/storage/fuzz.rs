@@ -14,8 +14,14 @@ use crate::raft::{
 };
 use crate::replica::{RestoreError, Restorer};
 
-const SETTINGS: Settings =
-    Settings { node: NodeId(1), fresh_disk: DiskId(7), segment_bytes: 4096, max_record_bytes: 1 << 16 };
+const SETTINGS: Settings = Settings {
+    node: NodeId(1),
+    fresh_disk: DiskId(7),
+    segment_bytes: 4096,
+    max_record_bytes: 1 << 16,
+    name: None,
+    former_name: None,
+};
 
 fn entry(index: u64) -> Entry {
     let data = Bytes::from(alloc::vec![index as u8; 200]);
@@ -131,7 +137,7 @@ pub fn load_arbitrary(input: &[u8]) -> bool {
     let file = FileName::snapshot(id.last);
     drop(disk.perform(DiskOp::Create { file }));
     disk.spoil(file, |file| *file = bytes);
-    let identity = Identity { node: NodeId(1), disk: DiskId(7), cluster: Some(3), boots: 1 };
+    let identity = Identity { node: NodeId(1), disk: DiskId(7), cluster: Some(3), boots: 1, name: None };
     let early = disk.finish(EarlyLoad::new(Sink)).take(&identity, &meta).is_some();
     let named = disk.finish(LoadSnapshot::new(&identity, meta, file, Sink)).take().is_ok();
     assert_eq!(early, named, "what is loaded early is what would be loaded by name");

@@ -116,7 +116,8 @@ mod tests {
     use super::*;
     use crate::raft::{DiskId, EntryKind, LogId, NodeId, Stamp};
 
-    const DISK: Identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1 };
+    const DISK: Identity =
+        Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1, name: None };
 
     /// Builds a segment with one record for each `[term, index, commit]` in `records`. Each record holds a
     /// single entry.

@@ -4,6 +4,7 @@
 //! copy, and then the other. One copy is therefore always complete, and the file also survives corruption of
 //! either copy.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use super::block::{self, Owner, Sealer, Unreadable};
-use super::{DiskOp, FileName, OpenError};
+use super::{DiskOp, FileName, OpenError, StoredName};
 use crate::raft::{DiskId, NodeId};
 
 /// The id of a cluster: a hash of its founding members.
@@ -30,6 +31,8 @@ pub struct Identity {
     /// is fsynced before anything else is written. If another node remembers a higher value, this disk has been
     /// rolled back to an earlier state.
     pub boots: u64,
+    /// The name of the cluster. It is `None` in a directory that was restored, or last used by a release before 0.2.
+    pub name: Option<StoredName>,
 }
 
 /// The settings for opening and writing a data directory.
@@ -44,9 +47,30 @@ pub struct Settings {
     /// The maximum size of the encoded entries in one log record, in bytes.
     /// [`LogWriter::has_room`](super::LogWriter::has_room) returns `false` for anything larger.
     pub max_record_bytes: usize,
+    /// The name of the cluster, which the directory takes. With `None`, the stored name is neither checked nor changed.
+    pub name: Option<StoredName>,
+    /// The only other name that a member's directory may have.
+    pub former_name: Option<StoredName>,
 }
 
 impl Settings {
+    /// Checks that a directory with this `identity` may be opened under these settings. A directory that belongs to no
+    /// cluster yet holds nothing that a wrong name could endanger.
+    pub fn check(&self, identity: &Identity) -> Result<(), OpenError> {
+        if identity.node != self.node {
+            let (found, expected) = (identity.node, self.node);
+            return Err(OpenError::WrongNode { file: FileName::Identity, found, expected });
+        }
+        match identity.name.zip(self.name) {
+            Some((found, expected))
+                if found != expected && Some(found) != self.former_name && identity.cluster.is_some() =>
+            {
+                Err(OpenError::WrongName(Box::new([found, expected])))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the effective segment size: `segment_bytes`, clamped to between 4 KiB and 1 TiB and rounded up
     /// to whole blocks.
     pub(super) fn segment_len(&self) -> u64 {
@@ -84,6 +108,8 @@ impl Identity {
             .u128(self.cluster.unwrap_or(0))
             .u64(self.boots)
             .u64(generation)
+            .u64(self.name.map_or(0, |it| it.hash))
+            .put(self.name.as_ref().map_or(&[], |it| &it.start))
             .seal_bytes(0)
     }
 }
@@ -172,9 +198,10 @@ impl Stored {
                     let disk = DiskId(fields.u128());
                     let formed = fields.u64() != 0;
                     let cluster = Some(fields.u128()).filter(|_| formed);
-                    let boots = fields.u64();
-                    let identity = Identity { node, disk, cluster, boots };
-                    let stored = Self { identity, generation: fields.u64(), version, sound };
+                    let (boots, generation) = (fields.u64(), fields.u64());
+                    let name = StoredName::read(fields.u64(), fields.take());
+                    let identity = Identity { node, disk, cluster, boots, name };
+                    let stored = Self { identity, generation, version, sound };
                     if newest.is_none_or(|n| stored.generation > n.generation) {
                         newest = Some(stored);
                     }
@@ -209,7 +236,7 @@ mod tests {
 
     #[test]
     fn node_identity_is_read_from_the_newest_valid_copy() {
-        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1 };
+        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1, name: None };
         let mut stored = Stored { identity, generation: 1, version: 1, sound: CopyOf::Second };
         let mut bytes = file(&stored.writes(FileName::Identity));
         let newer = Identity { cluster: Some(0), boots: 2, ..identity };
@@ -233,7 +260,7 @@ mod tests {
 
     #[test]
     fn identity_update_overwrites_the_intact_copy_last() {
-        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1 };
+        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: None, boots: 1, name: None };
         let stored = Stored { identity, generation: 1, version: 1, sound: CopyOf::First };
         let whole = file(&stored.writes(FileName::Identity));
         for (torn, sound) in [(0, STRIDE), (STRIDE, 0)] {

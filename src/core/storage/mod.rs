@@ -188,6 +188,7 @@ pub mod fuzz;
 mod history;
 mod identity;
 mod log_reader;
+mod name;
 mod op;
 mod promises;
 mod raise;
@@ -232,6 +233,7 @@ pub use export::remains_of;
 pub use formation::Formation;
 pub use history::HistoryReader;
 pub use identity::{ClusterId, Identity, Settings};
+pub use name::StoredName;
 pub use op::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 #[doc(hidden)]
 pub use promises::{FoundPromises, ReadPromises, WritePromises};

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn identity(disk: u128) -> Identity {
-        Identity { node: NodeId(1), disk: DiskId(disk), cluster: Some(7), boots: 3 }
+        Identity { node: NodeId(1), disk: DiskId(disk), cluster: Some(7), boots: 3, name: None }
     }
 
     fn promise(held: u64) -> Promise {

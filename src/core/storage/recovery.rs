@@ -101,8 +101,14 @@ impl Recovery {
     pub fn inspecting() -> Self {
         // Dummy settings are enough, because an inspection never writes. The caller must not run the `Mend` job
         // that it returns.
-        let settings =
-            Settings { node: NodeId(0), fresh_disk: DiskId(0), segment_bytes: 0, max_record_bytes: 0 };
+        let settings = Settings {
+            node: NodeId(0),
+            fresh_disk: DiskId(0),
+            segment_bytes: 0,
+            max_record_bytes: 0,
+            name: None,
+            former_name: None,
+        };
         Self { inspects: true, ..Self::new(settings) }
     }
 
@@ -161,8 +167,8 @@ impl Recovery {
         if self.inspects {
             return Err(OpenError::Unformed);
         }
-        let identity =
-            Identity { node: self.settings.node, disk: self.fresh_disk(), cluster: None, boots: 1 };
+        let Settings { node, name, .. } = self.settings;
+        let identity = Identity { node, disk: self.fresh_disk(), cluster: None, boots: 1, name };
         let create =
             Stored { identity, generation: 1, version: block::VERSION, sound: CopyOf::First }.create();
         self.advance(Phase::Create(create.into_iter().collect(), identity), None)
@@ -182,10 +188,11 @@ impl Recovery {
     fn identity(&mut self, file: &Bytes) -> Next {
         let mut stored = Stored::read(file, &mut self.notes)?;
         let identity = stored.identity;
-        if identity.node != self.settings.node && !self.inspects {
-            let (found, expected) = (identity.node, self.settings.node);
-            return Err(OpenError::WrongNode { file: FileName::Identity, found, expected });
+        if !self.inspects {
+            self.settings.check(&identity)?;
         }
+        // The name is written together with the boot counter.
+        stored.identity.name = self.settings.name.or(identity.name);
         if let Some(owner) = identity.owner() {
             self.stored = Some(stored);
             let Some(&(_, len)) = self.files.iter().find(|f| f.0 == FileName::Vote) else {

@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn damaged_half_leaves_the_earlier_results_and_another_disk_has_none() {
-        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1 };
+        let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1, name: None };
         let mut disk = MemoryDisk::default();
         for (generation, content) in [(1, "first"), (2, "second"), (3, "third")] {
             disk.finish(WriteResults::new(&identity, generation, content.into())).take().unwrap();

@@ -12,7 +12,14 @@ use crate::rng::Rng;
 pub(super) const CLUSTER: ClusterId = 0xc1;
 
 pub(super) fn settings() -> Settings {
-    Settings { node: NodeId(1), fresh_disk: DiskId(77), segment_bytes: 4096, max_record_bytes: 1 << 20 }
+    Settings {
+        node: NodeId(1),
+        fresh_disk: DiskId(77),
+        segment_bytes: 4096,
+        max_record_bytes: 1 << 20,
+        name: None,
+        former_name: None,
+    }
 }
 
 pub(super) fn entry(term: Term, index: LogIndex, len: usize) -> Entry {
@@ -181,7 +188,7 @@ fn configuration() -> Configuration {
 }
 
 pub(super) fn identity() -> Identity {
-    Identity { node: NodeId(1), disk: DiskId(77), cluster: Some(CLUSTER), boots: 1 }
+    Identity { node: NodeId(1), disk: DiskId(77), cluster: Some(CLUSTER), boots: 1, name: None }
 }
 
 pub(super) fn save_job(last: LogId, len: usize) -> SaveSnapshot<Bits> {

@@ -24,8 +24,8 @@ use crate::raft::{
 };
 
 /// The number of bytes of the current segment that client writes may not use when there is no spare segment.
-/// The reserve is for records that bypass the space check: a new leader's no-op, a configuration change, and
-/// the snapshot switch that frees space.
+/// The reserve is for records that bypass the space check: a new leader's no-op, a configuration change, the
+/// upgrade to the floor, and the snapshot switch that frees space.
 const RESERVE: u64 = 64 << 10;
 
 /// A batch that has been planned but not reported as done, with the state that becomes durable when it is.

@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::*;
-use crate::node::Fault;
 use crate::node::testing::Cluster;
-use crate::raft::{self, NodeId};
 use crate::replica::Reason;
 
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
@@ -57,14 +55,14 @@ enum Newer {
 }
 
 #[test]
-fn an_old_build_halts_before_a_command_with_an_unknown_variant_or_field() {
+fn cluster_of_an_old_build_refuses_a_command_with_an_unknown_variant_or_field() {
     let put_if_absent = Newer::Put { key: "k".into(), value: "b".into(), only_if_absent: true };
     for newer in [put_if_absent, Newer::Delete { key: "k".into() }] {
         let mut cluster = Cluster::<Typed<Store>>::of(1);
         cluster.write(put("k", "a")).unwrap();
         let result = cluster.call(crate::clerk::Call::Write(encode_checked(&newer).unwrap()));
-        assert_eq!(result, Err(CallError::Undetermined));
-        assert_eq!(cluster.fault(NodeId(1)), Some(&Fault::Raft(raft::Fault::Outdated { version: None })));
+        assert!(matches!(result, Err(CallError::UnreadableCommand(_))), "{result:?}");
+        assert_eq!(cluster.read("k".into()).unwrap(), "a");
     }
 }
 

@@ -38,6 +38,11 @@ impl<S: StateMachine> Cluster<S> {
         };
     }
 
+    /// Turns self-repair off for the nodes that start from now on, so that a node which has lost data halts.
+    pub fn without_self_repair(&mut self) {
+        self.options.push(|it| it.self_repair(false));
+    }
+
     /// Gives a new node its options.
     pub(super) fn set_up(&self, node: &mut Node<S>) {
         let mut options = self.options.iter().fold(self.preset.clone(), |options, change| change(options));

@@ -53,7 +53,7 @@ impl Settings {
             segment_bytes: 64 << 10,
             snapshot_log_bytes: Some(32 << 10),
             max_sessions: 1000,
-            ..node::Config::new(NodeId(1), BTreeMap::new(), DiskId(0), 0)
+            ..node::Config::new(NodeId(1), BTreeMap::new(), DiskId(0), 0).named("simulated")
         };
         Self {
             seed,

@@ -43,7 +43,7 @@ fn cluster_of(sim: &Sim, node: NodeId) -> Option<u128> {
 /// others the nodes may not found, and are cut off for longer than a founder listens.
 pub(super) fn wiped_minority(seed: u64) -> Checked<()> {
     let shape = [(1, 3), (3, 5), (1, 5)][seed as usize % 3];
-    let mut world = grown(seed, shape, &[|it| it.self_repair(true)])?;
+    let mut world = grown(seed, shape, &[])?;
     for id in (2..=shape.0).map(NodeId).filter(|_| seed % 6 == 1) {
         remove(&mut world, id)?;
         world.run_for(SECOND)?;

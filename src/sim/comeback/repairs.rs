@@ -3,7 +3,7 @@
 use super::scrubs::DAMAGE;
 use super::world::{MS, SECOND, Sim, World, files, is_segment, running};
 use crate::node::Fault;
-use crate::raft::{Change, DiskId, MemberChange, NodeId};
+use crate::raft::{Change, ChangeRefused, DiskId, MemberChange, NodeId};
 use crate::replica::{Outcome, Refused, Request};
 use crate::sim::cluster::Tasks;
 use crate::sim::{Answer, Checked, Crash, Disk, DiskFault, Settings, Weather};
@@ -13,7 +13,7 @@ const CHECKER: &str = "repair";
 
 /// Starts a cluster of nodes that repair themselves, with a snapshot and some log on each disk.
 fn started(settings: Settings) -> Checked<World> {
-    let mut world = World::new(CHECKER, settings, &[|it| it.self_repair(true)])?;
+    let mut world = World::new(CHECKER, settings, &[])?;
     let writes = 70 + world.rng.below(60);
     world.write_many(writes)?;
     world.run_for(2 * SECOND)?;
@@ -288,7 +288,9 @@ pub(super) fn remove(world: &mut World, node: NodeId) -> Checked<()> {
         let answer = world.ask_leader(Request::Reconfigure(Change::one(MemberChange::Remove(node))))?;
         let is_decided = matches!(
             answer,
-            Answer::Outcome(Outcome::Reconfigured(_) | Outcome::Refused(Refused::Change(_)))
+            Answer::Outcome(
+                Outcome::Reconfigured(_) | Outcome::Refused(Refused::Change(ChangeRefused::NotMember(_)))
+            )
         );
         if is_decided && is_listed(&world.cluster, node) == Some(false) {
             return Ok(());

@@ -121,7 +121,7 @@ pub(super) fn deleted_spares(seed: u64) -> Checked<()> {
 /// The power fails at a node that is replacing a damaged file, within the disk operation that the seed selects.
 /// The node must start with all that it has acknowledged, or find the damage and repair itself.
 pub(super) fn power_cut_during_a_rewrite(seed: u64) -> Checked<()> {
-    let mut world = with_files(seed, &[|it| it.self_repair(true)])?;
+    let mut world = with_files(seed, &[])?;
     let (nodes, kinds) = (world.cluster.nodes(), [DAMAGE[0], DAMAGE[3], DAMAGE[5], DAMAGE[6]]);
     let node = world.pick(&nodes);
     if world.cluster.machine(node).disk.strike(kinds[seed as usize % 4], &mut world.rng).is_none() {

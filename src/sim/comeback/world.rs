@@ -69,7 +69,9 @@ impl World {
             acknowledged,
         };
         world.wait_for("the cluster does not form", |sim| {
-            sim.nodes().iter().all(|node| sim.replica(*node).is_some_and(|it| it.version().has_repair()))
+            sim.nodes().iter().all(|node| {
+                sim.replica(*node).is_some_and(|it| it.version().cluster >= crate::raft::OLDEST_SERVED)
+            })
         })?;
         Ok(world)
     }

@@ -54,6 +54,8 @@ fn open(disk: &mut Disk) -> Option<(u64, u64, Option<NodeId>)> {
         fresh_disk: DiskId(1),
         segment_bytes: 64 << 10,
         max_record_bytes: 32 << 10,
+        name: None,
+        former_name: None,
     };
     let mut job = Recovery::new(settings);
     disk.run(&mut job, &mut Rng::new(0));

@@ -196,7 +196,7 @@ pub(super) fn three_terms(seed: u64) -> Checked<()> {
 }
 
 /// An operator starts a node with a database that is deleted, old, too new or of another node, or with an empty data
-/// directory. The node halts without a change, and following its advice brings it back.
+/// directory. Without self-repair, the node halts without a change, and following its advice brings it back.
 pub(super) fn wrong_database(seed: u64) -> Checked<()> {
     let mut world = World::new(seed, 3)?;
     world.run_for(SECOND / 2)?;
@@ -221,6 +221,7 @@ pub(super) fn wrong_database(seed: u64) -> Checked<()> {
     };
     *world.files[&node].lock() = database.clone();
     world.cluster.machine(node).provoked.insert(Fault::DIRECTORY);
+    world.cluster.without_self_repair();
     world.start(node)?;
     world.run_for(200 * MS)?;
     let fault = world.cluster.fault(node).cloned();

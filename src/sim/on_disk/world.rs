@@ -60,7 +60,9 @@ impl World {
         let mut world = Self { cluster, rng, files, clients, targets: Vec::new(), next_turn: 0 };
         world.cluster.nodes().into_iter().try_for_each(|node| world.start(node))?;
         world.wait_for("the cluster does not form", |sim| {
-            sim.nodes().iter().all(|node| sim.replica(*node).is_some_and(|it| it.version().has_repair()))
+            sim.nodes().iter().all(|node| {
+                sim.replica(*node).is_some_and(|it| it.version().cluster >= crate::raft::OLDEST_SERVED)
+            })
         })?;
         world.targets = world.cluster.nodes();
         Ok(world)

@@ -109,13 +109,7 @@ pub(super) fn run_large<W: Workload>(plan: &Plan, tasks: super::cluster::Tasks, 
     settings.node.raft.max_entry_bytes = 200;
     let mut run = Run::new(plan, settings, workload, false);
     run.cluster.tasks = Some(tasks);
-    // A cluster rejects long commands until its version has been upgraded to support fragments, so wait for
-    // that first.
-    let is_raised = |it: &mut Cluster<W::Machine>| {
-        it.leader().and_then(|leader| it.replica(leader)).is_some_and(|it| it.version().has_parts())
-    };
     run.cluster.start_all()?;
-    run.cluster.run_until(SERVES_WITHIN, is_raised)?;
     run.cluster.run_for(SECOND)?;
     run.finish().violation.map_or(Ok(()), Err)
 }

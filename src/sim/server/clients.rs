@@ -493,7 +493,7 @@ fn single(ask: Ask, line: &str) -> (Ask, Vec<Vec<Bytes>>) {
 
 fn moment(cluster: &Cluster<KvStore>, node: NodeId) -> Moment {
     let applied = cluster.replica(node).map_or(0, |replica| replica.applied().index);
-    let switches = cluster.replica(node).filter(|it| it.version().has_origins() && cluster.is_running(node));
+    let switches = cluster.replica(node).filter(|_| cluster.is_running(node));
     let (committed, switches) = (cluster.committed().len() as LogIndex, switches.map(Replica::switches));
     let undetermined = cluster.status(node).map_or(0, |it| it.counters.undetermined);
     Moment { at: cluster.now(), committed, applied, switches, undetermined }

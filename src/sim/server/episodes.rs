@@ -190,7 +190,7 @@ impl Run {
     /// Replaces the cluster with a new cluster that starts from the data in `remnant`.
     ///
     /// The other members lose their disks one at a time, and restart empty while old nodes are still running.
-    /// Then `founder` founds the new cluster and adds them.
+    /// Those that the old cluster has repaired are wiped again. Then `founder` founds the new cluster, and they join it.
     fn refound(&mut self, founder: NodeId, remnant: Remnant<KvStore>) -> Checked<()> {
         let members = self.members();
         let others: Vec<NodeId> = members.iter().copied().filter(|node| *node != founder).collect();
@@ -204,6 +204,11 @@ impl Run {
             self.cluster.start(node)?;
             let lasts = self.rng.below(2 * SECOND);
             self.pass(lasts)?;
+        }
+        for &node in &others {
+            if self.cluster.status(node).is_none_or(|it| it.cluster.is_some()) {
+                self.cluster.reinstall(node, &members);
+            }
         }
         self.cluster.reinstall(founder, &members);
         self.cluster.refound(founder, remnant)?;
@@ -220,11 +225,13 @@ impl Run {
     }
 
     /// Starts the empty node `id`, waits until it has contacted `member`, adds it as a learner, and promotes it
-    /// to a voter.
+    /// to a voter. The node races with that, because it also joins by itself.
     fn add(&mut self, member: NodeId, id: NodeId) -> Checked<()> {
         self.cluster.start(id)?;
         self.until(&format!("the greeting of {id:?}"), |run| {
-            Ok(run.cluster.status(member).filter(|it| it.roster.applicants.contains_key(&id)).map(drop))
+            let has_called =
+                run.cluster.status(member).is_some_and(|it| it.roster.applicants.contains_key(&id));
+            Ok((has_called || run.members().contains(&id)).then_some(()))
         })?;
         self.until(&format!("the addition of {id:?}"), |run| {
             let step = match run.members().contains(&id) {

@@ -39,7 +39,6 @@ use super::MS;
 use super::clients::{Ask, Call, Conversation, History};
 use super::failovers::Spared;
 use super::model::{Log, State};
-use super::ops::{Op, Part};
 use crate::kv::OOM;
 use crate::raft::LogIndex;
 use crate::redis::resp::Value;
@@ -52,19 +51,13 @@ const TOLERANCE: i64 = 20;
 
 type Verdict = Result<(), String>;
 
-pub(super) fn all(
-    history: &History,
-    ops: &[Op],
-    log: &Log,
-    steady: &[(Micros, Micros)],
-    tally: &mut Tally,
-) -> Verdict {
+pub(super) fn all(history: &History, log: &Log, steady: &[(Micros, Micros)], tally: &mut Tally) -> Verdict {
     tally.add_many("keys evicted", log.evictions);
     tally.merge(&log.met);
     let mut owners = BTreeMap::new();
     for conversation in history.values() {
         let mut check = || {
-            writes(conversation, ops, log, tally)?;
+            writes(conversation, log, tally)?;
             order(conversation, log, tally)?;
             permissions(conversation, log, tally)?;
             sessions(conversation, log, &mut owners, tally)?;
@@ -72,44 +65,12 @@ pub(super) fn all(
         };
         check().map_err(|what| format!("{what}, at {:?}", conversation.node))?;
     }
-    stored_refusals(history, ops, log)?;
     steady.iter().try_for_each(|span| lifetimes(history, log, *span, tally))
-}
-
-/// Checks that a session has stored an operation as too new only if one of its attempts was sent before the raise.
-///
-/// A restored cluster's log also has refusals of attempts that its history lacks. Those were checked before the restore.
-fn stored_refusals(history: &History, ops: &[Op], log: &Log) -> Verdict {
-    let mut has_early_attempt = BTreeMap::<usize, bool>::new();
-    for call in history.values().flat_map(|conversation| &conversation.calls) {
-        if let Ask::Write { number, .. } = call.ask
-            && log.too_early.get(&number).is_some_and(|index| call.sent.committed < *index)
-        {
-            *has_early_attempt.entry(number).or_default() |=
-                lacks(log, call.sent.committed, ops[number].parts());
-        }
-    }
-    match has_early_attempt.into_iter().find(|(_, is_early)| !is_early) {
-        Some((number, _)) => {
-            Err(format!("levels: operation {number} was refused as too new after the raise"))
-        }
-        None => Ok(()),
-    }
 }
 
 /// Returns whether `reply` is an error that means that the command was not executed and may be retried.
 pub(super) fn is_refusal(reply: &Value) -> bool {
     matches!(reply.error_code(), Some(b"TRYAGAIN" | b"CLUSTERDOWN" | b"MISCONF" | b"LOADING"))
-}
-
-/// Returns whether `reply` is the error for a command that needs a higher feature level.
-fn is_too_new(reply: &Value) -> bool {
-    matches!(reply, Value::Error(text) if text.ends_with(b"send UPGRADE"))
-}
-
-/// Returns whether the feature level at the log index `index` is too low for any of the commands in `parts`.
-fn lacks(log: &Log, index: LogIndex, parts: &[Part]) -> bool {
-    log.states.get(index as usize).is_some_and(|state| parts.iter().any(|part| state.lacks(part)))
 }
 
 /// Returns the log index at which the write in `call` ran. Returns `None` for other calls, including writes
@@ -125,7 +86,7 @@ fn states(log: &Log, from: LogIndex, to: LogIndex) -> &[State] {
 
 /// Checks that each acknowledged write is in the log, and got the reply that the model expects. A refused write
 /// must not be in the log, and neither may the later writes of its pipeline.
-fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally) -> Verdict {
+fn writes(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
     let mut broken = None;
     for call in &conversation.calls {
         let Ask::Write { number, is_once } = call.ask else { continue };
@@ -146,14 +107,6 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 let is_full = reply.error_code() == Some(b"MISCONF");
                 (if is_full { "writes: disk full" } else { "writes: refused" }, is_once || ran.is_none())
             }
-            (Some(reply), _) if log.too_early.contains_key(&number) => (
-                "writes: refused before the raise",
-                is_too_new(reply) || reply.error_code() == Some(b"EXECABORT"),
-            ),
-            (Some(reply), _) if is_too_new(reply) => {
-                let is_early = lacks(log, call.sent.committed, ops[number].parts());
-                ("writes: refused before the raise", is_early && !is_once && ran.is_none())
-            }
             (Some(Value::Error(text)), _) if !call.spoilt_by.is_empty() && text.starts_with(b"EXECABORT") => {
                 ("writes: refused", ran.is_none())
             }
@@ -164,12 +117,6 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                     "writes: out of memory",
                     ran.map_or_else(is_logged, |(_, it)| *it == Some(Value::Error(OOM.into()))),
                 )
-            }
-            // A node that has not applied the upgrade entry, and cannot catch up, also aborts a transaction
-            // with newer commands.
-            (Some(reply), _) if reply.error_code() == Some(b"EXECABORT") => {
-                let is_early = lacks(log, call.sent.applied, ops[number].parts());
-                ("writes: aborted behind the raise", is_early && !is_once && ran.is_none())
             }
             (Some(reply), Some((_, None))) => ("writes: acknowledged", matches!(reply, Value::Integer(_))),
             (Some(reply), Some((_, Some(expected)))) => ("writes: acknowledged", reply == expected),
@@ -250,11 +197,6 @@ fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
             continue;
         };
         if let Ask::Read(read) = &call.ask {
-            // Skip a read that was refused for the feature level. The gateway refuses it without waiting for
-            // earlier writes, which may then run after the upgrade entry.
-            if is_too_new(reply) && lacks(log, call.sent.committed, core::slice::from_ref(read)) {
-                continue;
-            }
             let (from, to) = (reached.max((call.sent.committed, usize::MAX)), answered.committed);
             let Some((found, _)) =
                 log.readable(from, to).find(|(_, state)| state.read(read).as_ref() == Some(reply))

@@ -47,7 +47,7 @@
 //! * A directory is rolled back to the time when its node was the only member.
 //!
 //! Some seeds treat random entries as heavy and most requests as long, also with faulty clocks and disks.
-//! Others add collections, an upgrade of the feature level, blocked workers, job queues under pressure, a
+//! Others add collections, blocked workers, job queues under pressure, a
 //! full cache, or clients that exceed the memory budgets. Any fifty consecutive seeds cover all of these.
 //!
 //! Every seed also runs slow consumers, clients that retry payments, subscribers and `READONLY` clients. They
@@ -72,11 +72,10 @@ mod tests;
 mod tracking;
 
 use super::faults::Quirk;
-use super::{Checked, Cluster, Crash, Disk, Settings, Tally, Violation};
+use super::{Checked, Cluster, Disk, Settings, Tally, Violation};
 use crate::kv::KvStore;
-use crate::raft::{CLUSTER_VERSION, NodeId, Version};
+use crate::raft::{CLUSTER_VERSION, NodeId};
 use crate::redis::resp::Value;
-use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 use crate::script::Engine;
 use crate::time::Micros;
@@ -121,7 +120,6 @@ pub fn run(seed: u64) -> Checked<Tally> {
 fn play_cache(seed: u64) -> Checked<Tally> {
     let mut run = Run::new(seed)?;
     run.clients.use_cache();
-    run.raise(KvStore::LEVEL)?;
     run.cache(seed).map(|()| run.tally)
 }
 
@@ -139,7 +137,6 @@ fn play_pressure(seed: u64) -> Checked<()> {
         settings
     })?;
     run.is_busy = false;
-    run.raise(KvStore::LEVEL)?;
     run.pressure()
 }
 
@@ -154,7 +151,6 @@ fn play_greed(seed: u64) -> Checked<()> {
         settings
     })?;
     run.is_busy = false;
-    run.raise(KvStore::LEVEL)?;
     run.greed()
 }
 
@@ -188,7 +184,6 @@ fn play_pauses(seed: u64) -> Checked<()> {
         settings
     })?;
     run.is_busy = false;
-    run.raise(KvStore::LEVEL)?;
     run.pauses()
 }
 
@@ -198,10 +193,6 @@ fn play(seed: u64, has_queues: bool) -> Checked<Tally> {
 
 fn play_episodes(mut run: Run, seed: u64, has_queues: bool) -> Checked<Tally> {
     run.storm()?;
-    if run.begins_at_level_0 {
-        run.raise(KvStore::LEVEL)?;
-        run.storm()?;
-    }
     if seed.is_multiple_of(2) {
         run.fail_over()?;
     }
@@ -223,8 +214,6 @@ struct Run {
     rng: Rng,
     /// Whether the background clients send commands as time passes.
     is_busy: bool,
-    /// Whether the cluster starts at feature level 0, and is upgraded only after the first storm of faults.
-    begins_at_level_0: bool,
     /// The time intervals, as (start, end), in which log time must advance at the rate of true time.
     steady: Vec<(Micros, Micros)>,
     /// The time intervals in which the clients of a given node must see no error.
@@ -251,73 +240,25 @@ impl Run {
         });
         cluster.long_scripts = Some(|script| {
             let stop = script.stop_flag();
-            script.run(&mut Engine::new(ops::Toy::Patient, Default::default()).for_long_script(
-                stop,
-                u64::MAX,
-                || 0,
-            ))
+            script.run(&mut Engine::new(ops::Toy::Patient, Default::default()).for_long_script(stop))
         });
         cluster.start_all()?;
         // Only every fifth seed uses collections (hashes, lists, sets and sorted sets), because they slow a run
         // down and need different memory limits.
-        let (has_collections, begins_at_level_0) = (seed % 5 == 4, seed % 10 == 9);
-        if begins_at_level_0 {
-            Self::prevent_automatic_upgrade(&mut cluster)?;
-        }
+        let has_collections = seed % 5 == 4;
         let is_raised = |cluster: &mut Cluster<KvStore>| {
             let replica = cluster.leader().and_then(|leader| cluster.replica(leader));
             replica.is_some_and(|replica| replica.version().cluster == CLUSTER_VERSION)
         };
-        cluster.run_until(PATIENCE, |cluster| begins_at_level_0 || is_raised(cluster))?;
+        cluster.run_until(PATIENCE, is_raised)?;
         let (clients, steady, tally) = (Clients::new(seed, has_collections), Vec::new(), Tally::default());
-        let mut run = Self {
-            cluster,
-            clients,
-            rng,
-            is_busy: false,
-            begins_at_level_0,
-            steady,
-            spared: Vec::new(),
-            alone: None,
-            tally,
-        };
-        if begins_at_level_0 {
-            run.raise(0)?;
-        }
+        let mut run =
+            Self { cluster, clients, rng, is_busy: false, steady, spared: Vec::new(), alone: None, tally };
         if let Value::Integer(session) = run.insist(NodeId(1), "SESSION OPEN all")? {
             run.clients.session = session;
         }
         run.is_busy = true;
         Ok(run)
-    }
-
-    /// Keeps a new cluster at its first version. A node that starts with only the founding entry upgrades the
-    /// cluster after its first commit as leader, so all nodes restart whenever one has stored a second entry.
-    fn prevent_automatic_upgrade(cluster: &mut Cluster<KvStore>) -> Checked<()> {
-        let has_second_entry = |cluster: &Cluster<KvStore>, node: &NodeId| {
-            cluster.status(*node).and_then(|status| status.raft).is_some_and(|raft| raft.persisted > 1)
-        };
-        let mut new = cluster.nodes();
-        while !new.is_empty()
-            && cluster
-                .run_until(PATIENCE, |cluster| new.iter().any(|node| has_second_entry(cluster, node)))?
-        {
-            new.retain(|node| !has_second_entry(cluster, node));
-            cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
-            cluster.start_all()?;
-        }
-        Ok(())
-    }
-
-    /// Upgrades the cluster to the newest cluster version, with `level` as the store's feature level.
-    fn raise(&mut self, level: u64) -> Checked<()> {
-        let version = Version::new(CLUSTER_VERSION, level);
-        self.until("the raise", |run| {
-            let Some(leader) = run.cluster.leader() else { return Ok(None) };
-            run.cluster.request(leader, Request::Raise(version));
-            run.pass(100 * MS)?;
-            Ok(run.cluster.replica(leader).filter(|replica| replica.version() == version).map(drop))
-        })
     }
 
     /// Lets one client act if the run is busy, advances simulated time, and reads the replies. The time step is
@@ -394,7 +335,7 @@ impl Run {
         let (steady, spared) = (core::mem::take(&mut self.steady), core::mem::take(&mut self.spared));
         let timeout = self.cluster.machine(NodeId(1)).config.request_timeout;
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
-            .and_then(|log| judge::all(&history, &self.clients.ops, &log, &steady, &mut self.tally))
+            .and_then(|log| judge::all(&history, &log, &steady, &mut self.tally))
             .and_then(|()| {
                 history.values().try_for_each(|it| judge::failovers(it, &spared, timeout, &mut self.tally))
             })

@@ -7,7 +7,7 @@ use super::clients::USERS;
 use super::collections::{self, Collections};
 use super::ops::{KEYS, Op, Part, mark_in, words};
 use crate::kv::scripted::is_read;
-use crate::kv::{CommandError, CommandInfo, Group, OOM, pipelined};
+use crate::kv::{CommandInfo, OOM, pipelined};
 use crate::raft::{LogIndex, Version};
 use crate::redis::resp::{Value, write};
 use crate::replica::{Catalog, Context, Request, joined_request_of};
@@ -33,8 +33,6 @@ pub(super) struct User {
 pub(super) struct State {
     keys: KvModel,
     collections: Collections,
-    /// The feature level of the store.
-    level: u64,
     catalog: Catalog,
     pub(super) time: Millis,
     index: LogIndex,
@@ -63,28 +61,19 @@ pub(super) struct Log {
     /// The log indexes of transactions with scripts that were refused because of `maxmemory`. These entries
     /// contain no operation number, so they cannot be matched to an operation.
     pub(super) out_of_memory: Vec<LogIndex>,
-    /// The log index at which the session has stored that an operation is too new. No later attempt may run.
-    pub(super) too_early: BTreeMap<usize, LogIndex>,
     pub(super) evictions: u64,
     /// Coverage counters for the situations that occurred in the log, such as writes beside a large collection.
     pub(super) met: Tally,
-}
-
-/// Returns whether `command` only stores the error for a command that is too new, or for a transaction with one.
-fn is_too_early(command: &[u8]) -> bool {
-    let endings = [&b"send UPGRADE"[..], b"previous errors."];
-    mark_in(command).is_none() && endings.iter().any(|end| command.trim_ascii_end().ends_with(end))
 }
 
 impl Log {
     /// Replays the committed `entries` on the model. Fails if a write ran twice, or if the logged reply of a
     /// script shows that the script did not see exactly the entries before it.
     pub(super) fn replay(entries: &[Committed], ops: &[Op]) -> Result<Self, String> {
-        let (lowest, mut state, mut parts) = (State::default(), State::default(), Vec::new());
+        let (mut state, mut parts) = (State::default(), Vec::new());
         let mut log = Self { states: vec![state.clone()], ..Self::default() };
         for entry in entries {
             (state.index, state.time) = (entry.id.index, entry.stamp.unix_ms);
-            state.level = entry.raises_to.map_or(state.level, |version| version.machine);
             match entry.command.as_deref().and_then(|data| joined_request_of(data, &mut parts)) {
                 Some(Request::Write(all)) => {
                     let commands = pipelined(&all).unwrap_or_else(|| vec![all]);
@@ -97,16 +86,6 @@ impl Log {
                             log.places
                                 .extend(mark_in(command).map(|number| (number, (state.index, before + 1))));
                         }
-                    }
-                }
-                // A client uses the number of its operation as the sequence number.
-                Some(Request::Once { seq, .. }) if log.too_early.contains_key(&(seq as usize)) => {}
-                Some(Request::Once { seq, command, .. }) if is_too_early(&command) => {
-                    if !ops[seq as usize].parts().iter().any(|part| lowest.lacks(part)) {
-                        return Err(format!("levels: entry {} refuses an operation of level 0", state.index));
-                    }
-                    if !log.ran.contains_key(&(seq as usize)) {
-                        log.too_early.insert(seq as usize, state.index);
                     }
                 }
                 Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
@@ -152,9 +131,6 @@ impl Log {
             return if is_once { Ok(()) } else { Err(format!("exactly once: operation {number} ran twice")) };
         }
         let op = &ops[number];
-        if op.parts().iter().any(|part| state.lacks(part)) {
-            return Err(format!("levels: entry {index} has {op:?} before the raise"));
-        }
         let reply = self.run(state, op, number);
         let mut bytes = Vec::new();
         reply.iter().for_each(|reply| write::value(&mut bytes, reply));
@@ -223,25 +199,7 @@ impl State {
         }
     }
 
-    /// Returns whether `part` is a command that the current feature level lacks. Always `false` for a script:
-    /// the script runs, and its call of such a command gets an error.
-    pub(super) fn lacks(&self, part: &Part) -> bool {
-        matches!(part, Part::Command(line) if self.too_new(line).is_some())
-    }
-
-    /// Returns the error for a command that the current feature level lacks. The commands for collections need
-    /// level 1.
-    fn too_new(&self, line: &str) -> Option<CommandError> {
-        let is_old = |info: &CommandInfo| matches!(info.group, Group::String | Group::Generic);
-        spec_of(line)
-            .filter(|info| self.level == 0 && !is_old(info))
-            .map(|info| CommandError::TooNew(info.name))
-    }
-
     fn say(&mut self, line: &str) -> Value {
-        if let Some(error) = self.too_new(line) {
-            return Value::Error(error.to_string().into());
-        }
         if collections::owns(line) {
             return self.collections.say(self.time, line);
         }

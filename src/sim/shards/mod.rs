@@ -172,7 +172,7 @@ mod tests {
                 .map(|it| it.applied())
         };
         cluster.start_all().unwrap();
-        cluster.run_for(2 * super::SECOND).unwrap();
+        cluster.run_until(20 * super::SECOND, |it| may_run(it).is_some()).unwrap();
         let before = may_run(&cluster).unwrap();
         cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
         cluster.run_for(20 * super::SECOND).unwrap();

@@ -112,7 +112,6 @@ impl Said {
                 (Kind::Pong, vec![number("leader", u64::from(*has_leader))])
             }
             PeerMessage::Replies { .. }
-            | PeerMessage::Claim { .. }
             | PeerMessage::CanRead { .. }
             | PeerMessage::Letter(_)
             | PeerMessage::Subscribers(_)

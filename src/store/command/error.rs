@@ -76,13 +76,6 @@ pub enum CommandError {
 const SHOWN: usize = 128;
 
 impl CommandError {
-    /// The equivalent of [`TooNew`](Self::TooNew) for a command that uses a database other than 0 before the
-    /// cluster has been upgraded to support that.
-    pub(crate) const NEW_DATABASE: Self = Self::Text(
-        "ERR a database other than 0 is new, and other nodes may not know it: start this build on all nodes, then \
-         send UPGRADE",
-    );
-
     /// Builds Redis's "unknown command" error, which quotes the command's name and first arguments.
     pub fn unknown(args: &[Bytes]) -> Self {
         let Some((name, rest)) = args.split_first() else { return Self::Empty };

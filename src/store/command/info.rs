@@ -53,8 +53,6 @@ pub struct CommandInfo {
     /// The command's time complexity, as COMMAND DOCS shows it.
     pub complexity: &'static str,
     pub(crate) pack: Pack,
-    /// The encoder that is used instead of `pack` while the cluster is at feature level 0.
-    pub(crate) old_pack: Option<Pack>,
     /// How the command accesses the keys in `keys`. `None` means that the command returns their values, and
     /// also updates them if it is a write.
     access: Option<KeyAccess>,
@@ -148,7 +146,6 @@ pub(crate) const fn describe(
         complexity: "O(1)",
         // Pass only the command's name. The error would quote the other arguments, which may be passwords.
         pack: |args, _| Err(CommandError::unknown(args.get(..1).unwrap_or_default())),
-        old_pack: None,
         access: None,
         key_specs: &[],
         channels: None,
@@ -238,11 +235,6 @@ impl CommandInfo {
         Self { pack, ..self }
     }
 
-    /// Sets the encoder to use at feature level 0, for a command whose encoding differs from level 1 on.
-    pub(crate) const fn at_level_0(self, pack: Pack) -> Self {
-        Self { old_pack: Some(pack), ..self }
-    }
-
     pub(crate) const fn using(self, access: KeyAccess) -> Self {
         Self { access: Some(access), ..self }
     }
@@ -279,31 +271,12 @@ impl CommandInfo {
 
 /// Methods that query a command spec and encode commands with it.
 impl CommandInfo {
-    /// Validates `args`, which start with the command's name, and encodes the command for a cluster at the
-    /// feature level `level`.
+    /// Validates `args`, which start with the command's name, and encodes the command.
     ///
     /// Every command is encoded by this function, regardless of its sender. The buffer `space` is reused
     /// between calls, so that many small commands share one allocation.
-    pub(crate) fn encode(
-        &self,
-        args: &[Bytes],
-        level: u64,
-        space: &mut BytesMut,
-    ) -> Result<Call, CommandError> {
-        self.check_level(level)?;
-        let pack = self.old_pack.filter(|_| level == 0).unwrap_or(self.pack);
-        if self.takes(args.len()) { pack(args, space) } else { Err(CommandError::Arity(self.name)) }
-    }
-
-    /// Encodes a command when the cluster's feature level is unknown, using the oldest encoding that can
-    /// represent it.
-    pub(crate) fn encode_oldest(&self, args: &[Bytes]) -> Result<Call, CommandError> {
-        match self.encode(args, self.level, &mut BytesMut::new()) {
-            Err(error) if error == CommandError::NEW_DATABASE => {
-                self.encode(args, u64::MAX, &mut BytesMut::new())
-            }
-            encoded => encoded,
-        }
+    pub(crate) fn encode(&self, args: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
+        if self.takes(args.len()) { (self.pack)(args, space) } else { Err(CommandError::Arity(self.name)) }
     }
 
     /// Returns the feature level to which a cluster must be upgraded before the command may be used.

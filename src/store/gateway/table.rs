@@ -180,39 +180,10 @@ impl Commands {
     ///
     /// Returns an error if the command is unknown or does not accept these arguments.
     pub fn parse(&self, arguments: &[Bytes], draw: impl FnOnce() -> u64) -> Result<Call, CommandError> {
-        self.parse_by(arguments, draw, |info| info.encode_oldest(arguments))
-    }
-
-    /// Like [`parse`](Self::parse), but for a cluster at the given feature [level](StateMachine::LEVEL).
-    /// FLUSHALL and COPY with DB are encoded differently from level 1 on.
-    ///
-    /// # Errors
-    ///
-    /// Fails in the same cases as `parse`, and if the command needs a higher feature level.
-    pub fn parse_at(
-        &self,
-        level: u64,
-        arguments: &[Bytes],
-        draw: impl FnOnce() -> u64,
-    ) -> Result<Call, CommandError> {
-        self.parse_by(arguments, draw, |info| info.encode(arguments, level, &mut BytesMut::new()))
-    }
-
-    /// Returns whether the command `name` may be encoded differently at feature level 0 than at higher levels.
-    pub fn has_old_encoding(&self, name: &[u8]) -> bool {
-        self.find(name).is_some_and(|info| info.old_pack.is_some())
-    }
-
-    fn parse_by(
-        &self,
-        arguments: &[Bytes],
-        draw: impl FnOnce() -> u64,
-        encode: impl FnOnce(&CommandInfo) -> Result<Call, CommandError>,
-    ) -> Result<Call, CommandError> {
         let Some(CommandSpec::Data(info)) = self.resolve(arguments) else {
             return Err(CommandError::unknown(arguments));
         };
-        let call = encode(info)?;
+        let call = info.encode(arguments, &mut BytesMut::new())?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })
     }
 }

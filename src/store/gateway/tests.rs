@@ -128,14 +128,31 @@ impl Harness {
         Self::with(&Settings::default())
     }
 
+    /// Makes reads wait for earlier writes, instead of going through the log.
+    pub(super) fn without_logged_reads(mut self) -> Self {
+        self.process.node.keeps_old_data = true;
+        self
+    }
+
     pub(super) fn with(settings: &Settings) -> Self {
         let now = Now::new(1_000_000, 1_700_000_000_000);
+        let (mut store, version) =
+            (KvStore::empty(1), raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL));
+        store.raised(version.machine);
+        store.cluster_raised(version.cluster, 0);
         Self {
             connection: Connection::new(5, "10.9.9.9:4711", now, settings),
             status: status(),
-            process: Process { pid: 77, port: 7101, clients: 3, log_syncs: 11, ..Process::default() },
+            process: Process {
+                pid: 77,
+                port: 7101,
+                clients: 3,
+                log_syncs: 11,
+                version,
+                ..Process::default()
+            },
             now,
-            store: KvStore::empty(1),
+            store,
             requests: VecDeque::new(),
             lists: 0,
             listens: Vec::new(),

@@ -2,8 +2,8 @@
 //!
 //! A feature may appear in the log only after the cluster has been upgraded to its level, so that all nodes
 //! understand it. The level of an individual command is in its command spec instead.
-
-use crate::raft::Version;
+//!
+//! A node serves only from `KvStore::OLDEST_LEVEL`, so the levels up to that one matter only to the replay of old logs.
 
 /// The feature level that adds databases other than 0.
 pub(crate) const DATABASES: u64 = 1;
@@ -30,10 +30,6 @@ pub(crate) const REDIS_7_4: u64 = 2;
 /// The feature level from which `maxmemory` counts the fixed overhead of each large collection.
 pub(crate) const COUNTED_TREES: u64 = 2;
 
-/// The feature level from which the store remembers the versions of removed keys, so that WATCH detects a key
-/// that was created and deleted again.
-pub(crate) const TOMBSTONES: u64 = 2;
-
 /// The feature level from which the store can be one group of a sharded cluster.
 pub(crate) const SHARDS: u64 = 2;
 
@@ -55,19 +51,3 @@ pub(crate) const SAFE_REPAIRS: u64 = 3;
 
 /// The feature level from which `command-max-growth` also limits a lone SETRANGE, SETBIT or BITFIELD.
 pub(crate) const LIMITED_GAPS: u64 = 4;
-
-/// Returns whether a log entry may contain reads. This needs cluster version 6 as well as the feature level.
-pub(crate) const fn has_logged_reads(version: Version) -> bool {
-    version.cluster >= 6 && version.machine >= LOGGED_READS
-}
-
-/// Returns whether the leader chooses the keys that `maxmemory` evicts. This needs cluster version 6 as well as
-/// the feature level.
-pub(crate) const fn has_nominations(version: Version) -> bool {
-    version.cluster >= 6 && version.machine >= NOMINATIONS
-}
-
-/// Returns whether WATCH detects a key that was created and deleted again.
-pub(crate) const fn has_tombstones(version: Version) -> bool {
-    version.machine >= TOMBSTONES
-}

@@ -23,7 +23,6 @@ use super::scripts::{effects, scripted};
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::{blocking, headroom, level, shard, table};
 use crate::defrag::{Pass, Walk};
-use crate::raft::Version;
 use crate::redis::pubsub::Message;
 use crate::replica::redis::{Answer, Evictor, MemoryLimit, StateSize, Usage};
 use crate::replica::{Context, StateMachine};
@@ -69,6 +68,7 @@ impl StateMachine for KvStore {
     /// build does. All builds therefore agree on the result of any bytes in the log, and no node has to halt
     /// because of a client's malformed command.
     const LEVEL: u64 = 4;
+    const OLDEST_LEVEL: u64 = 4;
 
     fn raised(&mut self, level: u64) {
         self.level = level.min(Self::LEVEL);
@@ -265,10 +265,7 @@ impl StateMachine for KvStore {
     /// Enables scripts at cluster version 5, and switches an empty store to ordering its keys by hash slot. A
     /// store that has keys keeps its order, because reordering would make running SCAN cursors skip keys.
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        if Version::new(cluster, 0).has_scripts()
-            && !mem::replace(&mut self.has_scripts, true)
-            && self.is_empty()
-        {
+        if cluster >= 5 && !mem::replace(&mut self.has_scripts, true) && self.is_empty() {
             self.hasher = KeyHasher::new(self.hasher.seed ^ secret);
             self.hasher.by_slot = true;
         }

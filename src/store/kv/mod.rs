@@ -120,7 +120,6 @@ pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,
 };
-pub(crate) use table::for_old_cluster;
 pub use table::{COMMANDS, parse};
 #[doc(hidden)]
 pub use {crate::slot::of_key as slot_of, number::write_double, reply::OOM};

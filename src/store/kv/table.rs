@@ -293,11 +293,6 @@ impl CommandInfo {
 
 /// Validates a command and encodes it for database 0. The first of `args` is the command's name.
 ///
-/// This function does not know the cluster's feature level. It therefore uses the oldest encoding of each
-/// command, and limits a value to [`MAX_VALUE`](super::MAX_VALUE) bytes. FLUSHALL is encoded as FLUSHDB, which
-/// does not affect other databases. Use [`Commands::parse_at`](crate::gateway::Commands::parse_at) to pass the
-/// feature level.
-///
 /// ```
 /// use bytes::Bytes;
 /// use quorate_store::kv::{Call, parse};
@@ -308,33 +303,9 @@ impl CommandInfo {
 /// ```
 pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     let name = args.first().ok_or(CommandError::Empty)?;
-    within_old_limits(
-        CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode_oldest(args)?,
-    )
-}
-
-/// Rejects a command that a cluster below feature level 2 cannot run, because it uses a newer option or its
-/// arguments are too long.
-#[inline(never)]
-pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
-    const TOO_NEW: &str =
-        "ERR this option needs cluster version 7: upgrade every node, then run 'quorate upgrade'";
-    let (Call::Write(packed) | Call::Read(packed)) = &call;
-    match split(packed) {
-        Some((operation, _)) if operation.level >= super::level::REDIS_7_4 => {
-            Err(CommandError::Limit(TOO_NEW))
-        }
-        Some((operation, arguments)) => (operation.fits)(arguments, super::CommandLimits::OLD).map(|()| call),
-        None => Ok(call),
-    }
-}
-
-/// Rejects a command whose arguments exceed the fixed limits of feature levels 0 and 1.
-fn within_old_limits(call: Call) -> Result<Call, CommandError> {
-    let (Call::Write(packed) | Call::Read(packed)) = &call;
-    split(packed)
-        .map_or(Ok(()), |(operation, arguments)| (operation.fits)(arguments, super::CommandLimits::OLD))
-        .map(|()| call)
+    CommandInfo::find(name)
+        .ok_or_else(|| CommandError::unknown(args))?
+        .encode(args, &mut bytes::BytesMut::new())
 }
 
 #[cfg(test)]
@@ -441,7 +412,12 @@ mod tests {
             // An operation may need a higher feature level than its command, if it encodes an option that was
             // added later.
             let is_newer = operation.level == crate::kv::level::REDIS_7_4;
-            assert!(operation.level == info.level() || is_newer || info.name == "delifeq", "{line}");
+            assert!(
+                operation.level == info.level()
+                    || is_newer
+                    || matches!(info.name, "delifeq" | "flushall" | "copy"),
+                "{line}"
+            );
         }
     }
 

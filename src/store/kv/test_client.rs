@@ -50,7 +50,7 @@ impl Client {
     /// the index of the last write.
     pub fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
         let mut out = b"before".to_vec();
-        match (if self.store.command_limits.is_old { parse(args) } else { parse_long(args) })
+        match (if self.store.command_limits.is_old { parse_old(args) } else { parse(args) })
             .map(|call| call.drawing(|| self.index))
         {
             Ok(Call::Write(packed)) => {
@@ -102,9 +102,14 @@ impl Client {
     }
 }
 
-/// Parses a command without enforcing the size limits of feature levels 0 and 1.
-pub fn parse_long(args: &[Bytes]) -> Result<Call, super::CommandError> {
-    parse(args).or_else(|error| super::CommandInfo::find(&args[0]).ok_or(error)?.encode_oldest(args))
+/// Parses a command for a store below feature level 2, whose log has no command beyond the fixed limits of those levels.
+pub fn parse_old(args: &[Bytes]) -> Result<Call, super::CommandError> {
+    let call = parse(args)?;
+    let (Call::Write(packed) | Call::Read(packed)) = &call;
+    if let Some((operation, arguments)) = super::table::split(packed) {
+        (operation.fits)(arguments, super::CommandLimits::OLD)?;
+    }
+    Ok(call)
 }
 
 /// Returns the encoded form of the valid command in `line`.

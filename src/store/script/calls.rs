@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::runs_on::{Apart, MOST_WORK_IN_STEP, RunsOn};
+use super::runs_on::{MOST_WORK_IN_STEP, RunsOn};
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::{Caller, Report};
@@ -26,9 +26,6 @@ pub(super) struct Calls<'a> {
     /// Whether the request is a write, and so gets a log entry.
     pub(super) is_logged: bool,
     place: &'a RunsOn,
-    /// The total cost of the writes so far, in nanoseconds. Counted only for a script on the long-script
-    /// thread.
-    work: u64,
     /// The maximum total size in bytes of the script's effects and its reply.
     pub(super) most_bytes: usize,
     rng: Rng,
@@ -58,16 +55,11 @@ impl<'a> Calls<'a> {
             RunsOn::OnlyStep => {}
         }
         Self {
-            most_bytes: if matches!(place, RunsOn::Apart(_)) && !command_limits.is_old {
-                command_limits.message
-            } else {
-                MAX_EFFECTS
-            },
+            most_bytes: if matches!(place, RunsOn::Apart(_)) { command_limits.message } else { MAX_EFFECTS },
             draft,
             audience,
             caller,
             place,
-            work: 0,
             report: Report::default(),
             is_logged: false,
             rng: Rng::stream(at.unix_ms, at.index),
@@ -101,11 +93,7 @@ impl<'a> Calls<'a> {
     }
 
     fn select(&mut self, argv: &[Bytes]) -> Result<(), CommandError> {
-        let database = Prefix::select(argv)?;
-        if database.level() > self.draft.level() {
-            return Err(CommandError::NEW_DATABASE);
-        }
-        self.database = database;
+        self.database = Prefix::select(argv)?;
         Ok(())
     }
 
@@ -117,9 +105,8 @@ impl<'a> Calls<'a> {
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
         let checked = self.caller.check_lengths(info, argv, self.draft.command_limits());
-        let call = checked.and_then(|()| info.encode(argv, self.draft.level(), self.draft.effects.space()));
-        let call =
-            if self.draft.command_limits().is_old { call.and_then(crate::kv::for_old_cluster) } else { call };
+        let checked = checked.and_then(|()| info.check_level(self.draft.level()));
+        let call = checked.and_then(|()| info.encode(argv, self.draft.effects.space()));
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 write::error(out, READ_ONLY);
@@ -178,25 +165,10 @@ impl<'a> Calls<'a> {
                 return self.draft.run(call, out).or(Err(Abort::Time));
             }
             (RunsOn::Step, _) => self.draft.run(call, out),
-            (RunsOn::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
+            (RunsOn::Apart(stop), Some((prefix, pattern))) => {
                 self.draft.list_keys(prefix, pattern, || stop.is_set(), out)
             }
-            (RunsOn::Apart(Apart { most_work, .. }), None)
-                if *most_work == u64::MAX || matches!(call, Call::Read(_)) =>
-            {
-                self.draft.run(call, out)
-            }
-            (RunsOn::Apart(Apart { most_work, clock, .. }), None) => {
-                // Count the smaller of the estimate and the measured time. The estimate is far too high if a
-                // search ends early, and the measured time is too high if the thread was stalled.
-                let (estimate, begun) = (self.draft.work(&call), clock());
-                let done = self.draft.run(call, out);
-                self.work = self.work.saturating_add(estimate.min(clock().saturating_sub(begun)));
-                if self.work > *most_work {
-                    return Err(Abort::Work);
-                }
-                done
-            }
+            (RunsOn::Apart(_), None) => self.draft.run(call, out),
         };
         done.or_else(|error| self.fail(&error, out))
     }

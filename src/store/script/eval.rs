@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, functions, messages};
 use crate::command::CommandError;
 use crate::kv::script_flags::{self as flags, unhex};
-use crate::kv::{Draft, Prefix, Sha, Shelf, level, sha_of};
+use crate::kv::{Draft, Prefix, Sha, Shelf, sha_of};
 use crate::redis::pubsub::MAX_NAME;
 use crate::redis::resp::{parse_integer, write};
 
@@ -57,7 +57,7 @@ pub(super) fn command(
         [_, name, count, rest @ ..] if is("fcall") || is("fcall_ro") => {
             functions::call(interpreter, calls, is("fcall_ro"), ([name, count], rest), out)
         }
-        [_, subcommand, rest @ ..] if is("function") && calls.draft.level() >= level::FUNCTIONS => {
+        [_, subcommand, rest @ ..] if is("function") => {
             functions::command(interpreter, &mut calls.draft, subcommand, rest, out)
         }
         [_, subcommand, rest @ ..] if is("pubsub") => {
@@ -145,7 +145,7 @@ pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
 /// Returns whether a cached script is close enough to eviction that using it should renew it in the cache. Most
 /// uses need no renewal, and so add nothing about the cache to the log.
 fn is_fading(draft: &Draft<'_>, sha: &Sha) -> bool {
-    draft.level() >= level::USED_SHELF && matches!(draft.sources().place(sha), Some((_, true)))
+    matches!(draft.sources().place(sha), Some((_, true)))
 }
 
 fn compiles(
@@ -179,11 +179,7 @@ fn script(
                 if !compiles(interpreter, &sha, text, out)? {
                     return Ok(());
                 }
-                let shelf = match (draft.sources().has_room_to_pin(text), draft.level()) {
-                    (true, _) => Shelf::Pinned,
-                    (false, 0) => Shelf::Sent,
-                    (false, _) => Shelf::Used,
-                };
+                let shelf = if draft.sources().has_room_to_pin(text) { Shelf::Pinned } else { Shelf::Used };
                 draft.remember(text, shelf);
             }
             write::bulk(out, hex(&sha).as_bytes());

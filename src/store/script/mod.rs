@@ -51,7 +51,7 @@ use crate::replica::Context;
 use crate::replica::redis::{Kill, Ran, Runner, StopFlag};
 use calls::Calls;
 pub use functions::{check_library, library_name};
-use runs_on::{Apart, MOST_BYTES_IN_STEP, RunsOn};
+use runs_on::{MOST_BYTES_IN_STEP, RunsOn};
 
 /// The maximum total size in bytes of a script's writes, messages and reply. From feature level 2 on, the limit
 /// for a script that runs on the long-script thread is twice `proto-max-bulk-len` instead.
@@ -121,8 +121,6 @@ pub enum Abort {
     Memory,
     /// The script's writes, messages and reply exceeded [`MAX_EFFECTS`].
     Size,
-    /// The script's writes would take a node too long to apply. See [`Engine::for_long_script`].
-    Work,
     /// A command that the script called, or a built-in function of the interpreter, hit a limit that Redis does
     /// not have.
     Limit,
@@ -268,14 +266,9 @@ impl<I: Interpreter> Engine<I> {
 
     /// Configures the engine for running long scripts on their own thread, with
     /// [`LongScript::run`](crate::replica::redis::LongScript::run). In this mode, KEYS may scan any number of keys.
-    ///
-    /// `most_work` limits the script's writes, because a node may have to apply all of them in one step. The
-    /// limit is in nanoseconds. Each write counts as the time that it took according to `clock`, which returns
-    /// nanoseconds, but at most as its estimated work. Pass `u64::MAX` if all nodes [defer heavy
-    /// work](crate::node::Options::heavy_work).
     #[must_use]
-    pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
-        Self { place: RunsOn::Apart(Apart { stop, most_work, clock }), ..self }
+    pub fn for_long_script(self, stop: StopFlag) -> Self {
+        Self { place: RunsOn::Apart(stop), ..self }
     }
 }
 
@@ -332,7 +325,6 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
                     "writes and returns too much (twice proto-max-bulk-len)"
                 }
                 Abort::Size => "writes and returns too much for one entry of the log (15 MiB)",
-                Abort::Work => "writes more than a node can apply within its election timeout",
                 Abort::Limit => match limit {
                     Some(error) => &alloc::format!(
                         "meets a limit ({})",

@@ -18,14 +18,6 @@ pub(super) enum RunsOn {
     /// Scripts run within a step of the node, and a script that takes too long is retried by the engine on the
     /// long-script thread.
     Step,
-    /// Scripts run on a separate thread, which is meant for long scripts.
-    Apart(Apart),
-}
-
-/// The arguments of [`Engine::for_long_script`](super::Engine::for_long_script).
-#[derive(Debug)]
-pub(super) struct Apart {
-    pub(super) stop: StopFlag,
-    pub(super) most_work: u64,
-    pub(super) clock: fn() -> u64,
+    /// Scripts run on a separate thread, which is meant for long scripts, until the flag stops them.
+    Apart(StopFlag),
 }

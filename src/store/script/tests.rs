@@ -102,15 +102,6 @@ fn a_script_starts_in_the_database_of_its_caller_and_may_select_another() {
     assert_eq!(run(store, kv::transaction(&[], &all)), "*3|:1|:0|$1|3|");
 }
 
-#[test]
-fn script_can_use_only_database_0_below_feature_level_1() {
-    let store = &mut store_at(0);
-    assert!(run(store, script(0, "SELECT 1")).starts_with("-ERR a database other than 0 is new"));
-    assert!(run(store, script(1, "SET a 1")).starts_with("-ERR malformed"));
-    assert_eq!(run(store, script(0, "SELECT 0 / SET a 1 / COPY a b DB 0")), ":1|");
-    assert_eq!(run(store, script(0, "FLUSHDB / DBSIZE")), ":0|");
-}
-
 fn ask(store: &mut KvStore, line: &str) -> String {
     run(store, scripted::pack(&words(line), true, &mut BytesMut::new()))
 }
@@ -155,26 +146,12 @@ fn full_script_cache_evicts_idle_scripts_first() {
 
 #[test]
 fn script_stays_cached_while_clients_keep_calling_it() {
-    let survives = |level| {
-        let store = &mut store_at(level);
-        ask(store, "EVAL used 0 PING");
-        (0..600).all(|n| {
-            ask(store, &format!("EVAL {n} 0 PING"));
-            by_sha(store, "used") == "+PONG|"
-        })
-    };
-    assert_eq!([0, 1].map(survives), [false, true]);
-}
-
-#[test]
-fn script_load_acts_like_eval_on_a_full_cache_at_feature_level_0() {
-    let (loaded, sent) = (&mut store_at(0), &mut store_at(0));
-    for store in [&mut *loaded, sent] {
-        (0..16).for_each(|number| load(store, &large(number)));
+    let store = &mut store_at(KvStore::LEVEL);
+    ask(store, "EVAL used 0 PING");
+    for n in 0..600 {
+        ask(store, &format!("EVAL {n} 0 PING"));
+        assert_eq!(by_sha(store, "used"), "+PONG|");
     }
-    load(loaded, "late");
-    ask(sent, "EVAL late 0 PING");
-    assert_eq!((by_sha(loaded, "late"), loaded.digest()), ("+PONG|".into(), sent.digest()));
 }
 
 /// Runs `commands` as a script on a fork of `store`, without applying the effects. Returns the reply, and
@@ -207,28 +184,17 @@ fn only_long_running_scripts_may_exceed_the_keys_command_limit() {
         refusal.starts_with("-ERR the script meets a limit (KEYS looks at no more than") && !needs_more_time
     );
     assert!(tried(store, engine().deferring(), "KEYS b750?").1);
-    let long = engine().for_long_script(StopFlag::default(), 0, || 0);
+    let long = engine().for_long_script(StopFlag::default());
     assert_eq!(tried(store, long, "KEYS b750?"), ("*1|$5|b7500|".into(), false));
-}
-
-#[test]
-fn long_script_fails_only_if_its_writes_are_too_slow_to_apply() {
-    use core::sync::atomic::{AtomicU64, Ordering};
-    static TIME: AtomicU64 = AtomicU64::new(0);
-    let [quick, paused]: [fn() -> u64; 2] = [|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed)];
-    let reply = |sets, clock| {
-        let long = engine().for_long_script(StopFlag::default(), 10_000, clock);
-        tried(&store_at(1), long, &format!("{}GET k", "SET k v / ".repeat(sets))).0
-    };
-    assert_eq!([reply(5, paused), reply(50, quick)], ["$1|v|"; 2]);
-    assert!(reply(50, paused).starts_with("-ERR the script writes more than a node can apply"));
 }
 
 /// Regression test: a script stopped at the error of a limit but kept its earlier writes, so a job that it had
 /// popped was lost.
 #[test]
 fn script_that_hits_a_limit_is_aborted_without_any_effect() {
-    let store = &mut store_at(1);
+    let (store, mut limit) = (&mut store_at(KvStore::LEVEL), crate::replica::redis::MemoryLimit::default());
+    limit.command_limits[..2].copy_from_slice(&[8 << 20, 10 << 20]);
+    store.limit_memory(limit);
     assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
     let long_channel = format!("PUBLISH {} job", "c".repeat(70_000));
     for line in [&long_channel, &format!("EVAL {} 0", "t".repeat(2 << 20))] {
@@ -236,9 +202,7 @@ fn script_that_hits_a_limit_is_aborted_without_any_effect() {
         assert!(run(store, kv::transaction(&[], &both)).starts_with("-ERR the script meets a limit ("));
     }
     let long_key = format!("GET {}", "k".repeat(70_000));
-    for command in
-        ["APPEND long y", "MGET long long long", "SETBIT bits 100000000 1", &long_key, &long_channel]
-    {
+    for command in ["APPEND long y", "SETBIT bits 100000000 1", &long_key, &long_channel] {
         let reply = run(store, script(0, &format!("LPOP jobs / {command}")));
         assert!(reply.starts_with("-ERR the script meets a limit ("), "{reply}");
         assert_eq!(run(store, script(0, "LLEN jobs")), ":1|");

@@ -157,7 +157,7 @@ use alloc::vec::Vec;
 use super::gossip_message::{Failures, GossipMessage, Stopwatch};
 use super::{AdminCommand, Epoch, GroupId, Move, Slots, Table};
 use crate::command::Call;
-use crate::kv::{KeyBatch, KvStore, Sha, level};
+use crate::kv::{KeyBatch, KvStore, Sha};
 use crate::redis::resp::Value;
 use crate::replica::{Replica, StateMachine};
 use crate::shard_table::moves::Cursor;
@@ -424,7 +424,7 @@ impl Mover {
         let (shared, mut texts, mut bytes) = (self.shared.entry(to).or_default(), Vec::new(), 0);
         shared.retain(|sha| store.sources.get(sha).is_some());
         self.sharing.clear();
-        let scripts = store.sources.scripts().filter(|_| store.level() >= level::SAFE_REPAIRS);
+        let scripts = store.sources.scripts();
         for (sha, shelf, text) in scripts.filter(|(sha, ..)| Some(**sha) > after && !shared.contains(*sha)) {
             self.sharing.push(*sha);
             texts.push(Text(shelf as u8, text.to_vec()));
@@ -473,8 +473,7 @@ impl Mover {
             bytes,
             level: store.level(),
             digests: table.groups[&table.own].digests,
-            details: (store.level() >= level::SAFE_REPAIRS)
-                .then(|| (slots, [store.bytes(), store.lasting_bytes()])),
+            details: Some((slots, [store.bytes(), store.lasting_bytes()])),
         };
         self.post(now, table, to, Kind::Offer, news::encode(&offer))
     }

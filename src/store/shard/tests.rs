@@ -60,9 +60,7 @@ impl Site {
 
     fn say(&mut self, line: &str) -> String {
         let argv: Vec<_> = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
-        self.run(
-            crate::kv::CommandInfo::find(&argv[0]).unwrap().encode(&argv, 2, &mut BytesMut::new()).unwrap(),
-        )
+        self.run(crate::kv::CommandInfo::find(&argv[0]).unwrap().encode(&argv, &mut BytesMut::new()).unwrap())
     }
 
     fn table(&self) -> &Table {

@@ -83,7 +83,14 @@ pub(super) fn refound(
     let (cluster, fresh_disk) = (successor_id(random()?), DiskId(random()?));
     // The two sizes do not have to match the node's settings. Only the first record is written to the log,
     // and a node discards a spare segment whose length differs from its own segment size.
-    let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
+    let settings = Settings {
+        node,
+        fresh_disk,
+        segment_bytes: SEGMENT_BYTES,
+        max_record_bytes: 0,
+        name: None,
+        former_name: None,
+    };
     let mut refounding = Refounding::new(settings, cluster, remains);
     disk.run(&mut refounding);
     refounding.take().map_err(|error| RecoveryError::open(path, &error))?;

@@ -31,8 +31,14 @@ fn old_with(change: impl FnOnce(&mut Recovered)) -> (TempDir, PathBuf) {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("old");
     let disk = Files::open(&path).unwrap();
-    let settings =
-        Settings { node: NodeId(1), fresh_disk: DiskId(7), segment_bytes: 1 << 16, max_record_bytes: 0 };
+    let settings = Settings {
+        node: NodeId(1),
+        fresh_disk: DiskId(7),
+        segment_bytes: 1 << 16,
+        max_record_bytes: 0,
+        name: None,
+        former_name: None,
+    };
     let mut recovery = Recovery::new(settings);
     disk.run(&mut recovery);
     let Ok(Opened::Unformed(identity)) = recovery.take() else { panic!("it is empty") };

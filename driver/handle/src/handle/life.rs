@@ -56,9 +56,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// The node has stopped.
     pub async fn health(&self) -> Result<Health, CallError> {
-        let mut health = self.report(|machine, _| machine.health()).await?;
-        health.warnings.extend(self.0.node.flaw.clone());
-        Ok(health)
+        self.report(|machine, _| machine.health()).await
     }
 
     /// Returns the node's metrics in the text format of Prometheus. They have the server's names, so its alerts apply.

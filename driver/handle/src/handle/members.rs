@@ -11,7 +11,7 @@ use crate::driver::Driver;
 
 /// Methods for changing the cluster's membership, leader and version.
 ///
-/// Any member takes these calls. They fail with [`Refused::NotLeader`] only if the leader runs release 0.1.7, or if
+/// Any member takes these calls. They fail with [`Refused::NotLeader`] only if
 /// forwarding is turned off. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the
 /// change was made. A node takes 1,024 such calls at once, and refuses further calls with [`Refused::Busy`].
 impl<S: StateMachine, D: Driver> Handle<S, D> {
@@ -23,8 +23,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// # Errors
     ///
-    /// This is the last voter, the others would have no majority, or no leader was reached within the timeout. A cluster
-    /// of release 0.1.7 needs an [`upgrade`](Self::upgrade) first. The node goes on serving after an error.
+    /// This is the last voter, the others would have no majority, or no leader was reached within the timeout.
+    /// The node goes on serving after an error.
     pub async fn leave(&self) -> Result<(), CallError> {
         let result =
             self.order(|machine, caller| machine.leave(caller)).await.and_then(|it| it.into_result());
@@ -38,7 +38,8 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// Adds a learner: a member that receives the log but does not vote. Use [`promote`](Self::promote) to make
     /// it a voter.
     ///
-    /// Start the new node first, with an empty directory: see [`Config::joining`](crate::Config::joining). `address` is
+    /// A node [joins by itself](crate::Config::cluster), so only an id that was [removed](Self::remove) needs this call.
+    /// Start the node first, with an empty directory. `address` is
     /// where the other nodes' transports can reach it.
     ///
     /// # Errors
@@ -97,7 +98,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// # Errors
     ///
-    /// The node is not a member, or the cluster needs an [`upgrade`](Self::upgrade) from a release before 0.1.5.
+    /// The node is not a member.
     pub async fn set_priority(&self, id: impl Into<NodeId>, priority: u8) -> Result<(), CallError> {
         let id = id.into();
         self.order(move |machine, caller| machine.set_priority(caller, id, priority))

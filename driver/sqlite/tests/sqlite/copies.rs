@@ -35,12 +35,12 @@ fn overlapping_exports_each_show_their_own_moment() {
 
 /// Founds a cluster from the file `from`, adds a row, and writes the backup `to`.
 fn add_a_row(from: &Path, to: &Path) {
-    let (root, address) = (tempfile::tempdir().unwrap(), "127.0.0.1:0");
+    let (root, tcp) = (tempfile::tempdir().unwrap(), Tcp::bind("127.0.0.1:0").unwrap());
+    let address = tcp.local_addr().unwrap();
     let files = Files::open(&root.path().join("log")).unwrap();
     found_from(export_file(from).unwrap(), &files, 1, address).unwrap();
     let state = OnDisk::from(Sqlite::<Plain>::open(&root.path().join("database")).unwrap());
-    let node =
-        spawn_on_disk(Config::new(1, [(1, address)]), state, files, Tcp::bind(address).unwrap()).unwrap();
+    let node = spawn_on_disk(Config::cluster("shop", 1, [(1, address)]), state, files, tcp).unwrap();
     node.write(Command::Sql("INSERT INTO t VALUES (1)".into())).unwrap().unwrap_err();
     node.write(Command::Sql("INSERT INTO t SELECT max(a) + 1 FROM t".into())).unwrap().unwrap();
     node.backup(PlainBackup::create(to).unwrap()).unwrap().finish().unwrap();

@@ -18,7 +18,6 @@ use quorate::gateway::Service;
 use quorate::kv::KvStore;
 use quorate::redis::client::ClerkError;
 use quorate::redis::resp::Value;
-use quorate::replica::StateMachine;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
@@ -134,7 +133,7 @@ impl Route {
         match S::commands().find(&name) {
             Some(info) if info.flags.contains(&"blocking") => Self::Unrepeatable,
             // The arguments decide too. For example, SORT writes only with STORE.
-            Some(_) => match S::commands().parse_at(S::Machine::LEVEL, &words, || 0) {
+            Some(_) => match S::commands().parse(&words, || 0) {
                 Ok(Call::Read(_)) => Self::Read,
                 Ok(Call::Write(_)) => Self::Write,
                 Err(_) => Self::Unrepeatable,

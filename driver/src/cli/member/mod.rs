@@ -3,54 +3,6 @@
 //!
 //! Each subcommand becomes one server command, which `ask_leader` sends to the leader and retries where that is
 //! safe. The exception is `member replace`, in `replace.rs`, which makes several membership changes in a row.
-//!
-//! # A cluster before its upgrade
-//!
-//! The manual describes the newest cluster version and feature level. Lower versions differ as follows.
-//!
-//! Below version 6:
-//!
-//! * A write that a follower has forwarded gets `UNDETERMINED` if the leader or the connection to it is lost.
-//!   That also happens while you switch the cluster to TLS.
-//! * The only eviction policy is `volatile-ttl`, and a command fails if 64 evictions do not free enough memory.
-//! * Two users share their sessions with a chance of 1 in 65,536. A connection may outlive its user if a new
-//!   user gets the same name at once.
-//! * Beyond 16 MiB, the scripts of `SCRIPT LOAD` are cached like those of `EVAL`, and can be forgotten.
-//!
-//! Below version 3, all expiry times are Unix times. After the clocks are turned back, TTLs run at half speed
-//! until the clocks have caught up. A new leader with a different clock may shorten or prolong them.
-//!
-//! Release 0.1.0 keeps the acknowledged state of its peers only in memory. So after a restart it cannot detect
-//! that another node's directory was rolled back.
-//!
-//! Below level 2, streams answer as those of Redis 7.0 do, and a consumer that finds nothing counts as idle.
-//! `OBJECT IDLETIME` and most additions of Redis 8.2 and later are refused. The limits of large commands are
-//! not settings, but fixed:
-//!
-//! | limit below level 2 | value |
-//! | --- | --- |
-//! | a value | 8 MiB |
-//! | a request or a reply | 16 MiB |
-//! | the work of a transaction | 50 ms |
-//! | the elements of a command | 1,000,000 |
-//! | the time of a script | four fifths of `request-timeout-ms` |
-//! | the writes of a script | 15 MiB |
-//!
-//! Below level 3, `XREADGROUP` and `XAUTOCLAIM` may leave out entries even in a transaction or a script, once
-//! their reply has 128 MiB, or 16 MiB under `ONCE`. An `XTRIM` that follows then removes entries that no
-//! consumer has received. A migration does not copy cached scripts, only its source group refuses `FLUSHALL`,
-//! and a pipelined `EXPIRE` needs a log entry of its own.
-//!
-//! # What an upgrade does to existing data
-//!
-//! * **Version 3** converts the existing expiry times to TTLs. The keys expire when they would have, whatever
-//!   the clocks do later.
-//! * **Version 4** gives all open sessions to the user `default`. The other users of an `aclfile` get
-//!   `SESSIONEXPIRED` once, and open new sessions.
-//! * **Version 5** orders the keys by hash slot, but only if the cluster has no keys at that moment. Any other
-//!   cluster keeps its order, so that the cursors of `SCAN` stay valid.
-//! * **Version 6** keeps all sessions. If two users shared one, it goes to the first of them that opens it
-//!   again.
 
 mod replace;
 
@@ -60,8 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
-use quorate::node::Addresses;
-use quorate::raft::{CLUSTER_VERSION, NodeId, Priority};
+use quorate::raft::{CLUSTER_VERSION, Priority};
 use quorate::redis::resp::Value;
 
 use super::connect_flags::{ConnectFlags, print_help};
@@ -83,10 +34,10 @@ usage: quorate member list [--json]              [FLAGS]
        quorate member priority ID N              [FLAGS]
 
 Changes the members of a running cluster, one node at a time. Each command can be repeated: if the
-members are as it asks, it says so and exits with 0. To add a node, start it with
-'quorate serve --join', then run 'add' and 'promote'. 'add' waits until the node is connected. The node
-then receives the log, but has no vote. 'promote' waits until it has caught up, and gives it a vote. A
-command is done when a majority has stored the change.
+members are as it asks, it says so and exits with 0. A new node needs none of them: it joins and gets
+its vote by itself if its --cluster lists it. 'add' is for a node that waits for an operator, as its log
+says. The node then receives the log, but has no vote. 'promote' waits until it has caught up, and gives
+it a vote. A command is done when a majority has stored the change.
 
 'replace' is for a node whose directory is lost or damaged. It removes the node unless that is connected,
 asks you to start it with an empty directory, adds it, and promotes it. If it fails, it says which of
@@ -171,8 +122,6 @@ struct Options {
     connector: Connector,
     json: bool,
     is_dry_run: bool,
-    /// The id of the cluster, if it is known. The leader of any other cluster is ignored.
-    cluster: Option<u128>,
 }
 
 impl Options {
@@ -260,14 +209,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
         command.push("FORCE".into());
     }
     target.complete()?;
-    Ok(Some(Options {
-        command,
-        connector: target.credentials.connector()?,
-        target,
-        json,
-        is_dry_run,
-        cluster: None,
-    }))
+    Ok(Some(Options { command, connector: target.credentials.connector()?, target, json, is_dry_run }))
 }
 
 /// Translates the operands of a subcommand into the server command to send.
@@ -314,40 +256,6 @@ fn command(verb: Verb, argv: &[String]) -> Result<Vec<String>, Usage> {
         (Verb::Upgrade, []) => Ok(vec!["UPGRADE".into()]),
         (Verb::Upgrade, _) => Err(Usage("upgrade: only flags are allowed".into())),
     }
-}
-
-/// Updates the addresses of node `id` in the cluster's configuration to `here`, unless they already match.
-///
-/// `nodes` are client addresses at which to look for the leader. Another cluster may have taken over some of
-/// them, so only nodes of `cluster` are considered.
-pub(super) fn relocate(
-    (cluster, id): (Option<u128>, NodeId),
-    here: &Addresses,
-    nodes: &[String],
-    connector: Connector,
-) -> Result<(), Failure> {
-    let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    let target = ConnectFlags::new(&nodes, Duration::from_secs(30), 0);
-    let words = |argv: &[&str]| argv.iter().map(|&word| word.to_owned()).collect();
-    let mut options = Options {
-        command: words(&["MEMBER", "LIST"]),
-        target,
-        connector,
-        json: false,
-        is_dry_run: false,
-        cluster,
-    };
-    let id = id.0.to_string();
-    let is_known = |member: &Value| {
-        field(member, "id") == id
-            && field(member, "peer") == here.peer
-            && field(member, "client") == here.client
-    };
-    if matches!(ask_leader(&options)?, Value::Array(members) if members.iter().any(is_known)) {
-        return Ok(());
-    }
-    options.command = words(&["MEMBER", "MOVE", &id, &here.peer, &here.client]);
-    ask_leader(&options).map(drop)
 }
 
 /// Sends the command to the leader and returns its reply. Retries until the timeout while there is no leader or
@@ -521,7 +429,6 @@ fn search(options: &Options, end: Instant) -> Found {
     let (mut found, mut leader) = (Found::Nobody, None);
     for Visit { address, id, answer } in options.crawl(end) {
         match answer {
-            Ok((info, _)) if options.cluster.is_some() && info.cluster() != options.cluster => {}
             Ok((info, connection)) if info.leads() => return Found::Leader(id.unwrap_or(0), connection),
             Ok((info, _)) => (found, leader) = (Found::NoLeader, info.leader().or(leader)),
             Err(error) if ServerError::within(&error).is_some_and(ServerError::is_final) => {
@@ -576,6 +483,7 @@ fn field(member: &Value, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate::raft::NodeId;
 
     fn told(verb: Verb, line: &str) -> Result<String, String> {
         let argv = line.split(' ').filter(|word| !word.is_empty());

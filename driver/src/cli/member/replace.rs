@@ -36,8 +36,8 @@ struct Sight {
     /// The node's peer address and client address in the cluster's configuration. Empty if the node is not a
     /// member.
     addresses: Vec<String>,
-    /// The other members, each as `ID=PEER/CLIENT`.
-    others: Vec<String>,
+    /// The value of `--cluster` for the replacement: each member as `ID=PEER/CLIENT`.
+    list: Vec<String>,
     /// Whether a node of another cluster answers at the client address that the replacement is to have.
     has_founded: bool,
 }
@@ -210,7 +210,12 @@ fn look(options: &mut Options, id: &str, addresses: &[String]) -> Result<Sight, 
     let cluster = addresses.last().filter(|_| member.is_none()).and_then(cluster_at);
     Ok(Sight {
         has_founded: cluster.is_some() && cluster != leader.cluster(),
-        others: members.iter().filter(is_other).map(place).collect(),
+        list: members
+            .iter()
+            .filter(is_other)
+            .map(place)
+            .chain([format!("{id}={}", addresses.join("/"))])
+            .collect(),
         foreign: others.flat_map(|group| group.nodes.into_iter().map(move |it| (it, group.id))).collect(),
         addresses: member.iter().flat_map(|it| [field(it, "peer"), field(it, "client")]).collect(),
         disk: member.map(|it| field(it, "disk")),
@@ -264,18 +269,17 @@ fn waiting(id: &str, step: Step, sight: &Sight) -> String {
     }
     let directory = if step == Step::AwaitStart { "that directory" } else { "an empty directory" };
     format!(
-        "waiting for node {id}: start it now with {directory}, even if it was refused before. Unless its --cluster \
-         names another member, give it --join {} instead, with --listen-peer and --listen-client",
-        printable(&sight.others.join(","))
+        "waiting for node {id}: start it now with {directory}, even if it was refused before. Its flags must \
+         list the other members too: --cluster {}",
+        printable(&sight.list.join(","))
     )
 }
 
 fn has_founded(id: &str, sight: &Sight) -> String {
     format!(
         "node {id} serves a second cluster: stop it now, and move its directory away, which alone has the writes that \
-         it has acknowledged. Then start it with --join {} instead of --cluster, with --listen-peer and \
-         --listen-client",
-        printable(&sight.others.join(","))
+         it has acknowledged. Then start it with --cluster {}",
+        printable(&sight.list.join(","))
     )
 }
 
@@ -327,9 +331,12 @@ mod tests {
 
     #[test]
     fn member_replace_says_that_the_removed_node_has_founded_a_second_cluster() {
-        let sight = Sight { has_founded: true, others: vec!["2=b:1/b:2".into()], ..absent(None, &[]) };
+        let sight = Sight { has_founded: true, list: vec!["2=b:1/b:2".into()], ..absent(None, &[]) };
         for text in [waiting("1", next_step(&sight, false, true), &sight), why_stuck("1", &sight)] {
-            assert!(text.contains("serves a second cluster") && text.contains("--join 2=b:1/b:2"), "{text}");
+            assert!(
+                text.contains("serves a second cluster") && text.contains("--cluster 2=b:1/b:2"),
+                "{text}"
+            );
         }
     }
 

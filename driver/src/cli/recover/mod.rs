@@ -395,7 +395,7 @@ term and, if terms are equal, the highest index.
 const OLD_MEMBERS: &str = "
 Once a new cluster is made from it, never start the other members again, nor this one in its old
 directory: enough of them together would continue the old cluster beside the new one. Delete the data of
-each, and add it to the new cluster as a new node ('quorate serve --join').
+each, and add it to the new cluster as a new node.
 ";
 
 /// Asks the user for confirmation. Only the answer `yes` confirms: any other answer, or the end of the input,

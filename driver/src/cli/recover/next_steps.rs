@@ -33,7 +33,8 @@ pub(in crate::cli) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<Str
 pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
     // Quote the addresses: they come from a disk or a backup, and the operator pastes these lines into a shell.
     let word = |text: &str| quoted(&printable(text));
-    let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
+    let place = format!("{node}={}/{}", at.peer, at.client);
+    let own = word(&place);
     let directory = quoted(&into.to_string_lossy());
     let mut text = String::new();
     if let Some((user, group)) = other_owner(into) {
@@ -46,18 +47,12 @@ pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old:
          --may-found no"
     );
     for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
-        let (peer, client) = (&member.peer_address, &member.client_address);
-        let (place, peer, client) = (word(&format!("{id}={peer}/{client}")), word(peer), word(client));
+        let both = word(&format!("{place},{id}={}/{}", member.peer_address, member.client_address));
         let _ = write!(
             text,
-            "\nadd node {id}, with an empty directory, and with its other flags as before except --cluster:\n  \
-             quorate serve --id {id} --data-dir EMPTY --join {own} --listen-client {client} --listen-peer {peer}\n  \
-             quorate member add {place} --connect {connect}\n  \
-             quorate member promote {id} --connect {connect}\n"
+            "\nstart node {id} with an empty directory, and with its other flags as before; it joins by itself:\n  \
+             quorate serve --id {id} --data-dir EMPTY --cluster {both} --may-found no\n"
         );
-    }
-    if old.members.keys().any(|id| *id != node) {
-        text += "\nwith TLS or users, give the member commands your --config FILE too";
     }
     text.truncate(text.trim_end().len());
     text
@@ -73,7 +68,7 @@ fn other_owner(directory: &Path) -> Option<(u32, u32)> {
 
 /// Quotes `text` if necessary, so that a shell reads it as a single word.
 fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=".contains(c);
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=,".contains(c);
     if text.chars().all(plain) { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
@@ -96,10 +91,8 @@ mod tests {
             text,
             "start it, with its other flags as before:\n  \
              quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2 --may-found no\n\n\
-             add node 1, with an empty directory, and with its other flags as before except --cluster:\n  \
-             quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
-             quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2\n\n\
-             with TLS or users, give the member commands your --config FILE too"
+             start node 1 with an empty directory, and with its other flags as before; it joins by itself:\n  \
+             quorate serve --id 1 --data-dir EMPTY --cluster 3=p:1/p:2,1=h1:1/h1:2 --may-found no"
         );
         assert_eq!(quoted("/data/new-1"), "/data/new-1");
         assert_eq!(quoted("it's"), r"'it'\''s'");
@@ -112,10 +105,6 @@ mod tests {
         let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };
         let text =
             next_steps(NodeId(1), Path::new("d"), &at, &Configuration::of_voters([(NodeId(2), odd)].into()));
-        assert!(
-            text.contains("--join '1=[::1]:1/p:2' --listen-client '$(id):2' --listen-peer 'h:1?reboot'\n"),
-            "{text}"
-        );
-        assert!(text.contains("member add '2=h:1?reboot/$(id):2' --connect"), "{text}");
+        assert!(text.contains("--cluster '1=[::1]:1/p:2,2=h:1?reboot/$(id):2' --may-found"), "{text}");
     }
 }

@@ -1,10 +1,8 @@
 //! `quorate serve`: runs one node of a cluster.
 //!
 //! This file gathers the settings from flags, environment variables and a configuration file, validates them,
-//! and runs the server until it stops. `reload.rs` reloads the settings on SIGHUP. `address_change.rs` tells
-//! the cluster when the node starts at a new address.
+//! and runs the server until it stops. `reload.rs` reloads the settings on SIGHUP.
 
-mod address_change;
 mod reload;
 
 use std::ffi::OsString;
@@ -17,7 +15,6 @@ use quorate::node::{Fault, Node};
 use quorate::raft::NodeId;
 use quorate::storage::{FileName, Identity};
 
-use self::address_change::AddressChange;
 use self::reload::Reloader;
 use super::{Failure, NOT_DONE};
 use crate::address::{self, Site};
@@ -33,8 +30,7 @@ use crate::settings::{self, Chosen};
 const COMMAND: &str = "serve";
 
 const HELP: &str = "\
-usage: quorate serve --id N --data-dir DIR --cluster 1=PEER/CLIENT,2=PEER/CLIENT,… [FLAGS]
-       quorate serve --id N --data-dir DIR --join 1=PEER/CLIENT,… --listen-client … --listen-peer … [FLAGS]
+usage: quorate serve --id N --data-dir DIR --cluster-name NAME --cluster 1=PEER/CLIENT,… [FLAGS]
 
 Runs one node of a cluster. The first start of a cluster needs all nodes of --cluster. Later, a
 majority is enough. Prints 'ready id=… client=… peer=…' when the node accepts connections. The log
@@ -54,14 +50,16 @@ Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is in
 failed; 4 the cluster refuses this node; 5 an internal error; 6 the data needs a newer build.
 ";
 
+const NO_NAME: &str = "--cluster-name is missing: add --cluster-name NAME, with a NAME that all nodes of this cluster \
+    share and no other cluster has. A node that has run without a name also needs all members in --cluster, and \
+    --learner yes if it has no vote";
+
 /// The parsed and validated settings of `quorate serve`.
 #[derive(Debug)]
 pub(crate) struct Options {
     site: Site,
     chosen: Chosen,
     sources: Sources,
-    /// Whether the node is a founding member, that is, listed in `--cluster`.
-    founds: bool,
     exit_with_parent: bool,
     only_checks: bool,
 }
@@ -113,41 +111,25 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
 /// Loads the settings from `sources`, checks that they are consistent, and builds the `Options`.
 fn finish(sources: Sources, exit_with_parent: bool, only_checks: bool) -> Result<Options, Usage> {
     let chosen = sources.gather()?;
-    let Chosen { id, data_dir, cluster, join, settings, id_is_of_host, .. } = chosen.clone();
+    let Chosen { id, data_dir, cluster, settings, id_is_of_host, .. } = chosen.clone();
     let missing = |flag| move || Usage::missing(COMMAND, flag);
     let id = NodeId(id.ok_or_else(missing("id"))?);
     let data_dir = data_dir.ok_or_else(missing("data-dir"))?;
-    let (members, own) = match (&cluster, &join) {
-        (Some(_), Some(_)) => {
-            return Err(Usage::flag("join", "cannot be combined with --cluster"));
-        }
-        (None, Some(join)) => {
-            let members = address::cluster("join", join)?;
-            if members.contains_key(&id) {
-                return Err(Usage::flag(
-                    "join",
-                    format_args!("contains node {id} itself; list other members"),
-                ));
-            }
-            (members, None)
-        }
-        (cluster, None) => {
-            let members = address::cluster("cluster", cluster.as_ref().ok_or_else(missing("cluster"))?)?;
-            let own = members.get(&id).cloned();
-            if own.is_none() && !id_is_of_host {
-                let ids = members.keys().map(|id| id.0.to_string()).collect::<Vec<_>>().join(", ");
-                return Err(Usage::flag(
-                    "id",
-                    format_args!("{id} is not in --cluster, which has {ids}; add it there"),
-                ));
-            }
-            (members, own)
-        }
-    };
-    let founds = own.is_some();
+    let members = address::cluster("cluster", &cluster.ok_or_else(missing("cluster"))?)?;
+    let own = members.get(&id).cloned();
+    if own.is_none() && !id_is_of_host {
+        let ids = members.keys().map(|id| id.0.to_string()).collect::<Vec<_>>().join(", ");
+        return Err(Usage::flag(
+            "id",
+            format_args!("{id} is not in --cluster, which has {ids}; add it there"),
+        ));
+    }
     let site = locate(id, data_dir, members, own, &settings)?;
     settings.check()?;
-    Ok(Options { site, chosen, sources, founds, exit_with_parent, only_checks })
+    if settings.cluster_name.is_none() {
+        return Err(Usage(NO_NAME.into()));
+    }
+    Ok(Options { site, chosen, sources, exit_with_parent, only_checks })
 }
 
 /// Sets up signal handling and logging, and runs the node until it stops or halts.
@@ -175,15 +157,10 @@ fn serve<S: Service>(options: Options) -> Result<(), Failure> {
 fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
     Checked::new(site, &chosen.settings, S::commands())?;
     let identity = std::fs::read(site.directory.join(FileName::Identity.to_string())).unwrap_or_default();
-    if let Some(other) =
-        Identity::from_bytes(&identity.into()).map(|it| it.node).filter(|node| *node != site.id)
-    {
-        let (directory, id) = (site.directory.display(), site.id);
-        return Err(Usage::flag(
-            "data-dir",
-            format!("{directory} belongs to node {other}, and --id is {id}"),
-        )
-        .into());
+    if let Some(identity) = Identity::from_bytes(&identity.into()) {
+        let config = chosen.settings.node(site, 0, identity.disk);
+        let refusal = |why| Usage::flag("data-dir", format!("{}: {why}", site.directory.display()));
+        config.storage().check(&identity).map_err(refusal)?;
     }
     ignored_variables()
         .chain(site.hidden_by_name())
@@ -201,28 +178,19 @@ fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failu
 }
 
 fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Result<(), Failure> {
-    let Options { ref site, chosen, sources, founds, .. } = options;
+    let Options { ref site, chosen, sources, .. } = options;
     let prepared = Prepared::new(site.clone(), &chosen.settings, S::commands())?;
     stderr.note(format_args!("quorate {}", super::build()));
     ignored_variables().chain(site.hidden_by_name()).for_each(|text| stderr.warn(text));
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
-    // In a named cluster, the leader stores a new address by itself.
-    let here = site.members.get(&site.id).filter(|_| founds && chosen.settings.cluster_name.is_none());
-    let moved = here.and_then(|here| AddressChange::find(&site.directory, here));
     let mut server =
         prepared.open::<S>(&chosen.settings, Box::new(Node::new), stop, stderr.clone(), notifier.clone())?;
-    let tls_reloader = server.tls_reloader();
-    if let Some(moved) = moved {
-        let others = site.members.values().map(|at| at.client.clone());
-        let nodes = [site.listen_client.to_string()].into_iter().chain(others).collect();
-        moved.apply(site.id, server.handle(), nodes, tls_reloader.clone(), stderr.clone());
-    }
     let mut reloader = Reloader {
         sources,
         first: chosen.clone(),
         last: chosen,
         commands: S::commands(),
-        tls_reloader,
+        tls_reloader: server.tls_reloader(),
         acl_reloader: server.acl_reloader(),
         mailbox: server.mailbox(),
         notifier: notifier.clone(),
@@ -280,7 +248,8 @@ mod tests {
     const CLUSTER: &str = "1=127.0.0.1:7201/127.0.0.1:7101,2=127.0.0.1:7202/127.0.0.1:7102";
 
     fn parsed(line: &str) -> Result<Option<Options>, Usage> {
-        parse(Parser::from_args(line.split(' ').map(|word| word.replace("CLUSTER", CLUSTER))))
+        let line = line.replace("CLUSTER", &format!("{CLUSTER} --cluster-name shop"));
+        parse(Parser::from_args(line.split(' ')))
     }
 
     #[test]
@@ -296,22 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn join_flag_is_rejected_with_missing_or_conflicting_settings() {
-        let line = "--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9 --listen-peer 127.0.0.1:8";
-        let options = parsed(line).unwrap().unwrap();
-        assert_eq!(options.site.members.len(), 2);
-        for (line, expected) in [
-            ("--id 4 --data-dir d --join CLUSTER", "--listen-client is missing"),
-            ("--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9", "--listen-peer is missing"),
-            ("--id 4 --data-dir d --join CLUSTER --cluster CLUSTER", "--join: cannot be combined"),
-            (
-                "--id 2 --data-dir d --join CLUSTER --listen-client a:9 --listen-peer a:8",
-                "list other members",
-            ),
-        ] {
-            let refused = parsed(line).unwrap_err();
-            assert!(refused.0.contains(expected), "{}", refused.0);
-        }
+    fn start_without_a_name_says_what_to_add() {
+        let refused = parsed("--id 1 --data-dir d --cluster 1=127.0.0.1:7201/127.0.0.1:7101").unwrap_err();
+        assert!(refused.0.contains("add --cluster-name NAME"), "{}", refused.0);
     }
 
     #[cfg(target_os = "linux")]

@@ -4,8 +4,7 @@
 //! it is restarted as a *long script* on its own thread, so that reads and heartbeats continue.
 
 use std::any::Any;
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::gateway::{Options, Process, Settings};
@@ -27,9 +26,6 @@ use without::Lua;
 /// its own thread, so this time is wasted, and it delays every client.
 const MOST_IN_STEP: Duration = Duration::from_millis(20);
 
-/// The memory limit of a long script before cluster version 7, in bytes.
-const OLD_MEMORY: usize = 128 << 20;
-
 /// The settings and limits with which scripts are run.
 #[derive(Debug)]
 pub(in crate::event_loop) struct Scripts {
@@ -37,12 +33,6 @@ pub(in crate::event_loop) struct Scripts {
     options: Options,
     /// The time limit of a script that runs on the event loop. The leader sends no heartbeats during this time.
     in_step: Duration,
-    /// The time limit of a long script before cluster version 7. It is shorter than the request timeout, so
-    /// that the script ends before its request times out.
-    longest: Duration,
-    /// The limit on the estimated time for applying a long script's writes before cluster version 7, in
-    /// nanoseconds. If applying took longer, a node with an older build would start an election.
-    most_work: u64,
 }
 
 impl Scripts {
@@ -52,8 +42,6 @@ impl Scripts {
             gateway: gateway.clone(),
             options: options.clone(),
             in_step: Duration::from_micros(raft.election_timeout / 3).min(MOST_IN_STEP),
-            longest: Duration::from_micros(node.request_timeout / 5 * 4),
-            most_work: raft.election_timeout.saturating_sub(raft.heartbeat_interval).saturating_mul(1_000),
         }
     }
 
@@ -75,19 +63,12 @@ impl Scripts {
         process: &Process,
         mailbox: &Mailbox,
     ) {
-        let (timeout, most_work, memory) =
-            match process.command_limits.filter(|_| process.version.has_parts()) {
-                Some(command_limits) => {
-                    (timeout, u64::MAX, usize::try_from(command_limits.growth).unwrap_or(usize::MAX))
-                }
-                None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
-            };
+        let memory =
+            process.command_limits.map_or(usize::MAX, |it| usize::try_from(it.growth).unwrap_or(usize::MAX));
         let lua = Lua::new(timeout, Some((script.stop_flag(), memory.min(most_memory))));
-        let engine = Engine::new(lua, self.gateway.clone()).with_options(&self.options).for_long_script(
-            script.stop_flag(),
-            most_work,
-            nanos,
-        );
+        let engine = Engine::new(lua, self.gateway.clone())
+            .with_options(&self.options)
+            .for_long_script(script.stop_flag());
         if let Some(mut runner) = runner_of(engine) {
             super::tasks::start("script", mailbox, move || Message::Script(script.run(&mut *runner)));
         }
@@ -98,11 +79,6 @@ impl Scripts {
 fn runner_of<S: StateMachine>(engine: Engine<Lua>) -> Option<Box<dyn Runner<Timed<S>>>> {
     let runner: Box<dyn Runner<Timed<KvStore>>> = Box::new(TimedEngine(engine));
     (Box::new(runner) as Box<dyn Any>).downcast().ok().map(|same| *same)
-}
-
-fn nanos() -> u64 {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    START.elapsed().as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
 struct TimedEngine(Engine<Lua>);

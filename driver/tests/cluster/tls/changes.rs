@@ -169,7 +169,9 @@ fn embedded_server_can_reload_its_tls_settings() {
     let Some(_alone) = Alone::enter() else { return };
     let nodes = Secured::planned(1, &[]);
     let place = nodes.cluster.fleet.place(1).unwrap();
-    let server = Server::<KvStore>::new(1, &place.directory, &crate::support::at(place)).log(|_| ());
+    let server = Server::<KvStore>::new(1, &place.directory, &crate::support::at(place))
+        .set(crate::server::named)
+        .log(|_| ());
     let server = server.set(|to| (to.tls.clients, to.segment_bytes) = (nodes.server.clone(), 1 << 20));
     let running = server.start().unwrap();
     assert!(nodes.info(1, &nodes.app).is_ok() && nodes.cluster.info(1).is_none());

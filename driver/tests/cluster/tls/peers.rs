@@ -88,5 +88,8 @@ fn moved_node_registers_its_new_address_in_a_tls_cluster() {
     place.directory = nodes.cluster.data(3);
     nodes.cluster.fleet.relocate(place);
     nodes.cluster.restart(3);
-    nodes.logs(3, "changed this node's address");
+    let cluster = &nodes.cluster;
+    cluster.wait_for("the move", || {
+        [1, 2].iter().any(|id| cluster.log(*id).contains("node 3 has moved to")).then_some(())
+    });
 }

@@ -1,8 +1,9 @@
-//! One node for `test_kills.py`: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early snapshots.
+//! One node for the tests in this folder: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early
+//! snapshots. Node 4 is a learner.
 //!
-//! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, or `all` to print
-//! every written number with its index. The released build compiles this file too, without the lines that name the other
-//! driver or a reader.
+//! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, `add ADDRESS` to add
+//! node 4, `voters` to count them, or `all` to print every written number with its index. `.ci/released` compiles this file
+//! for earlier releases too.
 
 use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
 
@@ -37,6 +38,13 @@ macro_rules! serve {
                         async { node.read(()).await.map(print) },
                     ));
                 }
+                if let Some(address) = line.strip_prefix("add ") {
+                    return println!("added {}", node.add_learner(4, address).await.is_ok());
+                }
+                if line == "voters" {
+                    let voters = node.status().await.map(|it| it.roster.configuration.voters.len());
+                    return println!("voters {}", voters.unwrap_or_default());
+                }
                 let Ok(number) = line.parse::<u64>() else {
                     let all = node.inspect(|it: &Typed<Numbers>| it.0.clone()).await;
                     return println!("all {:?}", all.unwrap_or_default());
@@ -58,7 +66,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Err("too few arguments".into());
     };
     let (id, files): (u64, _) = (id.parse()?, Files::open(directory.as_ref())?);
-    let (mut config, own) = (Config::new(id, (1..).zip(addresses)), &addresses[id as usize - 1]);
+    let (mut config, own) = (Config::cluster("shop", id, (1..).zip(addresses)), &addresses[id as usize - 1]);
+    config.learner = id == 4;
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (256 << 10, Some(64 << 10));
     match driver.as_str() {
         "mio" => serve!(quorate_mio::spawn(config, files, quorate_mio::Tcp::bind(own)?)?.as_async()),

@@ -45,7 +45,7 @@ class Node:
                     self.take(*line.split(" ", 1))
 
     def take(self, kind, rest):
-        if kind == "all":
+        if kind in ("all", "added", "voters"):
             return states.put(json.loads(rest))
         if kind == "read":
             seen, least = map(int, rest.split())
@@ -79,8 +79,8 @@ class Node:
         self.reader.join()
 
 
-def free_addresses():
-    ports = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
+def free_addresses(count=3):
+    ports = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     addresses = [f"127.0.0.1:{port.getsockname()[1]}" for port in ports]
     for port in ports:
         port.close()
@@ -102,6 +102,13 @@ def run(nodes, commands, kills):
         for at in victims:
             nodes[at] = Node(commands[at])
         killed += len(victims)
+    check(nodes)
+    assert min(leads) >= 0, "a read has missed an acknowledged write"
+    print(f"{killed} kills, {len(leads)} reads: none is stale")
+
+
+def check(nodes):
+    """Ends the writes, and checks that each node has each acknowledged write once."""
     for node in nodes:
         assert node.serves.wait(60)
         node.writes = False
@@ -112,15 +119,13 @@ def run(nodes, commands, kills):
     for node in nodes:
         node.say("all")
     state, *others = (states.get(timeout=60) for _ in nodes)
-    assert others == [state, state], "the nodes differ"
+    assert others == [state] * len(others), "the nodes differ"
     state, indexes = zip(*state, strict=True)
     assert len(set(indexes)) == len(indexes), "two writes share an index"
     assert len(set(state)) == len(state), "a write has run twice"
     assert all(state[position] == number for number, position in done.items()), "a write is lost"
     assert refused.isdisjoint(state), "a refused write has run"
-    assert min(leads) >= 0, "a read has missed an acknowledged write"
-    print(f"{len(leads)} reads: none is stale")
-    print(f"{killed} kills, {len(done)} acknowledged writes, {len(state)} in the state: none lost or doubled")
+    print(f"{len(done)} acknowledged writes, {len(state)} in the state: none lost or doubled")
 
 
 def main(new, released, kills):

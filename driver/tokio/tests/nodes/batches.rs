@@ -36,7 +36,7 @@ impl Model for Indexes {
 async fn cancelled_oversized_or_unreadable_call_fails_alone() {
     let network = memory::Network::default();
     let nodes = [1, 2, 3].map(|id: u64| {
-        let mut config = Config::new(id, [(1, 1), (2, 2), (3, 3)]);
+        let mut config = Config::cluster("shop", id, [(1, 1), (2, 2), (3, 3)]);
         (config.node.raft.max_entry_bytes, config.node.segment_bytes) = (64 << 10, 1 << 20);
         spawn::<Typed<Indexes>>(config, memory::Disk::default(), network.bind(id)).unwrap()
     });

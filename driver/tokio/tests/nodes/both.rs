@@ -46,7 +46,7 @@ impl Site {
     }
 
     fn config(&self, id: u64) -> Config {
-        config(id, (1..=self.founders).map(|id| (id, self.address(id))))
+        crate::store::founder_or_waiting(id, self.founders, |id| self.address(id))
     }
 
     fn start(&self, id: u64) -> Node {
@@ -92,14 +92,9 @@ async fn new_member_catches_up_on_more_than_its_socket_takes_at_once() {
 #[tokio::test]
 async fn node_joins_through_a_follower_is_watched_and_leaves() {
     let site = Site::of(1);
-    let start = |id| {
-        let mut config = if id == 1 {
-            site.config(1)
-        } else {
-            Config::joining(id, site.address(id), [site.address(id - 1)])
-        };
-        (config.admits_joiners, config.call_timeout, config.node.segment_bytes) =
-            (true, site.config(1).call_timeout, 64 << 10);
+    let start = |id: u64| {
+        let mut config = Config::cluster("shop", id, [(id - 1).max(1), id].map(|it| (it, site.address(it))));
+        (config.call_timeout, config.node.segment_bytes) = (site.config(1).call_timeout, 64 << 10);
         spawn::<Typed<Store>>(config, site.files(id), tcp(site.port(id))).unwrap()
     };
     let [first, _second, third] = [1, 2, 3].map(start);

@@ -29,7 +29,7 @@ impl Site {
     }
 
     fn start<const LEVEL: u64>(&self, id: u64) -> Node<LEVEL> {
-        let config = config(id, (1..=self.founders).map(|id| (id, id)));
+        let config = crate::store::founder_or_waiting(id, self.founders, |id| id);
         spawn(config, self.disks[id as usize - 1].clone(), self.network.bind(id)).unwrap()
     }
 }
@@ -124,24 +124,14 @@ async fn membership_changes_replace_the_leader_with_a_new_node() {
     assert_eq!(old.add_learner(4, "nowhere").await, change(ChangeRefused::Unreachable(NodeId(4))));
     follower.add_learner(4, 4).await.unwrap();
     assert_eq!(old.add_learner(4, 4).await, change(ChangeRefused::AlreadyMember(NodeId(4))));
-    follower.promote(4).await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(follower.promote(4).await, change(ChangeRefused::AlreadyVoter(NodeId(4))));
     old.transfer_leadership(Some(new.id())).await.unwrap();
     new.remove(old.id()).await.unwrap();
 
     assert!(matches!(old.ended().await, Err(Failure::Halted(Fault::Fenced(_)))));
     assert_eq!(new.write(append("b")).await, Ok(Reply::Length(20_001)));
     assert_eq!(new.status().await.unwrap().roster.configuration.voters.len(), 3);
-}
-
-#[tokio::test(start_paused = true)]
-async fn node_that_knows_only_a_follower_can_be_added() {
-    let (site, nodes) = Site::of(3);
-    let at = leader(&nodes).await;
-    let follower = nodes[(at + 1) % 3].id().0;
-    let new: Node =
-        spawn(config(4, [(follower, follower)]), site.disks[3].clone(), site.network.bind(4)).unwrap();
-    nodes[at].add_learner(4, 4).await.unwrap();
-    assert_eq!(new.write(append("a")).await, Ok(Reply::Length(1)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,21 +154,23 @@ async fn each_of_many_watchers_gets_every_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_with_wiped_disk_halts_and_can_be_removed_and_added_again() {
+async fn wiped_node_without_self_repair_halts_and_can_be_removed_and_added_again() {
     let (mut site, nodes) = Site::of(3);
     nodes[2].write(append("a")).await.unwrap();
     nodes[2].shutdown().await.unwrap();
     site.disks[2] = memory::Disk::default();
-    let advice = site.start::<0>(3).ended().await.unwrap_err().to_string();
-    assert!(
-        advice.contains("Handle::remove(3), then start it with") && !advice.contains("quorate "),
-        "{advice}"
-    );
+    let start = |site: &Site| -> Node {
+        let mut config = config(3, (1..=3).map(|id| (id, id)));
+        config.self_repair = false;
+        spawn(config, site.disks[2].clone(), site.network.bind(3)).unwrap()
+    };
+    let advice = start(&site).ended().await.unwrap_err().to_string();
+    assert!(advice.contains("self-repair off, turn that on") && !advice.contains("quorate "), "{advice}");
 
     let leader = &nodes[leader(&nodes[..2]).await];
     leader.remove(3).await.unwrap();
-    (site.founders, site.disks[2]) = (2, memory::Disk::default());
-    let new = site.start::<0>(3);
+    site.disks[2] = memory::Disk::default();
+    let new = start(&site);
     leader.add_learner(3, 3).await.unwrap();
     leader.promote(3).await.unwrap();
     assert_eq!(value(&new).await, "a");
@@ -257,9 +249,9 @@ async fn unknown_peer_that_is_silent_or_sends_garbage_is_disconnected() {
 
 #[tokio::test]
 async fn spawn_rejects_invalid_settings() {
-    let mut slow = Config::new(1, [(1, "a")]);
+    let mut slow = Config::cluster("shop", 1, [(1, "a")]);
     slow.node.raft.heartbeat_interval = 1_000_000;
-    for config in [slow, Config::new(0, [(0, "a")]), Config::new(1, [(1, "a"); 0])] {
+    for config in [slow, Config::cluster("shop", 0, [(0, "a")]), Config::cluster("shop", 1, [(1, "a"); 0])] {
         let transport = memory::Network::default().bind("a");
         let started = spawn::<quorate_tokio::Typed<Store>>(config, memory::Disk::default(), transport);
         assert!(matches!(started, Err(StartError::Config(_))));

@@ -30,7 +30,7 @@ impl Site {
     }
 
     fn start<S: StateMachine>(&self, id: u64, founders: u64) -> Handle<S> {
-        self.spawn(config(id, (1..=founders).map(|id| (id, id))))
+        self.spawn(crate::store::founder_or_waiting(id, founders, |id| id))
     }
 
     /// Starts one of three nodes without snapshots, so that each start replays the log, as after a crash.
@@ -47,12 +47,10 @@ impl Site {
         assert_eq!(first.warnings().await.unwrap(), [""; 0]);
         for id in [2, 3] {
             first.add_learner(id, id).await.unwrap();
-            first.promote(id).await.unwrap();
         }
+        sleep(A_WHILE).await;
         let warnings = first.warnings().await.unwrap().concat();
-        assert!(
-            warnings.contains("second cluster without node 2, 3") && warnings.contains("Config::may_found")
-        );
+        assert!(warnings.contains("second cluster without node 2, 3"), "{warnings}");
         first.shutdown().await.unwrap();
         self.disks[0] = memory::Disk::default();
         others
@@ -321,15 +319,11 @@ async fn node_that_has_diverged_stays_halted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wiped_first_node_stops_when_its_old_cluster_calls() {
+async fn wiped_first_node_returns_to_its_old_cluster_that_calls() {
     let mut site = Site::default();
-    let others = site.grown_and_wiped().await;
-    for _ in 0..2 {
-        let first: Node = site.start(1, 1);
-        let message = halted(&first).await;
-        assert!(message.contains("of an older cluster counts it as a member"), "{message}");
-    }
-    assert_eq!(value(&others[0]).await, "old");
+    let _others = site.grown_and_wiped().await;
+    let first: Node = site.start(1, 1);
+    assert_eq!(value(&first).await, "old");
 }
 
 #[tokio::test(start_paused = true)]
@@ -341,7 +335,7 @@ async fn new_cluster_yields_although_its_founder_has_got_other_settings() {
     let first: Node = site.start(1, 1);
     sleep(A_WHILE).await;
     first.shutdown().await.unwrap();
-    let first: Node = site.spawn(config(1, [(2, 2), (3, 3)]));
+    let first: Node = site.spawn(config(1, [(1, 1), (2, 2), (3, 3)]));
     let _old: [Node; 2] = [2, 3].map(|id| site.start(id, 1));
     assert!(halted(&first).await.contains("of an older cluster counts it as a member"));
 }

@@ -176,7 +176,7 @@ async fn node_of_another_program_neither_joins_nor_writes() {
     };
     let store = spawn::<Typed<Store>>(named(1), memory::Disk::default(), network.bind("1:1")).unwrap();
     store.read(String::new()).await.unwrap();
-    for (config, address) in [(named(2), "2:1"), (quorate_tokio::Config::joining(3, "3:1", ["1:1"]), "3:1")] {
+    for (config, address) in [(named(2), "2:1"), (named(3), "3:1")] {
         let bank = spawn::<Typed<Bank>>(config, memory::Disk::default(), network.bind(address)).unwrap();
         assert!(!bank.write(Order::Freeze).await.unwrap_err().may_have_run());
         let health = bank.health().await.unwrap().to_string();

@@ -173,7 +173,7 @@ async fn client_over_any_transport_survives_its_node_and_frees_its_session() {
         quorate_tokio::serve(&node, network.bind(format!("door {id}")), Access::anyone());
         node
     });
-    let config = ClientConfig::new("", ["door 1", "door 2", "door 3"]);
+    let config = ClientConfig::new("shop", ["door 1", "door 2", "door 3"]);
     let client = quorate_tokio::connect_over::<store::Store>(config, network.bind("client")).unwrap();
     let writes = Vec::from_iter(
         (0..200)

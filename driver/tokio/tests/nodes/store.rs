@@ -88,10 +88,19 @@ pub async fn value<const LEVEL: u64>(node: &Node<LEVEL>) -> String {
 /// Returns test settings with small log segments and frequent snapshots. The call timeout is long enough for
 /// very slow machines.
 pub fn config<A: ToString>(id: u64, founders: impl IntoIterator<Item = (u64, A)>) -> Config {
-    let mut config = Config::new(id, founders);
+    let mut config = Config::cluster("shop", id, founders);
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (64 << 10, Some(8 << 10));
     config.node.raft.trailing_bytes = 0;
     (config.call_timeout, config.seed) = (Duration::from_secs(60), Some(1));
+    config
+}
+
+/// Returns the settings of node `id` for a cluster that `founders` have founded. Another node than those knows no peer,
+/// and waits until it is added.
+pub fn founder_or_waiting<A: ToString>(id: u64, founders: u64, address: impl Fn(u64) -> A) -> Config {
+    let peers = if id <= founders { 1..=founders } else { id..=id };
+    let mut config = config(id, peers.map(|id| (id, address(id))));
+    config.may_found = id <= founders;
     config
 }
 

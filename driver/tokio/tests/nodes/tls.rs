@@ -120,12 +120,22 @@ async fn mixed_cluster_moves_more_than_its_sockets_take_in_both_directions() {
 
 /// Lets a node dial another, on each driver, and expects that both log their reason.
 async fn refuse(dialler: (Option<&Tls>, &str), listener: (Option<&Tls>, &str)) {
+    refuse_at(dialler, listener, "127.0.0.1").await;
+}
+
+/// Like `refuse`, for a listener that takes itself to be at `own_host`.
+async fn refuse_at(dialler: (Option<&Tls>, &str), listener: (Option<&Tls>, &str), own_host: &str) {
     for (mio, tokio) in [(0, 1), (1, 0)] {
         let (ids, ports) = ([logged_id(), logged_id()], [port(), port()]);
-        let founders = [(ids[1], ports[1].local_addr().unwrap())];
+        // Only the dialler knows the other node.
+        let address = |at: usize| ports[at].local_addr().unwrap().to_string();
+        let config = |at: usize| match at {
+            0 => config(ids[0], [(ids[0], address(0)), (ids[1], address(1))]),
+            _ => config(ids[1], [(ids[1], format!("{own_host}:1"))]),
+        };
         let tls = [dialler.0, listener.0];
-        let mio = on_mio(config(ids[mio], founders), &ports[mio], tls[mio].cloned());
-        let tokio = on_tokio(config(ids[tokio], founders), &ports[tokio], tls[tokio].cloned());
+        let mio = on_mio(config(mio), &ports[mio], tls[mio].cloned());
+        let tokio = on_tokio(config(tokio), &ports[tokio], tls[tokio].cloned());
         logs(ids[0], dialler.1).await;
         logs(ids[1], listener.1).await;
         assert_eq!((mio.shutdown().await, tokio.shutdown().await), (Ok(()), Ok(())));
@@ -154,15 +164,16 @@ async fn plain_tcp_is_refused_in_both_directions() {
 async fn certificate_for_another_host_is_refused_by_the_dialler() {
     let ours = Authority::new();
     let other = ours.issue(|it| *it = CertificateParams::new(["other.invalid".into()]).unwrap());
-    refuse(
+    refuse_at(
         (Some(&ours.tls()), "is not valid for the name 127.0.0.1"),
         (Some(&load(other).unwrap()), "is it valid for the name that was dialled?"),
+        "other.invalid",
     )
     .await;
 }
 
 #[tokio::test]
-async fn certificate_for_another_host_keeps_a_named_node_from_starting_and_warns_any_other() {
+async fn certificate_for_another_host_keeps_a_node_from_starting() {
     let pems = Authority::new().issue(|it| *it = CertificateParams::new(["other.invalid".into()]).unwrap());
     let (tls, port, flaw) = (load(pems).unwrap(), port(), "127.0.0.1");
     let address = port.local_addr().unwrap();
@@ -170,13 +181,11 @@ async fn certificate_for_another_host_keeps_a_named_node_from_starting_and_warns
     let on_threads = quorate_mio::Tcp::from(port.try_clone().unwrap()).with_tls(tls.clone());
     for error in [
         quorate_mio::spawn::<Typed<Store>>(named.clone(), disk(), on_threads).err(),
-        quorate_tokio::spawn::<Typed<Store>>(named, disk(), tcp(&port).with_tls(tls.clone())).err(),
+        quorate_tokio::spawn::<Typed<Store>>(named, disk(), tcp(&port).with_tls(tls)).err(),
     ] {
         let error = error.expect("the node does not start").to_string();
         assert!(error.contains("certificate") && error.contains(flaw), "{error}");
     }
-    let health = on_tokio(config(1, [(1, address)]), &port, Some(tls)).health().await.unwrap();
-    assert!(health.warnings.iter().any(|it| it.contains("certificate") && it.contains(flaw)), "{health}");
 }
 
 #[tokio::test]

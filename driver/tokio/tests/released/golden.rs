@@ -62,7 +62,7 @@ pub fn files(home: &Path) -> Files {
 /// Returns the settings of a node that is alone in its cluster. Its wall clock is fixed, so that the date on
 /// which a test runs has no effect.
 pub fn config() -> Config {
-    let mut config = Config::new(1, [(1, "a")]);
+    let mut config = Config::cluster("shop", 1, [(1, "a")]);
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (16 << 10, None);
     (config.call_timeout, config.seed) = (Duration::from_secs(600), Some(1));
     config.wall_clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);

@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use super::records::{Bars, Seat, Seats};
 use crate::codec::letter::{Application, Decision, Terms, Wish};
 use crate::node::options::Advice;
-use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, Version};
+use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId};
 use crate::replica::Refused;
 use crate::time::Micros;
 
@@ -35,8 +35,6 @@ pub(super) struct Cluster<'a> {
     pub(super) members: &'a Configuration,
     pub(super) bars: &'a Bars,
     pub(super) seats: &'a Seats,
-    pub(super) version: Version,
-    pub(super) admits: bool,
     pub(super) advice: Advice,
 }
 
@@ -53,16 +51,14 @@ pub(super) struct Applicant<'a> {
     pub(super) rival_answers: bool,
     /// Whether the leader may have been rolled back to a time before this disk was added.
     pub(super) may_be_forgotten: bool,
-    /// Whether the leader's own settings list this id.
-    pub(super) is_listed: bool,
 }
 
 /// What the leader does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     Answer(Decision),
-    /// Dial the applicant at these addresses in turn.
-    Call(Vec<String>),
+    /// Dial the applicant at this address.
+    Call(String),
     Change(MemberChange),
     /// Store these records. The text is for the log.
     Bars(Bars, String),
@@ -102,7 +98,7 @@ impl Cluster<'_> {
         } else if is_leaving {
             self.bar(id, disk)
         } else if wish == Wish::Voter && !is_voter && !is_demoted {
-            self.bar_to_admission(applicant).unwrap_or(Step::Change(MemberChange::Promote(id)))
+            Step::Change(MemberChange::Promote(id))
         } else if wish == Wish::Learner && is_voter && self.members.voters.len() > 1 {
             Step::Change(MemberChange::Demote(id))
         } else {
@@ -113,19 +109,15 @@ impl Cluster<'_> {
     /// Returns the next step of a member's move, or `None` if the member stays where it is (rule 6).
     fn readdress(&self, applicant: &Applicant<'_>, member: &Member) -> Option<Step> {
         let moved = placed(applicant, member.clone(), &applicant.application.address);
-        let may_stay = !applicant.terms.wish.is_firm();
-        if moved.peer_address.is_empty() || moved == *member {
+        if !applicant.terms.wish.is_firm() || moved.peer_address.is_empty() || moved == *member {
             None
         } else if applicant.has_rival && !planted!("copy-takes-the-address") {
             Some(wait("another process runs with a copy of this node's directory"))
         } else if applicant.has_answered_at(&moved.peer_address) {
             let (id, Member { peer_address, client_address, .. }) = (applicant.application.node, moved);
             Some(Step::Change(MemberChange::Readdress { id, peer_address, client_address }))
-        } else if may_stay && applicant.answered_at == Some(&member.peer_address) {
-            None
         } else {
-            let stored = may_stay.then(|| member.peer_address.clone());
-            Some(Step::Call(stored.into_iter().chain([moved.peer_address]).collect()))
+            Some(Step::Call(moved.peer_address))
         }
     }
 
@@ -155,15 +147,13 @@ impl Cluster<'_> {
         let is_stale = has_other_files && address != lost.peer_address && seat.is_none();
         if !terms.repairs || terms.was_member {
             wait("the cluster knows this id with another disk, and awaits its self-repair")
-        } else if !self.version.has_repair() {
-            self.await_upgrade()
         } else if is_stale && !planted!("stale-machine-repairs-itself") {
             Step::Answer(Decision::Rejected(format!(
                 "node {id} belongs at {:?}, and this machine has only outdated files of it; leave this node off. To bring \
                  node {id} here, stop the other machine, move this node's data away, and start with an empty directory",
                 lost.peer_address
             )))
-        } else if is_twin && self.version.has_bars() {
+        } else if is_twin {
             let note =
                 format!("a second node with the id {id} runs at {address:?}, and will not be admitted");
             Step::Bars(self.bars.clone().with(id, Some(disk)), note)
@@ -176,7 +166,7 @@ impl Cluster<'_> {
                 self.advice.recover("run 'quorate recover'")
             ))
         } else if !applicant.has_answered_at(address) && !planted!("any-applicant-is-believed") {
-            Step::Call([address.into()].into())
+            Step::Call(address.into())
         } else if seat.is_some_and(|it| it.lost.disk == lost.disk) || needs_no_seat {
             Step::Change(MemberChange::Remove(id))
         } else {
@@ -221,14 +211,10 @@ impl Cluster<'_> {
             };
         }
         let is_removed = self.is_barred(id);
-        let occupant = self.members.members.iter().find(|it| it.1.peer_address == *address);
         let blank = Member { disk, peer_address: String::new(), client_address: String::new() };
-        // Programs for release 0.1.8 add a founder without a name by hand, perhaps without a vote. It joins by itself only
-        // if the leader lists it too, and it has never been a member.
-        let is_expected = applicant.is_listed && application.cluster.is_none() && !self.bars.mention(id);
         if is_removed && application.cluster.is_some() {
             Step::Answer(Decision::Removed)
-        } else if is_leaving && self.admits && !is_removed && !self.bars.has(id, Some(disk)) {
+        } else if is_leaving && !is_removed && !self.bars.has(id, Some(disk)) {
             // An earlier application to join may still be on its way.
             self.bar(id, disk)
         } else if is_leaving {
@@ -238,36 +224,11 @@ impl Cluster<'_> {
                 "node {id} was removed from the cluster; to bring it back, {}, or give it a new id and an empty directory",
                 self.advice.admitting(id, address)
             ))
-        } else if address.is_empty() || !(terms.wish.is_firm() || is_expected) {
+        } else if address.is_empty() || !terms.wish.is_firm() || terms.name.is_none() {
             wait(format!("node {id} is not a member; to add it: {}", self.advice.adding(id)))
-        } else if let Some((&other, _)) = occupant.filter(|_| terms.name.is_none()) {
-            let removing = self.advice.removing(other);
-            wait(format!(
-                "the member {other} has the address {address:?} too; if this node replaces it, use {removing}"
-            ))
-        } else if let Some(step) = self.bar_to_admission(applicant) {
-            step
-        } else if terms.wish.is_firm() || !applicant.has_answered_at(address) {
-            applicant.add_at(address, blank)
-        } else if self.version.has_seats() {
-            // A modest learner does not ask for a vote, so the leader must remember that it owes one.
-            let lost = placed(applicant, Member { disk: DiskId(0), ..blank }, address);
-            self.reserve(Seat { node: id, lost, has_vote: true }, format!("node {id} asks to join"))
         } else {
-            self.await_upgrade()
+            applicant.add_at(address, blank)
         }
-    }
-
-    /// Returns the answer that keeps `applicant` from being added or promoted, if there is any.
-    fn bar_to_admission(&self, applicant: &Applicant<'_>) -> Option<Step> {
-        let &Application { node: id, ref address, .. } = applicant.application;
-        if !self.admits {
-            let (setting, by_hand) = (self.advice.admission(), self.advice.admitting(id, address));
-            return Some(wait(format!(
-                "the leader admits no nodes; restart the members with {setting}, or {by_hand}"
-            )));
-        }
-        (!self.version.has_bars()).then(|| self.await_upgrade())
     }
 
     /// Returns whether an operator has removed or demoted the node `id`.
@@ -275,25 +236,16 @@ impl Cluster<'_> {
         self.bars.has(id, None) && !planted!("removed-id-is-admitted")
     }
 
-    fn await_upgrade(&self) -> Step {
-        wait(format!("the cluster has the formats of an older release; {}", self.advice.upgrading()))
-    }
-
     fn bar(&self, id: NodeId, disk: DiskId) -> Step {
         Step::Bars(self.bars.clone().without(id).with(id, Some(disk)), format!("node {id} asks to leave"))
     }
 
     fn reserve(&self, seat: Seat, note: String) -> Step {
-        let is_limited = !self.version.has_seats() || planted!("one-repair-at-a-time");
-        match self.seats.iter().find(|it| it.node != seat.node) {
-            Some(other) if is_limited => wait(format!(
-                "the leader first repairs node {}; to repair several nodes at once, {}",
-                other.node,
-                self.advice.upgrading()
-            )),
-            _ if self.seats.is_full() => wait("too many nodes have died in their repairs; remove them"),
-            _ => Step::Seats(self.seats.clone().with(seat), note),
+        let is_second = self.seats.iter().any(|it| it.node != seat.node);
+        if self.seats.is_full() || (is_second && planted!("one-repair-at-a-time")) {
+            return wait("too many nodes have died in their repairs; remove them");
         }
+        Step::Seats(self.seats.clone().with(seat), note)
     }
 
     /// Returns the next step for each seat whose node is a member again, and `follows` this leader.
@@ -351,7 +303,8 @@ impl Applicant<'_> {
     }
 
     /// Returns the address at which this applicant may take the place of `lost`, or `None` if it is another node with
-    /// the same id. Only a name shows that a node at another address is meant as the same member.
+    /// the same id. Only a name shows that a node at another address is meant as the same member, and a node of release
+    /// 0.1.9 can have none.
     fn place_of<'a>(&'a self, lost: &'a Member) -> Option<&'a str> {
         let own = &self.application.address;
         if !self.terms.wish.is_firm() || own.is_empty() {
@@ -364,7 +317,7 @@ impl Applicant<'_> {
     /// member that it cannot reach.
     fn add_at(&self, address: &str, member: Member) -> Step {
         if !self.has_answered_at(address) && !planted!("joiner-is-added-at-any-address") {
-            return Step::Call([address.into()].into());
+            return Step::Call(address.into());
         }
         Step::Change(MemberChange::AddLearner {
             id: self.application.node,

@@ -2,17 +2,15 @@
 //!
 //! A node that has a link to the leader sends a letter. Any other node encloses its application in each handshake, asks
 //! the members to which it is connected, and dials the leader that a member's card has named.
-//! An embedded node also asks its seeds (`embedded/members/`).
 
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::mem;
 
 use super::choice::Choice;
 use super::{Lack, PAUSE};
-use crate::codec::card::{CARD_LEVEL, Card};
+use crate::codec::card::Card;
 use crate::codec::letter::{Application, Content, Decision, Letter};
 use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, Fault, LinkId, Node};
@@ -28,14 +26,6 @@ const WARNING_INTERVAL: Micros = 30_000_000;
 /// The longest time between two applications.
 const LONGEST_PAUSE: Micros = 1_000_000;
 
-/// The result of an embedded node's probe of `address`.
-#[derive(Debug)]
-pub(in crate::node) struct Answer {
-    pub(in crate::node) address: String,
-    /// The card and the decision of the node there, or the reason why there are none.
-    pub(in crate::node) result: Result<(Card, Decision), String>,
-}
-
 #[derive(Debug, Default)]
 pub(in crate::node) struct Applying {
     pub(in crate::node) due_at: Option<Micros>,
@@ -44,7 +34,6 @@ pub(in crate::node) struct Applying {
     leader: Option<(ClusterId, NodeId, String)>,
     /// The address at which a member has last reached this node.
     pub(super) called_at: Option<String>,
-    answers: Vec<Answer>,
     /// The leader's refusal of the latest application.
     pub(in crate::node) refusal: Option<Refused>,
 }
@@ -68,12 +57,6 @@ impl Applying {
         }
     }
 
-    /// Keeps `answer` for the node's next step.
-    pub(in crate::node) fn take_answer(&mut self, answer: Answer) {
-        self.answers.push(answer);
-        self.due_at = Some(0);
-    }
-
     /// Begins a new series of applications.
     pub(in crate::node) fn restart(&mut self) {
         self.effort = None;
@@ -82,7 +65,7 @@ impl Applying {
     }
 
     /// Returns the time until the next application. It grows, because the first steps are quick and catching up is not.
-    pub(in crate::node) fn pause(&self, now: Micros) -> Micros {
+    fn pause(&self, now: Micros) -> Micros {
         self.effort
             .as_ref()
             .map_or(PAUSE, |it| (now.saturating_sub(it.since) / 8).clamp(PAUSE, LONGEST_PAUSE))
@@ -94,9 +77,8 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn application(&self) -> Option<Application> {
         self.facts().filter(|_| self.stopping.is_none())?;
         let mut application = self.belonging.standing.application(self.log().as_ref())?;
-        if let Some((terms, effort)) = application.terms.as_mut().zip(self.belonging.applying.effort.as_ref())
-        {
-            terms.waited = self.now.mono.saturating_sub(effort.since);
+        if let Some(effort) = &self.belonging.applying.effort {
+            application.terms.waited = self.now.mono.saturating_sub(effort.since);
         }
         Some(Application {
             process: self.name_process(),
@@ -139,8 +121,8 @@ impl<S: StateMachine> Node<S> {
                 )
             }
             (Some(_), None) => {
-                "no leader has answered yet; if all listed peers have left or moved, list a present member; if the \
-                 leader runs release 0.1.8 or older, upgrade it".into()
+                "no leader has answered yet; if all listed peers have left or moved, list a present member"
+                    .into()
             }
             (None, None) => "no leader has answered yet".into(),
         }
@@ -150,9 +132,9 @@ impl<S: StateMachine> Node<S> {
     /// peers if it has long had no leader. The membership in its log may be outdated then.
     pub(super) fn helpers(&self) -> Vec<(NodeId, String)> {
         let Some(application) = self.application() else { return Vec::new() };
-        let is_lost = self.belonging.enrolment.name.is_some() && self.is_cut_off();
+        let is_lost = self.is_cut_off();
         let listed = self.config.founders.iter().filter(|_| is_lost).map(|(id, at)| (*id, at.peer.clone()));
-        let meant = application.terms.and_then(|it| it.seeks);
+        let meant = application.terms.seeks;
         let leader = self.belonging.applying.leader.clone().filter(|it| Some(it.0) == meant);
         listed.chain(leader.map(|(_, id, address)| (id, address))).collect()
     }
@@ -160,7 +142,6 @@ impl<S: StateMachine> Node<S> {
     /// Sends the next application.
     pub(super) fn tend_application(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
-        let answers = mem::take(&mut self.belonging.applying.answers);
         let is_waiting = matches!(self.belonging.standing.choice(), Some(Choice::Wait(_)));
         if self.application().is_none() && !is_waiting {
             self.belonging.applying.effort = None;
@@ -168,24 +149,20 @@ impl<S: StateMachine> Node<S> {
         }
         let warns_at = now.saturating_add(FIRST_WARNING);
         self.belonging.applying.effort.get_or_insert(Effort { since: now, warns_at, obstacle: None });
-        let has_answers = !answers.is_empty();
-        for answer in answers {
-            self.read_answer(answer, out);
-        }
         self.belonging.applying.due_at = Some(now.saturating_add(self.belonging.applying.pause(now)));
         let application = self.application();
         self.warn_of_obstacle(application.as_ref().is_some_and(|it| it.is_leaving), out);
-        let Some(application) = application.filter(|_| !has_answers) else { return };
+        let Some(application) = application else { return };
         let route = self.leader.and_then(|it| self.links.route_to(it));
         if self.leads() {
             let decision = self.consider(&application, out);
             self.follow_decision(decision, "this node");
-        } else if let Some(route) = route.filter(|it| it.level >= CARD_LEVEL) {
+        } else if let Some(route) = route {
             self.belonging.applying.refusal = None;
             self.send_letter(route.link, Content::Application(application), out);
-        } else if route.is_none() && self.member.is_some() {
+        } else if self.member.is_some() {
             // A member that had no leader at the handshake may know one by now, and its answer has that address.
-            for (_, link) in Vec::from_iter(self.links.open_at(CARD_LEVEL)) {
+            for (_, link) in Vec::from_iter(self.links.open()) {
                 self.send_letter(link, Content::Application(application.clone()), out);
             }
         }
@@ -204,25 +181,6 @@ impl<S: StateMachine> Node<S> {
             Some(Lack::Membership | Lack::Role) | None => "join",
         };
         out.warn(format!("this node is still trying to {aim} its cluster: {}", self.obstacle()));
-    }
-
-    fn read_answer(&mut self, Answer { address, result }: Answer, out: &mut Actions<S>) {
-        let source = format!("{address:?}");
-        match result {
-            Ok((card, decision)) => {
-                self.meet(&card, Some(&address), out);
-                if self.belonging.standing.means(&card) {
-                    self.follow_decision(decision, &source);
-                }
-            }
-            Err(why) => {
-                self.miss(&address, out);
-                // A leader's answer says more than the silence of a seed.
-                if self.belonging.applying.leader.is_none() {
-                    self.follow_decision(Decision::Wait(why), &source);
-                }
-            }
-        }
     }
 
     /// Acts on the `decision` of a member of this node's cluster, which `source` describes.

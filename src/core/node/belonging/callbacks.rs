@@ -10,10 +10,8 @@ use alloc::vec::Vec;
 use super::leading::wait;
 use super::records::Seats;
 use super::{PAUSE, Rejection};
-use crate::codec::announcement::Announcement;
-use crate::codec::card::CARD_LEVEL;
-use crate::codec::letter::{Application, Content, Decision, Terms, Wish};
-use crate::codec::peer::{Facts, Severity};
+use crate::codec::letter::{Application, Content, Decision};
+use crate::codec::peer::Severity;
 use crate::node::network::links::Stage;
 use crate::node::{Actions, LinkId, Node};
 use crate::raft::NodeId;
@@ -50,23 +48,22 @@ pub(in crate::node) enum Intake {
 
 impl<S: StateMachine> Node<S> {
     /// Returns the address at which the sender of `application` is known to answer.
-    pub(super) fn answered_at<'a>(&'a self, application: &'a Application, wish: Wish) -> Option<&'a str> {
+    pub(super) fn answered_at<'a>(&'a self, application: &'a Application) -> Option<&'a str> {
         let id = application.node;
         if id == self.config.raft.id {
-            let members = &self.roster.configuration.members;
-            return match self.links.open_at(CARD_LEVEL).next() {
+            return match self.links.open().next() {
                 Some(_) => self.belonging.applying.called_at.as_deref(),
                 // No follower can check the address.
-                None if wish.is_firm() || members.len() == 1 => Some(&application.address),
-                None => members.get(&id).map(|it| it.peer_address.as_str()),
+                None => Some(&application.address),
             };
         }
         let callback = self.belonging.leading.callbacks.get(&id);
         let held =
             callback.filter(|it| it.application.disk == application.disk).and_then(|it| self.proof_of(it));
-        let is_applicant = self.links.incarnation(id).is_some_and(|it| {
-            (it.disk, it.announcement.process) == (application.disk, Some(application.process))
-        });
+        let is_applicant = self
+            .links
+            .incarnation(id)
+            .is_some_and(|it| (it.disk, it.announcement.process) == (application.disk, application.process));
         self.links.dialled_address(held.or(self.links.link_of(id).filter(|_| is_applicant))?)
     }
 
@@ -92,11 +89,11 @@ impl<S: StateMachine> Node<S> {
         Some(callbacks.entry(application.node).or_insert(callback))
     }
 
-    /// Dials the sender of `application` at the next of its `addresses`, or asks a follower to dial this leader.
+    /// Dials the sender of `application` at `address`, or asks a follower to dial this leader.
     pub(super) fn call_back(
         &mut self,
         application: &Application,
-        addresses: &[String],
+        address: &str,
         out: &mut Actions<S>,
     ) -> Decision {
         let (id, last) = (application.node, self.belonging.leading.callbacks.get(&application.node));
@@ -113,54 +110,23 @@ impl<S: StateMachine> Node<S> {
         };
         if !is_dialling || callback.attempts == 0 {
             let attempt = callback.attempts;
-            let address = addresses[attempt % addresses.len()].clone();
-            callback.address.clone_from(&address);
+            callback.address = address.into();
             callback.attempts += 1;
             self.update_contacts(out);
-            let followers = Vec::from_iter(self.links.open_at(CARD_LEVEL).map(|it| it.1));
+            let followers = Vec::from_iter(self.links.open().map(|it| it.1));
             if id != self.config.raft.id {
-                self.links.dial_at(id, &address, self.now.mono);
-            } else if let Some(at) = (attempt / addresses.len()).checked_rem(followers.len()) {
-                self.send_letter(followers[at], Content::CallMe(address), out);
+                self.links.dial_at(id, address, self.now.mono);
+            } else if let Some(at) = attempt.checked_rem(followers.len()) {
+                self.send_letter(followers[at], Content::CallMe(address.into()), out);
             }
         }
-        wait(format!(
-            "the leader has not reached this node at {:?}; check that address",
-            addresses.join(" or ")
-        ))
-    }
-
-    /// Returns the application of a node whose build encloses none. Such a node has sent a letter before, or `applies`
-    /// for a repair by a tag in its handshake.
-    pub(in crate::node) fn implied_application(
-        &self,
-        facts: &Facts,
-        announcement: &Announcement,
-        applies: bool,
-    ) -> Option<Application> {
-        let callback = self.belonging.leading.callbacks.get(&facts.node).filter(|it| !it.is_move);
-        let sent = callback.map(|it| &it.application).filter(|it| it.disk == facts.disk);
-        if !applies || sent.is_some_and(|it| !self.is_expected(it.node)) {
-            return sent.cloned();
-        }
-        Some(Application {
-            node: facts.node,
-            disk: facts.disk,
-            cluster: facts.cluster,
-            process: announcement.process.unwrap_or_default(),
-            term: 0,
-            can_do: announcement.can_do,
-            address: String::new(),
-            is_leaving: false,
-            has_lost_data: false,
-            terms: Some(Terms { seeks: self.cluster_id(), repairs: true, ..Terms::default() }),
-        })
+        wait(format!("the leader has not reached this node at {address:?}; check that address"))
     }
 
     /// Returns whether a node with the id `id` and a new disk would repair a member.
     fn is_expected(&self, id: NodeId) -> bool {
         let is_member = self.roster.configuration.members.contains_key(&id);
-        self.version().has_repair() && id != self.config.raft.id && (is_member || self.has_seat(id))
+        id != self.config.raft.id && (is_member || self.has_seat(id))
     }
 
     /// Handles the `application` in the handshake on `link`. `verdict` is the result of the usual checks.
@@ -172,10 +138,10 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) -> Intake {
         let (id, members) = (application.node, &self.roster.configuration);
-        let Some(terms) = self.terms_of(application).filter(|_| !members.names(id, application.disk)) else {
+        if !self.is_meant_by(application) || members.names(id, application.disk) {
             return Intake::Passed(verdict, None);
-        };
-        let repairs = terms.repairs && self.is_expected(id);
+        }
+        let repairs = application.terms.repairs && self.is_expected(id);
         let is_awaited = self.has_seat(id) || self.belonging.leading.callbacks.contains_key(&id);
         let is_wanted = repairs || (is_awaited && !members.members.contains_key(&id));
         let leads = self.leads() && application.term <= self.term;
@@ -191,7 +157,7 @@ impl<S: StateMachine> Node<S> {
             callback.address = address;
             self.links.hold_applicant(link);
             let answer = self.answer_application(application, out);
-            if self.links.stage(link).is_some() && application.can_do.has_seats() {
+            if self.links.stage(link).is_some() {
                 self.send_letter(link, answer, out);
             }
             return Intake::Held;
@@ -235,40 +201,5 @@ impl<S: StateMachine> Node<S> {
                 self.links.dial_at(id, &callback.address, now);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::embedded::Config;
-    use crate::raft::{DiskId, Version};
-    use crate::replica::testing::Tape;
-    use crate::time::Now;
-
-    #[test]
-    fn leader_tries_the_next_address_of_an_applicant_only_after_its_dial_has_failed() {
-        let (config, out) = (Config::new(1, [(1, "own")], 7).node, &mut Actions::new());
-        let mut node = Node::<Tape>::new(config, Now::new(0, 0), out).unwrap();
-        let application = Application {
-            node: NodeId(2),
-            disk: DiskId(2),
-            cluster: None,
-            process: 1,
-            term: 0,
-            can_do: Version::FIRST,
-            address: "new".into(),
-            is_leaving: false,
-            has_lost_data: false,
-            terms: None,
-        };
-        let mut call_back = |node: &mut Node<Tape>| {
-            node.call_back(&application, &["old".into(), "new".into()], out);
-            node.belonging.leading.callbacks[&NodeId(2)].address.clone()
-        };
-        assert_eq!([call_back(&mut node), call_back(&mut node)], ["old", "old"]);
-        node.dial(&mut Actions::new());
-        node.links.dial_failed(NodeId(2), 0);
-        assert_eq!(call_back(&mut node), "new");
     }
 }

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::settings::Settings;
-use crate::codec::card::{Card, Memory};
+use crate::codec::card::Card;
 use crate::gather::gather;
 use crate::raft::NodeId;
 use crate::storage::{ClusterId, is_of_cluster};
@@ -34,8 +34,8 @@ pub(in crate::node) struct Past {
 }
 
 impl Past {
-    fn is_home(&self, cluster: Option<ClusterId>) -> bool {
-        cluster.is_some_and(|cluster| self.homes.iter().any(|home| is_of_cluster(*home, cluster)))
+    fn is_home(&self, cluster: ClusterId) -> bool {
+        self.homes.iter().any(|home| is_of_cluster(*home, cluster))
     }
 
     fn has_home(&self) -> bool {
@@ -48,8 +48,7 @@ impl Past {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Heard {
     node: NodeId,
-    /// `None` for a build whose refusals do not name their cluster.
-    cluster: Option<ClusterId>,
+    cluster: ClusterId,
     name: Option<String>,
     has_leader: bool,
     until: Micros,
@@ -58,8 +57,8 @@ struct Heard {
 /// The result of the evidence so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) enum Choice {
-    /// Apply to this cluster. `None` stands for that of the listed peers, whose build does not name it.
-    Join(Option<ClusterId>),
+    /// Apply to this cluster.
+    Join(ClusterId),
     /// Some listed peers have not been asked yet.
     Ask,
     /// Wait for the given reason.
@@ -87,18 +86,17 @@ impl Evidence {
         dialled: Option<&str>,
         now: Micros,
     ) {
-        let heard = Heard {
+        let heard = card.cluster.map(|cluster| Heard {
             node: card.node,
-            cluster: card.cluster,
-            name: if is_akin(settings, card) { &settings.enrolment.name } else { &card.name }.clone(),
+            cluster,
+            name: if is_akin(settings, card) { Some(settings.name.clone()) } else { card.name.clone() },
             has_leader: card.leader.is_some(),
             until: now.saturating_add(EVIDENCE_LASTS),
-        };
-        let is_identified = card.cluster.is_some() && self.identifies(settings, past, card);
+        });
+        let is_identified = card.cluster.is_some_and(|it| past.is_home(it) || is_akin(settings, card));
         match dialled {
             Some(address) if settings.lists(card.node, address) => {
-                let is_member = card.cluster.is_some() || (card.is_guessed && card.settings == 0);
-                self.answers.insert(address.into(), is_member.then_some(heard));
+                self.answers.insert(address.into(), heard);
                 return;
             }
             Some(address) => self.miss(settings, address, Micros::MAX),
@@ -110,9 +108,9 @@ impl Evidence {
             }
             None => {}
         }
-        let is_outranked = |last: &Heard| last.has_leader && !heard.has_leader;
-        if is_identified && !self.call.as_ref().is_some_and(is_outranked) {
-            self.call = Some(heard);
+        let is_outranked = self.call.as_ref().is_some_and(|last| last.has_leader && card.leader.is_none());
+        if is_identified && !is_outranked {
+            self.call = heard;
         }
     }
 
@@ -128,18 +126,12 @@ impl Evidence {
         self.call.take_if(|it| it.until <= now);
     }
 
-    /// Returns whether the files or the settings of this node identify the cluster of a caller.
-    fn identifies(&self, settings: &Settings, past: &Past, card: &Card) -> bool {
-        let has_old_peers = self.answers.values().flatten().any(|it| it.cluster.is_none());
-        past.is_home(card.cluster) || settings_identify(settings, card) || (card.is_guessed && has_old_peers)
-    }
-
     /// Returns the answers and the call that count. A caller without a leader may be left over from an earlier cluster,
     /// so any answer outranks it.
     fn witnesses<'a>(&'a self, settings: &'a Settings) -> impl Iterator<Item = &'a Heard> {
         let has_name = |it: &&Heard| has_same_name(settings, it.name.as_deref());
         let answers = self.answers.values().flatten().filter(has_name);
-        let has_answer = answers.clone().any(|it| it.cluster.is_some());
+        let has_answer = answers.clone().next().is_some();
         let call = self.call.iter().filter(move |it| it.has_leader || !has_answer);
         answers.chain(call.filter(has_name))
     }
@@ -156,14 +148,9 @@ impl Evidence {
         if past.has_home() {
             return self.miss_home(settings, past);
         }
-        let mut named = self.witnesses(settings).filter(|it| it.cluster.is_some());
-        let Some(first) = named.next() else {
-            return match self.witnesses(settings).next() {
-                Some(_) => Choice::Join(None),
-                None => Choice::Wait(self.explain_silence(settings)),
-            };
-        };
-        match named.find(|it| it.cluster != first.cluster) {
+        let mut witnesses = self.witnesses(settings);
+        let Some(first) = witnesses.next() else { return Choice::Wait(self.explain_silence(settings)) };
+        match witnesses.find(|it| it.cluster != first.cluster) {
             Some(other) => Choice::Wait(format!(
                 "{} and {} belong to different clusters, so this node joins neither; stop the node that is left over, \
                  or correct this node's list of peers",
@@ -175,7 +162,7 @@ impl Evidence {
     }
 
     fn miss_home(&self, settings: &Settings, past: &Past) -> Choice {
-        let is_foreign = |it: &&Heard| it.cluster.is_some() && has_same_name(settings, it.name.as_deref());
+        let is_foreign = |it: &&Heard| has_same_name(settings, it.name.as_deref());
         let mut foreign = self.answers.values().flatten().filter(is_foreign);
         let is_unanimous = foreign.clone().count() == settings.listed().count();
         match foreign.find(|it| it.has_leader) {
@@ -197,7 +184,7 @@ impl Evidence {
                 "{} belongs to {}, but this node to {}; check the list of peers, and the name in {}",
                 self.describe(heard),
                 cluster_called(heard.name.as_deref()),
-                cluster_called(settings.name()),
+                cluster_called(Some(&settings.name)),
                 settings.advice.naming()
             ),
             None => "no member has answered at a listed address; if they have all left or moved, list a present member"
@@ -216,46 +203,32 @@ impl Evidence {
     /// Returns whether an operator of `cluster` may add this node. That needs less than a choice: nothing that the
     /// node knows may speak against it.
     pub(super) fn tolerates(&self, settings: &Settings, past: &Past, cluster: ClusterId) -> bool {
-        if let Choice::Join(Some(chosen)) = self.choice(settings, past) {
+        if let Choice::Join(chosen) = self.choice(settings, past) {
             return chosen == cluster;
         }
         if past.is_in_database && past.has_home() {
-            return past.is_home(Some(cluster));
+            return past.is_home(cluster);
         }
-        let known: BTreeSet<_> = gather(self.witnesses(settings).filter_map(|it| it.cluster));
+        let known: BTreeSet<_> = gather(self.witnesses(settings).map(|it| it.cluster));
         known.is_empty() || known.contains(&cluster)
     }
 }
 
-/// Returns whether the settings alone show that the caller with `card` is of the cluster that they mean.
-pub(super) fn settings_identify(settings: &Settings, card: &Card) -> bool {
-    planted!("any-call-adopts" => return has_same_name(settings, card.name.as_deref()));
-    // A founder inverts its hash when it gives up founding.
-    let is_own = |hash: u128| hash == settings.hash() || !hash == settings.hash();
-    let is_recognized = match card.memory {
-        Memory::Met(hash) => is_own(hash),
-        // The first node of a grown cluster lists nobody. Its id at its address is all that it can go by.
-        Memory::Member => settings.founders.keys().eq([&settings.id]),
-        Memory::Founder | Memory::Stranger => false,
-    };
-    is_akin(settings, card) && (settings.name().is_some() || is_own(card.settings) || is_recognized)
-}
-
 /// Returns whether the sender of `card` has the name in the settings, or has the same settings without a name. The
-/// latter is the case while a cluster gets its name.
+/// latter is the case while a cluster of release 0.1.9 is upgraded.
 pub(super) fn is_akin(settings: &Settings, card: &Card) -> bool {
     has_same_name(settings, card.name.as_deref())
         || (card.name.is_none() && [card.settings, !card.settings].contains(&settings.hash_with(None)))
 }
 
-/// Returns whether `name` is that in the settings. Having no name is a name too.
+/// Returns whether `name` is that in the settings.
 pub(super) fn has_same_name(settings: &Settings, name: Option<&str>) -> bool {
-    settings.name() == name || planted!("names-are-not-compared")
+    name == Some(&settings.name) || planted!("names-are-not-compared")
 }
 
-/// Returns whether both sides have a name, and the names differ. A cluster that gets its name has nodes without one.
+/// Returns whether there is a `name`, and it differs from that in the settings.
 pub(super) fn names_conflict(settings: &Settings, name: &Option<String>) -> bool {
-    settings.name().is_some() && name.is_some() && !has_same_name(settings, name.as_deref())
+    name.is_some() && !has_same_name(settings, name.as_deref())
 }
 
 pub(super) fn cluster_called(name: Option<&str>) -> String {
@@ -265,12 +238,12 @@ pub(super) fn cluster_called(name: Option<&str>) -> String {
 #[test]
 fn answer_outlasts_the_dials_that_time_out_in_a_slow_lookup() {
     let address = |id: u64| crate::node::Addresses { peer: format!("{id}"), client: String::new() };
-    let settings = Settings::new(NodeId(2), [1, 2].map(|id| (NodeId(id), address(id))).into());
+    let settings = Settings::of(NodeId(2), [1, 2].map(|id| (NodeId(id), address(id))).into());
     let (past, mut evidence) = (Past::default(), Evidence::default());
-    let card = Card { cluster: Some(7), ..Card::guessed(NodeId(1), None) };
+    let card = Card { cluster: Some(7), name: Some("shop".into()), ..Card::blank(NodeId(1)) };
     evidence.hear(&settings, &past, &card, Some("1"), 0);
     evidence.miss(&settings, "1", EVIDENCE_LASTS - 1);
-    assert_eq!(evidence.choice(&settings, &past), Choice::Join(Some(7)));
+    assert_eq!(evidence.choice(&settings, &past), Choice::Join(7));
     evidence.miss(&settings, "1", EVIDENCE_LASTS);
     assert!(matches!(evidence.choice(&settings, &past), Choice::Wait(_)));
 }

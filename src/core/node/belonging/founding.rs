@@ -149,7 +149,7 @@ mod tests {
     }
 
     fn first_of(founders: &BTreeMap<NodeId, Addresses>) -> Founding {
-        Founding::new(&Settings::new(NodeId(1), founders.clone()))
+        Founding::new(&Settings::of(NodeId(1), founders.clone()))
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Standing {
         let theirs = card.cluster.or(card.seeks);
         let is_same_cluster = theirs.is_some() && theirs == self.meant_cluster();
         if names_conflict(settings, &card.name) || !(is_akin(settings, card) || is_same_cluster) {
-            let (theirs, ours) = (cluster_called(card.name.as_deref()), cluster_called(settings.name()));
+            let (theirs, ours) = (cluster_called(card.name.as_deref()), cluster_called(Some(&settings.name)));
             let text = format!(
                 "node {id} belongs to {theirs}, and node {own} to {ours}, so they stay apart; check the lists of \
                  peers, and the names in {}",
@@ -172,8 +172,9 @@ impl Standing {
     /// Says what to do for node `id`, which has lost its data. Removing a node would undo its self-repair.
     fn remedy_for_loss(&self, id: NodeId) -> String {
         let settings = &self.settings;
-        if settings.repairs && settings.name().is_some() {
-            return "it repairs itself, which needs no command".into();
+        if settings.repairs {
+            return "it repairs itself, which needs no command; if it has self-repair off, turn that on"
+                .into();
         }
         format!(
             "unless its log says that it repairs itself, restore its directory (the original, never an older copy), or \
@@ -201,9 +202,8 @@ impl Standing {
                 advice.may_found(false)
             )
         } else {
-            let setting = if self.settings.name().is_some() { "their settings" } else { advice.founders() };
             format!(
-                "node {id} and node {own} were started with different lists in {setting}; use the same list for both"
+                "node {id} and node {own} were started with different lists of peers; use the same list for both"
             )
         };
         reject(Severity::Retry, text)

@@ -10,8 +10,7 @@ use super::admission::{Applicant, Cluster, RIVALRY, Step};
 use super::callbacks::Callback;
 use super::choice::names_conflict;
 use super::records::{BARS, Bars, SEATS, Seats};
-use crate::codec::card::CARD_LEVEL;
-use crate::codec::letter::{Application, Content, Decision, Terms, Wish};
+use crate::codec::letter::{Application, Content, Decision};
 use crate::codec::vitals::RepairReport;
 use crate::node::{Action, Actions, Node, Note};
 use crate::raft::{Change, ChangeRefused, DiskId, LogIndex, MAX_MEMBERS, MemberChange, NodeId};
@@ -65,20 +64,14 @@ impl<S: StateMachine> Node<S> {
             members: self.replica()?.raft().configuration(),
             bars: &self.bars(),
             seats: &self.seats(),
-            version: self.version(),
-            admits: self.belonging.enrolment.admits,
             advice: self.options.advice,
         }))
     }
 
-    /// Returns the terms of `application` if it is meant for this cluster. A node of release 0.1.8 chooses no cluster,
-    /// and means any without a name.
-    pub(super) fn terms_of(&self, application: &Application) -> Option<Terms> {
-        let (own, settings) = (self.cluster_id()?, self.belonging.standing.settings());
-        let seeks = application.cluster.or(settings.name().is_none().then_some(own));
-        let terms =
-            application.terms.clone().unwrap_or(Terms { seeks, wish: Wish::Voter, ..Terms::default() });
-        (terms.seeks == Some(own) && !names_conflict(settings, &terms.name)).then_some(terms)
+    /// Returns whether `application` is meant for this cluster.
+    pub(super) fn is_meant_by(&self, Application { terms, .. }: &Application) -> bool {
+        let is_sought = terms.seeks.is_some() && terms.seeks == self.cluster_id();
+        is_sought && !names_conflict(self.belonging.standing.settings(), &terms.name)
     }
 
     /// Returns the letter that answers `application`.
@@ -88,33 +81,22 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) -> Content {
         let decision = self.consider(application, out);
-        let needs_members = application.terms.is_none() && self.terms_of(application).is_some();
-        let members = self.roster.configuration.members.iter().filter(|_| needs_members);
-        Content::Decision {
-            decision,
-            leader: self.leader,
-            members: members.map(|(id, member)| (*id, member.peer_address.clone())).collect(),
-            card: application.terms.is_some().then(|| self.card(application.node)),
-        }
+        let card = self.card(application.node);
+        Content::Decision { decision, leader: self.leader, members: Vec::new(), card }
     }
 
     /// Takes the next step for `application` if this node leads, and returns the answer.
     pub(super) fn consider(&mut self, application: &Application, out: &mut Actions<S>) -> Decision {
         let (id, version) = (application.node, self.version());
-        let Some(terms) = self.terms_of(application).filter(|_| self.member.is_some()) else {
+        if !self.is_meant_by(application) || self.member.is_none() {
             return wait("the node there is not a member of the cluster that this node means");
-        };
+        }
         if !self.leads() || self.term < application.term {
             let leader = self.leader.filter(|_| !self.leads());
             return Decision::Refused(leader.map_or(Refused::NoLeader, Refused::NotLeader));
         }
         if !self.is_settled_leader() {
             return wait("the leader waits for a change to be committed");
-        }
-        if application.is_leaving && !version.has_bars() {
-            // Only an old cluster refuses. A new cluster is about to upgrade itself, so its applicant waits.
-            let is_new = self.startup.raised_in_term.is_some();
-            return if is_new { wait("the cluster is new") } else { Decision::Refused(Refused::NotRaised) };
         }
         if !application.can_do.covers(&version) {
             return Decision::Rejected(format!(
@@ -124,21 +106,20 @@ impl<S: StateMachine> Node<S> {
         }
         let running = match self.links.link_of(id).filter(|_| self.is_known_member(id)) {
             _ if id == self.config.raft.id => Some(self.name_process()),
-            Some(_) => self.links.incarnation(id).and_then(|it| it.announcement.process),
+            Some(_) => self.links.incarnation(id).map(|it| it.announcement.process),
             None => None,
         };
         let applicant = Applicant {
             application,
-            terms: &terms,
-            answered_at: self.answered_at(application, terms.wish),
+            terms: &application.terms,
+            answered_at: self.answered_at(application),
             has_rival: running.is_some_and(|it| it != application.process),
             rival_answers: id == self.config.raft.id
                 || self.replica().is_some_and(|it| it.raft().has_answered_within(id, RIVALRY / 2)),
             may_be_forgotten: self.promises.may_have_forgotten(application.disk),
-            is_listed: self.config.founders.contains_key(&id),
         };
         match self.decide(|cluster| cluster.next_step(&applicant)) {
-            Some(Step::Call(addresses)) => self.call_back(application, &addresses, out),
+            Some(Step::Call(address)) => self.call_back(application, &address, out),
             Some(step) => {
                 // A bar must not outlive a removal that cannot be made.
                 let is_leaver =
@@ -159,8 +140,8 @@ impl<S: StateMachine> Node<S> {
         application: &Application,
         out: &mut Actions<S>,
     ) -> Option<Decision> {
-        let (id, terms) = (application.node, application.terms.as_ref()?);
-        let route = self.links.route_to(id).filter(|it| self.leader == Some(id) && it.level >= CARD_LEVEL)?;
+        let (id, terms) = (application.node, &application.terms);
+        let route = self.links.route_to(id).filter(|_| self.leader == Some(id))?;
         let is_elsewhere = self.links.address_of(id) != Some(&application.address);
         if terms.name.is_none() || !is_elsewhere || planted!("twin-of-the-leader-goes-unnoticed") {
             return None;
@@ -249,6 +230,7 @@ impl<S: StateMachine> Node<S> {
         let is_current = replica.applied().term == self.term && self.is_catalog_settled();
         self.leads()
             && self.is_running()
+            && !self.floor.is_below()
             && self.belonging.leading.step.is_none()
             && replica.raft().configurations(replica.status().commit).count() == 1
             && (is_current || planted!("repair-acts-on-an-outdated-record"))
@@ -319,16 +301,13 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn holds_back(&mut self, change: &Change) -> Result<bool, Refused> {
         planted!("repair-outlives-a-removal" => return Ok(false));
-        // An older member that has passed the change on could not read this refusal.
-        let mut learners = self.belonging.leading.learners.iter().filter(|_| self.version().has_seats());
+        let mut learners = self.belonging.leading.learners.iter();
         if let Some(&id) = learners.find(|id| change.steps.contains(&MemberChange::Promote(**id))) {
             return Err(Refused::Change(ChangeRefused::PermanentLearner(id)));
         }
-        let (bars, seats) =
+        let (mut bars, seats) =
             self.decide(|it| (it.bars_before(change), it.seats_before(change))).ok_or(Refused::NoLeader)?;
         let is_settled = self.is_settled_leader();
-        let keeps_bars = self.is_embedded || self.belonging.enrolment.admits;
-        let mut bars = bars.filter(|_| keeps_bars && (self.version().has_bars() || !is_settled));
         if bars.is_some() {
             match self.check_step(&Change { force: false, ..change.clone() }) {
                 // The bar could not be committed either.

@@ -6,16 +6,12 @@ use alloc::vec::Vec;
 
 use super::choice::Choice;
 use super::refusals::{Consequence, Refusal};
-use crate::codec::card::{Card, Memory};
-use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::options::Advice;
-use crate::node::{Action, Actions, Fault, LinkId, Node, Note, Phase};
+use crate::codec::card::Card;
+use crate::codec::peer::Severity;
+use crate::node::{Action, Actions, Fault, Node, Note, Phase};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
 use crate::storage::FileName;
-
-/// The link level of release 0.1.8, whose founders halt when they get a claim.
-const AWAITS_CLAIMS: u16 = 5;
 
 impl<S: StateMachine> Node<S> {
     /// Returns this node's card for the node `to`.
@@ -111,16 +107,16 @@ impl<S: StateMachine> Node<S> {
         self.belonging.applying.due_at = Some(0);
     }
 
-    /// Handles a refusal of this node by the sender of `card`, whose build has the given `link_level`.
+    /// Handles a refusal of this node by the sender of `card`.
     #[cold]
     pub(in crate::node) fn refused(
         &mut self,
         card: &Card,
         (text, severity): (String, Severity),
-        (dialled, link_level): (Option<&str>, u16),
+        dialled: Option<&str>,
         out: &mut Actions<S>,
     ) {
-        let text = self.log_refusal(card.node, text, severity, out);
+        self.log_refusal(card.node, &text, severity, out);
         if self.startup.is_forming() {
             return;
         }
@@ -129,7 +125,6 @@ impl<S: StateMachine> Node<S> {
             card,
             severity,
             dialled,
-            is_legacy: link_level == 0,
             peers: self.links.members().count(),
             connected: &connected,
             patience: self.config.raft.election_timeout.saturating_mul(2),
@@ -158,35 +153,21 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Logs a refusal, and returns its text with the advice that fits this node.
-    fn log_refusal(
-        &mut self,
-        peer: NodeId,
-        text: String,
-        severity: Severity,
-        out: &mut Actions<S>,
-    ) -> String {
+    /// Logs a refusal, unless this node needs no operator to overcome it.
+    fn log_refusal(&mut self, peer: NodeId, text: &str, severity: Severity, out: &mut Actions<S>) {
         let (id, advice, is_empty) = (self.config.raft.id, self.options.advice, self.member.is_none());
-        // An older build advises the server's commands, also to a node within a program.
-        let remedy = Advice::Methods.replace_and_start(id);
-        let text = match (severity, advice) {
-            (Severity::Replaced(_), Advice::Methods) if !text.ends_with(&remedy) => {
-                format!("{text}; in a program, {remedy}")
-            }
-            _ => text,
-        };
         let warning = match severity {
             // Such a node asks to be added, and logs what it waits for if that takes long.
-            Severity::Stranger(_) if is_empty && self.belonging.enrolment.wish.is_firm() => return text,
+            Severity::Stranger(_) if is_empty && self.belonging.standing.settings().wish.is_firm() => return,
             // Every member rejects a node that has not been added yet. Use the same text for all of them, so
             // that it is logged only once.
             Severity::Stranger(_) if is_empty && self.founding().is_joining() => {
                 format!("this node is not a member yet; to add it: {}", advice.adding(id))
             }
             // Such a node repairs itself, or halts with advice of its own.
-            Severity::Replaced(_) if !is_empty && self.belonging.enrolment.name.is_some() => return text,
+            Severity::Replaced(_) if !is_empty => return,
             // The peer's text advises a restore or a replacement by hand, which would only disturb the repair.
-            Severity::Replaced(_) if is_empty && self.options.repairs_itself => {
+            Severity::Replaced(_) if self.options.repairs_itself => {
                 format!(
                     "node {peer} knows this node with another disk; self-repair needs no command for that"
                 )
@@ -194,28 +175,6 @@ impl<S: StateMachine> Node<S> {
             _ => format!("node {peer} refuses this node: {text}"),
         };
         self.notices.warn_once(warning, out);
-        text
-    }
-
-    /// Tells a node of release 0.1.8, which has refused the call on `link`, that it has been dialled as the member
-    /// `peer`. A newer node reads that in the card.
-    pub(in crate::node) fn claim_member(
-        &mut self,
-        link: LinkId,
-        peer: NodeId,
-        link_level: u16,
-        out: &mut Actions<S>,
-    ) {
-        let card = self.card(peer);
-        let stored = self.roster.configuration.members.get(&peer).map(|it| it.peer_address.as_str());
-        let is_missed = self.links.link_of(peer).is_none() && stored == self.links.dialled_address(link);
-        let is_credible =
-            card.name.is_none() && (card.leader.is_some() || matches!(card.memory, Memory::Met(_)));
-        if let Some(cluster) =
-            card.cluster.filter(|_| link_level == AWAITS_CLAIMS && is_missed && is_credible)
-        {
-            self.send_on(link, &PeerMessage::Claim { node: peer, cluster }, out);
-        }
     }
 
     /// Returns whether the configuration at the committed index `commit` lists this node with its current disk
@@ -249,37 +208,24 @@ impl<S: StateMachine> Node<S> {
         if self.defer_halt_for_successor() {
             return;
         }
-        let (id, advice) = (self.config.raft.id, self.options.advice);
-        let rest = match self.belonging.enrolment.name {
-            Some(_) => ", and add it again unless it has left by itself".into(),
-            None => format!(" and {}, then add it again", advice.joining()),
-        };
+        let id = self.config.raft.id;
         self.belonging.is_removed = true;
         self.fault = Some(Fault::Fenced(format!(
-            "node {id} was removed from the cluster; to bring it back, start it with an empty directory{rest}"
+            "node {id} was removed from the cluster; to bring it back, start it with an empty directory, and add it \
+             again unless it has left by itself"
         )));
     }
 
-    /// Returns a sentence about this node for each setting that will cause trouble later.
-    pub(in crate::node) fn risky_settings(&self) -> impl Iterator<Item = String> {
-        let standing = &self.belonging.standing;
-        let stored = self.roster.configuration.members.get(&self.config.raft.id).map(|it| &it.peer_address);
-        let unreachable = stored.filter(|it| self.is_embedded && !super::can_be_dialled(it)).map(|address| {
-            format!(
-                "has the address {address:?} in the membership, which no other node can dial; restart it with the \
-                 address at which the others reach it"
-            )
-        });
-        standing.founding_risk(&self.roster.configuration).into_iter().chain(unreachable)
+    /// Returns a sentence about this node if its settings could found a second cluster.
+    pub(in crate::node) fn founding_risk(&self) -> Option<String> {
+        self.belonging.standing.founding_risk(&self.roster.configuration)
     }
 
-    /// Logs the [risky settings](Self::risky_settings), once in the life of the process.
+    /// Logs the [risk of a second cluster](Self::founding_risk), once in the life of the process.
     pub(in crate::node) fn warn_of_settings(&mut self, out: &mut Actions<S>) {
-        if !self.belonging.has_warned {
-            for risk in Vec::from_iter(self.risky_settings()) {
-                self.belonging.has_warned = true;
-                out.warn(format!("this node {risk}"));
-            }
+        if let Some(risk) = self.founding_risk().filter(|_| !self.belonging.has_warned) {
+            self.belonging.has_warned = true;
+            out.warn(format!("this node {risk}"));
         }
     }
 }

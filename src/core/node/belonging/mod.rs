@@ -9,8 +9,8 @@
 //!
 //! 1. **A node chooses its cluster, and is never chosen.** It goes by its own files, including damaged ones and its
 //!    database, then by its name, and then by the answers of its listed peers. If those disagree, it waits and says so.
-//! 2. **Nodes with different names do nothing to each other.** A member keeps its links while its cluster gets a name,
-//!    and a node with a name accepts one without a name if that has exactly its list of peers.
+//! 2. **Nodes with different names do nothing to each other.** A node of release 0.1.9 can have no name. It is accepted
+//!    if it is of the same cluster, or has exactly this node's list of peers, so that such a cluster can be upgraded.
 //! 3. **A call alone proves little.** It keeps an empty node from founding. It adopts that node only if the node's
 //!    settings identify the caller's cluster, or if an operator has added the node's disk there.
 //! 4. **Nodes found a cluster only if every listed peer is empty, and has the same list and name.**
@@ -37,14 +37,6 @@
 //! | has founded within ten minutes | that an older cluster counts it as a member | halts for good (`guards/verdict.rs`) |
 //!
 //! The table of the leader's side is in `admission.rs`.
-//!
-//! # Mistakes that only a name reveals
-//!
-//! A node without a name and without old files joins another cluster without a name in these cases:
-//!
-//! * All listed peers that answer belong to that cluster.
-//! * That cluster calls it, and has a member with the same list of peers.
-//! * That cluster calls it, and the node lists nobody else. If such a node has just founded, that call halts it.
 //!
 //! # Files
 //!
@@ -80,21 +72,17 @@ mod tests;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
-pub(super) use applying::Answer;
 pub(super) use callbacks::Intake;
-pub(super) use choice::Choice;
 pub(super) use founding::Founding;
 pub(super) use greeting::{Known, Rejection};
-pub(super) use settings::{Enrolment, can_be_dialled, check_name, check_peers};
+pub(super) use settings::{can_be_dialled, check_name, check_peers};
 pub(super) use standing::Lack;
 
 use self::settings::Settings;
 use self::standing::{Log, Standing};
-use super::{Actions, Config, Node};
-use crate::codec::card::CARD_LEVEL;
-use crate::codec::letter::Wish;
+use super::{Actions, Config, Node, Options};
 use crate::gather::gather;
-use crate::raft::{ConfigError, NodeId};
+use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::{Micros, earliest};
 
@@ -104,7 +92,6 @@ pub(super) const PAUSE: Micros = 20_000;
 /// What a node keeps about its place in a cluster.
 #[derive(Debug)]
 pub(super) struct Belonging {
-    pub(super) enrolment: Enrolment,
     pub(super) standing: Standing,
     pub(super) applying: applying::Applying,
     pub(super) leading: leading::Leading,
@@ -118,8 +105,7 @@ pub(super) struct Belonging {
 impl Belonging {
     pub(super) fn new(config: &Config) -> Self {
         Self {
-            enrolment: Enrolment::default(),
-            standing: Standing::new(Settings::new(config.raft.id, config.founders.clone())),
+            standing: Standing::new(Settings::new(config, &Options::default())),
             applying: applying::Applying::default(),
             leading: leading::Leading::default(),
             contacts: BTreeMap::new(),
@@ -136,37 +122,9 @@ impl Belonging {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Gives the node's cluster a `name`, and lets the node join, move and take the role of a voter or a learner by
-    /// itself. While it leads, it admits other nodes with that name. A node that is not among its founders
-    /// does not know its address, and waits for an operator. Call this before the first step.
-    ///
-    /// # Errors
-    ///
-    /// The name is empty, has more than 255 bytes or a control character, or the founders are no valid list of peers.
-    #[doc(hidden)]
-    pub fn name_cluster(&mut self, name: &str, is_learner: bool) -> Result<(), ConfigError> {
-        check_name(name)?;
-        let wish = if self.config.founders.contains_key(&self.config.raft.id) {
-            check_peers(self.config.raft.id, &self.config.founders)?;
-            if is_learner { Wish::Learner } else { Wish::Voter }
-        } else {
-            Wish::Nothing
-        };
-        self.belonging.enrolment =
-            Enrolment { name: Some(name.into()), wish, admits: true, ..Enrolment::default() };
-        Ok(())
-    }
-
     /// Starts the node's side with the settings, which cannot change once the directory has been read.
     pub(super) fn fix_settings(&mut self) {
-        self.belonging.standing = Standing::new(Settings {
-            id: self.config.raft.id,
-            founders: self.config.founders.clone(),
-            enrolment: self.belonging.enrolment.clone(),
-            may_found: self.options.may_found,
-            repairs: self.options.repairs_itself,
-            advice: self.options.advice,
-        });
+        self.belonging.standing = Standing::new(Settings::new(&self.config, &self.options));
     }
 
     #[inline]
@@ -178,9 +136,7 @@ impl<S: StateMachine> Node<S> {
     /// a second.
     #[cold]
     pub(super) fn review_belonging(&mut self) {
-        let is_current =
-            self.leader.is_some() && self.replica().is_some_and(|it| it.applied().term == self.term);
-        self.with_log(|standing, log| log.map(|log| standing.follow(log, is_current)));
+        self.with_log(|standing, log| log.map(|log| standing.follow(log)));
         self.belonging.applying.due_at = Some(0);
         self.belonging.leading.due_at = Some(0);
     }
@@ -213,16 +169,12 @@ impl<S: StateMachine> Node<S> {
     fn log(&self) -> Option<Log<'_>> {
         let raft = self.replica()?.raft();
         let commit = raft.status().commit;
-        let route = self.leader.and_then(|it| self.links.route_to(it));
-        // A leader of release 0.1.8 moves only the nodes that have seeds.
-        let has_seeds = !self.belonging.enrolment.seeds.is_empty() && self.version().has_bars();
         Some(Log {
             committed: raft.configurations(commit).next()?,
             commit,
             has_leader: self.leader.is_some(),
             is_cut_off: self.is_cut_off(),
             was_removed: raft.was_removed(),
-            stores_addresses: has_seeds || route.is_none_or(|it| it.level >= CARD_LEVEL),
         })
     }
 

@@ -78,7 +78,7 @@ impl Bars {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Seat {
     pub(super) node: NodeId,
-    /// The member as it was before its repair. For a new node, the disk's id is 0.
+    /// The member as it was before its repair. Release 0.1.9 has also kept seats for new nodes, with the disk id 0.
     pub(super) lost: Member,
     pub(super) has_vote: bool,
 }
@@ -112,7 +112,7 @@ impl Seats {
 
     /// Encodes one seat as the six lines that every release with self-repair reads: the cluster's id, the node's id,
     /// the lost disk's id, `voter` or `learner`, and the two addresses. Several seats are a CBOR list after the
-    /// cluster's id, and need cluster version 10.
+    /// cluster's id.
     pub(super) fn encode(&self, cluster: ClusterId) -> Vec<u8> {
         let mut bytes = Vec::new();
         match self.0.as_slice() {

@@ -9,7 +9,6 @@ use alloc::collections::BTreeSet;
 use super::choice::has_same_name;
 use super::standing::{LISTENING, Log, Standing};
 use crate::codec::card::{Card, Memory};
-use crate::codec::letter::Wish;
 use crate::codec::peer::Severity;
 use crate::raft::NodeId;
 use crate::time::Micros;
@@ -19,8 +18,6 @@ use crate::time::Micros;
 pub(super) struct Refusals {
     /// The peers that refuse this node's cluster id or disk id.
     of_identity: BTreeSet<NodeId>,
-    /// The peers of release 0.1.0 that have claimed once that this node's disk was rolled back.
-    suspecting: BTreeSet<NodeId>,
     /// The peers that say that this node is not a member.
     unknown_to: BTreeSet<NodeId>,
     /// The time since which the refusals would halt this node, unless its cluster makes contact.
@@ -34,8 +31,6 @@ pub(in crate::node) struct Refusal<'a> {
     pub(in crate::node) severity: Severity,
     /// The address at which this node has dialled the sender.
     pub(in crate::node) dialled: Option<&'a str>,
-    /// Whether the sender runs release 0.1.0.
-    pub(in crate::node) is_legacy: bool,
     /// The number of other members, or of other founders while there are no members.
     pub(in crate::node) peers: usize,
     pub(in crate::node) connected: &'a [NodeId],
@@ -95,18 +90,16 @@ impl Standing {
         }
         match severity {
             Severity::Replaced(_) if self.settings.repairs => Consequence::Repair,
-            Severity::Retry if self.settings.repairs && self.means(card) && !card.is_guessed => {
-                match card.memory {
-                    Memory::Stranger => Consequence::None,
-                    Memory::Member | Memory::Founder | Memory::Met(_) => Consequence::Repair,
-                }
-            }
+            Severity::Retry if self.settings.repairs && self.means(card) => match card.memory {
+                Memory::Stranger => Consequence::None,
+                Memory::Member | Memory::Founder | Memory::Met(_) => Consequence::Repair,
+            },
             Severity::Retry | Severity::Stranger(_) => Consequence::None,
             Severity::Identity | Severity::Replaced(_) => {
                 self.refusals.of_identity.insert(card.node);
                 fenced_if(2 * self.refusals.of_identity.len() > peers)
             }
-            Severity::Proof => self.proved(refusal),
+            Severity::Proof => Consequence::Fenced,
         }
     }
 
@@ -128,14 +121,14 @@ impl Standing {
         match refusal.severity {
             Severity::Replaced(index) if is_member && log.commit <= index => {
                 let is_here = ["", self.settings.announced()].contains(&refusal.card.stored.as_str());
-                if is_here || self.settings.name().is_none() || planted!("replaced-machine-starts-over") {
+                if is_here || planted!("replaced-machine-starts-over") {
                     Consequence::Replaced
                 } else {
                     Consequence::Superseded
                 }
             }
             Severity::Retry | Severity::Identity | Severity::Replaced(_) => Consequence::None,
-            Severity::Proof => self.proved(refusal),
+            Severity::Proof => Consequence::Fenced,
             Severity::Stranger(index) => {
                 self.refusals.unknown_to.insert(refusal.card.node);
                 let is_confirmed = log.was_removed && self.is_unknown_to_most(refusal.peers);
@@ -154,12 +147,6 @@ impl Standing {
         }
     }
 
-    /// Evidence about this very disk halts the node at once. But a peer of release 0.1.0 may compare a delayed
-    /// handshake with newer knowledge, so only its second refusal in a row counts.
-    fn proved(&mut self, refusal: &Refusal<'_>) -> Consequence {
-        fenced_if(!refusal.is_legacy || !self.refusals.suspecting.insert(refusal.card.node))
-    }
-
     fn is_listed(&self, refusal: &Refusal<'_>) -> bool {
         refusal.dialled.is_some_and(|address| self.settings.lists(refusal.card.node, address))
     }
@@ -175,16 +162,14 @@ impl Standing {
 
     /// Forgets the refusals of the peers for which `is_void` holds, because they have accepted this node or have left.
     pub(in crate::node) fn forget_refusals(&mut self, is_void: impl Fn(NodeId) -> bool) {
-        let Refusals { of_identity, suspecting, unknown_to, .. } = &mut self.refusals;
-        for peers in [of_identity, suspecting, unknown_to] {
+        let Refusals { of_identity, unknown_to, .. } = &mut self.refusals;
+        for peers in [of_identity, unknown_to] {
             peers.retain(|it| !is_void(*it));
         }
     }
 
     /// Records that a leader is in contact with this node, which contradicts the peers that refuse it.
     pub(in crate::node) fn leader_found(&mut self) {
-        // A leader of release 0.1.8 leaves a learner its vote, so the next leader is asked again.
-        self.is_settled &= !matches!(self.settings.enrolment.wish, Wish::Learner);
         self.refusals.doomed_since = None;
     }
 }

@@ -9,85 +9,79 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::letter::Wish;
 use crate::gather::gather;
-use crate::node::Addresses;
 use crate::node::options::Advice;
+use crate::node::{Addresses, Config, Options};
 use crate::raft::{ConfigError, MAX_ADDRESS, MAX_MEMBERS, NodeId};
 
 /// The longest name of a cluster, in bytes.
 const MAX_NAME: usize = 255;
-
-/// The settings that neither a node's `Config` nor its `Options` have.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(in crate::node) struct Enrolment {
-    pub(in crate::node) name: Option<String>,
-    pub(in crate::node) wish: Wish,
-    /// The address of a node that is not among its founders.
-    pub(in crate::node) address: Option<String>,
-    /// Addresses of members whose ids the node does not know.
-    pub(in crate::node) seeds: Vec<String>,
-    /// Whether the node, while it leads, adds and promotes the nodes that ask for it.
-    pub(in crate::node) admits: bool,
-}
 
 /// All settings that the node's side depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Settings {
     pub(in crate::node) id: NodeId,
     pub(in crate::node) founders: BTreeMap<NodeId, Addresses>,
-    pub(in crate::node) enrolment: Enrolment,
+    pub(in crate::node) name: String,
+    pub(in crate::node) wish: Wish,
     pub(in crate::node) may_found: bool,
     pub(in crate::node) repairs: bool,
     pub(in crate::node) advice: Advice,
 }
 
 impl Settings {
-    pub(in crate::node) fn new(id: NodeId, founders: BTreeMap<NodeId, Addresses>) -> Self {
-        let enrolment = Enrolment::default();
-        Self { id, founders, enrolment, may_found: true, repairs: false, advice: Advice::Commands }
+    pub(in crate::node) fn new(config: &Config, options: &Options) -> Self {
+        let wish = match (config.founders.contains_key(&config.raft.id), config.is_learner) {
+            (false, _) => Wish::Nothing,
+            (true, true) => Wish::Learner,
+            (true, false) => Wish::Voter,
+        };
+        Self {
+            id: config.raft.id,
+            founders: config.founders.clone(),
+            name: config.name.clone(),
+            wish,
+            may_found: options.may_found,
+            repairs: options.repairs_itself,
+            advice: options.advice,
+        }
     }
 
-    pub(super) fn name(&self) -> Option<&str> {
-        self.enrolment.name.as_deref()
+    /// Returns the settings of node `id` of the cluster "shop", with the default options.
+    #[cfg(test)]
+    pub(super) fn of(id: NodeId, founders: BTreeMap<NodeId, Addresses>) -> Self {
+        Self::new(&Config::new(id, founders, crate::raft::DiskId(0), 0).named("shop"), &Options::default())
     }
 
-    /// Returns a hash of the name and of the listed peers. Without a name and seeds, it is that of all releases.
+    /// Returns a hash of the name and of the listed peers.
     pub(super) fn hash(&self) -> u128 {
-        self.hash_with(self.enrolment.name.as_ref())
+        self.hash_with(Some(&self.name))
     }
 
-    /// Returns the hash that these settings would have with `name`.
-    pub(super) fn hash_with(&self, name: Option<&String>) -> u128 {
+    /// Returns the hash that these settings would have with `name`. A node of release 0.1.9 can have none.
+    pub(super) fn hash_with(&self, name: Option<&str>) -> u128 {
         let mut input = Vec::new();
         for (id, addresses) in &self.founders {
             push_founder(&mut input, *id, addresses);
         }
-        for text in name.into_iter().chain(&self.enrolment.seeds) {
-            push_text(&mut input, text);
+        if let Some(name) = name {
+            push_text(&mut input, name);
         }
         xxh3_128(&input)
     }
 
-    /// Returns the address at which the settings say that the others reach this node.
-    pub(in crate::node) fn own_address(&self) -> Option<&str> {
-        let as_founder = self.founders.get(&self.id).map(|it| &it.peer);
-        self.enrolment.address.as_ref().or(as_founder).map(String::as_str)
-    }
-
-    /// Returns the node's own address, or nothing if it has none that another node could dial.
+    /// Returns the address at which the others reach this node, or nothing if it is not among its peers.
     pub(super) fn announced(&self) -> &str {
-        self.own_address().filter(|it| can_be_dialled(it)).unwrap_or_default()
+        self.founders.get(&self.id).map_or("", |it| &it.peer)
     }
 
-    /// Returns the addresses of the listed peers, each with its id unless it is a seed.
-    pub(super) fn listed(&self) -> impl Iterator<Item = (Option<NodeId>, &str)> {
-        let founders = self.founders.iter().filter(|it| *it.0 != self.id);
-        let seeds = self.enrolment.seeds.iter().filter(|it| Some(it.as_str()) != self.own_address());
-        founders.map(|(id, at)| (Some(*id), at.peer.as_str())).chain(seeds.map(|it| (None, it.as_str())))
+    /// Returns the ids and the addresses of the other peers.
+    pub(super) fn listed(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.founders.iter().filter(|it| *it.0 != self.id).map(|(id, at)| (*id, at.peer.as_str()))
     }
 
     /// Returns whether the settings expect `node` at `address`.
     pub(super) fn lists(&self, node: NodeId, address: &str) -> bool {
-        self.listed().any(|(id, at)| at == address && id.is_none_or(|id| id == node))
+        self.listed().any(|it| it == (node, address))
     }
 }
 
@@ -105,15 +99,10 @@ pub(in crate::node) fn check_name(name: &str) -> Result<(), ConfigError> {
     Err(ConfigError("the name of a cluster needs 1 to 255 bytes, and no control characters"))
 }
 
-/// Checks the list of `peers` of node `id` in a named cluster.
-pub(in crate::node) fn check_peers(
-    id: NodeId,
-    peers: &BTreeMap<NodeId, Addresses>,
-) -> Result<(), ConfigError> {
+/// Checks a list of `peers` that includes the node itself.
+pub(in crate::node) fn check_peers(peers: &BTreeMap<NodeId, Addresses>) -> Result<(), ConfigError> {
     let addresses: BTreeSet<_> = gather(peers.values().map(|it| it.peer.as_str()));
-    if !peers.contains_key(&id) {
-        Err(ConfigError("the peers of a named cluster must include this node's own id and address"))
-    } else if !addresses.iter().all(|it| can_be_dialled(it)) {
+    if !addresses.iter().all(|it| can_be_dialled(it)) {
         Err(ConfigError(
             "each peer needs the address at which the others reach it, with at most 255 bytes; 0.0.0.0 and port 0 serve \
              only for binding",

@@ -8,7 +8,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::choice::{Choice, Evidence, Past, is_akin, settings_identify};
+use super::choice::{Choice, Evidence, Past, is_akin};
 use super::founding::Founding;
 use super::refusals::Refusals;
 use super::settings::Settings;
@@ -26,7 +26,7 @@ pub(super) const LISTENING: Micros = LONGEST_PAUSE + 500_000;
 /// cluster cannot stop a cluster that is in use.
 const PROBATION: Micros = 600_000_000;
 
-/// The number of listed peers from which a named node does not warn of members beyond its list.
+/// The number of listed peers from which a node does not warn of members beyond its list.
 const SAFE_LIST: usize = 3;
 
 /// What a member knows from its log and its links.
@@ -40,8 +40,6 @@ pub(in crate::node) struct Log<'a> {
     pub(in crate::node) is_cut_off: bool,
     /// Whether the node has seen its own removal since its start.
     pub(in crate::node) was_removed: bool,
-    /// Whether the leader's build stores the address that this node announces.
-    pub(in crate::node) stores_addresses: bool,
 }
 
 /// What a node lacks of the place that its settings ask for.
@@ -176,9 +174,9 @@ impl Standing {
     pub(in crate::node) fn hear(&mut self, card: &Card, dialled: Option<&str>, now: Micros) {
         if self.cluster.is_none() {
             self.evidence.hear(&self.settings, &self.past, card, dialled, now);
-            // Such a cluster sends no refusal that would keep this node from founding.
-            let is_being_named = card.name != self.settings.enrolment.name && is_akin(&self.settings, card);
-            if is_being_named && card.cluster.is_some() && (card.leader.is_some() || card.is_guessed) {
+            // A cluster of release 0.1.9 without a name sends no refusal that would keep this node from founding.
+            let is_being_named = card.name.is_none() && is_akin(&self.settings, card);
+            if is_being_named && card.cluster.is_some() && card.leader.is_some() {
                 self.give_up_founding();
             }
         }
@@ -214,19 +212,14 @@ impl Standing {
     /// Returns the cluster that this node belongs to, or has chosen.
     pub(in crate::node) fn meant_cluster(&self) -> Option<ClusterId> {
         match self.choice() {
-            Some(Choice::Join(cluster)) => cluster,
+            Some(Choice::Join(cluster)) => Some(cluster),
             Some(Choice::Ask | Choice::Wait(_) | Choice::Halt(_)) | None => self.cluster,
         }
     }
 
     /// Returns whether the sender of `card` is of the cluster that this node belongs to, or has chosen.
     pub(in crate::node) fn means(&self, card: &Card) -> bool {
-        match card.cluster {
-            Some(cluster) => self.meant_cluster() == Some(cluster),
-            None => {
-                card.is_guessed && (self.cluster.is_some() || matches!(self.choice(), Some(Choice::Join(_))))
-            }
-        }
+        card.cluster.is_some() && card.cluster == self.meant_cluster()
     }
 
     /// Returns whether this empty node may become a member of `cluster`, which has added its disk.
@@ -246,14 +239,9 @@ impl Standing {
         let is_foreign = card.cluster.is_some() && card.cluster != self.cluster;
         let is_untouched = members.members.keys().eq(&probation.members);
         let is_racing = probation.race_until.is_some();
-        // The settings may have changed since the founding. A sole founder then goes by its id, as it did before.
-        let was_alone = probation.members == [self.settings.id]
-            && card.memory == Memory::Member
-            && is_akin(&self.settings, card);
         let is_proof = match card.memory {
-            _ if card.is_guessed => is_racing && self.settings.name().is_none(),
             _ if card.dialled.as_ref().is_none_or(|it| it.0 != self.settings.id) => false,
-            _ if !(settings_identify(&self.settings, card) || was_alone) => false,
+            _ if !is_akin(&self.settings, card) => false,
             Memory::Stranger => false,
             Memory::Met(_) if is_racing => true,
             Memory::Met(_) | Memory::Member | Memory::Founder => {
@@ -263,12 +251,9 @@ impl Standing {
         is_foreign && is_untouched && is_proof && !members.members.contains_key(&card.node)
     }
 
-    /// Takes note of the committed membership. `is_current` says that the node has caught up with a leader.
-    pub(in crate::node) fn follow(&mut self, log: &Log<'_>, is_current: bool) {
+    /// Takes note of the committed membership.
+    pub(in crate::node) fn follow(&mut self, log: &Log<'_>) {
         self.was_member |= self.is_member(log);
-        // From here on, another stored address is an operator's decision.
-        let is_modest = self.settings.enrolment.wish == Wish::Modest;
-        self.is_settled |= is_modest && is_current && self.is_member(log) && !self.has_moved(log);
     }
 
     /// Records the leader's word that this member gets nothing more.
@@ -290,14 +275,13 @@ impl Standing {
         let Some(stored) = log.committed.members.get(&settings.id) else { return false };
         let client = settings.founders.get(&settings.id).map_or("", |it| &it.client);
         let differs = |own: &str, stored: &str| !own.is_empty() && own != stored;
-        settings.enrolment.wish != Wish::Nothing
-            && (differs(peer, &stored.peer_address) || differs(client, &stored.client_address))
+        (differs(peer, &stored.peer_address) || differs(client, &stored.client_address))
             && !planted!("address-is-not-announced")
     }
 
     /// Returns what this node lacks. `log` is `None` while the directory is empty.
     pub(in crate::node) fn lack(&self, log: Option<&Log<'_>>) -> Option<Lack> {
-        let wish = self.wish(log);
+        let wish = self.settings.wish;
         let Some(log) = log.filter(|it| self.is_member(it)) else {
             return (wish != Wish::Nothing && self.is_outside(log)).then_some(Lack::Membership);
         };
@@ -305,24 +289,15 @@ impl Standing {
         let has_wrong_role = (wish == Wish::Voter && !is_voter) || (wish == Wish::Learner && is_voter);
         if self.is_settled {
             None
-        } else if log.stores_addresses && self.has_moved(log) {
+        } else if self.has_moved(log) {
             Some(Lack::Address)
         } else {
             has_wrong_role.then_some(Lack::Role)
         }
     }
 
-    /// A founder without a name that may not found waits for an operator, unless it is a member.
-    fn wish(&self, log: Option<&Log<'_>>) -> Wish {
-        match self.settings.enrolment.wish {
-            Wish::Modest if !self.settings.may_found && self.is_outside(log) => Wish::Nothing,
-            wish => wish,
-        }
-    }
-
     fn is_outside(&self, log: Option<&Log<'_>>) -> bool {
         match log {
-            Some(_) if planted!("applicant-stops-once-it-is-added") => false,
             Some(log) => !self.is_member(log),
             None => self.founding.is_joining(),
         }
@@ -337,15 +312,16 @@ impl Standing {
     /// Returns what this node asks of the leader, if anything. A member that has long had no leader asks too, because
     /// it may have been removed. The caller fills in the node's process, term, version and time of waiting.
     pub(in crate::node) fn application(&self, log: Option<&Log<'_>>) -> Option<Application> {
+        planted!("applicant-stops-once-it-is-added" => if log.is_some_and(|it| !self.is_member(it)) { return None; });
         let (settings, repairs) = (&self.settings, self.asks_for_repair(log));
-        let wish = self.wish(log);
+        let wish = self.settings.wish;
         let is_lost = wish.is_firm() && log.is_some_and(|it| it.is_cut_off);
         if !(self.is_leaving || repairs || is_lost || self.lack(log).is_some()) {
             return None;
         }
-        let own = settings.founders.get(&settings.id).filter(|_| wish != Wish::Nothing);
+        let own = settings.founders.get(&settings.id);
         let terms = Terms {
-            name: settings.enrolment.name.clone(),
+            name: Some(settings.name.clone()),
             seeks: self.meant_cluster(),
             wish,
             client_address: own.map(|it| it.client.clone()).unwrap_or_default(),
@@ -361,11 +337,11 @@ impl Standing {
             process: 0,
             term: 0,
             can_do: Version::FIRST,
-            address: if wish == Wish::Nothing { String::new() } else { settings.announced().into() },
+            address: settings.announced().into(),
             is_leaving: self.is_leaving,
             has_lost_data: self.past.has_old_files
                 && !(self.past.is_in_database && planted!("trial-disk-passes-for-new")),
-            terms: Some(terms),
+            terms,
         })
     }
 
@@ -382,18 +358,17 @@ impl Standing {
         };
         Card {
             node: settings.id,
-            name: settings.enrolment.name.clone(),
+            name: Some(settings.name.clone()),
             settings: settings.hash(),
             address: settings.announced().into(),
             cluster: self.cluster,
             seeks: self.meant_cluster().filter(|_| self.cluster.is_none()),
             leader: None,
             dialled: None,
-            is_learner: settings.enrolment.wish == Wish::Learner,
+            is_learner: settings.wish == Wish::Learner,
             memory,
             stored: stored.unwrap_or_default().into(),
             program: Default::default(),
-            is_guessed: false,
         }
     }
 
@@ -403,19 +378,12 @@ impl Standing {
         let settings = &self.settings;
         let others = members.members.keys().filter(|id| !settings.founders.contains_key(id));
         let others = Vec::from_iter(others.map(NodeId::to_string)).join(", ");
-        let remedy = match settings.name() {
-            _ if others.is_empty()
-                || !settings.may_found
-                || !settings.founders.contains_key(&settings.id) =>
-            {
-                return None;
-            }
-            Some(_) if settings.founders.len() >= SAFE_LIST => return None,
-            Some(_) => "all members as its peers",
-            None => settings.advice.may_found(false),
-        };
-        Some(format!(
-            "could found a second cluster without node {others} if it loses its directory; restart it with {remedy}"
-        ))
+        let may_found = settings.may_found && settings.founders.contains_key(&settings.id);
+        (may_found && !others.is_empty() && settings.founders.len() < SAFE_LIST).then(|| {
+            format!(
+                "could found a second cluster without node {others} if it loses its directory; restart it with all \
+                 members as its peers"
+            )
+        })
     }
 }

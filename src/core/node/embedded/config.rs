@@ -1,11 +1,8 @@
 //! The settings of an embedded node.
 
 use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use crate::clerk;
-use crate::codec::letter::Wish;
-use crate::node::belonging::{Enrolment, can_be_dialled, check_name, check_peers};
 use crate::node::{self, Addresses, Options};
 use crate::raft::{ConfigError, DiskId, NodeId};
 use crate::time::Micros;
@@ -33,31 +30,25 @@ pub struct Config {
     pub options: Options,
     /// How long a call is retried before it fails, in microseconds. The default is 10 s.
     pub call_timeout: Micros,
-    /// Whether this node, while it leads, adds and promotes the nodes that ask for it. The default is on for a
-    /// [named](Self::named) cluster, and off otherwise.
-    pub admits_joiners: bool,
-    /// Whether this node wants no vote, and only keeps a copy of the state. Off by default. This needs a name or seeds.
+    /// Whether this node wants no vote, and only keeps a copy of the state. Off by default.
     pub is_learner: bool,
-    name: Option<String>,
-    /// The own address and the seeds of a node that joins.
-    joining: Option<(String, Vec<String>)>,
     nonce: u128,
 }
 
 impl Config {
-    /// Returns the default settings for the node `id`. `founders` are the cluster's first members, with the addresses
-    /// at which the driver reaches them. Ids count from 1.
+    /// Returns the default settings for the node `id`. `peers` are the members with the addresses at which the driver
+    /// reaches them, including this node. Ids count from 1. The cluster still needs [a name](Self::named).
     ///
     /// **Draw `random` from the operating system at each start.** It names an empty disk, so with an old number a wiped
-    /// node could vote twice in one term. A leader of release 0.1.8 would also answer new writes with old replies.
+    /// node could vote twice in one term.
     pub fn new<I: Into<NodeId>, A: ToString>(
         id: I,
-        founders: impl IntoIterator<Item = (I, A)>,
+        peers: impl IntoIterator<Item = (I, A)>,
         random: u128,
     ) -> Self {
         // The client address stays empty, because only the Redis server has a port for clients.
         let addresses = |peer: A| Addresses { peer: peer.to_string(), client: String::new() };
-        let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
+        let founders = peers.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
         let node = node::Config {
             segment_bytes: SEGMENT_BYTES,
             session_window: SESSION_WINDOW,
@@ -71,81 +62,25 @@ impl Config {
     /// their `raft.seed`.
     pub fn of_node(mut node: node::Config, random: u128) -> Self {
         (node.fresh_disk, node.raft.seed) = (DiskId(random), random as u64);
-        Self {
-            node,
-            options: Options::embedded(),
-            call_timeout: 10_000_000,
-            admits_joiners: false,
-            is_learner: false,
-            name: None,
-            joining: None,
-            nonce: random,
-        }
+        let is_learner = node.is_learner;
+        Self { node, options: Options::embedded(), call_timeout: 10_000_000, is_learner, nonce: random }
     }
 
-    /// Makes the node join an existing cluster as a voter, in place of founding a cluster. The others reach it at
-    /// `address`, and `seeds` are the addresses of any members.
-    #[must_use]
-    pub fn joining(mut self, address: String, seeds: Vec<String>) -> Self {
-        self.node.founders.clear();
-        Self { joining: Some((address, seeds)), ..self }
-    }
-
-    /// Gives the cluster a `name` of 1 to 255 bytes, which all its nodes share and no other cluster has. The founders are
-    /// then a list of peers that includes this node. With that list, the node founds, joins, moves and repairs itself.
-    ///
-    /// This turns on `admits_joiners` and the option [`self_repair`](Options::self_repair).
+    /// Gives the cluster its [`name`](node::Config::name), without which the node does not start. With the name and the
+    /// list of peers, the node founds, joins, moves and repairs itself.
     #[must_use]
     pub fn named(self, name: impl Into<String>) -> Self {
-        Self {
-            name: Some(name.into()),
-            admits_joiners: true,
-            options: self.options.self_repair(true),
-            ..self
-        }
+        Self { node: self.node.named(name), ..self }
     }
 
-    pub(super) fn enrolment(&self) -> Enrolment {
-        let wish = if self.is_learner {
-            Wish::Learner
-        } else if self.name.is_some() || self.joining.is_some() {
-            Wish::Voter
-        } else if self.node.founders.contains_key(&self.node.raft.id) {
-            Wish::Modest
-        } else {
-            Wish::Nothing
-        };
-        let (address, seeds) = self.joining.clone().unzip();
-        let (name, admits) = (self.name.clone(), self.admits_joiners);
-        Enrolment { name, wish, address, seeds: seeds.unwrap_or_default(), admits }
-    }
-
+    /// Checks what an embedded node needs beyond the settings of any node.
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let node::Config { founders, raft, .. } = &self.node;
-        self.name.as_deref().map_or(Ok(()), check_name)?;
-        match &self.joining {
-            Some((_, seeds)) if seeds.is_empty() || !founders.is_empty() => {
-                return Err(ConfigError(
-                    "a node that joins needs the address of a member as its seed, and no founders",
-                ));
-            }
-            Some((address, _)) if !can_be_dialled(address) => {
-                return Err(ConfigError(
-                    "a node that joins needs the address at which the others reach it, with at most 255 bytes; 0.0.0.0 and \
-                     port 0 serve only for binding",
-                ));
-            }
-            None if self.name.is_some() => check_peers(raft.id, founders)?,
-            None if self.is_learner => {
-                return Err(ConfigError("a learner needs the name of its cluster, or seeds"));
-            }
-            Some(_) | None => {}
+        if raft.id.0 == 0 || founders.contains_key(&NodeId(0)) {
+            return Err(ConfigError("the ids of nodes count from 1"));
         }
-        if (founders.is_empty() && self.joining.is_none())
-            || raft.id.0 == 0
-            || founders.contains_key(&NodeId(0))
-        {
-            return Err(ConfigError("a cluster needs founders, and the ids of nodes count from 1"));
+        if !founders.contains_key(&raft.id) {
+            return Err(ConfigError("the peers must include this node's own id and address"));
         }
         Ok(())
     }

@@ -59,8 +59,7 @@ impl<S: StateMachine + Durable> Node<S> {
     ///
     /// [`Pace::State`]: crate::node::Pace::State
     pub fn open(config: Config, state: S, now: Now, out: &mut Actions<S>) -> Result<Self, ConfigError> {
-        config.raft.validate()?;
-        config.replica().validate()?;
+        config.validate()?;
         let mut node = Self::blank(config, now);
         node.disk.copies = Some(Box::default());
         node.checkups = state.shared_database().map(Checkups::of);

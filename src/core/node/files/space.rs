@@ -100,14 +100,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns whether this node must stop taking entries until it has caught up: too many pub/sub messages are
     /// undelivered, the log has grown too much while a snapshot is being saved, too many entries wait for the
-    /// state, or a new cluster lacks its first upgrade.
+    /// state, or this leader lacks the upgrade to the floor.
     #[inline]
     fn is_behind(&self) -> bool {
         let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND
             || self
                 .replica()
                 .is_some_and(|it| it.is_snapshot_behind(self.config.segment_bytes) || it.is_state_behind());
-        (is_behind && !planted!("writers-never-wait")) || self.startup.awaits_raise
+        (is_behind && !planted!("writers-never-wait")) || self.floor.holds_requests
     }
 
     /// Releases the writes that were held back while this node was behind, once it has caught up.
@@ -257,6 +257,13 @@ impl<S: StateMachine> Node<S> {
             || self.space.lacks_database
         {
             return !entries.is_empty();
+        }
+        // Even reads wait for the upgrade to the floor, so that entry may use the reserve of a full log.
+        if self.floor.is_below()
+            && entries.len() == 1
+            && entries.iter().all(|it| it.kind == crate::raft::EntryKind::Version)
+        {
+            return false;
         }
         let log = self.member.as_ref().map(|member| &member.log);
         let Some(log) = log.filter(|log| log.is_starved() && !entries.is_empty()) else { return false };

@@ -73,7 +73,7 @@ impl<S: StateMachine> Node<S> {
         };
         let is_other = before.disk == incarnation.disk
             && before.announcement.process != incarnation.announcement.process;
-        if !is_other || before.announcement.link_level == 0 || planted!("copy-replaces-its-original") {
+        if !is_other || planted!("copy-replaces-its-original") {
             return false;
         }
         let until = self.now.mono.saturating_add(PING_TIMEOUT);

@@ -117,17 +117,13 @@
 //!
 //! **Letting the peer judge the handshake** is simpler than returning a record: the handshake names the
 //! node's last index, and the peer compares that with its record. But a handshake can be delayed, and the
-//! peer may have learned a newer index since, so a sound node can look rolled back. Quorate uses this check
-//! only for nodes of release 0.1.0, which cannot check themselves, and such a node halts only at the second
-//! rejection in a row ([`Node::legacy_rollback`]).
+//! peer may have learned a newer index since, so a sound node can look rolled back.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::String;
 
-use crate::codec::peer::{Facts, PeerMessage};
+use crate::codec::peer::PeerMessage;
 use crate::node::files::job::Work;
-use crate::node::network::links::Incarnation;
 use crate::node::{Action, Actions, Fault, Job, LinkId, Node};
 use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Role, Stamp, Term};
 use crate::replica::StateMachine;
@@ -186,9 +182,10 @@ enum FileState {
 }
 
 impl Promises {
-    /// Returns the highest committed index that `disk` is known to hold.
+    /// Returns the last committed entry that `disk` is known to hold.
+    #[cfg(test)]
     pub(in crate::node) fn held_by(&self, disk: DiskId) -> Option<LogIndex> {
-        self.known.get(&disk).map(|it| it.held)
+        self.of(disk).map(|it| it.held)
     }
 
     /// Merges `promise` into the known acknowledged state of `disk`, and marks the file as dirty if that adds
@@ -503,31 +500,6 @@ impl<S: StateMachine> Node<S> {
              a whole cluster: {}",
             self.options.advice.recover("quorate recover on the newest directory")
         ))
-    }
-
-    /// Returns a rejection message if a peer of release 0.1.0 reports a shorter log in its handshake than it
-    /// has acknowledged. That release cannot detect its own rollback.
-    ///
-    /// The first such handshake is only a suspicion, because it may have been delayed. The caller treats it as
-    /// proof when it is repeated on a connection that this node dialled afterwards.
-    pub(in crate::node) fn legacy_rollback(
-        &self,
-        incarnation: &Incarnation,
-        facts: &Facts,
-    ) -> Option<String> {
-        let held = self.promises.of(incarnation.disk)?.held;
-        let is_legacy = incarnation.announcement.link_level == 0;
-        let is_shorter = is_legacy && facts.last < held;
-        is_shorter.then(|| {
-            format!(
-                "the directory of node {id} was restored to an earlier state: its last index is \
-                 {}, but node {} has a record of {held}; remove node {id} and add it again with an \
-                 empty directory",
-                facts.last,
-                self.config.raft.id,
-                id = facts.node,
-            )
-        })
     }
 
     /// Sends `peer` the timestamps of the entry at `previous`, which precedes the next append. This happens

@@ -1,7 +1,7 @@
 //! Tests of the guards with one node, whose peers they play. `embedded/tests/` has those with several nodes.
 
 use crate::codec::peer::PeerMessage;
-use crate::node::tests::rig::{Rig, assert_says, disk, unnamed};
+use crate::node::tests::rig::{Rig, assert_says, disk, plain};
 use crate::node::{Node, differing_peers};
 use crate::raft::{DiskId, Message, NodeId, Promise, SnapshotId, SnapshotMeta};
 use crate::replica::{Request, Results};
@@ -21,34 +21,34 @@ fn store_term(rig: &mut Rig, term: u64) -> Vec<u64> {
 
 #[test]
 fn write_of_the_records_leaves_an_earlier_version_intact() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     store_term(&mut rig, 7);
     assert_eq!(store_term(&mut rig, 8), [7, 8]);
-    let mut rig = rig.restart(|_| {}, unnamed);
+    let mut rig = rig.restart(|_| {}, plain);
     rig.call(&rig.member(2));
     assert!(matches!(store_term(&mut rig, 9)[..], [7 | 8, 9]));
 }
 
 #[test]
 fn former_sole_voter_is_not_halted_by_a_record_of_what_it_has_started_with() {
-    let mut rig = Rig::empty(1, unnamed);
+    let mut rig = Rig::empty(1, plain);
     rig.pass_until(Node::leads);
     let promise = rig.node.replica().unwrap().raft().promise();
-    let mut rig = rig.restart(|_| {}, unnamed);
+    let mut rig = rig.restart(|_| {}, plain);
     rig.with(|node, out| node.check_promise(NodeId(2), (disk(2), 1), disk(1), promise, out));
     assert!(!rig.node.promises.is_halting() && rig.halted.is_none());
 }
 
 #[test]
 fn member_halts_if_a_peer_has_a_record_of_entries_that_it_lacks() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     rig.receive(3, &PeerMessage::Promised { disk: disk(1), promise: Promise::of_log(99) });
     assert_says(&rig.halted, "had the log up to index 99");
 }
 
 #[test]
 fn follower_halts_if_a_snapshot_ends_with_another_entry_of_the_same_term_and_index() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let replica = rig.node.replica().unwrap();
     let (last, configuration) = (replica.applied(), replica.raft().configuration().clone());
     let mut stamp = replica.raft().stamp_of(last).unwrap();
@@ -63,7 +63,7 @@ fn follower_halts_if_a_snapshot_ends_with_another_entry_of_the_same_term_and_ind
 #[test]
 fn digest_of_a_peer_counts_only_while_its_link_is_open() {
     for hangs_up in [false, true] {
-        let mut rig = Rig::following(unnamed);
+        let mut rig = Rig::following(plain);
         let claim = PeerMessage::Digest { index: rig.node.replica().unwrap().applied().index, digest: 7 };
         rig.receive(3, &claim);
         if hangs_up {
@@ -76,7 +76,7 @@ fn digest_of_a_peer_counts_only_while_its_link_is_open() {
 
 #[test]
 fn leader_records_what_a_follower_has_acknowledged_when_its_link_ends() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     rig.ask(Request::Write("a".into()));
     rig.hang_up(3);
     assert_eq!(rig.node.promises.held_by(disk(3)), Some(rig.node.replica().unwrap().applied().index));
@@ -92,7 +92,7 @@ fn file_of_results_keeps_the_bytes_of_release_0_1_9() {
     assert_eq!(again, results);
 
     let content = [&b"\xa2\x67results"[..], results, b"\x6bdifferences\x81\x82\x02\x08"].concat();
-    let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1 };
+    let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1, name: None };
     let mut disk = MemoryDisk::default();
     disk.finish(WriteResults::new(&identity, 1, content.into())).take().unwrap();
     let file = disk.finish(ReadResults::default()).0;

@@ -44,24 +44,16 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the fault with which a node halts that has the file `verdict`.
     pub(in crate::node) fn fault_of(&self, verdict: FileName) -> Fault {
-        let (own, caller) = match verdict {
-            FileName::Claimed { by } => (self.config.raft.id, NodeId(by)),
+        let caller = match verdict {
+            FileName::Claimed { by } => NodeId(by),
             FileName::Diverged { index } => return Fault::Diverged { index },
             other => return Fault::Directory(format!("{other} is no verdict")),
-        };
-        let (joining, replace) = (self.options.advice.joining(), self.options.advice.replace_and_start(own));
-        let way_back = match self.belonging.enrolment.name {
-            Some(_) => "list its members as this node's peers, and move the directory away".into(),
-            None => format!(
-                "first change this node's settings to {joining}, or it founds again. Then move the directory away, and \
-                 replace the node at that cluster: {replace}"
-            ),
         };
         Fault::Fenced(format!(
             "this node has founded a new cluster in an empty directory, but node {caller} of an older cluster counts \
              it as a member. It has stopped and kept its files, which alone have the writes that it has acknowledged \
-             since. To return to the older cluster, {way_back}. To keep the new cluster \
-             instead, stop all nodes of the older one, and delete the file {verdict} in the directory"
+             since. To return to the older cluster, list its members as this node's peers, and move the directory \
+             away. To keep the new cluster instead, stop all nodes of the older one, and delete the file {verdict} in the directory"
         ))
     }
 }

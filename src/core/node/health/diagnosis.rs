@@ -260,10 +260,6 @@ impl<'a> Diagnosis<'a> {
         planted!("any-connected-voter-counts" => return None);
         match self.reports.vitals.get(&id) {
             _ if self.vitals().any(|(_, it)| it.lags.contains_key(&id)) => Some("lags"),
-            _ if self.reports.older_builds.get(&id) == Some(&false) => {
-                Some("has not shown that it has caught up")
-            }
-            None if self.reports.older_builds.contains_key(&id) => None,
             None => Some("has not reported yet"),
             Some(it) if it.is_unready || it.leader.is_none() => Some("is not ready"),
             Some(it) if it.is_disk_full || it.lacks_segment => Some("has a full disk"),

@@ -158,6 +158,10 @@ impl<S: StateMachine> Node<S> {
                 "it reaches no leader; are more than half of the voters up?"
             }
             Phase::Running if self.looks_full() => "its disk is full",
+            Phase::Running if self.floor.is_overdue() => return Some(self.explain_floor()),
+            Phase::Running if self.floor.is_below() => {
+                "it has not applied the upgrade of the cluster version yet"
+            }
             Phase::Running if self.replica().is_some_and(|it| it.recheck.awaited_state().is_some()) => {
                 "it compares its state with that from before its restart"
             }
@@ -175,7 +179,7 @@ impl<S: StateMachine> Node<S> {
                 format!("it has lost its data, and needs a majority without it: {};", repair.stage)
             }
             (_, Some(Lack::Address)) => "it has moved:".into(),
-            (_, Some(Lack::Membership | Lack::Role)) if self.belonging.enrolment.wish.is_firm() => {
+            (_, Some(Lack::Membership | Lack::Role)) if self.belonging.standing.settings().wish.is_firm() => {
                 "it joins its cluster:".into()
             }
             _ if self.member.is_none() && self.founding().is_joining() => {

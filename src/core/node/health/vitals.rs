@@ -13,7 +13,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
+use crate::codec::peer::PeerMessage;
 use crate::codec::vitals::Vitals;
 use crate::gather::gather;
 use crate::node::{Action, Actions, Garbage, Node};
@@ -35,7 +35,7 @@ const MAX_INCIDENTS: usize = 32;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Reports {
-    /// The latest health report of each node. Builds older than cluster version 6 send no reports.
+    /// The latest health report of each node.
     pub vitals: BTreeMap<NodeId, Arc<Vitals>>,
     /// The time at which each node was last heard from, on this node's monotonic clock.
     pub heard_at: BTreeMap<NodeId, Micros>,
@@ -49,8 +49,6 @@ pub struct Reports {
     pub first_leader_at: Option<Millis>,
     /// This node's election timeout, which is the yardstick for deciding whether a reported delay is a problem.
     pub election_timeout: Micros,
-    /// The peers whose builds do not report whether they are ready, each with whether its log has caught up.
-    pub(super) older_builds: BTreeMap<NodeId, bool>,
     /// Whether a restart would not find this node's data.
     pub(super) is_only_in_memory: bool,
 }
@@ -63,8 +61,6 @@ pub(in crate::node) struct Watch {
     /// The commit index at the time of the previous report, or 0 if this node was not the leader. A follower
     /// that has not reached this index by the next report is reported as lagging.
     committed: LogIndex,
-    /// This node's commit indexes at its last two reports, the older first.
-    commits: [Option<LogIndex>; 2],
     /// The longest stall of this process since its previous health report, in microseconds.
     pub(in crate::node) stall: Micros,
     /// The total time that this node's leaders have reported spending on slow commands, in microseconds.
@@ -90,7 +86,6 @@ impl Watch {
             let reports = Arc::make_mut(&mut self.reports);
             reports.vitals.remove(&peer);
             reports.heard_at.remove(&peer);
-            reports.older_builds.remove(&peer);
         }
     }
 }
@@ -130,11 +125,10 @@ impl<S: StateMachine> Node<S> {
             }
             return;
         };
-        self.judge_older_builds(raft.commit);
         self.report_scrubs(&mut own);
         own.snapshot_trouble = self.snapshot_trouble();
         own.warnings =
-            self.differences().chain(self.risky_settings()).chain(self.session_shortage()).collect();
+            self.differences().chain(self.founding_risk()).chain(self.session_shortage()).collect();
         own.warnings.extend(self.database_warnings());
         self.check_database(&mut own, out);
         own.ailment = self.ailment().map(|it| it.to_string());
@@ -175,23 +169,6 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Judges the peers that do not report whether they are ready. Each tells once a second how far its log is committed
-    /// (`guards/promises.rs`), so it has caught up if it has what this node had two reports ago.
-    fn judge_older_builds(&mut self, commit: LogIndex) {
-        let [earlier, last] = self.watch.commits;
-        self.watch.commits = [last, Some(commit)];
-        let has_caught_up = |id| {
-            let disk = self.roster.configuration.members.get(&id).map(|it| it.disk);
-            disk.and_then(|it| self.promises.held_by(it))
-                .is_some_and(|held| held >= earlier.unwrap_or(commit))
-        };
-        let mut older: BTreeMap<_, _> = gather(self.links.open().map(|(id, _)| (id, has_caught_up(id))));
-        for (id, _) in self.links.open_at(BUILDS_LEVEL) {
-            older.remove(&id);
-        }
-        Arc::make_mut(&mut self.watch.reports).older_builds = older;
-    }
-
     /// Tells the peers at once that this node is about to stop, so that none of them counts on its vote.
     #[cold]
     pub(in crate::node) fn report_stop(&mut self, out: &mut Actions<S>) {
@@ -206,7 +183,7 @@ impl<S: StateMachine> Node<S> {
     fn ping_peers(&mut self, out: &mut Actions<S>) {
         let (now, own) = (self.now.mono, self.config.raft.id);
         let ping = PeerMessage::Ping(TIMED | now);
-        let open: BTreeMap<_, _> = gather(self.links.open_at(ping.level()));
+        let open: BTreeMap<_, _> = gather(self.links.open());
         let (reports, pings) = (Arc::make_mut(&mut self.watch.reports), &mut self.watch.pings);
         (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
         reports.vitals.retain(|id, _| *id == own || open.contains_key(id));

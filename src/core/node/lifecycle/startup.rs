@@ -18,7 +18,7 @@ use alloc::boxed::Box;
 use crate::codec::peer::Facts;
 use crate::node::repair::DatabaseRepair;
 use crate::node::{Node, Phase};
-use crate::raft::{LogIndex, Recovered, Term};
+use crate::raft::{LogIndex, Recovered};
 use crate::replica::{Handed, Replayed, ReplicaRestorer, Restored, Runner, StateMachine};
 use crate::storage::{EarlyLoad, Mend};
 
@@ -53,15 +53,6 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
     /// from here.
     pub(in crate::node) applied_at_start: LogIndex,
-    /// `Some` while a new cluster still needs its automatic upgrade to the newest
-    /// version. Holds the last term in which this node proposed the upgrade, or 0 if it has not proposed it
-    /// yet.
-    pub(in crate::node) raised_in_term: Option<Term>,
-    /// The tag of that proposal while it is in progress, and whether this leader's commands wait for the upgrade.
-    pub(in crate::node) raise: Option<crate::replica::Tag>,
-    pub(in crate::node) awaits_raise: bool,
-    /// Whether that upgrade is of a cluster that was restored or recovered.
-    pub(in crate::node) is_successor: bool,
     /// Whether this process has founded the cluster.
     pub(in crate::node) has_founded: bool,
 }
@@ -77,10 +68,6 @@ impl<S: StateMachine> Startup<S> {
             database_repair: DatabaseRepair::new(),
             runner: None,
             applied_at_start: 0,
-            raised_in_term: None,
-            raise: None,
-            awaits_raise: false,
-            is_successor: false,
             has_founded: false,
         }
     }

@@ -150,24 +150,23 @@ impl<S: StateMachine> Node<S> {
         let member = self.member.as_mut().filter(|it| it.replica.raft().awaits_successor());
         self.is_halt_deferred = member.is_some();
         if let Some(member) = member {
-            member.replica.retire(None);
+            member.replica.retire();
         }
         self.is_halt_deferred
     }
 
-    /// Keeps this node from campaigning, and tells the leader so if its build can read that. The message is
+    /// Keeps this node from campaigning, and tells the leader so. The message is
     /// repeated for each new term and each new link.
     fn retire(&mut self, stopping: &mut Stopping, out: &mut Actions<S>) {
         let notice = PeerMessage::Raft(Message::Retiring { term: self.term });
         if let Some(route) = self.leader.and_then(|it| self.links.route_to(it))
-            && route.level >= notice.level()
             && stopping.informed != Some((self.term, route.link))
         {
             stopping.informed = Some((self.term, route.link));
             self.send_on(route.link, &notice, out);
         }
         if let Some(member) = &mut self.member {
-            member.replica.retire(stopping.informed.map(|(term, _)| term));
+            member.replica.retire();
         }
     }
 

@@ -1,17 +1,18 @@
 //! Tests of single transitions in the start, the first upgrade and the shutdown of a node.
 
+use super::floor::Floor;
 use crate::codec::peer::PeerMessage;
 use crate::node::tests::lone::*;
-use crate::node::tests::rig::{Rig, unnamed};
+use crate::node::tests::rig::{Rig, plain};
 use crate::node::{Config, Event, Fault, Node, Phase};
 use crate::raft::{
-    CLUSTER_VERSION, DiskId, Entry, EntryKind, HardState, LogId, Message, NodeId, Recovered, SnapshotId,
-    SnapshotMeta, Stamp, Version,
+    CLUSTER_VERSION, DiskId, Entry, EntryKind, HardState, LogId, Message, NodeId, OLDEST_SERVED, Recovered,
+    SnapshotId, SnapshotMeta, Stamp, Version,
 };
 use crate::replica::testing::Tape;
 use crate::replica::{self, Outcome, RaiseRefused, Refused, Request, RestoreError};
 use crate::storage::testing::MemoryDisk;
-use crate::storage::{DiskError, FileName, LoadError, successor_id};
+use crate::storage::{DiskError, FileName, Identity, LoadError};
 
 #[test]
 fn founder_that_may_not_found_says_why_it_waits() {
@@ -34,6 +35,51 @@ fn node_accepts_no_peer_before_it_has_read_what_its_disk_has_acknowledged() {
     assert!(lone.node.replica().is_some() && lone.node.facts().is_none());
     lone.finish_job("read promises");
     assert!(lone.node.facts().is_some());
+}
+
+/// Starts the only member on `disk` with these names. Returns its disk afterwards, and the reason if it has halted.
+fn start_named(disk: MemoryDisk, name: &str, renamed_from: Option<&str>) -> (MemoryDisk, Option<String>) {
+    let config =
+        Config { renamed_from: renamed_from.map(String::from), ..Lone::only().node.config.named(name) };
+    let rig = Rig::start(config, disk, crate::node::tests::rig::repairing);
+    (rig.disk, rig.halted.map(|it| it.to_string()))
+}
+
+#[test]
+fn directory_of_a_cluster_with_another_name_halts_the_node_and_stays_unchanged() {
+    let contents = |disk: &MemoryDisk| Vec::from_iter(disk.names().map(|file| (file, disk.bytes(file))));
+    let before = Lone::only().disk;
+    for renamed_from in [None, Some("other")] {
+        let (after, halted) = start_named(before.clone(), "test", renamed_from);
+        let expected =
+            "belongs to the cluster \"shop\", but this node was given the name \"test\"; nothing was changed";
+        assert!(
+            halted.as_ref().is_some_and(|it| it.contains(expected) && it.contains("--renamed-from")),
+            "{halted:?}"
+        );
+        assert!(contents(&after) == contents(&before));
+    }
+}
+
+#[test]
+fn renamed_directory_keeps_only_its_new_name() {
+    let (disk, halted) = start_named(Lone::only().disk, "store", Some("shop"));
+    assert_eq!(halted, None);
+    let starts = [("store", Some("shop")), ("store", None), ("shop", None)];
+    assert_eq!(
+        starts.map(|(name, old)| start_named(disk.clone(), name, old).1.is_none()),
+        [true, true, false]
+    );
+}
+
+#[test]
+fn directory_without_a_name_takes_the_first_that_it_is_given() {
+    let Lone { node, mut disk, .. } = Lone::only();
+    let mut rewrite =
+        crate::storage::RewriteIdentity::new(Identity { name: None, ..node.identity.unwrap() }, true);
+    assert!(disk.run(&mut rewrite, &mut { usize::MAX }));
+    let (disk, halted) = start_named(disk, "first", None);
+    assert_eq!((halted, start_named(disk, "second", None).1.is_some()), (None, true));
 }
 
 /// Self-repair would move the files of the other node away.
@@ -96,67 +142,21 @@ fn log(node: &Node<Tape>, snapshot: Option<LogId>, kinds: &[EntryKind]) -> Recov
     Recovered { disk: DiskId(1), vote: HardState::default(), snapshot, entries, commit: 0, life: 1 }
 }
 
-/// An idle cluster of release 0.1.0 has empty entries too, and must not be upgraded without its operator.
 #[test]
-fn cluster_is_new_only_before_its_first_leader_or_at_the_position_of_an_export() {
+fn cluster_is_new_only_before_its_first_command_or_at_the_position_of_an_export() {
     use EntryKind::{Command, Configuration, NoOp};
     let node = &mut Lone::only().node;
-    for (is_embedded, kinds, is_new) in [
-        (false, &[Configuration][..], true),
-        (false, &[Configuration, NoOp], false),
-        (true, &[Configuration, NoOp], true),
-        (true, &[Configuration, NoOp, Command], false),
+    for (kinds, is_new) in [
+        (&[Configuration][..], true),
+        (&[Configuration, NoOp, EntryKind::Version], true),
+        (&[Configuration, NoOp, Command], false),
+        (&[Configuration, NoOp, Configuration], false),
     ] {
-        node.is_embedded = is_embedded;
         assert_eq!(node.is_new_cluster(&log(node, None, kinds), kinds.len() as u64), is_new, "{kinds:?}");
     }
     for (has_database, index, is_new) in [(true, 1, true), (true, 2, false), (false, 1, false)] {
         node.disk.copies = has_database.then(Box::default);
         assert_eq!(node.is_new_cluster(&log(node, Some(LogId::new(1, index)), &[]), index), is_new);
-    }
-}
-
-#[test]
-fn restored_cluster_is_new_until_it_has_a_command_a_member_or_a_snapshot_of_its_own() {
-    use EntryKind::{Clock, Command, Configuration, NoOp};
-    let node = &mut Lone::only().node;
-    let restored = log(node, Some(LogId::new(1, 5)), &[]);
-    assert!(!node.is_new_successor(&restored), "this cluster was founded");
-    node.identity.as_mut().unwrap().cluster = Some(successor_id(7));
-    assert!(node.is_new_successor(&restored));
-    assert!(!node.is_new_successor(&log(node, None, &[])));
-    for (term, kinds, is_new) in [
-        (2, &[][..], true),
-        (3, &[NoOp, Clock, NoOp, EntryKind::Version], true),
-        (2, &[NoOp, Command], false),
-        (2, &[NoOp, Configuration], false),
-        (1, &[], false),
-    ] {
-        let vote = HardState { term, vote: Some(NodeId(1)) };
-        let started = Recovered { vote, ..log(node, Some(LogId::new(1, 5)), kinds) };
-        assert_eq!(node.is_new_successor(&started), is_new, "term {term}, {kinds:?}");
-    }
-}
-
-#[test]
-fn restart_does_not_upgrade_a_cluster_that_has_run() {
-    let mut lone = Lone::starting(1, only_at(Version::FIRST).disk);
-    lone.settle();
-    lone.after(ELECTION);
-    lone.settle();
-    assert_eq!((lone.node.leads(), lone.node.version()), (true, Version::FIRST));
-}
-
-#[test]
-fn failed_first_upgrade_holds_back_no_requests() {
-    let mut only = only_at(Version::FIRST);
-    only.node.startup.raised_in_term = Some(0);
-    only.node.raise_new_cluster();
-    let proposal = only.node.startup.raise.unwrap();
-    for (tag, waits) in [(proposal + 1, true), (proposal, false)] {
-        only.call(|node, out| node.finish(tag, refused(Refused::DiskFull), out));
-        only.node.raise_new_cluster();
-        assert_eq!(only.node.startup.awaits_raise, waits);
     }
 }
 
@@ -173,33 +173,19 @@ fn only_on(disk: MemoryDisk) -> Lone {
     only
 }
 
-/// Returns the only member of a cluster that has been upgraded to `version` and no further. Its build has the feature
-/// level 2.
+/// Returns the only member of a cluster that has been upgraded to `version` and no further.
 fn only_at(version: Version) -> Lone {
     let mut only = only_on(MemoryDisk::default());
-    (only.node.startup.raised_in_term, only.node.feature_level) = (None, 2);
+    only.node.floor = Floor::at(version);
     only.after(HEARTBEAT);
-    only.settle();
-    only.ask(1, Request::Raise(version));
     only.settle();
     assert_eq!(only.node.version(), version);
     only
 }
 
-#[test]
-fn restored_cluster_gets_the_newest_cluster_version_but_keeps_its_feature_level() {
-    for (is_successor, expected) in [(true, CLUSTER_VERSION), (false, 9)] {
-        let mut only = only_at(Version::new(9, 0));
-        (only.node.startup.raised_in_term, only.node.startup.is_successor) = (Some(0), is_successor);
-        only.steps(Vec::new());
-        only.settle();
-        assert_eq!(only.node.version(), Version::new(expected, 0));
-    }
-}
-
 /// After a crash, a command in the log would look as if an older build had served this cluster.
 #[test]
-fn restored_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
+fn old_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
     let mut original = only_at(Version::new(9, 0));
     // This alarm stays due, and so keeps asking for ticks.
     original.steps(vec![piped(2, write("jam")), piped(3, write("alarm 1"))]);
@@ -208,7 +194,6 @@ fn restored_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
     original.steps(Vec::new());
     original.settle();
     let mut only = only_on(original.disk);
-    (only.node.startup.raised_in_term, only.node.startup.is_successor) = (Some(0), true);
     let first = only.node.replica().unwrap().raft().last_id().index + 1;
     for _ in 0..20 {
         only.after(HEARTBEAT);
@@ -223,24 +208,28 @@ fn restored_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
 }
 
 #[test]
-fn requests_wait_for_the_first_upgrade_only_if_they_may_depend_on_it() {
-    for (level, has_database, is_successor, waits) in
-        [(0, false, false, false), (2, false, false, true), (0, true, false, true), (0, false, true, true)]
-    {
-        let node = &mut only_at(Version::FIRST).node;
-        (node.feature_level, node.disk.copies) = (level, has_database.then(Box::default));
-        (node.startup.raised_in_term, node.startup.is_successor) = (Some(0), is_successor);
-        node.raise_new_cluster();
-        assert_eq!(node.startup.awaits_raise, waits);
+fn leader_below_the_floor_upgrades_before_any_request() {
+    let mut old = only_at(Version::new(3, 0));
+    old.ask(2, write("a"));
+    old.settle();
+    let mut only = only_on(old.disk);
+    assert_eq!(only.ask(1, Request::ReadLocal("count".into())).replies, [(1, refused(Refused::NoLeader))]);
+    let mut replies = only.steps(vec![piped(2, read())]).replies;
+    while only.node.version().cluster == 3 {
+        assert_eq!(replies, []);
+        replies = only.after(HEARTBEAT).replies;
+        replies.extend(only.sync().replies);
     }
+    replies.extend(only.settle().replies);
+    assert_eq!((only.node.version(), replies), (Version::new(OLDEST_SERVED, 0), vec![(2, reply("1"))]));
 }
 
 #[test]
 fn read_waits_while_the_first_upgrade_is_awaited() {
     let mut only = Lone::only();
-    only.node.startup.awaits_raise = true;
+    only.node.floor.holds_requests = true;
     assert_eq!(only.ask(1, read()).replies, []);
-    only.node.startup.awaits_raise = false;
+    only.node.floor.holds_requests = false;
     assert_eq!(only.steps(Vec::new()).replies, [(1, reply("0"))]);
 }
 
@@ -258,17 +247,13 @@ fn stop_waits_two_election_timeouts_for_requests_even_if_it_is_asked_for_again()
     assert_eq!(follower.node.stopping.unwrap().wake_at(), None);
 }
 
-/// A build before link level 6 would close the link.
 #[test]
-fn stopping_follower_tells_its_leader_once_if_that_can_read_the_message() {
-    for level in [5, 6] {
-        let mut follower = Lone::follower();
-        follower.set_peer_level(level);
-        follower.ask(1, write("a"));
-        let notice = PeerMessage::Raft(Message::Retiring { term: follower.node.term });
-        assert_eq!(follower.step(Event::Stop).sent, (level == 6).then_some(notice).as_slice());
-        assert_eq!(follower.after(0).sent, []);
-    }
+fn stopping_follower_tells_its_leader_once() {
+    let mut follower = Lone::follower();
+    follower.ask(1, write("a"));
+    let notice = PeerMessage::Raft(Message::Retiring { term: follower.node.term });
+    assert_eq!(follower.step(Event::Stop).sent, [notice]);
+    assert_eq!(follower.after(0).sent, []);
 }
 
 #[test]
@@ -350,11 +335,11 @@ fn founder_that_stops_during_its_start_founds_no_cluster() {
 #[test]
 fn restarted_founder_that_has_seen_a_term_does_not_wait_for_the_others() {
     for (has_term, phase) in [(false, Phase::Forming), (true, Phase::Running)] {
-        let mut rig = Rig::founded(CLUSTER_VERSION, unnamed);
+        let mut rig = Rig::founded(CLUSTER_VERSION, plain);
         if has_term {
             rig.follow(2);
         }
-        let node = rig.restart(|_| {}, unnamed).node;
+        let node = rig.restart(|_| {}, plain).node;
         assert_eq!((node.phase, node.term, node.search.is_some()), (phase, u64::from(has_term), true));
     }
 }
@@ -376,15 +361,16 @@ fn restarted_node_is_another_process_and_counts_from_its_snapshot() {
 
 #[test]
 fn restarted_node_awaits_the_last_change_of_users_in_its_log() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     rig.followers.clear();
     rig.ask(Request::Amend("user".into()));
-    assert!(rig.restart(|_| {}, unnamed).node.awaits_catalog());
+    assert!(rig.restart(|_| {}, plain).node.awaits_catalog());
 }
 
 #[test]
 fn node_does_not_start_on_a_log_that_has_an_upgrade_beyond_its_build() {
     let (mut only, version) = (only_at(Version::FIRST), Version::new(CLUSTER_VERSION, 2));
+    only.node.feature_level = 2;
     only.ask(1, Request::Raise(version));
     only.sync();
     let mut again = Lone::starting(1, only.disk);
@@ -413,22 +399,12 @@ fn cluster_version_is_never_lowered() {
 
 #[test]
 fn old_build_is_told_to_upgrade_unless_it_belongs_to_another_cluster() {
-    let rig = Rig::leading(unnamed);
+    let rig = Rig::leading(plain);
     let mut peer = rig.member(2);
     peer.announcement.can_do = Version::FIRST;
     for (cluster, is_told) in [(Some(rig.cluster()), true), (None, true), (Some(5), false)] {
         peer.facts.cluster = cluster;
         assert_eq!(rig.node.is_too_old(&peer.facts, &peer.announcement).is_some(), is_told);
-    }
-}
-
-#[test]
-fn follower_keeps_the_first_upgrade_in_mind_until_it_is_applied_but_does_not_wait_for_it() {
-    for (mut follower, kept) in [(Lone::old_follower(), Some(0)), (Lone::follower(), None)] {
-        let startup = &mut follower.node.startup;
-        (startup.raised_in_term, startup.raise, startup.is_successor) = (Some(0), Some(1), true);
-        follower.node.raise_new_cluster();
-        assert_eq!((follower.node.startup.raised_in_term, follower.node.startup.awaits_raise), (kept, false));
     }
 }
 

@@ -90,30 +90,27 @@ impl<S: StateMachine> Node<S> {
         let (process, amendment) = (self.name_process(), self.newest_amendment());
         let announcement =
             Announcement { amendment, ..Announcement::of_this_build(process, S::feature_level()) };
-        let terms = enclosure.application.as_ref().and_then(|it| it.terms.as_ref());
-        announcement.seal_with(message, terms.is_some_and(|it| it.repairs), Some(enclosure))
+        announcement.seal(message, enclosure)
     }
 
     /// Checks the handshake of a peer, and then accepts it, rejects it, or puts it on hold.
     ///
     /// The checks run in this order:
     ///
-    /// 1. The peer must mean this node and its cluster.
-    /// 2. Its build must support the cluster version.
-    /// 3. Its node id and disk id must fit the configuration. A peer that is no member may apply instead.
-    /// 4. A peer of release 0.1.0 must not report a shorter log than it has acknowledged (`promises.rs`).
+    /// 1. The peer must run release 0.1.9 or later.
+    /// 2. It must mean this node and its cluster.
+    /// 3. Its build must support the cluster version.
+    /// 4. Its node id and disk id must fit the configuration. A peer that is no member may apply instead.
     /// 5. If another process with the same disk id is connected, the peer waits until it is known whether that
     ///    process still runs (`duplicates.rs`).
     #[cold]
     pub(super) fn check_greeting(&mut self, link: LinkId, facts: &Facts, frame: &[u8], out: &mut Actions<S>) {
-        let (peer, announcement, applies) =
-            (facts.node, Announcement::read(frame), Announcement::applies(frame));
-        let (card, application) = match Announcement::enclosure(frame) {
-            Some(it) => (Card { node: peer, cluster: facts.cluster, ..it.card }, it.application),
-            None => {
-                (Card::guessed(peer, Some(facts)), self.implied_application(facts, &announcement, applies))
-            }
+        let Some((announcement, enclosure)) = Announcement::read(frame) else {
+            return self.reject_old_release(link, facts, out);
         };
+        let (peer, applies) = (facts.node, enclosure.asks_for_repair());
+        let (card, application) =
+            (Card { node: peer, cluster: facts.cluster, ..enclosure.card }, enclosure.application);
         self.meet_on(link, &card, out);
         if self.fault.is_some() || self.verdict.is_some() {
             return;
@@ -155,6 +152,21 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Refuses a node of a release before 0.1.9. The refusal must halt nobody, because the old nodes may be a majority
+    /// that still serves.
+    fn reject_old_release(&mut self, link: LinkId, facts: &Facts, out: &mut Actions<S>) {
+        // Such a node has no name to compare, so its cluster may be that which this node has lost.
+        if facts.cluster.is_some() {
+            self.give_up_founding(out);
+        }
+        let text = format!(
+            "node {} runs a release before 0.1.9, which cannot work with the build of node {}; bring all nodes to 0.1.9 \
+             first, or stop all nodes and start them with the new build",
+            facts.node, self.config.raft.id
+        );
+        self.reject(link, facts.node, Rejection { text, severity: Severity::Retry }, out);
+    }
+
     /// Passes the `card` that has arrived on `link` to the node's side. Returns the address if it is an answer.
     fn meet_on(&mut self, link: LinkId, card: &Card, out: &mut Actions<S>) -> Option<String> {
         let dialled = self.links.dialled_address(link).map(String::from);
@@ -188,11 +200,6 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let incarnation = Incarnation::new(facts, announcement);
-        if let Some(text) = self.legacy_rollback(&incarnation, facts) {
-            let is_proved = self.links.suspect(facts.node, link, self.now.mono);
-            let severity = if is_proved { Severity::Proof } else { Severity::Retry };
-            return self.reject(link, facts.node, Rejection { text, severity }, out);
-        }
         if !self.probe_predecessor(link, facts, incarnation, out) {
             self.accept_peer(link, facts, incarnation, out);
         }
@@ -227,8 +234,6 @@ impl<S: StateMachine> Node<S> {
             // that has since been removed.
             return self.close_link(link, out);
         }
-        // Trust the announced catalog change only if the peer belongs to a cluster. An empty node of release
-        // 0.1.4 repeats positions that it has heard from any cluster.
         self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
         let is_unknown = self.links.incarnation(peer).is_none();
         let has_restarted = self.links.set_incarnation(peer, incarnation);
@@ -301,7 +306,7 @@ impl<S: StateMachine> Node<S> {
         }
         let is_stranger = matches!(severity, Severity::Stranger(_));
         // A node that joins by itself is refused until it has been added, which needs no operator.
-        if !(self.belonging.enrolment.admits && self.roster.applicants.contains_key(&peer) && is_stranger) {
+        if !(self.roster.applicants.contains_key(&peer) && is_stranger) {
             self.notices.warn_once(format!("another node was refused, and told: {text}"), out);
         }
         // Only a member of a formed cluster may make another node halt.
@@ -322,21 +327,21 @@ impl<S: StateMachine> Node<S> {
         frame: &[u8],
         out: &mut Actions<S>,
     ) {
-        let enclosure = Announcement::enclosure(frame);
-        let (card, decision) =
-            enclosure.map_or((Card::guessed(peer, None), None), |it| (it.card, it.decision));
-        let (mut dialled, mut link_level) = (None, self.links.route_to(peer).map_or(0, |it| it.level));
+        let Some((_, Enclosure { card, decision, .. })) = Announcement::read(frame) else {
+            let text =
+                format!("node {peer} runs a release before 0.1.9, and refuses this node: {}", refusal.0);
+            self.notices.warn_once(text, out);
+            if matches!(refusal.1, Severity::Stranger(_) | Severity::Replaced(_)) {
+                self.give_up_founding(out);
+            }
+            return self.close_link(link, out);
+        };
+        let mut dialled = None;
         if self.links.peer_of(link).is_none() {
             dialled = self.meet_on(link, &card, out);
-            link_level = Announcement::read(frame).link_level;
-            if refusal.1 == Severity::Retry {
-                self.claim_member(link, peer, link_level, out);
-            }
-            if link_level > 0 {
-                self.return_promise(link, peer, out);
-            }
+            self.return_promise(link, peer, out);
         }
-        self.refused(&card, refusal, (dialled.as_deref(), link_level), out);
+        self.refused(&card, refusal, dialled.as_deref(), out);
         if let Some(decision) =
             decision.filter(|_| self.fault.is_none() && self.belonging.standing.means(&card))
         {

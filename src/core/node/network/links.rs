@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 pub(in crate::node) use self::dials::LONGEST_PAUSE;
 use self::dials::{BACKOFF_MIN, Dial, delay};
-use crate::codec::announcement::{Announcement, LINK_LEVEL};
+use crate::codec::announcement::Announcement;
 use crate::codec::peer::Facts;
 use crate::node::LinkId;
 use crate::raft::{DiskId, NodeId, Term};
@@ -67,8 +67,6 @@ pub(in crate::node) struct Incarnation {
 pub(in crate::node) struct Route {
     /// The id of the open connection.
     pub(in crate::node) link: LinkId,
-    /// The link level (the feature level of the peer protocol) that both nodes support.
-    pub(in crate::node) level: u16,
     /// The term in which the peer was last sent a `Stamped` message, which lets it compare the timestamps of
     /// the entry before an append. `None` if the next append needs such a message.
     pub(in crate::node) stamped_term: Option<Term>,
@@ -127,9 +125,6 @@ struct Peer {
     incarnation: Option<Incarnation>,
     /// The term in which the peer was last sent a `Stamped` message. See [`Route::stamped_term`].
     stamped_term: Option<Term>,
-    /// The time at which the peer's handshake first reported a shorter log than the peer had acknowledged
-    /// earlier, which suggests a rollback. A successful handshake clears the suspicion.
-    suspected: Option<Micros>,
     dial: Dial,
     backoff: Micros,
     /// Whether the peer is a guest: connected, but not in this node's configuration, which may be outdated.
@@ -150,7 +145,6 @@ impl Peer {
             link: None,
             incarnation: None,
             stamped_term: None,
-            suspected: None,
             dial,
             backoff: BACKOFF_MIN,
             is_guest,
@@ -315,7 +309,7 @@ impl Links {
         entry.backoff = BACKOFF_MIN;
         entry.dial = Dial::Idle;
         entry.next_address = None;
-        (entry.stamped_term, entry.suspected) = (None, None);
+        entry.stamped_term = None;
         let older = entry.link.replace(link)?;
         self.links.remove(&older);
         Some(older)
@@ -387,13 +381,6 @@ impl Links {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link?)))
     }
 
-    /// Returns the established connections on which both nodes support at least the protocol feature level
-    /// `level`.
-    pub(in crate::node) fn open_at(&self, level: u16) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
-        let speaks = move |id: &NodeId| self.route_to(*id).is_some_and(|route| route.level >= level);
-        self.open().filter(move |(id, _)| speaks(id))
-    }
-
     /// Returns the ids of all peers, connected or not, including guests.
     pub(in crate::node) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.peers.keys().copied()
@@ -421,14 +408,11 @@ impl Links {
         before.is_some_and(|before| identity(before) != identity(incarnation))
     }
 
-    /// Returns the connection to `peer` with its negotiated feature level, or `None` if the peer is not
-    /// connected.
+    /// Returns the connection to `peer`, or `None` if the peer is not connected.
     #[inline]
     pub(in crate::node) fn route_to(&self, peer: NodeId) -> Option<Route> {
         let peer = self.peers.get(&peer)?;
-        let level =
-            peer.incarnation.map_or(0, |incarnation| incarnation.announcement.link_level.min(LINK_LEVEL));
-        Some(Route { link: peer.link?, level, stamped_term: peer.stamped_term })
+        Some(Route { link: peer.link?, stamped_term: peer.stamped_term })
     }
 
     /// Records that `peer` was sent a `Stamped` message in `term`. Pass `None` after the peer has rejected an
@@ -438,22 +422,6 @@ impl Links {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.stamped_term = term;
         }
-    }
-
-    /// Records that the handshake of `peer` on `link` reports a shorter log than the peer has acknowledged.
-    /// Returns `true` if that proves a rollback.
-    ///
-    /// A single handshake proves nothing, because it may have been delayed and be older than the
-    /// acknowledgement. But if this node dialled `link` after it first suspected the peer, the handshake is
-    /// certainly newer than the acknowledgement.
-    pub(in crate::node) fn suspect(&mut self, peer: NodeId, link: LinkId, now: Micros) -> bool {
-        let dialled = match self.links.get(&link) {
-            Some(Stage::Dialled { until, .. }) => Some(until.saturating_sub(HANDSHAKE_TIMEOUT)),
-            _ => None,
-        };
-        let Some(peer) = self.peers.get_mut(&peer) else { return false };
-        let since = *peer.suspected.get_or_insert(now);
-        dialled.is_some_and(|dialled| dialled > since)
     }
 }
 

@@ -8,7 +8,6 @@ use super::links::Stage;
 use crate::codec::frame::FrameError;
 use crate::codec::letter::{Content, Letter, Receipt};
 use crate::codec::peer::PeerMessage;
-use crate::node::belonging::Choice;
 use crate::node::{Action, Actions, LinkId, Node};
 use crate::raft::{Message, NodeId, SnapshotProgress};
 use crate::replica::{self, StateMachine};
@@ -101,45 +100,27 @@ impl<S: StateMachine> Node<S> {
                 self.check_promise(peer, (witness, link), disk, promise, out);
                 self.close_link(link, out);
             }
-            // Release 0.1.8 sends a claim after a refusal. The guess at its card has said the same.
-            (Stage::Rejected { .. }, PeerMessage::Claim { .. }) => {}
             // An applicant has accepted this node and may send anything, but it is not a member yet.
             (Stage::Applicant { .. }, _) => {}
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
                 self.check_greeting(link, &facts, frame, out);
             }
-            (Stage::Incoming { .. }, PeerMessage::Letter(letter)) => self.take_letter(link, *letter, out),
+            // A node of release 0.1.9 also applies on connections of their own. Its handshakes say the same.
+            (Stage::Incoming { .. }, PeerMessage::Letter(_)) => self.close_link(link, out),
             _ => self.malformed(link, FrameError::Malformed("a message before the handshake"), out),
         }
     }
 
-    /// Handles a letter on an open link, or in place of a `Hello`. Only an embedded node answers the latter, and takes
-    /// orders from others than its own driver.
+    /// Handles a letter from `peer`. Only an embedded node takes orders from others than its own driver.
     #[cold]
-    fn take_letter(&mut self, link: LinkId, Letter(content): Letter, out: &mut Actions<S>) {
-        let Some(peer) = self.links.peer_of(link) else {
-            let answer = match content {
-                _ if !self.is_embedded => None,
-                Content::Application(application) => Some(self.answer_application(&application, out)),
-                // The question does not say which cluster asks.
-                Content::WhoIsThere => {
-                    let has_chosen = matches!(self.belonging.standing.choice(), Some(Choice::Join(_)) | None);
-                    self.application().filter(|_| has_chosen).map(Content::Application)
-                }
-                _ => None,
-            };
-            if let Some(answer) = answer {
-                self.send_letter(link, answer, out);
-            }
-            return self.close_link(link, out);
-        };
+    fn take_letter(&mut self, peer: NodeId, link: LinkId, Letter(content): Letter, out: &mut Actions<S>) {
         match content {
             Content::Application(application) if application.node == peer => {
                 let answer = self.answer_application(&application, out);
                 self.send_letter(link, answer, out);
             }
             Content::Application(application) => self.take_twin(&application, out),
-            Content::Decision { decision, card: Some(card), .. } => {
+            Content::Decision { decision, card, .. } => {
                 self.take_hints(&card, out);
                 if self.belonging.standing.means(&card) {
                     self.follow_decision(decision, &format!("node {peer}"));
@@ -162,7 +143,7 @@ impl<S: StateMachine> Node<S> {
                 let receipt = Receipt::Refused(replica::Refused::NotLeader(self.config.raft.id));
                 self.send_letter(link, Content::Receipt { id, receipt }, out);
             }
-            _ => self.close_link(link, out),
+            Content::Receipt { .. } => self.close_link(link, out),
         }
     }
 
@@ -213,7 +194,7 @@ impl<S: StateMachine> Node<S> {
             }
             PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
             PeerMessage::Paused(time) => self.leader_paused(peer, time),
-            PeerMessage::Letter(letter) => self.take_letter(link, *letter, out),
+            PeerMessage::Letter(letter) => self.take_letter(peer, link, *letter, out),
             PeerMessage::CanRead { id, cluster_version, command } => {
                 self.answer_question(link, id, cluster_version, &command, out)
             }
@@ -239,10 +220,7 @@ impl<S: StateMachine> Node<S> {
             }
             PeerMessage::Vitals(vitals) => self.take_vitals(peer, *vitals),
             PeerMessage::Stamped { at, stamp } => self.check_stamp(peer, at, stamp),
-            PeerMessage::Hello(_)
-            | PeerMessage::Welcome(_)
-            | PeerMessage::Refuse { .. }
-            | PeerMessage::Claim { .. } => {
+            PeerMessage::Hello(_) | PeerMessage::Welcome(_) | PeerMessage::Refuse { .. } => {
                 self.malformed(link, FrameError::Malformed("a second handshake"), out);
             }
         }
@@ -320,10 +298,10 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Send { link, frame });
     }
 
-    /// Sends a message to every connected peer whose build supports that kind of message.
+    /// Sends a message to every connected peer.
     pub(in crate::node) fn broadcast(&mut self, message: &PeerMessage, out: &mut Actions<S>) {
         let frame = self.packing.seal(message);
-        for (_, link) in self.links.open_at(message.level()) {
+        for (_, link) in self.links.open() {
             self.counters.frames_out += 1;
             out.push(Action::Send { link, frame: frame.clone() });
         }

@@ -47,7 +47,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let rounds = &mut self.silence.0;
-        let links: Vec<_> = self.links.open_at(1).collect();
+        let links: Vec<_> = self.links.open().collect();
         *rounds = links.iter().map(|(_, link)| (*link, rounds.get(link).map_or(0, |it| it + 1))).collect();
         let patience = MIN_SILENT_SECONDS
             .max(self.config.raft.election_timeout.saturating_mul(MIN_SILENT_TIMEOUTS) / 1_000_000);

@@ -5,7 +5,7 @@ use crate::codec::letter::{Content, Order, Receipt};
 use crate::codec::peer::{MAX_TEXT, PeerMessage, Severity};
 use crate::node::belonging::Rejection;
 use crate::node::network::links::Incarnation;
-use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, named, never_founding, unnamed};
+use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, never_founding, plain};
 use crate::node::{Event, Node, Phase};
 use crate::raft::{CLUSTER_VERSION, Member, MemberChange, Message, NodeId, Promise};
 use crate::replica::{self, Refused};
@@ -28,7 +28,7 @@ fn redial(rig: &mut Rig) {
 
 #[test]
 fn node_accepts_at_most_sixteen_guests() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let links = Vec::from_iter((10..27).map(|id| rig.call(&guest(&rig, id))));
     assert_eq!(rig.closed, links[16..]);
     assert_eq!(rig.take_sent(links[16]), []);
@@ -36,21 +36,8 @@ fn node_accepts_at_most_sixteen_guests() {
 }
 
 #[test]
-fn node_of_release_0_1_0_is_halted_for_a_shorter_log_only_on_a_later_dial() {
-    let mut rig = Rig::leading(unnamed);
-    rig.receive(3, &PeerMessage::Promised { disk: disk(3), promise: Promise::of_log(2) });
-    let mut peer = rig.member(3).of_level(0);
-    peer.facts.last = 1;
-    let call = rig.call(&peer);
-    rig.skip(1);
-    redial(&mut rig);
-    let dial = rig.welcome(&peer);
-    assert_eq!([call, dial].map(|it| rig.refusal(it).unwrap().0), [Severity::Retry, Severity::Proof]);
-}
-
-#[test]
 fn member_that_answers_at_the_address_of_another_keeps_its_own_link() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     redial(&mut rig);
     let (own, link, peer) = (rig.link(2), rig.open(Some(3)), rig.member(2));
     rig.greet(link, &peer, &PeerMessage::Welcome(peer.facts.clone()), None);
@@ -60,7 +47,7 @@ fn member_that_answers_at_the_address_of_another_keeps_its_own_link() {
 
 #[test]
 fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty_node() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     let rejection = Rejection { text: "x".repeat(MAX_TEXT + 9), severity: Severity::Proof };
     rig.with(|node, out| node.reject(7, NodeId(2), rejection, out));
     assert_eq!(rig.refusal(7), Some((Severity::Retry, "x".repeat(MAX_TEXT))));
@@ -68,7 +55,7 @@ fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty
 
 #[test]
 fn roster_keeps_the_sixteen_latest_applicants_that_are_no_members() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     for id in (10..27).chain([26]) {
         rig.node.note_applicant(&rig.founder(id).facts);
     }
@@ -80,7 +67,7 @@ fn roster_keeps_the_sixteen_latest_applicants_that_are_no_members() {
 
 #[test]
 fn refusal_of_a_peer_counts_until_that_peer_is_removed() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     rig.refuse(&rig.member(3), Severity::Stranger(0), None);
     rig.change(MemberChange::Demote(NodeId(3)));
     assert!(rig.node.belonging.standing.is_unknown_to_most(1));
@@ -90,7 +77,7 @@ fn refusal_of_a_peer_counts_until_that_peer_is_removed() {
 
 #[test]
 fn server_takes_no_letter_in_place_of_a_handshake() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let link = rig.open(None);
     rig.receive_letter(link, Content::Application(rig.applicant(4).application));
     assert_eq!(rig.take_sent(link), []);
@@ -99,7 +86,7 @@ fn server_takes_no_letter_in_place_of_a_handshake() {
 
 #[test]
 fn server_refuses_the_order_of_a_peer() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let order = Content::Order { id: 7, term: rig.node.term, timeout: TIMEOUT, order: Order::Transfer(None) };
     rig.receive_letter(rig.link(2), order);
     let receipt = Receipt::Refused(Refused::NotLeader(NodeId(1)));
@@ -108,7 +95,7 @@ fn server_refuses_the_order_of_a_peer() {
 
 #[test]
 fn follower_checks_an_address_only_for_its_leader() {
-    let mut rig = Rig::following(named);
+    let mut rig = Rig::following(plain);
     for id in [2, 3] {
         rig.receive_letter(rig.link(id), Content::CallMe("new".into()));
     }
@@ -117,7 +104,7 @@ fn follower_checks_an_address_only_for_its_leader() {
 
 #[test]
 fn guest_is_closed_at_the_second_housekeeping_unless_it_leads() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let [_, other] = [4, 5].map(|id| rig.call(&guest(&rig, id)));
     rig.follow(4);
     for closed in [vec![], vec![other]] {
@@ -128,20 +115,20 @@ fn guest_is_closed_at_the_second_housekeeping_unless_it_leads() {
 
 #[test]
 fn empty_founder_accepts_a_member_that_it_does_not_list() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     assert_eq!(rig.call(&rig.member(4)), rig.link(4));
 }
 
 #[test]
 fn link_that_the_node_has_not_asked_for_is_closed_without_a_greeting() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     rig.step(Event::LinkOpened { link: 7, dialled: Some(NodeId(2)) });
     assert_eq!((rig.take_sent(7), rig.closed), (vec![], vec![7]));
 }
 
 #[test]
 fn restarted_founder_campaigns_only_once_a_peer_knows_that_all_founders_have_their_files() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed).restart(|_| {}, unnamed);
+    let mut rig = Rig::founded(CLUSTER_VERSION, plain).restart(|_| {}, plain);
     for (complete, phase) in [(false, Phase::Forming), (true, Phase::Running)] {
         let mut peer = rig.member(2);
         peer.facts.complete = complete;
@@ -152,7 +139,7 @@ fn restarted_founder_campaigns_only_once_a_peer_knows_that_all_founders_have_the
 
 #[test]
 fn replica_hears_of_a_restart_only_if_another_process_of_the_peer_connects() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     for (boots, restarts) in [(1, 0), (2, 1)] {
         let Peer { mut facts, announcement, .. } = rig.member(3);
         facts.boots = boots;
@@ -167,7 +154,7 @@ fn replica_hears_of_a_restart_only_if_another_process_of_the_peer_connects() {
 
 #[test]
 fn only_voter_halts_no_stranger_that_it_may_have_forgotten_and_awaits_its_record() {
-    let mut rig = Rig::empty(1, unnamed);
+    let mut rig = Rig::empty(1, plain);
     let mut forgotten = rig.member(3);
     forgotten.facts.last = 0;
     let [empty, formed] = [rig.founder(2), forgotten].map(|peer| rig.call(&peer));
@@ -180,21 +167,48 @@ fn only_voter_halts_no_stranger_that_it_may_have_forgotten_and_awaits_its_record
 }
 
 #[test]
-fn refused_member_returns_its_record_of_the_peer_unless_that_runs_release_0_1_0() {
-    for link_level in [0, 1] {
-        let mut rig = Rig::leading(unnamed);
-        redial(&mut rig);
-        let link = rig.refuse(&rig.member(3).of_level(link_level), Severity::Retry, None);
-        let has_record = rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Promised { .. }));
-        assert_eq!(has_record, link_level > 0);
-        assert_eq!(rig.closed, [link]);
+fn refused_member_returns_its_record_of_the_peer() {
+    let mut rig = Rig::leading(plain);
+    redial(&mut rig);
+    let link = rig.refuse(&rig.member(3), Severity::Retry, None);
+    assert!(rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Promised { .. })));
+    assert_eq!(rig.closed, [link]);
+}
+
+/// `Severity::Proof` would let one new node halt an old majority.
+#[test]
+fn node_of_an_earlier_release_is_only_told_to_retry() {
+    let mut rig = Rig::leading(plain);
+    let link = rig.open(None);
+    rig.receive_on(link, &PeerMessage::Hello(rig.member(3).facts));
+    assert_says(&rig.refusal(link), "(Retry, \"node 3 runs a release before 0.1.9");
+    assert_eq!(rig.closed, [link]);
+}
+
+#[test]
+fn refusal_by_an_earlier_release_halts_nobody_but_keeps_an_empty_node_from_founding() {
+    let refusal = |severity| PeerMessage::Refuse { text: "no".into(), severity };
+    let mut member = Rig::leading(plain);
+    redial(&mut member);
+    let link = member.open(Some(3));
+    member.receive_on(link, &refusal(Severity::Proof));
+    assert_eq!((&member.halted, member.count_notes("runs a release before 0.1.9")), (&None, 1));
+
+    for is_call in [false, true] {
+        let mut founder = Rig::empty(3, plain);
+        founder.node.links.dial_at(NodeId(2), "n2", 0);
+        founder.step(Event::Wake);
+        let link = founder.open((!is_call).then_some(2));
+        let hello = PeerMessage::Hello(founder.member(2).facts);
+        founder.receive_on(link, &if is_call { hello } else { refusal(Severity::Replaced(9)) });
+        assert!(founder.halted.is_none() && founder.node.founding().is_joining());
     }
 }
 
 #[test]
-fn refusal_of_an_empty_stranger_is_not_logged_where_nodes_join_by_themselves() {
-    for (setup, id, lines) in [(named as Setup, 4, 0), (named, 3, 1), (unnamed, 4, 1)] {
-        let mut rig = Rig::leading(setup);
+fn refusal_of_an_empty_stranger_is_not_logged() {
+    for (id, lines) in [(4, 0), (3, 1)] {
+        let mut rig = Rig::leading(plain);
         rig.call(&Peer { applies: false, ..rig.applicant(id) });
         assert_eq!(rig.count_notes("another node was refused"), lines, "node {id}");
     }
@@ -206,7 +220,7 @@ fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair(
         node.options.may_found = false;
         node.options.repairs_itself = true;
     };
-    for (setup, warnings, missing) in [(unnamed as Setup, 2, 1), (repairing, 1, 0)] {
+    for (setup, warnings, missing) in [(plain as Setup, 2, 1), (repairing, 1, 0)] {
         let mut rig = Rig::empty(3, setup);
         for _ in 0..2 {
             rig.with(|node, out| node.notices.warn_once("trouble".into(), out));
@@ -221,7 +235,7 @@ fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair(
 
 #[test]
 fn applicant_stays_in_the_roster_until_its_own_disk_is_added() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     for id in [3, 4] {
         rig.node.note_applicant(&rig.applicant(id).facts);
     }
@@ -232,7 +246,7 @@ fn applicant_stays_in_the_roster_until_its_own_disk_is_added() {
 
 #[test]
 fn leader_sends_a_stamp_once_and_again_after_a_rejected_append() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let (link, term) = (rig.link(3), rig.node.term);
     let stamps = |rig: &mut Rig| {
         rig.take_sent(link);
@@ -246,7 +260,7 @@ fn leader_sends_a_stamp_once_and_again_after_a_rejected_append() {
 
 #[test]
 fn answer_of_another_disk_with_the_id_of_a_member_does_not_reach_the_replica() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let mut peer = guest(&rig, 3);
     peer.facts.disk = disk(66);
     rig.call(&peer);
@@ -258,7 +272,7 @@ fn answer_of_another_disk_with_the_id_of_a_member_does_not_reach_the_replica() {
 #[test]
 fn reads_of_an_embedded_leader_wait_for_the_writes_of_a_peer_that_has_restarted() {
     for (is_embedded, boots, waits) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
-        let mut rig = Rig::leading(unnamed);
+        let mut rig = Rig::leading(plain);
         rig.node.is_embedded = is_embedded;
         rig.followers.clear();
         let request = replica::Request::Write("a".into());
@@ -275,7 +289,7 @@ fn reads_of_an_embedded_leader_wait_for_the_writes_of_a_peer_that_has_restarted(
 
 #[test]
 fn only_a_node_that_seeks_its_cluster_redials_a_higher_id_without_a_delay() {
-    for (setup, dials) in [(never_founding as Setup, 3), (unnamed, 2)] {
+    for (setup, dials) in [(never_founding as Setup, 3), (plain, 2)] {
         let mut rig = Rig::empty(3, setup);
         rig.pass(1_000_000);
         rig.step(Event::DialFailed { peer: NodeId(2) });
@@ -286,7 +300,7 @@ fn only_a_node_that_seeks_its_cluster_redials_a_higher_id_without_a_delay() {
 
 /// Returns a follower that has just lost the link to its leader, node 2.
 fn searching() -> Rig {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     rig.hang_up(2);
     rig
 }
@@ -330,9 +344,9 @@ fn node_is_stranded_once_a_peer_has_had_a_leader_for_three_timeouts_and_until_th
 
 #[test]
 fn node_reports_a_leader_to_a_seeker_only_while_it_is_connected_to_that_leader() {
-    let mut unheard = Rig::following(unnamed);
+    let mut unheard = Rig::following(plain);
     unheard.skip(2 * TIMEOUT);
-    for (mut rig, has_leader) in [(Rig::following(unnamed), true), (searching(), false), (unheard, false)] {
+    for (mut rig, has_leader) in [(Rig::following(plain), true), (searching(), false), (unheard, false)] {
         rig.receive(3, &PeerMessage::Seeking);
         assert_eq!(rig.take_sent(rig.link(3)).last(), Some(&PeerMessage::Sighting { has_leader }));
     }
@@ -354,7 +368,7 @@ fn link_is_closed_after_five_silent_rounds() {
 
 #[test]
 fn node_pings_nobody_by_default() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed);
+    let mut rig = Rig::founded(CLUSTER_VERSION, plain);
     rig.take_sent(rig.link(2));
     rig.with(|node, out| node.housekeep_silence(out));
     assert_eq!(rig.take_sent(rig.link(2)), []);
@@ -371,24 +385,14 @@ fn node_is_cut_off_after_the_request_timeout_without_a_leader() {
 
 #[test]
 fn node_that_stops_cannot_serve() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     rig.node.phase = Phase::Stopping;
     assert!(!rig.node.can_serve());
 }
 
 #[test]
-fn link_to_a_newer_build_has_the_level_of_this_build() {
-    let mut rig = Rig::following(unnamed);
-    let mut peer = rig.member(3);
-    let own = peer.announcement.link_level;
-    peer.announcement.link_level += 1;
-    rig.call(&peer);
-    assert_eq!(rig.node.links.route_to(NodeId(3)).unwrap().level, own);
-}
-
-#[test]
 fn second_handshake_and_damaged_frame_are_counted_and_logged() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let links = [2, 3].map(|id| rig.link(id));
     rig.receive(2, &PeerMessage::Hello(rig.member(2).facts));
     let error = Some(crate::codec::frame::FrameError::Malformed("nonsense"));
@@ -400,7 +404,7 @@ fn second_handshake_and_damaged_frame_are_counted_and_logged() {
 
 #[test]
 fn each_frame_is_counted() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     let links = [2, 9].map(|id| rig.call(&rig.founder(id)));
     rig.receive(2, &PeerMessage::Ping(1));
     rig.with(|node, out| node.broadcast(&PeerMessage::Seeking, out));
@@ -410,7 +414,7 @@ fn each_frame_is_counted() {
 
 #[test]
 fn new_link_drops_the_report_of_a_peer_and_returns_the_record_of_its_vote() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     rig.step(Event::Vitals(Box::default()));
     rig.receive(2, &PeerMessage::Vitals(Box::default()));
     let link = rig.call(&rig.member(2));
@@ -426,9 +430,9 @@ fn new_link_drops_the_report_of_a_peer_and_returns_the_record_of_its_vote() {
 #[test]
 fn copy_of_a_peer_is_rejected_if_the_original_answers_and_accepted_if_that_hangs_up() {
     for answers in [true, false] {
-        let mut rig = Rig::following(unnamed);
+        let mut rig = Rig::following(plain);
         let mut copy = rig.member(3);
-        copy.announcement.process = Some(77);
+        copy.announcement.process = 77;
         let (original, link) = (rig.link(3), rig.call(&copy));
         if answers {
             rig.receive(3, &PeerMessage::Pong(link));
@@ -442,7 +446,7 @@ fn copy_of_a_peer_is_rejected_if_the_original_answers_and_accepted_if_that_hangs
 
 #[test]
 fn new_link_closes_the_older_one_and_tells_the_replica_that_frames_may_be_lost() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let (Peer { facts, announcement, .. }, older) = (rig.member(3), rig.link(3));
     let link = rig.open(None);
     rig.with(|node, out| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement), out));
@@ -452,7 +456,7 @@ fn new_link_closes_the_older_one_and_tells_the_replica_that_frames_may_be_lost()
 
 #[test]
 fn node_awaits_the_amendment_in_the_handshake_of_a_member() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let mut peer = rig.member(3);
     peer.announcement.amendment = Some(crate::raft::LogId::new(9, 99));
     rig.call(&peer);
@@ -461,7 +465,7 @@ fn node_awaits_the_amendment_in_the_handshake_of_a_member() {
 
 #[test]
 fn shorter_log_in_the_handshake_of_a_newer_build_is_left_to_that_peer() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     rig.receive(3, &PeerMessage::Promised { disk: disk(3), promise: Promise::of_log(2) });
     let mut peer = rig.member(3);
     peer.facts.last = 1;
@@ -470,7 +474,7 @@ fn shorter_log_in_the_handshake_of_a_newer_build_is_left_to_that_peer() {
 
 #[test]
 fn links_end_with_a_removal_and_with_the_addition_of_another_disk() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let links = [rig.call(&guest(&rig, 4)), rig.link(3)];
     let member = Member { disk: disk(66), peer_address: "n4".into(), client_address: "c4".into() };
     rig.change(MemberChange::AddLearner { id: NodeId(4), member });
@@ -512,7 +516,7 @@ fn long_election_timeout_extends_the_patience_with_silent_links_and_a_lost_leade
 
 #[test]
 fn leader_of_several_voters_tells_a_stranger_with_an_old_log_that_it_is_no_member() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let mut stranger = rig.member(4);
     stranger.facts.last = 0;
     let link = rig.call(&stranger);
@@ -521,7 +525,7 @@ fn leader_of_several_voters_tells_a_stranger_with_an_old_log_that_it_is_no_membe
 
 #[test]
 fn dial_that_reaches_an_old_disk_of_a_member_is_closed_at_once() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     redial(&mut rig);
     let mut peer = rig.member(3);
     peer.facts.disk = disk(66);
@@ -532,14 +536,14 @@ fn dial_that_reaches_an_old_disk_of_a_member_is_closed_at_once() {
 
 #[test]
 fn empty_node_keeps_no_applicants_and_searches_for_no_leader() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     rig.call(&rig.founder(2));
     assert!(rig.node.roster.applicants.is_empty() && rig.node.search.is_none());
 }
 
 #[test]
 fn message_of_raft_proves_that_all_founders_have_their_files() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, unnamed).restart(|_| {}, unnamed);
+    let mut rig = Rig::founded(CLUSTER_VERSION, plain).restart(|_| {}, plain);
     let mut peer = rig.member(2);
     peer.facts.complete = false;
     rig.call(&peer);
@@ -549,7 +553,7 @@ fn message_of_raft_proves_that_all_founders_have_their_files() {
 
 #[test]
 fn node_takes_no_link_before_it_has_read_its_directory() {
-    let Rig { node, .. } = Rig::empty(3, unnamed);
+    let Rig { node, .. } = Rig::empty(3, plain);
     let mut node = Node::<replica::testing::Tape>::blank(node.config, node.now);
     let out = node.step(node.now, Event::LinkOpened { link: 7, dialled: None });
     assert!(out.iter().any(|it| matches!(it, crate::node::Action::CloseLink { link: 7 })));

@@ -6,7 +6,6 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 
-use crate::node::Addresses;
 use crate::raft::NodeId;
 use crate::storage::OpenError;
 
@@ -68,11 +67,6 @@ impl Advice {
         )
     }
 
-    /// Names the setting with which a leader admits nodes.
-    pub(in crate::node) fn admission(self) -> &'static str {
-        self.choose("--cluster-name", "Config::admits_joiners")
-    }
-
     /// Says how to upgrade the cluster's version.
     pub(in crate::node) fn upgrading(self) -> &'static str {
         self.choose("run 'quorate upgrade'", "call Handle::upgrade")
@@ -83,44 +77,25 @@ impl Advice {
         self.choose("--cluster-name", "Config::cluster")
     }
 
-    /// Names the command or the method that gives member `id` new addresses.
-    pub(in crate::node) fn moving(self, id: NodeId, Addresses { peer, client }: &Addresses) -> String {
-        self.choose(
-            format!("quorate member move {id}={peer}/{client}"),
-            "Handle::change_members with MemberChange::Readdress".into(),
-        )
-    }
-
     /// Says how to replace node `id`, and how and when to start it.
     pub(in crate::node) fn replace_and_start(self, id: NodeId) -> String {
-        let joining = self.joining();
         self.choose(
-            format!("run 'quorate member replace {id}=PEER/CLIENT', and start it with {joining} when that command asks for it"),
-            format!("call Handle::remove({id}), then start it with {joining}, and then call add_learner and promote"),
+            format!("run 'quorate member replace {id}=PEER/CLIENT', and start it with an empty directory when that command asks for it"),
+            format!("call Handle::remove({id}), then start it with an empty directory, and then call add_learner and promote"),
         )
-    }
-
-    /// Names the setting with which a node waits to be added.
-    pub(in crate::node) fn joining(self) -> &'static str {
-        self.choose("--join", "Config::joining")
     }
 
     /// Names the setting that allows or forbids founding.
     pub(in crate::node) fn may_found(self, may_found: bool) -> &'static str {
         match may_found {
             true => self.choose("--may-found yes", "Config::may_found = true"),
-            false => self.choose("--may-found no", "Config::joining, or Config::may_found = false"),
+            false => self.choose("--may-found no", "Config::may_found = false"),
         }
     }
 
     /// Names the setting with a node's id.
     pub(in crate::node) fn id(self) -> &'static str {
-        self.choose("--id", "id in Config::new")
-    }
-
-    /// Names the setting with the founders.
-    pub(in crate::node) fn founders(self) -> &'static str {
-        self.choose("--cluster", "Config::new")
+        self.choose("--id", "id in Config::cluster")
     }
 
     /// Says how to get a cluster that has lost its majority back. `command` words that for an operator.
@@ -135,6 +110,10 @@ impl Advice {
                 "{}; this disk lost synced data: call Handle::remove for this node, and add it again with an empty \
                  directory, which Config::self_repair does for you; if no majority is left, keep the directory, and {RESTORE}",
                 error.finding()
+            ),
+            Self::Methods | Self::Commands if matches!(error, OpenError::WrongName(_)) => format!(
+                "{error}. Only to rename that whole cluster, stop all its nodes, and start each with the old name in {}",
+                self.choose("--renamed-from", "Config::renamed_from")
             ),
             Self::Methods | Self::Commands => error.to_string(),
         }

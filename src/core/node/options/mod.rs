@@ -32,6 +32,7 @@ const HEAVY_WORK: u64 = 6_000_000;
 /// | --- | --- | --- | --- |
 /// | [`gathering`](Self::gathering) | off | 1 ms | 1 ms |
 /// | [`scrub_interval`](Self::scrub_interval) | off | a day | a day |
+/// | [`self_repair`](Self::self_repair) | off | on | on |
 /// | [`keep_alive`](Self::keep_alive) | off | on | off |
 /// | [`chunked_replies`](Self::chunked_replies) | off | off | on |
 /// | [`heavy_work`](Self::heavy_work) | off | off | 6 ms |
@@ -90,7 +91,7 @@ impl Options {
     /// Returns the options of a node within a program, as `quorate-mio` and `quorate-tokio` run it.
     pub fn embedded() -> Self {
         let options = Self { advice: Advice::Methods, ..Self::default() };
-        options.gathering(GATHERING).scrub_interval(Some(DAY)).keep_alive(true)
+        options.gathering(GATHERING).scrub_interval(Some(DAY)).keep_alive(true).self_repair(true)
     }
 
     /// Returns the options of a node of `quorate serve`. Its driver must run tasks, and ask for the chunks of replies.
@@ -98,6 +99,7 @@ impl Options {
         Self::default()
             .gathering(GATHERING)
             .scrub_interval(Some(DAY))
+            .self_repair(true)
             .chunked_replies(true)
             .heavy_work(Some(HEAVY_WORK))
             .entry_cost(Some(ENTRY_COST))

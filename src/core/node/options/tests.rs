@@ -1,7 +1,7 @@
 //! Tests of the methods that change single options, and of the advice in messages.
 
 use super::{Advice, Options};
-use crate::node::tests::rig::{Rig, Setup, assert_says, disk, unnamed};
+use crate::node::tests::rig::{Rig, Setup, assert_says, disk, plain};
 use crate::node::{Actions, Config, Node};
 use crate::raft::NodeId;
 use crate::replica::testing::Tape;
@@ -9,7 +9,12 @@ use crate::storage::{FileName, OpenError};
 use crate::time::Now;
 
 fn unstarted() -> Node<Tape> {
-    Node::new(Config::new(NodeId(1), [].into(), disk(1), 42), Now::new(0, 0), &mut Actions::new()).unwrap()
+    Node::new(
+        Config::new(NodeId(1), [].into(), disk(1), 42).named("shop"),
+        Now::new(0, 0),
+        &mut Actions::new(),
+    )
+    .unwrap()
 }
 
 #[test]
@@ -33,7 +38,7 @@ fn each_setter_changes_the_option_of_its_name_and_no_other() {
 #[test]
 fn all_options_are_replaced_only_before_the_directory_has_been_read() {
     for (mut node, expected) in
-        [(unstarted(), Options::server()), (Rig::empty(3, unnamed).node, Options::default())]
+        [(unstarted(), Options::server()), (Rig::empty(3, plain).node, Options::default())]
     {
         assert_eq!(node.set_options(Options::server()), expected == Options::server());
         assert_eq!(*node.options(), expected);

@@ -112,7 +112,8 @@ impl<S: StateMachine> Node<S> {
         }
         self.startup.database_repair.trial = Some(finding);
         let disk = DiskId(xxh3_128(&self.config.fresh_disk.0.to_le_bytes()));
-        self.begin_forming(Identity { node: self.config.raft.id, disk, cluster: None, boots: 1 }, out);
+        let crate::storage::Settings { node, name, .. } = self.config.storage();
+        self.begin_forming(Identity { node, disk, cluster: None, boots: 1, name }, out);
     }
 
     /// Gives up the directory if a leader has added a trial disk id. Returns whether the id was one.

@@ -133,7 +133,6 @@ impl<S: StateMachine> Node<S> {
             (old.disk.copies.map(|_| Box::default()), old.startup.database);
         (self.options, self.memory_budget) = (old.options, old.memory_budget);
         (self.is_embedded, self.supervisor) = (old.is_embedded, old.supervisor);
-        self.belonging.enrolment = old.belonging.enrolment;
         self.checkups = old.checkups.map(|it| Checkups::of(it.database));
         (self.counters, self.background_tasks) = (old.counters, old.background_tasks);
         self.requests.for_clerk = mem::take(&mut old.requests.for_clerk);

@@ -2,7 +2,7 @@
 
 use super::is_only_voter;
 use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::tests::rig::{Rig, Setup, assert_says, disk, named, repairing, unnamed};
+use crate::node::tests::rig::{Rig, Setup, assert_says, disk, plain, repairing};
 use crate::node::{Action, Event, Fault, Node, Pace};
 use crate::raft::testing::configuration;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, Message, NodeId, Recovered, Stamp};
@@ -29,7 +29,7 @@ fn replaced_node_closes_its_links_and_applies_with_an_empty_directory() {
     let application = rig.node.application().unwrap();
     assert_eq!((application.cluster, application.has_lost_data), (None, true));
     assert_ne!(application.disk, disk(1));
-    assert_eq!(application.terms.unwrap().old_disks.len(), 1);
+    assert_eq!(application.terms.old_disks.len(), 1);
     assert_eq!((rig.node.counters.repairs, rig.count_notes("waits for a leader to replace it")), (1, 1));
     assert_says(&rig.node.own_repair(), "it waits for a leader, and keeps its old files");
     assert_eq!(rig.count_notes("this disk lost synced data"), 1);
@@ -65,7 +65,7 @@ fn node_that_is_shutting_down_halts_instead_of_starting_over() {
 
 #[test]
 fn damaged_directory_is_given_up_only_by_a_node_that_lists_another_or_is_embedded() {
-    let Rig { node, mut disk, .. } = Rig::leading(unnamed);
+    let Rig { node, mut disk, .. } = Rig::leading(plain);
     disk.spoil(FileName::Vote, |bytes| bytes.fill(7));
     let server: Setup = repairing;
     let embedded: Setup = |node| {
@@ -106,7 +106,7 @@ fn only_damage_restarts_a_node_in_place_and_only_if_it_repairs_itself_and_has_an
     let mut alone = Rig::empty(1, repairing);
     alone.pass_until(Node::leads);
     assert!(fail(alone, damage()).halted.is_some());
-    assert!(fail(Rig::following(unnamed), damage()).halted.is_some());
+    assert!(fail(Rig::following(plain), damage()).halted.is_some());
     assert!(fail(Rig::following(repairing), "no space".into()).halted.is_some());
     let mut rig = fail(Rig::following(repairing), damage());
     // A job from before the new start finds the same damage.
@@ -171,7 +171,7 @@ fn node_on_trial_founds_nothing_and_keeps_its_directory_until_a_leader_has_added
     assert!(rig.node.founding().is_joining() && rig.node.asks_for_repair());
     let application = rig.node.application().unwrap();
     assert_ne!(application.disk, disk(1));
-    assert_eq!(application.terms.unwrap().old_disks, [1]);
+    assert_eq!(application.terms.old_disks, [1]);
     assert_eq!((rig.node.own_repair().is_some(), rig.count_notes("the database is lost")), (true, 1));
     rig.call(&rig.member(2));
     assert_eq!(rig.node.counters.repairs, 0);
@@ -213,18 +213,12 @@ fn files_move_only_after_the_last_write_to_the_log_has_ended() {
 #[test]
 fn node_that_starts_over_keeps_what_its_driver_has_set_and_its_counters() {
     let mut rig = Rig::following(|node| {
-        named(node);
         node.options.repairs_itself = true;
         node.is_embedded = true;
     });
     let kept = |rig: &Rig| {
         let node = &rig.node;
-        (
-            node.options.clone(),
-            node.belonging.enrolment.clone(),
-            node.is_embedded,
-            node.counters.elections_won,
-        )
+        (node.options.clone(), node.is_embedded, node.counters.elections_won)
     };
     let before = kept(&rig);
     replace(&mut rig);

@@ -14,7 +14,6 @@ use super::receipts::{Fallback, LONG};
 use super::refusals::Refusals;
 use super::write_len;
 use crate::codec::forward::{Answered, Forwarded};
-use crate::codec::peer::BUILDS_LEVEL;
 use crate::node::{Actions, LinkId, Node, Phase};
 use crate::raft::{NodeId, Role, Term};
 use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
@@ -58,8 +57,8 @@ pub(super) struct Senders(Vec<Sender>);
 struct Sender {
     node: NodeId,
     term: Term,
-    /// The id of the sending process, which stays the same when the peer reconnects. Before cluster version 6,
-    /// writes carry no process id, and the link id is used instead.
+    /// The id of the sending process, which stays the same when the peer reconnects. A follower of release 0.1.9
+    /// that has not applied cluster version 6 yet sends none, and the link id is used instead.
     source: u64,
     /// A unique number that distinguishes this record from earlier records for the same node.
     serial: Tag,
@@ -195,15 +194,11 @@ impl<S: StateMachine> Node<S> {
             refused =
                 refused.or(sender.refusals.contain(connection, epoch, id).then_some(Refused::AfterRefusal));
             if let Some(process) = process {
-                refused = refused.or((!self.version().has_origins()).then_some(Refused::NotRaised));
                 request = request.traced(Origin { process, tag: id });
             }
         }
         self.requests.delegated_bytes += bytes;
         match refused {
-            // The sender has already applied the upgrade entry that this request needs, and this leader will
-            // apply it soon. Answer `Busy`, so that the request can be retried.
-            Some(Refused::NotRaised) => self.end_delegated(delegated, Outcome::Refused(Refused::Busy)),
             Some(refused) => self.end_delegated(delegated, Outcome::Refused(refused)),
             None => {
                 // Mix the sender into the client id, because connections at different nodes can have the same
@@ -226,11 +221,6 @@ impl<S: StateMachine> Node<S> {
         self.requests.delegated_bytes -= delegated.bytes;
         if delegated.bytes == 0 && delegated.is_write() {
             self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
-        }
-        if matches!(outcome, Outcome::Unreadable(_))
-            && !self.links.open_at(BUILDS_LEVEL).any(|it| it.1 == delegated.link)
-        {
-            outcome = Outcome::Refused(Refused::NotRaised);
         }
         if matches!(outcome, Outcome::Refused(_)) {
             self.requests.senders.note_refusal(&delegated);

@@ -23,7 +23,7 @@ impl<S: StateMachine> Node<S> {
         });
         asked.chain(waiting).for_each(|deadline| *deadline = deadline.saturating_add(time));
         self.requests.writes.window.postpone(time);
-        if self.leads() && self.version().has_parts() && !planted!("leader-hides-its-pause") {
+        if self.leads() && !planted!("leader-hides-its-pause") {
             self.broadcast(&PeerMessage::Paused(time), out);
         }
     }

@@ -1,7 +1,7 @@
 //! Makes a leader's reads wait for requests that they must see, but that may not be in the log yet.
 //!
-//! * **The upgrade of a new cluster.** A caller that finds its feature level missing sends a barrier, and then looks
-//!   again. Writes wait for that upgrade too.
+//! * **The upgrade to the floor** (`lifecycle/floor.rs`). A caller that finds its feature level missing sends a barrier,
+//!   and then looks again. Writes wait for that upgrade too.
 //! * **The writes of a peer's earlier process.** An embedded node promises that its next read shows the final outcome of
 //!   an undetermined write, but it forgets such writes when it restarts. Only the leader to which they were forwarded can
 //!   still commit them, and it takes no further frame from the old process. So its reads wait until those *orphans* have
@@ -32,7 +32,7 @@ impl<S: StateMachine> Node<S> {
 
     #[inline]
     pub(in crate::node) fn tend_read_gate(&mut self) {
-        if self.requests.gate.is_closed || self.startup.awaits_raise {
+        if self.requests.gate.is_closed || self.floor.holds_requests {
             self.set_read_gate();
         }
     }
@@ -41,7 +41,7 @@ impl<S: StateMachine> Node<S> {
     fn set_read_gate(&mut self) {
         let gate = &mut self.requests.gate;
         gate.orphans.retain(|tag| self.requests.delegated.get(*tag).is_some());
-        gate.is_closed = self.startup.awaits_raise || !gate.orphans.is_empty();
+        gate.is_closed = self.floor.holds_requests || !gate.orphans.is_empty();
         if let Some(member) = &mut self.member {
             self.timers.is_replica_due |= member.replica.raft_mut().pause_reads(gate.is_closed);
         }

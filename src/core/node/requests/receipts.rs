@@ -27,10 +27,6 @@ const INTERVAL: usize = 1 << 20;
 /// number of reply bytes that the pong confirms.
 const RECEIPT: u64 = 1 << 62;
 
-/// The lowest protocol feature level of a follower from which replies may be withheld. An older follower would
-/// pass the refusal of a read on to its client instead of retrying.
-const LEVEL: u16 = 4;
-
 /// The way in which a follower obtains a reply that the leader has withheld.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fallback {
@@ -59,7 +55,6 @@ impl<S: StateMachine> Node<S> {
     /// makes the follower use its `fallback`.
     #[inline(never)]
     pub(super) fn withhold(&mut self, link: LinkId, len: usize, fallback: Fallback) -> Option<Outcome> {
-        self.links.route_to(self.links.peer_of(link)?).filter(|route| route.level >= LEVEL)?;
         let unread = self.requests.receipts.entry(link).or_default();
         if unread.bytes < budget::UNREAD_REPLIES {
             unread.bytes += len;

@@ -160,7 +160,7 @@ mod tests {
             (&[(0, "ab"), (2, "cde")], ""),
             (&[(0, "abcde"), (5, "f")], ""),
         ] {
-            let config = Config::new(1, [(1, "a")], 7).node;
+            let config = Config::new(1, [(1, "a")], 7).named("shop").node;
             let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut Actions::new()).unwrap();
             for (offset, text) in fragments {
                 assert_eq!(node.take_part(1, 1, [*offset, 4], text.as_bytes()), None);

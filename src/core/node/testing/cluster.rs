@@ -30,7 +30,7 @@ use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
 use crate::node::embedded::{self, Embedded, Health};
 use crate::node::{Actions, Addresses, Config, Fault, Job, LinkId, Node, Options, RequestId};
-use crate::raft::{ConfigError, DiskId, LogIndex, NodeId, Version};
+use crate::raft::{ConfigError, DiskId, LogIndex, NodeId};
 use crate::replica::{Durable, Outcome, StateMachine, Supervisor, TaskDone};
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
@@ -45,11 +45,14 @@ pub(super) const fn wall(now: Micros) -> Millis {
 /// The simulated time after which [`Cluster::run_until`] gives up: one minute.
 const PATIENCE: Micros = 60_000_000;
 
+/// Returns the options of a test cluster: those of a driver, without the timers that would add steps to a test.
+fn default_options() -> Options {
+    Options::embedded().gathering(0).scrub_interval(None)
+}
+
 /// A simulated host. The disk and the configuration survive when the node's process ends.
 struct Machine<S: StateMachine> {
     config: Config,
-    /// The nodes through which this node joins by itself, if it does.
-    seeds: Option<Vec<NodeId>>,
     has_left: bool,
     /// Whether a `leave` has begun. It may take effect although its node crashes.
     may_leave: bool,
@@ -157,7 +160,7 @@ impl<S: StateMachine> Cluster<S> {
     /// The settings are the defaults, except for small files. A snapshot is taken after 64 KiB of log, so a
     /// longer test also covers the snapshots of its state machine.
     pub fn with(size: u64, configure: impl FnMut(&mut Config)) -> Self {
-        Self::with_options(size, Options::default().keep_alive(true), configure)
+        Self::with_options(size, default_options(), configure)
     }
 
     /// Like [`with`](Self::with), but the nodes have the given `options`. The drivers use [`Options::embedded`]; see
@@ -184,7 +187,7 @@ impl<S: StateMachine> Cluster<S> {
             let state = Recorded::new(open(config.raft.id));
             Node::open(config, state, now, out)
         };
-        Self::started_by(Box::new(start), drop, size, Options::default().keep_alive(true), configure)
+        Self::started_by(Box::new(start), drop, size, default_options(), configure)
     }
 
     /// Lets the nodes also do what a driver's nodes do in the background, which [`health`](Self::health) needs.
@@ -237,11 +240,11 @@ impl<S: StateMachine> Cluster<S> {
             enter,
         };
         for &id in founders.keys() {
-            let mut config = Config::new(id, founders.clone(), disk(id), 1);
+            let mut config = Config::new(id, founders.clone(), disk(id), 1).named("test");
             (config.segment_bytes, config.snapshot_log_bytes) = (64 << 10, Some(64 << 10));
             config.raft.trailing_bytes = 0;
             configure(&mut config);
-            cluster.add_machine(config, None);
+            cluster.add_machine(config);
         }
         cluster.elect_the_first_node();
         cluster
@@ -262,15 +265,14 @@ impl<S: StateMachine> Cluster<S> {
             let due = ids.iter().filter_map(|&id| Some((self.wake_at(id)?, id))).min();
             self.wake(due.map_or(first, |(_, id)| id));
         }
-        self.run_until(|cluster| cluster.running().all(|node| node.version() != Version::FIRST));
+        self.run_until(|cluster| cluster.running().all(|node| !node.floor.is_below()));
         self.settle();
     }
 
-    fn add_machine(&mut self, config: Config, seeds: Option<Vec<NodeId>>) {
+    fn add_machine(&mut self, config: Config) {
         let id = config.raft.id;
         let machine = Machine {
             config,
-            seeds,
             has_left: false,
             may_leave: false,
             disk: MemoryDisk::default(),
@@ -446,10 +448,6 @@ impl<S: StateMachine> Cluster<S> {
         let (now, node) = (self.clock(), self.machine(id).config.clone());
         let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
         (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));
-        config.admits_joiners = true;
-        if let Some(seeds) = &self.machine(id).seeds {
-            config = config.joining(addresses(id).peer, seeds.iter().map(|it| addresses(*it).peer).collect());
-        }
         let embedded = Embedded::created_by(&mut self.start, config, self.supervisor, now)
             .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
         let (machine, (links, batches, jobs, tasks, applied)) = (self.machine_mut(id), Default::default());

@@ -14,7 +14,7 @@
 //! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver) and [`sync`](Cluster::sync) step
 //!   one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
 //!
-//! Nodes can also [join through seeds](Cluster::join_through) and [`leave`](Cluster::leave). So that single steps stay
+//! Nodes can also [join by themselves](Cluster::join_through) and [`leave`](Cluster::leave). So that single steps stay
 //! easy to follow, nodes run tasks and check their [`health`](Cluster::health) only after
 //! [`like_drivers`](Cluster::like_drivers).
 //!

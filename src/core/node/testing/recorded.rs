@@ -86,13 +86,15 @@ macro_rules! forward {
 }
 
 // `query_in_pieces` keeps its default implementation, because the nodes of a test cluster never stream replies
-// in chunks. `PROGRAM` keeps its default too: all nodes run one build, and the checker compares their states.
+// in chunks.
 impl<S: StateMachine> StateMachine for Recorded<S> {
     type View = S::View;
     type Restorer = RecordedRestorer<S::Restorer>;
 
     const LEVEL: u64 = S::LEVEL;
+    const OLDEST_LEVEL: u64 = S::OLDEST_LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
+    const PROGRAM: Option<crate::replica::Program> = S::PROGRAM;
     const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
 
     fn empty(seed: u128) -> Self {

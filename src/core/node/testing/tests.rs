@@ -52,7 +52,7 @@ fn client_finds_the_leader_when_request_forwarding_is_disabled() {
 #[test]
 fn write_error_without_a_majority_says_if_the_write_may_have_run() {
     let mut cluster = Stores::of(3);
-    cluster.write(put("k", "a")).unwrap();
+    cluster.write(append("k", "a")).unwrap();
     cluster.crash(NodeId(2));
     cluster.crash(NodeId(3));
     assert_eq!(cluster.write(append("k", "b")), Err(CallError::Undetermined));

@@ -2,8 +2,6 @@
 
 use super::world::World;
 use super::*;
-use crate::codec::announcement::Announcement;
-use crate::node::network::links::Incarnation;
 use crate::replica::testing::Tape;
 use crate::storage::FileName;
 
@@ -73,41 +71,6 @@ fn majority_without_a_digest_halts_nobody() {
     claim(&mut world, id, index, |_| 0);
     world.run_for(100_000);
     assert_eq!(world.machines[&id].halted, None);
-}
-
-/// A build before link level 5 halts when a majority tells it of a digest, even if it has none itself.
-#[test]
-fn older_build_without_a_digest_hears_of_no_majority() {
-    for (theirs, told) in [(0, 1), (77, 2)] {
-        let (mut world, index) = written();
-        let (leader, old) = (world.leader(), world.follower());
-        let newer = [leader, 6 - leader - old];
-        for id in newer {
-            let links = &mut world.machine(id).node.as_mut().unwrap().links;
-            let known = links.incarnation(NodeId(old)).unwrap();
-            let announcement = Announcement { link_level: 4, ..known.announcement };
-            links.set_incarnation(NodeId(old), Incarnation { announcement, ..known });
-        }
-        // The old node itself only listens, and its answer is injected once the leader has announced.
-        world.machine(old).node.as_mut().unwrap().config.raft.election_timeout *= 100;
-        world.held = newer.map(|id| world.link(id, old)).into();
-        let senders = |world: &World| {
-            let sender = |(_, event): &(u64, Event<Tape>)| match event {
-                Event::LinkFrame { link, frame } => {
-                    matches!(PeerMessage::open(frame), Ok((PeerMessage::Digest { .. }, _))).then_some(*link)
-                }
-                _ => None,
-            };
-            world.kept.iter().filter_map(sender).collect::<alloc::collections::BTreeSet<_>>().len()
-        };
-        world.run_until(5_000_000, |world| senders(world) > 0);
-        for id in newer {
-            let link = world.link(id, old);
-            world.inject(id, link, &PeerMessage::Digest { index, digest: theirs });
-        }
-        world.run_for(100_000);
-        assert_eq!(senders(&world), told);
-    }
 }
 
 /// Regression test: the leader waited for a second without entries, or for 4,096 entries.

@@ -67,21 +67,6 @@ pub(in crate::node) fn trap_25_first_election_waits_until_all_nodes_persist_thei
     assert_eq!(world.write_through(1, b"a"), reply("1"));
 }
 
-/// An operator who changes a node's address only in its settings must be told why the peers do not use it. The
-/// log shows the address that the cluster knows and the command that changes it.
-#[test]
-fn node_logs_both_addresses_if_its_settings_disagree_with_the_membership() {
-    let mut world = World::running(3);
-    world.crash(2);
-    world.machine(2).config.founders.insert(NodeId(2), world::addresses(7));
-    world.start(2);
-    world.settle();
-    let notes = world.machine(2).notes.join("\n");
-    assert!(notes.contains("the cluster knows node 2 as peer:2/client:2, and that counts"), "{notes}");
-    assert!(notes.contains("quorate member move 2=peer:7/client:7"), "{notes}");
-    assert!(!notes.contains("the cluster knows node 1"), "{notes}");
-}
-
 #[test]
 fn acknowledged_writes_survive_a_crash_of_all_nodes() {
     let mut world = World::running(3);

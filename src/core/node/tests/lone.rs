@@ -6,11 +6,9 @@ use core::mem;
 use bytes::Bytes;
 
 use super::world::{Disk, World, config};
-use crate::codec::announcement::Announcement;
 use crate::codec::forward::{Answered, Forwarded};
 use crate::codec::frame::FRAME_HEADER;
 use crate::codec::peer::PeerMessage;
-use crate::node::network::links::Incarnation;
 use crate::node::{Action, Actions, Config, Event, Fault, Job, LinkId, Node, RequestId};
 use crate::raft::NodeId;
 use crate::redis::pubsub::Delivery;
@@ -109,7 +107,7 @@ impl Lone {
 
     /// Runs the only founder until its cluster has the newest version.
     pub(in crate::node) fn upgraded(mut self) -> Self {
-        while !self.node.version().has_origins() {
+        while self.node.floor.is_below() {
             self.settle();
             self.after(HEARTBEAT);
         }
@@ -235,13 +233,6 @@ impl Lone {
             true => PeerMessage::Submit { term, process: 5, requests },
             false => PeerMessage::Forward { term, requests },
         })
-    }
-
-    /// Makes the node believe that the peer runs a build with this `link_level`.
-    pub(in crate::node) fn set_peer_level(&mut self, link_level: u16) {
-        let known = self.node.links.incarnation(self.peer).unwrap();
-        let announcement = Announcement { link_level, ..known.announcement };
-        self.node.links.set_incarnation(self.peer, Incarnation { announcement, ..known });
     }
 
     /// Runs the oldest pending job with this `name`, and returns it without telling the node.

@@ -278,14 +278,12 @@ fn member_ignores_a_rejection_that_is_based_on_an_outdated_membership() {
     let replaced =
         |index| PeerMessage::Refuse { text: "replaced".into(), severity: Severity::Replaced(index) };
     for peer in (1..=3).filter(|peer| *peer != node) {
-        let link = world.link(node, peer);
-        world.inject(node, link, &replaced(commit - 1));
+        world.refuse(node, peer, &replaced(commit - 1));
     }
     world.run_for(1_000);
     assert_eq!(world.machines[&node].halted, None);
     world.run_until(20_000_000, |world| world.node(node).status().connected.len() == 3);
-    let link = world.link(node, leader);
-    world.inject(node, link, &replaced(commit));
+    world.refuse(node, leader, &replaced(commit));
     world.run_for(1_000);
     assert_eq!(world.machines[&node].halted, Some(Fault::Fenced("replaced".into())));
 }
@@ -303,8 +301,7 @@ fn node_waits_for_a_leader_before_trusting_a_peers_rejection() {
     let stranger = PeerMessage::Refuse { text: "stranger".into(), severity: Severity::Stranger(commit) };
     let refuse = |world: &mut World| {
         world.run_until(20_000_000, |world| world.node(node).links.link_of(NodeId(peer)).is_some());
-        let link = world.link(node, peer);
-        world.inject(node, link, &stranger);
+        world.refuse(node, peer, &stranger);
         world.run_for(1_000);
     };
     let timeout = world.node(node).config.raft.election_timeout;
@@ -335,7 +332,7 @@ fn member_keeps_running_when_only_one_lagging_peer_rejects_it() {
         for _ in 0..3 {
             world.run_for(2_000_000);
             let stranger = PeerMessage::Refuse { text: "stranger".into(), severity: Severity::Stranger(100) };
-            world.inject(node, world.link(node, peer), &stranger);
+            world.refuse(node, peer, &stranger);
             world.run_for(1_000);
             assert_eq!(world.machines[&node].halted, None);
         }

@@ -10,7 +10,6 @@
 //! | `catch_up` | catching up from a snapshot or from the log on disk |
 //! | `chaos` | replies and the log under random faults |
 //! | `chunks` | large replies that are streamed in chunks |
-//! | `departures` | a stopping node whose leader has an older build |
 //! | `disks` | stalled and full disks |
 //! | `divergence` | digests that differ, and the verdict that a node stores |
 //! | `failovers` | client requests while the leader or a connection to it fails |
@@ -40,7 +39,6 @@ mod budgets;
 mod catch_up;
 mod chaos;
 mod chunks;
-mod departures;
 mod disks;
 mod divergence;
 mod failovers;

@@ -4,8 +4,8 @@
 
 use super::world::{Disk, World};
 use super::*;
-use crate::codec::peer::{Facts, PeerMessage};
-use crate::node::{Event, Fault, LinkId};
+use crate::codec::peer::PeerMessage;
+use crate::node::{Event, Fault};
 use crate::raft::{Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp};
 use crate::storage::FileName;
 
@@ -226,30 +226,6 @@ fn delayed_handshake_is_not_mistaken_for_a_disk_rollback() {
     world.release();
     world.run_for(1_000_000);
     assert_eq!(fence(&world, follower), None);
-}
-
-/// A delayed handshake from a peer of release 0.1.0, which cannot check for a rollback itself. The leader
-/// rejects the outdated handshake, but accepts the peer when it reconnects with its current log position.
-#[test]
-fn peer_on_an_old_release_can_reconnect_after_a_stale_handshake() {
-    let mut world = super::upgrade::first_version();
-    let (leader, follower) = (world.leader(), world.follower());
-    let (now, early) = (world.now, world.node(follower).facts().unwrap());
-    write_on(&mut world, leader);
-    assert!(now < world.now && early.last < world.node(follower).facts().unwrap().last);
-    let hello = |world: &mut World, facts: &Facts| -> (LinkId, String) {
-        let link = world.connect(leader);
-        world.inject(leader, link, &PeerMessage::Hello(facts.clone()));
-        world.run_for(100_000);
-        (link, world.machines[&leader].notes.last().cloned().unwrap_or_default())
-    };
-    let (link, note) = hello(&mut world, &early);
-    assert!(note.contains("was restored to an earlier state"), "{note}");
-    assert_eq!(world.node(leader).links.stage(link), None, "it may try again");
-    let facts = world.node(follower).facts().unwrap();
-    world.crash(follower);
-    let (link, _) = hello(&mut world, &facts);
-    assert_eq!(world.node(leader).links.peer_of(link), Some(NodeId(follower)));
 }
 
 /// A rolled-back follower and a lagging follower can elect a leader in a term that was already used. When the

@@ -45,7 +45,8 @@ fn row_18_handshake_from_another_cluster_is_rejected_without_halting_a_member() 
         world.run_for(1_000);
         let facts = world.node(other).facts().expect("it is formed");
         let facts = crate::codec::peer::Facts { cluster: Some(0xabc), disk: DiskId(9), ..facts };
-        world.inject(id, stranger, &PeerMessage::Hello(facts));
+        let card = crate::codec::card::Card { cluster: facts.cluster, ..world.node(other).card(NodeId(id)) };
+        world.inject_handshake(id, stranger, card, &PeerMessage::Hello(facts));
         world.run_for(1_000_000);
         assert_eq!(world.machines[&id].halted, None);
         let notes = world.machine(id).notes.join("\n");

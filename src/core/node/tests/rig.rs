@@ -25,11 +25,7 @@ pub(in crate::node) const CLUSTER: u128 = 7 << 32;
 /// What a driver does to a node before its first step.
 pub(in crate::node) type Setup = fn(&mut Node<Tape>);
 
-pub(in crate::node) fn unnamed(_: &mut Node<Tape>) {}
-
-pub(in crate::node) fn named(node: &mut Node<Tape>) {
-    node.name_cluster("shop", false).unwrap();
-}
+pub(in crate::node) fn plain(_: &mut Node<Tape>) {}
 
 pub(in crate::node) fn repairing(node: &mut Node<Tape>) {
     node.options.repairs_itself = true;
@@ -53,7 +49,6 @@ pub(in crate::node) fn disk(id: u64) -> DiskId {
 pub(in crate::node) struct Peer {
     pub(in crate::node) facts: Facts,
     pub(in crate::node) announcement: Announcement,
-    /// A guessed card is not sent, as in a build without cards.
     pub(in crate::node) card: Card,
     pub(in crate::node) application: Application,
     /// Whether the handshake encloses the application.
@@ -61,21 +56,10 @@ pub(in crate::node) struct Peer {
 }
 
 impl Peer {
-    pub(in crate::node) fn terms(&mut self) -> &mut Terms {
-        self.application.terms.as_mut().unwrap()
-    }
-
-    /// Gives the peer a build without cards.
-    pub(in crate::node) fn of_level(mut self, link_level: u16) -> Self {
-        self.announcement.link_level = link_level;
-        self.card.is_guessed = true;
-        self
-    }
-
     fn seal(&self, message: &PeerMessage, decision: Option<Decision>) -> Frame {
         let application = self.applies.then(|| self.application.clone());
         let enclosure = Enclosure { card: self.card.clone(), application, decision };
-        self.announcement.seal_with(message, false, (!self.card.is_guessed).then_some(&enclosure))
+        self.announcement.seal(message, &enclosure)
     }
 }
 
@@ -132,7 +116,8 @@ impl Rig {
     /// Starts the first of `founders` founders with an empty directory.
     pub(in crate::node) fn empty(founders: u64, setup: Setup) -> Self {
         let founders = (1..=founders).map(|id| (NodeId(id), addresses(id))).collect();
-        let config = Config { segment_bytes: 64 << 10, ..Config::new(NodeId(1), founders, disk(1), 42) };
+        let config =
+            Config { segment_bytes: 64 << 10, ..Config::new(NodeId(1), founders, disk(1), 42).named("shop") };
         Self::start(config, MemoryDisk::default(), setup)
     }
 
@@ -230,8 +215,7 @@ impl Rig {
                 cluster,
                 address: addresses(id).peer,
                 memory: Memory::Founder,
-                is_guessed: false,
-                ..Card::guessed(node, None)
+                ..Card::blank(node)
             },
             application: Application {
                 node,
@@ -243,7 +227,7 @@ impl Rig {
                 address: addresses(id).peer,
                 is_leaving: false,
                 has_lost_data: false,
-                terms: Some(Terms { name, seeks: cluster, wish: Wish::Voter, ..Terms::default() }),
+                terms: Terms { name, seeks: cluster, wish: Wish::Voter, ..Terms::default() },
             },
             applies: false,
         }
@@ -264,8 +248,8 @@ impl Rig {
         peer.facts.disk = disk(100 + id);
         peer.application.disk = peer.facts.disk;
         peer.application.process = 100 + id;
-        peer.announcement.process = Some(100 + id);
-        peer.terms().repairs = true;
+        peer.announcement.process = 100 + id;
+        peer.application.terms.repairs = true;
         peer
     }
 
@@ -364,8 +348,7 @@ impl Rig {
     /// Returns the node's last handshake on `link`.
     pub(in crate::node) fn handshake(&self, link: LinkId) -> Option<(PeerMessage, Enclosure)> {
         let mut frames = self.sent.iter().rev().filter(|it| it.0 == link);
-        frames
-            .find_map(|(_, frame)| Some((PeerMessage::open(frame).ok()?.0, Announcement::enclosure(frame)?)))
+        frames.find_map(|(_, frame)| Some((PeerMessage::open(frame).ok()?.0, Announcement::read(frame)?.1)))
     }
 
     /// Returns the severity and the text with which the node has refused the peer on `link`.

@@ -65,12 +65,11 @@ fn follower_with_forwarding_disabled_redirects_to_the_leader() {
 }
 
 #[test]
-fn follower_retries_reads_but_not_writes_after_a_lost_connection() {
+fn follower_learns_the_outcome_of_a_write_after_a_lost_connection() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     // Stall all disks, so that the write stays uncommitted.
-    world.machine(leader).disk_stalls = true;
-    (1..=3).filter(|id| *id != leader).for_each(|id| world.machine(id).disk_stalls = true);
+    (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
     let write = world.write(follower, b"a");
     world.run_for(100);
     world.cut.insert((leader, follower));
@@ -79,15 +78,15 @@ fn follower_retries_reads_but_not_writes_after_a_lost_connection() {
     assert!(world.machines[&follower].replies.is_empty());
     world.cut.clear();
     world.break_links(follower, leader);
-    assert_eq!(world.answer(follower, write), Outcome::Undetermined);
     (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
-    // The write had already reached the leader, so the retried read sees it, applied exactly once.
-    assert_eq!(world.answer(follower, read), reply("1"));
-    assert_eq!(world.node(follower).status().counters.undetermined, 1);
+    assert_eq!(world.answer(follower, write), reply("1"));
+    // The read is sent again, and is concurrent with the write.
+    assert!([reply("0"), reply("1")].contains(&world.answer(follower, read)));
+    assert_eq!(world.query(follower, b"count"), reply("1"));
 }
 
 #[test]
-fn write_forwarded_to_a_partitioned_leader_is_applied_at_most_once() {
+fn write_forwarded_to_a_partitioned_leader_is_applied_exactly_once() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(leader).disk_stalls = true;
@@ -97,7 +96,7 @@ fn write_forwarded_to_a_partitioned_leader_is_applied_at_most_once() {
     world.run_for(100);
     world.machine(other).disk_stalls = false;
     world.isolate(leader, true);
-    assert_eq!(world.answer(follower, write), Outcome::Undetermined);
+    assert_eq!(world.answer(follower, write), reply("1"));
     world.machine(leader).disk_stalls = false;
     world.run_until(20_000_000, |world| {
         let now = |id: u64| world.node(id).leader;
@@ -105,8 +104,7 @@ fn write_forwarded_to_a_partitioned_leader_is_applied_at_most_once() {
     });
     world.isolate(leader, false);
     world.settle();
-    let Outcome::Reply(count) = world.query(follower, b"count") else { panic!("a read is answered") };
-    assert!(count == "0" || count == "1", "at most once: {count:?}");
+    assert_eq!(world.query(follower, b"count"), reply("1"));
 }
 
 #[test]

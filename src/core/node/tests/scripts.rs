@@ -128,11 +128,11 @@ fn log_clock_stands_still_until_a_long_script_finishes() {
 
 #[test]
 fn membership_change_restarts_a_long_running_script() {
-    let (mut world, leader, follower) = cluster();
+    let (mut world, leader, _) = cluster();
     let long = write(&mut world, leader, 1, "script L");
     let first = started(&mut world, leader);
-    let change =
-        world.ask_in(leader, 2, 0, Request::Reconfigure(Change::one(MemberChange::Remove(NodeId(follower)))));
+    let learner = MemberChange::AddLearner { id: NodeId(4), member: crate::raft::testing::member(4) };
+    let change = world.ask_in(leader, 2, 0, Request::Reconfigure(Change::one(learner)));
     assert!(matches!(world.answer(leader, change), Outcome::Reconfigured(_)));
     world.run_for(100_000);
     let second = world.machine(leader).scripts.pop().unwrap();

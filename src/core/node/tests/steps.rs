@@ -1,7 +1,7 @@
 //! Tests of what a single step does besides handling its event: timers, housekeeping and changes of role.
 
 use super::lone::{ELECTION, Lone, read};
-use super::rig::{Rig, unnamed};
+use super::rig::{Rig, plain};
 use super::*;
 use crate::time::{Micros, Now};
 
@@ -53,7 +53,7 @@ fn housekeeping_logs_a_lost_member_and_pings_the_others() {
 
 #[test]
 fn follower_asks_its_peers_for_a_leader_an_election_timeout_after_it_has_lost_its_own() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let link = rig.link(3);
     rig.hang_up(2);
     rig.take_sent(link);

@@ -4,35 +4,25 @@
 use super::world::World;
 use super::*;
 use crate::codec::announcement::Announcement;
-use crate::codec::peer::{Facts, PeerMessage};
+use crate::codec::peer::PeerMessage;
+use crate::node::lifecycle::floor::Floor;
 use crate::node::network::links::Incarnation;
 use crate::node::{Event, Fault};
-use crate::raft::{CLUSTER_VERSION, Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp, Version};
+use crate::raft::{
+    CLUSTER_VERSION, Change, Entries, Entry, EntryKind, LogId, MemberChange, Message, NodeId, OLDEST_SERVED,
+    Stamp, Version,
+};
 use crate::replica::RaiseRefused;
 use crate::storage::FileName;
 
 const NEWEST: Version = Version::new(CLUSTER_VERSION, 0);
+const FLOOR: Version = Version::new(OLDEST_SERVED, 0);
 
-/// Makes every node believe that its peers run the first release, which announces no supported version in its
-/// handshake.
-fn all_old(world: &mut World) {
-    for id in 1..=3 {
-        let node = world.machine(id).node.as_mut().unwrap();
-        node.startup.raised_in_term = None;
-        for peer in (1..=3).filter(|peer| *peer != id).map(NodeId) {
-            let incarnation = node.links.incarnation(peer).expect("they are connected");
-            node.links
-                .set_incarnation(peer, Incarnation { announcement: Announcement::SILENT, ..incarnation });
-        }
-    }
-}
-
-/// Returns a running cluster at cluster version 1, as release 0.1.0 would create it.
+/// Returns a running cluster at cluster version 1, whose nodes serve at that version as the previous release does.
 pub(super) fn first_version() -> World {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
-    world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).startup.raised_in_term.is_some()));
-    (1..=3).for_each(|id| world.machine(id).node.as_mut().unwrap().startup.raised_in_term = None);
+    (1..=3).for_each(|id| world.machine(id).node.as_mut().unwrap().floor = Floor::at(Version::FIRST));
     world.settle();
     assert!((1..=3).all(|id| world.node(id).version() == Version::FIRST));
     world
@@ -60,7 +50,8 @@ fn cluster_version_upgrade_needs_all_members_connected_and_up_to_date() {
     let old = NodeId(world.follower());
     let node = world.machine(leader).node.as_mut().unwrap();
     let incarnation = node.links.incarnation(old).unwrap();
-    node.links.set_incarnation(old, Incarnation { announcement: Announcement::SILENT, ..incarnation });
+    let announcement = Announcement { can_do: Version::FIRST, ..incarnation.announcement };
+    node.links.set_incarnation(old, Incarnation { announcement, ..incarnation });
     let refused = Outcome::Refused(Refused::Raise(RaiseRefused::Outdated(old, Version::FIRST)));
     assert_eq!(upgrade(&mut world), refused);
     world.machine(leader).node.as_mut().unwrap().links.set_incarnation(old, incarnation);
@@ -79,25 +70,6 @@ fn cluster_version_upgrade_needs_all_members_connected_and_up_to_date() {
     (1..=3).for_each(|id| world.start(id));
     world.settle();
     world.run_until(5_000_000, |world| (1..=3).all(|id| world.node(id).version() == NEWEST));
-}
-
-#[test]
-fn upgraded_cluster_rejects_the_handshake_of_an_older_build() {
-    let mut world = World::running(3);
-    let leader = world.leader();
-    world.run_for(1_000_000);
-    let facts = world.node(world.follower()).facts().unwrap();
-    let own = Facts { cluster: None, node: NodeId(9), ..facts.clone() };
-    for facts in [facts, own] {
-        let link = world.connect(leader);
-        world.inject(leader, link, &PeerMessage::Hello(facts.clone()));
-        world.run_for(1_000);
-        assert_eq!(world.node(leader).links.stage(link), None);
-        let said = world.machines[&leader].notes.last().unwrap();
-        let expected =
-            format!("this cluster is at version {NEWEST}, but node {} supports only 1", facts.node);
-        assert!(said.contains(&expected), "{said}");
-    }
 }
 
 #[test]
@@ -162,19 +134,7 @@ fn data_directory_format_is_upgraded_at_the_next_snapshot() {
         world.start(away);
         world.settle();
         assert_eq!(identity_version(&world, leader), expected, "a start keeps it");
-        assert_eq!(world.node(leader).version(), if raised { NEWEST } else { Version::FIRST });
     }
-}
-
-#[test]
-fn new_cluster_stays_at_version_1_if_members_run_the_first_release() {
-    let mut world = World::new(3);
-    (1..=3).for_each(|id| world.start(id));
-    world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).links.open().count() == 2));
-    all_old(&mut world);
-    world.settle();
-    world.run_for(3_000_000);
-    assert!((1..=3).all(|id| world.node(id).version() == Version::FIRST));
 }
 
 #[test]
@@ -187,4 +147,83 @@ fn founders_that_restart_before_their_first_election_get_the_newest_version() {
     (1..=3).for_each(|id| world.start(id));
     world.run_for(5_000_000);
     assert_eq!([1, 2, 3].map(|id| world.node(id).version()), [NEWEST; 3]);
+}
+
+/// Returns an old cluster that has a command, and whose nodes have all stopped.
+fn stopped_old_cluster(prepare: impl FnOnce(&mut World)) -> World {
+    let mut world = first_version();
+    assert_eq!(world.write_through(world.leader(), b"a"), reply("1"));
+    prepare(&mut world);
+    (1..=3).for_each(|id| world.crash(id));
+    world
+}
+
+#[test]
+fn majority_of_an_old_cluster_upgrades_to_the_floor_and_serves() {
+    let mut world = stopped_old_cluster(|_| {});
+    (1..=2).for_each(|id| world.start(id));
+    world.settle();
+    assert_eq!(world.write_through(world.follower(), b"b"), reply("2"));
+    world.start(3);
+    world.settle();
+    assert_eq!((world.query(3, b"all"), world.node(3).version()), (reply("a,b,"), FLOOR));
+}
+
+#[test]
+fn old_cluster_upgrades_within_a_joint_configuration() {
+    let mut world = stopped_old_cluster(|world| {
+        // An operator's change would store a bar first, which the first version does not have.
+        let (leader, learner) = (world.leader(), world.follower());
+        let steps = [learner, 6 - leader - learner].map(|id| MemberChange::Demote(NodeId(id)));
+        let change = Change { auto_leave: false, ..Change::all(steps.into()) };
+        let request = Request::Reconfigure(change);
+        let node = world.machine(leader).node.as_mut().unwrap();
+        node.inbox.push(crate::replica::Event::Request {
+            tag: u64::MAX,
+            client: 0,
+            deadline: u64::MAX,
+            request,
+        });
+        world.run_for(1_000_000);
+    });
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    assert_eq!(world.write_through(1, b"b"), reply("2"));
+    assert!(world.node(1).roster.configuration.is_joint() && world.node(1).version() == FLOOR);
+}
+
+#[test]
+fn old_cluster_on_full_disks_upgrades_and_serves_reads() {
+    let mut world = first_version();
+    (1..=3).for_each(|id| world.machine(id).disk.full = true);
+    let write = |world: &mut World| {
+        let name = world.ask(world.leader(), Request::Write(vec![b'x'; 100].into()));
+        world.answer(world.leader(), name)
+    };
+    while write(&mut world) != Outcome::Refused(Refused::DiskFull) {}
+    (1..=3).for_each(|id| world.crash(id));
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    assert!(matches!(world.query(world.leader(), b"count"), Outcome::Reply(_)));
+    assert!(world.node(world.leader()).is_disk_full());
+}
+
+#[test]
+fn follower_of_the_previous_release_asks_for_the_upgrade_and_refers_its_clients_to_the_leader() {
+    let mut world = first_version();
+    let (leader, follower) = (world.leader(), world.follower());
+    world.crash(follower);
+    world.start(follower);
+    assert_eq!(world.write_through(follower, b"a"), Outcome::Refused(Refused::NotLeader(NodeId(leader))));
+    world.run_for(5_000_000);
+    let advice =
+        "its cluster is at version 1, and its build serves only from version 10; run 'quorate upgrade'";
+    assert!(world.node(follower).why_not_ready().unwrap().starts_with(advice));
+    assert_eq!(world.machines[&follower].notes.iter().filter(|it| it.contains(advice)).count(), 1);
+    assert_eq!(world.write_through(leader, b"b"), reply("1"));
+
+    assert_eq!(upgrade(&mut world), Outcome::Raised(NEWEST));
+    world.run_for(100_000);
+    let write = world.ask_in(follower, 2, 0, Request::Write("c".into()));
+    assert_eq!((world.answer(follower, write), world.node(follower).why_not_ready()), (reply("2"), None));
 }

@@ -6,6 +6,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::codec::card::{Card, Enclosure};
 use crate::codec::frame::{Decoder, Frame};
 use crate::codec::peer::{PeerMessage, Severity};
 use crate::node::{Action, Actions, Addresses, Config, Event, Fault, Job, LinkId, Node, Phase, RequestId};
@@ -140,7 +141,7 @@ pub(super) fn config(id: u64, members: u64) -> Config {
         snapshot_growth_percent: 0,
         max_sessions: 16,
         session_ttl_ms: 60_000,
-        ..Config::new(NodeId(id), BTreeMap::new(), DiskId(0), 42)
+        ..Config::new(NodeId(id), BTreeMap::new(), DiskId(0), 42).named("shop")
     }
 }
 
@@ -167,13 +168,15 @@ impl World {
         world
     }
 
-    /// Runs until there is a leader that every running node knows.
+    /// Runs until there is a leader that every running node knows, and all of them serve.
     pub(super) fn settle(&mut self) {
         self.run_until(30_000_000, |world| {
             let running = || world.machines.values().filter_map(|m| m.node.as_ref());
             let leader =
                 running().find(|node| node.role == Role::Leader).map(|node| (node.term, node.config.raft.id));
-            leader.is_some_and(|(term, id)| running().all(|n| n.term == term && n.leader == Some(id)))
+            leader.is_some_and(|(term, id)| {
+                running().all(|n| n.term == term && n.leader == Some(id) && !n.floor.is_below())
+            })
         });
     }
 
@@ -187,8 +190,9 @@ impl World {
         assert!(machine.node.is_none(), "it runs already");
         let mut out = Actions::new();
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
-        // These tests count snapshots by bytes of log, and turn tasks and chunks on where they handle them.
-        let options = crate::node::Options::server().entry_cost(None).heavy_work(None);
+        // These tests count snapshots by bytes of log, and turn tasks and chunks on where they handle them. They
+        // look at the halts that self-repair would prevent.
+        let options = crate::node::Options::server().entry_cost(None).heavy_work(None).self_repair(false);
         node.set_options(options.chunked_replies(machine.takes_chunks).prefer_snapshots(true));
         machine.node = Some(node);
         self.perform(id, out);
@@ -299,7 +303,21 @@ impl World {
 
     /// Encodes `message` and delivers it to node `id`, as if it had arrived on `link`.
     pub(super) fn inject(&mut self, id: u64, link: LinkId, message: &PeerMessage) {
-        let frame = message.seal(|_| Bytes::new());
+        self.deliver(id, link, &message.seal(|_| Bytes::new()));
+    }
+
+    /// Like `inject`, for a message of the handshake from the node with `card`.
+    pub(super) fn inject_handshake(&mut self, id: u64, link: LinkId, card: Card, message: &PeerMessage) {
+        let enclosure = Enclosure { card, application: None, decision: None };
+        self.deliver(id, link, &self.node(id).seal_handshake(message, &enclosure));
+    }
+
+    /// Lets `peer` send the `refusal` on its connection to node `id`.
+    pub(super) fn refuse(&mut self, id: u64, peer: u64, refusal: &PeerMessage) {
+        self.inject_handshake(id, self.link(id, peer), self.node(peer).card(NodeId(id)), refusal);
+    }
+
+    fn deliver(&mut self, id: u64, link: LinkId, frame: &Frame) {
         let bytes: Vec<u8> = frame.0.iter().flatten().copied().skip(8).collect();
         self.tell(id, Event::LinkFrame { link, frame: Bytes::from(bytes) });
     }
@@ -353,7 +371,9 @@ impl World {
         self.next_link += 1;
         self.tell(from, Event::LinkOpened { link, dialled: Some(peer) });
         let text = "it belongs to another cluster".into();
-        self.inject(from, link, &PeerMessage::Refuse { text, severity: Severity::Identity });
+        let leader = Some((peer, addresses(peer.0).peer));
+        let card = Card { name: Some("shop".into()), cluster: Some(0xabc), leader, ..Card::blank(peer) };
+        self.inject_handshake(from, link, card, &PeerMessage::Refuse { text, severity: Severity::Identity });
     }
 
     fn send(&mut self, from: u64, link: LinkId, frame: &Frame) {

@@ -8,7 +8,7 @@ const TO_ANY: Event = Event::Transfer { transfer: 7, to: None };
 
 fn retiring() -> One {
     let mut one = leader_with(usual());
-    one.raft.retire(None);
+    one.raft.retire();
     one
 }
 
@@ -66,40 +66,38 @@ fn only_a_removed_leader_takes_a_closed_link_for_the_campaign_of_its_successor()
         assert!(one.raft.awaits_successor());
         one.step(Event::Unreachable { peer: N2 });
         assert_eq!(one.raft.awaits_successor(), is_member);
-        one.raft.retire(None);
+        one.raft.retire();
         pass_hearing(&mut one, ET, &[2, 3]);
         assert_eq!(one.raft.transferring(), is_member.then_some(N3));
     }
 }
 
 #[test]
-fn retiring_follower_obeys_only_a_leader_that_it_has_not_informed() {
-    for (informed, role) in [(None, Role::Candidate), (Some(0), Role::Candidate), (Some(1), Role::Follower)] {
-        let mut one = following();
-        one.raft.retire(informed);
-        one.receive(2, Message::TimeoutNow { term: 1 });
-        assert_eq!((one.role(), one.raft.is_changing_leader()), (role, role == Role::Candidate));
-    }
+fn retiring_follower_does_not_take_over() {
+    let mut one = following();
+    one.raft.retire();
+    one.receive(2, Message::TimeoutNow { term: 1 });
+    assert_eq!((one.role(), one.raft.is_changing_leader()), (Role::Follower, false));
 }
 
 #[test]
-fn retiring_successor_passes_the_leadership_on_to_a_third_node() {
+fn retiring_successor_passes_the_leadership_on() {
     let mut one = following();
-    one.raft.retire(None);
     one.receive(2, Message::TimeoutNow { term: 1 });
+    one.raft.retire();
     one.sync();
     one.receive(2, Message::VoteReply { term: 2, granted: true, wall: 0 });
     assert!(one.raft.is_changing_leader() && !one.raft.has_successor());
     acknowledge(&mut one);
     assert!(!one.raft.is_changing_leader() && one.raft.has_successor());
     one.step(TO_ANY);
-    assert_eq!((one.raft.transferring(), one.raft.is_changing_leader()), (Some(N3), true));
+    assert_eq!((one.raft.transferring(), one.raft.is_changing_leader()), (Some(N2), true));
 }
 
 #[test]
 fn retiring_follower_starts_no_pre_vote() {
     let mut one = following();
-    one.raft.retire(None);
+    one.raft.retire();
     assert_eq!((sent(&one.pass(2 * ET)), one.role()), (vec![], Role::Follower));
 }
 
@@ -128,7 +126,7 @@ fn removed_leader_gives_each_successor_one_turn_and_awaits_the_last_until_that_i
 #[test]
 fn next_successor_does_not_count_as_told_because_the_first_was() {
     let mut one = leader(&[1, 2, 3, 4], &[]);
-    one.raft.retire(None);
+    one.raft.retire();
     one.step(proposal());
     accepted(&mut one, 2, 3);
     assert!(sent(&one.step(TO_ANY)).contains(&(N2, Message::TimeoutNow { term: 1 })));

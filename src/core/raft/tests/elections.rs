@@ -61,7 +61,7 @@ fn pre_candidate_gives_up_when_it_votes_for_another_node_or_times_out_after_reti
     voting.pass(2 * ET);
     voting.receive(2, vote_request(1));
     retiring.pass(2 * ET);
-    retiring.raft.retire(None);
+    retiring.raft.retire();
     retiring.pass(2 * ET);
     assert_eq!([voting.role(), retiring.role()], [Role::Follower; 2]);
 }

@@ -194,7 +194,7 @@ fn learner_ignores_a_request_to_campaign() {
 fn node_that_retires_during_its_pre_vote_starts_no_election() {
     let mut one = One::follower_of(3);
     one.pass(2 * ET);
-    one.raft.retire(None);
+    one.raft.retire();
     one.receive(2, Message::PreVoteReply { term: 1, granted: true });
     assert_eq!(one.raft.status().term, 0);
 }

@@ -138,8 +138,6 @@ impl<T> Client<T> {
         let is_timeout = matches!(error, CallError::TimedOut | CallError::Refused(Refused::TimedOut));
         if self.stage != Stage::Serving && (is_timeout || error == CallError::Refused(Refused::Busy)) {
             return CallError::Refused(Refused::Stopping);
-        } else if self.is_unraised && error == CallError::Refused(Refused::Busy) {
-            return CallError::Refused(Refused::NotRaised);
         } else if !is_timeout {
             return error;
         } else if self.addresses.iter().any(|it| it.open.is_some()) {

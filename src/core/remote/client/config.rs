@@ -17,7 +17,7 @@ const WINDOW: usize = 1 << 10;
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The name of the cluster, with at most 255 bytes, or the empty text for a cluster without a name.
+    /// The name of the cluster, with at most 255 bytes.
     pub cluster: String,
     /// The addresses of doors, of which there must be at least one. The client stays at the first that serves it.
     pub addresses: Vec<String>,

@@ -125,15 +125,7 @@ impl<T> Client<T> {
                         link.calls -= 1;
                         self.answered += 1;
                     }
-                    let is_unraised = answer == Answer::Outcome(Outcome::Refused(Refused::NotRaised));
-                    if kind == Kind::Open {
-                        self.is_unraised = is_unraised;
-                    }
                     self.events.push(match answer {
-                        // A new cluster raises its version only when all founders have started, so the clerk tries again.
-                        _ if is_unraised && kind == Kind::Open => {
-                            Event::Answer { attempt, outcome: Outcome::Refused(Refused::Busy) }
-                        }
                         Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
                         Answer::Rejected(error) => Event::Rejected { attempt, error },
                         Answer::Unreadable(cluster, why) => {

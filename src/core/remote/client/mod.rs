@@ -48,8 +48,6 @@ pub struct Client<T = u64> {
     greeting: Greeting,
     /// The id of the cluster that has welcomed this client first.
     cluster: Option<u128>,
-    /// Whether the last attempt to open a session has found a cluster whose version takes no remote writes.
-    is_unraised: bool,
 
     clerk: Clerk<T>,
     events: Vec<Event<T>>,
@@ -101,7 +99,6 @@ impl<T> Client<T> {
             now: 0,
             stage: Stage::Serving,
             cluster: None,
-            is_unraised: false,
             clerk: Clerk::new(config.clerk(random)),
             events: Vec::new(),
             clerk_actions: Vec::new(),

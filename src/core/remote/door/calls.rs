@@ -128,12 +128,10 @@ impl Door {
         Ok((Call::Other(request), Purpose::Write))
     }
 
-    /// Fails unless the node knows that the cluster has owners of sessions, and the feature level `needed`.
+    /// Fails unless the node knows that the cluster has the feature level `needed`.
     const fn require(&self, needed: u64) -> Result<(), CallError> {
         let version = self.standing.version;
-        if !version.has_identities() {
-            Err(CallError::Refused(Refused::NotRaised))
-        } else if version.machine < needed {
+        if version.machine < needed {
             Err(CallError::NotUpgraded { needed, cluster: version.machine })
         } else {
             Ok(())

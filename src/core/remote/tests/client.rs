@@ -204,31 +204,6 @@ fn own_node_that_is_down_is_named_beside_a_node_of_another_cluster() {
 }
 
 #[test]
-fn write_waits_for_a_new_cluster_to_raise_its_version_but_not_for_ever() {
-    for (refusals, expected) in
-        [(3, Ok(reply(b"\x01"))), (usize::MAX, Err(CallError::Refused(Refused::NotRaised)))]
-    {
-        let (mut it, mut refused) = (Caller::new(), 0);
-        it.call(Call::Write(number(2)));
-        it.welcome("a", 7);
-        while it.results.is_empty() {
-            for frame in frames(&drain(&mut it.client, it.links["a"])) {
-                let Question { id, ask } = Question::decode(frame).expect("a request");
-                let outcome = match ask {
-                    Ask::Open { .. } if refused < refusals => Outcome::Refused(Refused::NotRaised),
-                    Ask::Open { .. } => Outcome::SessionOpened(9),
-                    _ => reply(b"\x01"),
-                };
-                refused += 1;
-                it.tell("a", Notice::Answer(id, Answer::Outcome(outcome)));
-            }
-            it.run(10_000);
-        }
-        assert_eq!(it.results, [expected]);
-    }
-}
-
-#[test]
 fn slow_dial_goes_on_while_the_call_tries_other_addresses() {
     let mut it = Caller::new();
     it.call(Call::Read(number(2)));

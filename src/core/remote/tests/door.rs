@@ -144,16 +144,6 @@ fn command_above_the_level_waits_for_a_barrier_that_may_bring_the_upgrade() {
 }
 
 #[test]
-fn cluster_without_owners_takes_no_remote_write() {
-    let mut rig = Rig::new(Access::anyone());
-    rig.standing.version.cluster = 5;
-    let link = rig.open("");
-    rig.ask(link, write(number(2)));
-    rig.answer(&Outcome::Applied(5));
-    assert_eq!(rig.only_answer(link), Answer::Outcome(Outcome::Refused(Refused::NotRaised)));
-}
-
-#[test]
 fn watch_reads_again_only_after_a_change_even_one_during_its_read() {
     let test = || {
         let mut rig = Rig::new(Access::anyone());

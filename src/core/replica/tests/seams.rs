@@ -361,7 +361,7 @@ fn retired_replica_starts_no_election() {
     for is_retired in [false, true] {
         let mut node: Solo = Solo::follower(config(1));
         if is_retired {
-            node.retire(None);
+            node.retire();
         }
         node.pass(2 * node.config.raft.election_timeout);
         assert_eq!(node.status().role == raft::Role::Follower, is_retired);

@@ -165,7 +165,13 @@ impl Scan {
         let owner = stored
             .or_else(|error| heads.find_map(|it| Some(SegmentHeader::open(&it).ok()?.owner)).ok_or(error))?;
         let found = Directory {
-            identity: Identity { node: owner.node, disk: owner.disk, cluster: Some(owner.cluster), boots: 0 },
+            identity: Identity {
+                node: owner.node,
+                disk: owner.disk,
+                cluster: Some(owner.cluster),
+                boots: 0,
+                name: None,
+            },
             term: 0,
             last: LogId::ZERO,
             end: LogEnd::Lost,

@@ -16,7 +16,6 @@ fn cluster(mut world: World) -> (World, [usize; 3]) {
     for host in &mut world.hosts {
         let mut database = host.database.lock();
         (database.style, database.readers, database.is_shared) = (Style::Atomic, Some(Readers::Live), true);
-        host.settings.self_repair = true;
     }
     world.form();
     offer(&mut world, &[0, 1, 2], Op::Write(0), 1, 2);

@@ -25,7 +25,7 @@ impl World {
     fn add_named(&mut self, name: &'static str, count: usize, build: Build) -> Vec<usize> {
         let hosts = self.add_cluster(count, build);
         for &host in &hosts {
-            self.hosts[host].settings.name = Some(name);
+            self.hosts[host].settings.name = name;
         }
         hosts
     }
@@ -302,20 +302,6 @@ fn node_that_dies_in_its_repair_blocks_no_other() {
 }
 
 #[test]
-fn cluster_gets_its_name_in_a_rolling_restart_although_the_first_node_loses_its_disk() {
-    let mut world = World::new(1, |_| {});
-    world.wipe(0);
-    for host in 0..3 {
-        world.kill(host);
-        world.hosts[host].settings.name = Some("shop");
-        world.start(host);
-        world.run_until(|it| it.serves_with(&[0, 1, 2]));
-        world.run_at_random(1, &[]);
-    }
-    world.judge();
-}
-
-#[test]
 fn learner_stays_without_a_vote_through_its_repair_and_leadership_follows_priorities() {
     let (mut world, hosts) = named(3);
     let learner = world.add_peer(0, 4);
@@ -338,60 +324,6 @@ fn learner_stays_without_a_vote_through_its_repair_and_leadership_follows_priori
 }
 
 #[test]
-fn founders_without_a_name_store_their_new_addresses_but_keep_an_operators() {
-    check(&["address-is-not-announced"], || {
-        let mut world = World::new(1, |_| {});
-        for host in 0..3 {
-            world.kill(host);
-            world.hosts[host].address = format!("new {host}");
-            world.hosts[host].settings.founders[host].1 = format!("new {host}");
-            world.start(host);
-            world.run_until(|it| it.serves_with(&[0, 1, 2]));
-        }
-        let (id, peer_address, client_address) = (NodeId(3), String::from("planned"), String::new());
-        let change = Change::one(MemberChange::Readdress { id, peer_address, client_address });
-        world.run_for(2 * SECOND);
-        world.finish_order(0, Ask::Call(Call::Other(Request::Reconfigure(change)))).expect("it is changed");
-        world.run_for(5 * SECOND);
-        assert_eq!(world.committed(0).1.members[&id].peer_address, "planned");
-    });
-}
-
-#[test]
-fn founder_with_a_longer_list_joins_once_the_leader_lists_it_too() {
-    let mut world = World::new(1, |it| it.hosts.iter_mut().for_each(|it| it.settings.admits_joiners = true));
-    let host = world.add_peer(0, 4);
-    world.start(host);
-    world.run_for(5 * SECOND);
-    assert_eq!(world.committed(0).1.members.len(), 3, "a released program adds this node by hand");
-    for member in 0..3 {
-        world.kill(member);
-        world.start_among(member, &[0, 1, 2, 3]);
-    }
-    world.run_until(|it| it.serves_with(&[0, 1, 2, 3]));
-
-    world.finish_order(host, Ask::Leave).expect("it leaves");
-    world.wipe(host);
-    world.start(host);
-    world.run_for(5 * SECOND);
-    assert_eq!(world.committed(0).1.members.len(), 3);
-}
-
-#[test]
-fn founder_with_a_longer_list_waits_for_an_operator_if_it_may_not_found() {
-    let mut world = World::new(1, |it| it.hosts.iter_mut().for_each(|it| it.settings.admits_joiners = true));
-    let host = world.add_peer(0, 4);
-    world.hosts[host].settings.may_found = false;
-    world.start(host);
-    world.run_for(5 * SECOND);
-    world
-        .finish_order(0, Ask::AddLearner(NodeId(4), world.hosts[host].address.clone()))
-        .expect("it is added");
-    world.run_for(5 * SECOND);
-    assert!(world.is_ready(host) && world.serves_with(&[0, 1, 2]));
-}
-
-#[test]
 fn wiped_founders_of_a_grown_named_cluster_are_repaired() {
     check(&["repairing-founder-does-not-listen"], || {
         let (mut world, mut hosts) = named(3);
@@ -409,10 +341,9 @@ fn wiped_founders_of_a_grown_named_cluster_are_repaired() {
 
 #[test]
 fn empty_node_at_a_neighbours_old_address_is_not_adopted_while_its_own_peers_are_down() {
-    check(&["any-call-adopts"], || {
+    check(&["names-are-not-compared"], || {
         let mut world = World::empty(1);
-        let (shop, test) = (world.add_cluster(3, Build::Model), world.add_cluster(3, Build::Model));
-        world.hosts.iter_mut().for_each(|it| it.settings.self_repair = true);
+        let (shop, test) = (world.add_cluster(3, Build::Model), world.add_named("test", 3, Build::Model));
         world.form();
         test.iter().for_each(|host| world.wipe(*host));
         world.swap_addresses(shop[2], test[2]);

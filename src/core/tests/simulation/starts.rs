@@ -98,6 +98,7 @@ fn founder_that_dies_just_after_its_election_still_gets_its_level() {
 fn sole_voter_does_not_wait_for_an_election_timeout() {
     let mut world = World::empty(1);
     world.add_cluster(1, Build::Model);
+    world.form();
     for _ in 0..2 {
         let began = world.now;
         restart_and_write(&mut world, 0);

@@ -68,7 +68,7 @@ fn scan<'a>(arg: &Bytes, options: &'a [Bytes]) -> Result<Scan<'a>, Refusal> {
 
 /// Parses the options of COPY. The model has a single database, so the DB option must be 0.
 fn copy<'a>(from: &'a Bytes, to: &'a Bytes, mut options: &[Bytes]) -> Result<Command<'a>, Refusal> {
-    let mut replace = false;
+    let (mut replace, mut has_database) = (false, false);
     while let Some(option) = options.split_off_first() {
         if is(option, "replace") {
             replace = true;
@@ -76,7 +76,7 @@ fn copy<'a>(from: &'a Bytes, to: &'a Bytes, mut options: &[Bytes]) -> Result<Com
             && let Some(number) = options.split_off_first()
         {
             match i32::try_from(integer(number)?) {
-                Ok(0) => {}
+                Ok(0) => has_database = true,
                 Ok(_) => return Err("ERR DB index is out of range".into()),
                 Err(_) => return Err(NO_INT.into()),
             }
@@ -84,13 +84,16 @@ fn copy<'a>(from: &'a Bytes, to: &'a Bytes, mut options: &[Bytes]) -> Result<Com
             return Err(SYNTAX.into());
         }
     }
-    if from == to {
-        return Err("ERR source and destination objects are the same".into());
+    // With a database, only the store knows whether that is the source's.
+    if from == to && !has_database {
+        return Err(SAME_KEY.into());
     }
     Ok(Command::Copy { from, to, replace })
 }
 
 const NO_INT: &str = "ERR value is out of range, value must between -2147483648 and 2147483647";
+
+const SAME_KEY: &str = "ERR source and destination objects are the same";
 
 const NO_SUCH_KEY: &str = "ERR no such key";
 
@@ -126,6 +129,9 @@ impl Keys<'_> {
     }
 
     pub(super) fn copy(&mut self, from: &Bytes, to: &Bytes, replace: bool) -> Value {
+        if from == to {
+            return Value::Error(SAME_KEY.into());
+        }
         let source = self.entry(from).cloned().filter(|_| replace || !self.has(to));
         let is_done = source.is_some();
         if let Some(source) = source {

@@ -21,10 +21,9 @@ use self::other_group::OtherGroup;
 use self::payers::Payer;
 use super::{MS, Run, SECOND};
 use crate::gateway::Options;
-use crate::kv::KvStore;
 use crate::raft::NodeId;
 use crate::redis::resp::Value;
-use crate::replica::{Request, StateMachine};
+use crate::replica::Request;
 use crate::sim::{Checked, ClerkId, Settings, Tally};
 use crate::time::Micros;
 
@@ -71,7 +70,6 @@ pub(super) fn play(seed: u64) -> Checked<Tally> {
         settings
     })?;
     run.is_busy = false;
-    run.raise(KvStore::LEVEL)?;
     let other_group = OtherGroup::join(&mut run)?;
     let (consumers, payers) = (consumers::start(&mut run)?, payers::start(&mut run)?);
     let (readers, subscribers) = (listeners::start(), Subscribers::default());

@@ -24,7 +24,6 @@ use crate::command::{Call, CommandError, CommandInfo, Flag, Group, Needs, Timeou
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help, is_of_sentinel, running_function, without_subscribers};
 use crate::gateway::table::CommandSpec;
-use crate::gateway::topology;
 use crate::gateway::trace::Terms;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Request;
@@ -42,11 +41,6 @@ impl Connection {
             Some(CommandSpec::Data(info)) if self.is_plain(info, step) => {
                 match self.request_of(info, arguments, step) {
                     Ok(request) => self.submit(request, step),
-                    Err(error)
-                        if error.limit().is_some() && !is_caught_up && self.may_miss_command_limits(step) =>
-                    {
-                        self.catch_up(arguments, step)
-                    }
                     Err(error) => self.reject(error.into()),
                 }
             }
@@ -66,8 +60,7 @@ impl Connection {
     fn is_plain(&self, info: &CommandInfo, step: &Step<'_>) -> bool {
         self.login.passes(info)
             && info.subcommands.is_empty()
-            && info.old_pack.is_none()
-            && info.level.max(self.client.database.level()) <= step.context.process.version.machine
+            && info.level <= step.context.process.level()
             && self.transaction.is_none()
             && self.subscriber.is_none()
             && self.tracking.is_none()
@@ -127,17 +120,17 @@ impl Connection {
         if let Err(error) = self.admit(spec, arguments, is_caught_up, step) {
             return self.refuse(spec, arguments, executes, &error, step);
         }
-        match self.check_level(innermost, its_arguments, step) {
-            Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
+        match innermost.check_level(step.context.process.level()) {
+            Ok(()) => {}
             // This node is up to date, and the feature level never decreases, so no earlier attempt of a `ONCE` has
             // run. But one may still arrive after an upgrade, so its session stores the error if it can.
             Err(error) if is_caught_up => {
-                if !self.can_record_refusals(step) {
+                if !self.can_record_refusals() {
                     self.mark_invalid();
                 }
                 return self.refuse(spec, arguments, executes, &error.to_string(), step);
             }
-            Ok(()) | Err(_) => return self.catch_up(arguments, step),
+            Err(_) => return self.catch_up(arguments, step),
         }
         // EXEC changes subscriptions immediately and cannot wait for the leader halfway, so a transaction with
         // SUBSCRIBE or UNSUBSCRIBE passes a read barrier first.
@@ -288,33 +281,6 @@ impl Connection {
         self.check_guards(self.commands.carried(spec, arguments).map_or(spec, |(inner, _)| inner), step)
     }
 
-    /// Checks that the cluster's feature level, as far as this node knows it, supports the command and the
-    /// selected database.
-    fn check_level(
-        &mut self,
-        spec: CommandSpec,
-        arguments: &[Bytes],
-        step: &Step<'_>,
-    ) -> Result<(), CommandError> {
-        let level = step.context.process.version.machine;
-        spec.check_level(level)?;
-        if spec.needs == Needs::Selection {
-            // Accept SELECT if this node cannot learn the feature level yet. Clients send SELECT only once,
-            // when they connect, and some ignore its error. Accepting is safe, because each later command for
-            // that database is checked again.
-            let can_learn = || !step.context.process.loading && topology::leader(step.context.node).is_some();
-            if self.commands.database_in(arguments).is_ok_and(|database| database.level() > level)
-                && can_learn()
-            {
-                self.refusals.has_missing_database |= self.transaction.is_none();
-                return Err(CommandError::NEW_DATABASE);
-            }
-        } else if self.database().level() > level && (spec.server().is_none() || spec.keys.first != 0) {
-            return Err(CommandError::NEW_DATABASE);
-        }
-        Ok(())
-    }
-
     /// Returns whether the connection is a RESP2 subscriber. RESP2 cannot distinguish replies from pub/sub
     /// messages, so only a few commands are allowed in this mode.
     pub(in crate::gateway) fn is_in_subscriber_mode(&self) -> bool {
@@ -401,9 +367,7 @@ impl Connection {
                 // A command such as BLPOP does not block inside a transaction, or after the client has closed
                 // its sending side.
                 Some(timeout) if self.transaction.is_none() && !self.inbound.has_ended => {
-                    let tries_first = at == TimeoutAt::Block
-                        && step.context.process.version.machine >= kv::level::REDIS_7_4;
-                    Blocking::begin(&call, arguments, slot, timeout, tries_first)
+                    Blocking::begin(&call, arguments, slot, timeout, at == TimeoutAt::Block)
                 }
                 _ => NodeRequest::of(call, slot, is_local),
             },
@@ -435,13 +399,9 @@ impl Connection {
         } else {
             None
         };
-        let level = step.context.process.version.machine;
         let mut own = BytesMut::new();
         let space = shared.unwrap_or(&mut own);
-        let mut call = info.encode(arguments, level, space)?;
-        if level < kv::level::COMMAND_LIMITS && self.commands.has_scripts() {
-            call = kv::for_old_cluster(call)?;
-        }
+        let call = info.encode(arguments, space)?;
         Ok((self.prefix(info).wrap(call, space), slot))
     }
 
@@ -470,8 +430,7 @@ impl Connection {
                 text.len() <= kv::script_flags::MAX_TEXT && known.get(&kv::sha_of(text)).is_none()
             })
         };
-        let may_log = process.version.machine >= kv::level::REDIS_7_4
-            && !(process.disk_full || self.reads_locally(step) || self.encoded.is_some());
+        let may_log = !(process.disk_full || self.reads_locally(step) || self.encoded.is_some());
         if !may_log || !process.scripts.sources.as_ref().is_some_and(is_new) {
             return call;
         }
@@ -492,29 +451,17 @@ impl Connection {
             && self.commands.has_scripts()
             && scripted::is_script(command)
         {
-            let mut rules = self.login.user().map(|user| user.grants()).unwrap_or_default();
-            if process.version.machine >= kv::level::REDIS_7_4 {
-                let terms = Terms {
-                    reports_denials: reports,
-                    reports_calls: reports
-                        && (self.tracking.is_some() || !process.watchers.monitors().is_empty()),
-                    lacks_memory: process.guards.lacks_memory.is_some(),
-                    lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
-                };
-                rules = terms.encode(self.login.name(), &rules);
-            }
-            *command = scripted::restrict(command, &rules);
+            let rules = self.login.user().map(|user| user.grants()).unwrap_or_default();
+            let terms = Terms {
+                reports_denials: reports,
+                reports_calls: reports
+                    && (self.tracking.is_some() || !process.watchers.monitors().is_empty()),
+                lacks_memory: process.guards.lacks_memory.is_some(),
+                lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
+            };
+            *command = scripted::restrict(command, &terms.encode(self.login.name(), &rules));
         }
     }
-}
-
-/// Returns whether the command would be encoded in a form that is valid only at feature level 0.
-///
-/// For example, FLUSHALL is encoded as FLUSHDB at level 0, which is correct only while there is a single
-/// database.
-pub(super) fn takes_old_form(info: &CommandInfo, arguments: &[Bytes], step: &Step<'_>) -> bool {
-    let encoded = |level| info.encode(arguments, level, &mut BytesMut::new());
-    info.old_pack.is_some() && step.context.process.version.machine == 0 && encoded(0) != encoded(1)
 }
 
 fn unknown_subcommand(container: &CommandInfo, name: &[u8]) -> Reply {

@@ -242,7 +242,7 @@ pub(super) enum Continuation {
     /// Pass the reply to the client unchanged, and run no later command until it has arrived.
     Resume,
     /// The reply contains the versions of the keys of a WATCH. Store them for the next EXEC.
-    Watch(Box<batching::watch::Watch>),
+    Watch(Vec<Bytes>),
     /// The reply is the node's part of an EXEC. Merge it with the replies to the transaction's server commands.
     Exec(batching::assembly::Assembly),
     /// The reply belongs to KEYS, which may need further requests to list all keys.

@@ -387,9 +387,7 @@ impl Connection {
             self.explain_failure(waiting.kind, &mut outcome);
         }
         let reply = match (continuation, outcome) {
-            (Continuation::Watch(watch), Outcome::Reply(versions)) => {
-                self.begin_watching(watch.keys, versions)
-            }
+            (Continuation::Watch(keys), Outcome::Reply(versions)) => self.begin_watching(keys, versions),
             (Continuation::Block(_), Outcome::Reply(reply)) if reply.is_empty() => Reply::Encoded(reply),
             (Continuation::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
             (_, Outcome::SessionOpened(id)) => Reply::number(

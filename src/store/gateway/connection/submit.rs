@@ -32,7 +32,7 @@ impl Connection {
         {
             return self.reject(reply);
         }
-        let joins = pipeline::may_join(&data, self.commands.joining, step.context.process.version.machine)
+        let joins = pipeline::may_join(&data, self.commands.joining, step.context.process.level())
             && !Self::must_be_weighed(&data, step);
         if self.has_to_wait(data.kind) {
             self.mix(&mut data, joins, step);

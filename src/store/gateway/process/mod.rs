@@ -103,6 +103,8 @@ pub struct Process {
     // The state of the Raft node and of the replicated store.
     /// The cluster version and feature level that are in effect.
     pub version: Version,
+    /// The state's `OLDEST_LEVEL`. The node holds all requests back until the cluster has this feature level.
+    pub(super) oldest_level: u64,
     /// The highest cluster version that this build supports.
     pub can_do: Version,
     /// Whether the node is still reading its disk, [waits for the current

@@ -29,11 +29,18 @@ pub(in crate::gateway) struct NodeFacts {
 }
 
 impl Process {
+    /// Returns the feature level that the cluster has, or will have before it runs a request.
+    #[inline]
+    pub(crate) fn level(&self) -> u64 {
+        self.version.machine.max(self.oldest_level)
+    }
+
     /// Copies the facts that connections need from the node, such as its versions, its users and whether it is
     /// loading. Call this after each step of the node, before any connection is stepped.
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
+        self.oldest_level = S::OLDEST_LEVEL;
         (self.topic_bytes, self.node.tracked) = (node.topic_bytes(), node.tracked());
         (self.node.subscribers, self.node.awaited_keys) =
             (node.subscribed_connections(), node.awaited_topics());

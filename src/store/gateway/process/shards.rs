@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 
 use super::Process;
 use super::options::Sharded;
-use crate::kv::{KvStore, level};
+use crate::kv::KvStore;
 use crate::node::Node;
 use crate::replica::StateMachine;
 use crate::shard_table::{Callers, Group, GroupId, Table};
@@ -161,8 +161,6 @@ impl Process {
     /// A slot migration requires the same users in both groups. The Raft log alone does not determine the
     /// users, because a user in the `aclfile` overrides a user of the same name in the log.
     pub fn complete_row(&self, row: &mut Group) {
-        if self.version.machine >= level::SAFE_REPAIRS {
-            row.digests[0] = self.access.digest();
-        }
+        row.digests[0] = self.access.digest();
     }
 }

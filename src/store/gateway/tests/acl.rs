@@ -3,7 +3,6 @@
 
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
-use crate::raft::Version;
 use crate::redis::pubsub::{Delivery, Message, Scope, Topic};
 use crate::replica::{Catalog, Outcome, Owner, Request};
 
@@ -13,7 +12,7 @@ const NO_KEY: &str = "NOPERM No permissions to access a key|";
 impl Harness {
     fn raised(file: &str) -> Self {
         let mut harness = Self::new();
-        (harness.process.version, harness.process.takes_orders) = (Version::new(Catalog::SINCE, 0), true);
+        harness.process.takes_orders = true;
         harness.load(file);
         harness
     }
@@ -115,7 +114,6 @@ fn acl_setuser_on_a_lagging_node_preserves_earlier_changes() {
 fn deleting_a_user_closes_its_connection_even_if_the_user_is_recreated() {
     for deletes in [false, true] {
         let mut h = Harness::raised("");
-        h.process.version = Version::new(6, 0);
         assert_eq!(h.run("acl setuser app on >leaked +get;auth app leaked"), "+OK|+OK|");
         for rules in [&b""[..], b"on nopass ~* +@all"].into_iter().skip(usize::from(!deletes)) {
             let mut amendment = crate::replica::Amendment::default();
@@ -215,12 +213,9 @@ fn cluster_management_commands_require_the_admin_acl_category() {
 }
 
 #[test]
-fn acl_changes_are_refused_for_aclfile_users_and_on_old_clusters() {
+fn acl_changes_are_refused_for_aclfile_users() {
     let mut h = Harness::raised("user root on >p");
     assert!(h.run("acl deluser root").contains("is set in this node's aclfile"));
-    h.process.version = Version::new(3, 0);
-    assert!(h.run("acl setuser u").starts_with("-ERR ACL SETUSER needs cluster version 4: upgrade"));
-    assert_eq!(h.run("config set save '' maxmemory 0 maxmemory-policy noeviction"), "+OK|");
     assert_eq!(h.catalog, Catalog::default());
 }
 
@@ -264,20 +259,11 @@ fn aclfile_of_newer_redis_is_accepted_unless_it_restricts_databases() {
     }
 }
 
-#[test]
-fn acl_setuser_on_a_new_cluster_waits_for_the_initial_version_upgrade() {
-    let mut h = Harness::new();
-    h.feed(b"acl setuser u\r\n");
-    h.answer(crate::replica::Outcome::Applied(2));
-    h.process.version = Version::new(Catalog::SINCE, 0);
-    assert_eq!(h.run("acl users"), "+OK|*2|$7|default|$1|u|");
-}
-
 /// Returns a harness at the newest cluster version, whose connection is logged in as `default` with the ACL
 /// rules `rules`.
 fn with_rules(rules: &str) -> Harness {
     let mut h = Harness::raised(&format!("user default on nopass {rules}"));
-    (h.process.version, h.process.delivers) = (Version::new(7, 2), true);
+    h.process.delivers = true;
     h
 }
 
@@ -333,7 +319,6 @@ fn only_an_administrator_kills_the_sessions_of_other_users() {
         ("+@write (+@dangerous)", true),
     ] {
         let mut h = Harness::raised(&format!("user default on nopass\nuser shop on nopass {rules}"));
-        h.process.version = Version::new(6, 0);
         assert_eq!(h.run("auth shop any;session kill user shop"), "+OK|+OK|", "{rules}");
         for line in ["session kill all", "session kill user default"] {
             assert_eq!(h.run(line).starts_with("-NOPERM"), !is_admin, "{rules}: {line}");
@@ -342,7 +327,7 @@ fn only_an_administrator_kills_the_sessions_of_other_users() {
         // Only the replicated state knows who owns a session id, so the request must name the user on whose
         // behalf it acts.
         h.feed(b"session kill id 7\r\n");
-        let owner = if is_admin { Owner::ANYBODY } else { h.connection.login.owner(&h.process) };
+        let owner = if is_admin { Owner::ANYBODY } else { h.connection.login.owner() };
         assert_eq!(h.requests[0].2, owner.sign(Request::CloseSession { session: owner.claim(7) }), "{rules}");
     }
 }

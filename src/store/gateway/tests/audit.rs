@@ -2,12 +2,11 @@
 
 use super::Harness;
 use crate::gateway::{Commands, UserFile};
-use crate::raft::Version;
 use crate::replica::{Amendment, Catalog};
 
 fn harness() -> Harness {
     let mut h = Harness::new();
-    (h.process.version, h.process.takes_orders) = (Version::new(Catalog::SINCE, 0), true);
+    h.process.takes_orders = true;
     h
 }
 

@@ -9,7 +9,6 @@ fn not_run() -> Outcome {
 /// Returns a harness whose connection has sent `input`, and whose first command is blocked at the node.
 fn blocked(input: &str) -> Harness {
     let mut h = Harness::new();
-    h.process.version.machine = 1;
     h.store.raised(1);
     h.feed(input.as_bytes());
     assert_eq!((h.waiting().as_str(), h.connection.is_waiting()), ("B", true));

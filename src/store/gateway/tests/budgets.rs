@@ -186,7 +186,6 @@ fn full_node_sends_ttls_to_the_leader_singly_so_that_each_can_be_refused() {
     let (mut h, mut budget) = (Harness::new(), crate::budget::MemoryBudget::default());
     budget.limit = Some(256 << 20);
     h.store.raised(3);
-    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, 3);
     let requests = [200, 230].map(|used| {
         budget.measure(used << 20, 0);
         h.process.set_allowance(NodeId(1), budget);

@@ -279,8 +279,6 @@ fn keys_command_lists_a_large_keyspace_in_chunks() {
     all.sort_unstable();
     all.dedup();
     assert_eq!(all.len(), 31_000);
-    let in_exec = h.say("MULTI\r\nKEYS *\r\nEXEC\r\n");
-    assert!(in_exec.ends_with("use SCAN\r\n"), "what the log's entries do is what it always was");
     assert_eq!(h.say("READONLY\r\nKEYS key:7\r\n"), "+OK\r\n*1\r\n$5\r\nkey:7\r\n");
 }
 
@@ -374,7 +372,7 @@ fn slowlog_lists_slow_commands_until_it_is_reset() {
 
 #[test]
 fn commandstats_measures_latency_from_parsing_to_reply() {
-    let mut h = Harness::new();
+    let mut h = Harness::new().without_logged_reads();
     h.feed(b"SET k v\r\nINCR k\r\nGET\r\nGET k\r\nPING\r\nnonsense\r\n");
     h.now.mono += 1_000;
     h.settle();

@@ -16,7 +16,7 @@ fn apart() -> Settings {
 
 #[test]
 fn pipelined_reads_and_writes_run_in_request_order() {
-    let mut h = Harness::with(&apart());
+    let mut h = Harness::with(&apart()).without_logged_reads();
     h.feed(b"SET a 1\r\nSET b 2\r\nPING\r\nGET a\r\nGET b\r\nSET a 3\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW", "reads wait for the earlier writes");
     assert_eq!(h.connection.output(), b"", "PING's reply waits for those before it");
@@ -69,7 +69,7 @@ fn short_commands_share_one_encoding_buffer() {
 
 #[test]
 fn refused_write_fails_the_rest_of_its_pipeline_but_not_the_next_pipeline() {
-    let mut h = Harness::with(&apart());
+    let mut h = Harness::with(&apart()).without_logged_reads();
     h.feed(b"SET a 1\r\nSET b 1\r\nGET a\r\nSET c 1\r\nPING\r\nSET d");
     assert_eq!(h.waiting(), "WW");
     h.answer(Outcome::Refused(Refused::NoLeader));
@@ -378,7 +378,7 @@ fn each_randomkey_call_gets_a_fresh_random_number() {
 /// Regression test: a GET timed out, but the DEL after it in the same pipeline still ran.
 #[test]
 fn write_does_not_run_after_a_refused_read_in_the_same_pipeline() {
-    let mut h = Harness::new();
+    let mut h = Harness::new().without_logged_reads();
     h.say("SET job 1\r\n");
     h.feed(b"GET job\r\nDEL job\r\n");
     h.answer(Outcome::Refused(Refused::TimedOut));

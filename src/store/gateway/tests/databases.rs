@@ -4,24 +4,9 @@ use super::Harness;
 use crate::command::CommandInfo;
 use crate::gateway::{Commands, Connection, Event, Settings};
 use crate::kv;
-use crate::raft::Version;
 use crate::replica::{Outcome, Refused, Request, StateMachine};
 
-const NEW: &str = "-ERR a database other than 0 is new, and other nodes may not know it: start this build on all \
-    nodes, then send UPGRADE|";
 const STRAY: &str = "-ERR this connection has selected a database";
-
-fn at_level(level: u64) -> Harness {
-    let mut h = Harness::new();
-    raise(&mut h, level);
-    h
-}
-
-fn raise(h: &mut Harness, level: u64) {
-    h.process.version = Version::new(5, level);
-    h.store.raised(level);
-    h.store.cluster_raised(5, 0);
-}
 
 /// Sends `commands`, which are separated by `;`, as one pipeline. Returns the replies with each line ending
 /// replaced by `|`.
@@ -35,7 +20,7 @@ fn selected(h: &mut Harness) -> String {
 
 #[test]
 fn select_applies_to_the_commands_after_it_until_reset() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     h.feed(b"set k 0\r\nselect 1\r\nset k 1\r\nselect 15\r\nset k 15\r\n");
     assert_eq!(h.waiting(), "W", "writes to several databases are joined");
     assert_eq!(run(&mut h, "get k;select 1;get k"), "+OK|+OK|+OK|+OK|+OK|$2|15|+OK|$1|1|");
@@ -46,7 +31,7 @@ fn select_applies_to_the_commands_after_it_until_reset() {
 
 #[test]
 fn select_inside_multi_takes_effect_only_if_the_transaction_runs() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     let replies = run(&mut h, "multi;set k 0;select 2;set k 2;exec;get k");
     assert!(replies.ends_with("*3|+OK|+OK|+OK|$1|2|"), "{replies}");
     for (failing, end) in [
@@ -71,7 +56,7 @@ fn select_inside_multi_takes_effect_only_if_the_transaction_runs() {
 
 #[test]
 fn write_after_a_failed_select_does_not_run_in_the_previous_database() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     assert!(run(&mut h, "select 16;set k v").contains(STRAY));
     assert!(run(&mut h, "select 0;multi;select 16;set k v;select 0;exec").contains(STRAY));
     assert!(h.store.is_empty());
@@ -81,7 +66,7 @@ fn write_after_a_failed_select_does_not_run_in_the_previous_database() {
 
 #[test]
 fn watch_tracks_a_key_in_the_database_that_was_selected_at_the_time() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     for (changed, end) in [(0, "*-1|"), (1, "*-1|"), (2, "*1|+OK|")] {
         let replies = run(
             &mut h,
@@ -93,60 +78,15 @@ fn watch_tracks_a_key_in_the_database_that_was_selected_at_the_time() {
 
 #[test]
 fn chunked_keys_command_lists_the_selected_database() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     (0..=kv::MAX_LISTED_KEYS).for_each(|n| h.store_runs(&format!("set k{n} v")));
     assert_eq!(run(&mut h, "swapdb 0 7;select 7;keys k77"), "+OK|+OK|*1|$3|k77|");
 }
 
 #[test]
-fn only_database_0_is_available_below_feature_level_1() {
-    let mut h = at_level(0);
-    assert_eq!(run(&mut h, "set a 1;copy a b db 0;copy a b db 1"), format!("+OK|:1|{NEW}"));
-    assert_eq!(run(&mut h, "once 100 1 0 copy a b db 1"), NEW);
-    assert!(run(&mut h, "move a 1").starts_with("-ERR MOVE is new"));
-    assert!(run(&mut h, "multi;select 1;del a;exec").starts_with(&format!("+OK|{NEW}+QUEUED|-EXECABORT")));
-    assert!(run(&mut h, "select 1;del a").starts_with(&format!("{NEW}{STRAY}")));
-    assert_eq!(run(&mut h, "select 0;dbsize;flushdb;dbsize"), "+OK|:2|+OK|:0|");
-}
-
-#[test]
-fn lagging_node_checks_the_feature_level_for_multi_database_commands() {
-    for (command, reply, left) in
-        [("select 1", "+OK|", 1), ("copy k k db 2", ":1|", 1), ("flushall", "+OK|", 0)]
-    {
-        let mut h = at_level(1);
-        run(&mut h, "set k v;copy k k db 1");
-        h.process.version = Version::new(5, 0);
-        h.feed(format!("{command}\r\n").as_bytes());
-        assert_eq!(h.waiting(), "A", "{command}");
-        raise(&mut h, 1);
-        assert_eq!(run(&mut h, "select 1;dbsize"), format!("{reply}+OK|:{left}|"), "{command}");
-    }
-}
-
-#[test]
-fn cluster_upgrade_aborts_a_transaction_with_a_queued_flushall() {
-    let mut h = at_level(0);
-    assert_eq!(run(&mut h, "multi;flushall"), "+OK|+QUEUED|");
-    raise(&mut h, 1);
-    assert!(run(&mut h, "exec").starts_with("-EXECABORT Transaction discarded because of: the cluster was"));
-}
-
-#[test]
-fn database_selected_during_loading_is_validated_when_it_is_used() {
-    let mut h = at_level(0);
-    h.process.loading = true;
-    assert_eq!(run(&mut h, "select 1"), "+OK|");
-    h.process.loading = false;
-    assert_eq!(run(&mut h, "set k v;get k;watch k;once 100 1 0 incr k;ping"), NEW.repeat(4) + "+PONG|");
-    raise(&mut h, 1);
-    assert_eq!(run(&mut h, "set k v;select 0;dbsize"), "+OK|+OK|:0|");
-}
-
-#[test]
 fn custom_service_has_only_database_0() {
     static NONE: Commands = Commands::new(&[]);
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &NONE);
     let replies = run(&mut h, "select 1;select 0;config get databases");
     assert_eq!(replies, "-ERR DB index is out of range|+OK|*2|$9|databases|$1|1|");
@@ -158,7 +98,7 @@ fn protocol_dependent_write_records_that_its_client_uses_resp2() {
         Commands::new(&[
             CommandInfo::write("shaped", 1, |_, _| kv::parse(&["DEL".into(), "k".into()])).by_protocol()
         ]);
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &SHAPED);
     for (line, start) in [
         ("shaped", &b"\x47\x10\x05"[..]),
@@ -177,7 +117,7 @@ fn protocol_dependent_write_records_that_its_client_uses_resp2() {
 
 #[test]
 fn info_has_a_line_for_each_database_with_keys() {
-    let mut h = at_level(1);
+    let mut h = Harness::new();
     run(&mut h, "set a 1;select 15;set a 1 ex 100;set b 1");
     (h.status.size, h.process.usage) = (h.store.size(), h.store.usage());
     let info = run(&mut h, "info keyspace");

@@ -6,7 +6,6 @@ use crate::replica::Refused;
 
 fn raised() -> Harness {
     let mut h = Harness::new();
-    h.process.version.machine = KvStore::LEVEL;
     h.store.raised(KvStore::LEVEL);
     h
 }

@@ -5,8 +5,6 @@ use bytes::Bytes;
 
 use super::Harness;
 use crate::gateway::{Caller, Commands, Settings, UserFile};
-use crate::raft::Version;
-use crate::replica::{Catalog, StateMachine};
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key|";
 
@@ -14,8 +12,6 @@ const NO_KEY: &str = "-NOPERM No permissions to access a key|";
 /// `1`, and the string `w1`, to which the SORT pattern `w*` refers.
 fn harness(rules: &str) -> Harness {
     let mut h = Harness::new();
-    h.process.version = Version::new(Catalog::SINCE, 1);
-    h.store.raised(1);
     let file = format!("user default on nopass {rules}");
     h.process.access.set_file(UserFile::parse(&file, &Commands::KEY_VALUE).unwrap());
     h.store_runs("rpush k 1");
@@ -48,13 +44,7 @@ fn sort_with_a_by_or_get_pattern_requires_read_permission_for_all_keys() {
         let denied = format!("-ERR {option} option of SORT denied due to insufficient ACL permissions.|");
         for rules in ["+@all ~k ~w*", "+@all ~k %W~*", "+@all ~k (+get ~*)"] {
             assert_eq!(run(rules, line), denied, "{rules}");
-            // ONCE gets `TRYAGAIN` instead of a final error. An earlier attempt may have run before the
-            // permission was revoked, and this cluster version is too old to let the session decide.
-            let once = run(rules, &format!("once 1 1 0 {line}"));
-            assert!(
-                once.starts_with("-TRYAGAIN") && once.contains(denied.trim_matches(['-', '|'])),
-                "{rules}"
-            );
+            assert_eq!(run(rules, &format!("once 1 1 0 {line}")), denied, "{rules}");
             assert!(
                 run(rules, &format!("multi;{line};exec")).starts_with(&format!("+OK|{denied}-EXECABORT"))
             );

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use super::Harness;
 use crate::node::Roster;
 use crate::raft::{
-    Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, TransferFailed, Version,
+    Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, TransferFailed,
 };
 use crate::replica::{Outcome, Refused, Request};
 
@@ -80,7 +80,10 @@ fn invalid_member_and_transfer_commands_fail_without_sending_a_request() {
         ("member dance 1", "-ERR unknown subcommand 'dance'. Try MEMBER HELP."),
         ("member remove 0", "-ERR a node's id is a number from 1"),
         ("member remove -1", "-ERR a node's id is a number from 1"),
-        ("member add 6 h:1 h:2", "-TRYAGAIN node 6 has not said hello to this node: start it with --join"),
+        (
+            "member add 6 h:1 h:2",
+            "-TRYAGAIN node 6 has not said hello to this node: start it with this cluster's name",
+        ),
         ("member add 5 h h:2", "-ERR an address is HOST:PORT"),
         ("member add 5 h:1 h:2 disk xyz", "-ERR a disk's name is up to 32 hexadecimal digits"),
         ("member add 5 h:1 h:2 disk +5", "-ERR a disk's name is up to 32 hexadecimal digits"),
@@ -156,15 +159,13 @@ fn member_address_with_separator_or_control_characters_is_rejected() {
 }
 
 #[test]
-fn setting_a_member_priority_checks_the_node_value_and_version() {
-    for (line, version, said) in [
-        ("member priority 9 2", 6, "-ERR node 9 is not a member"),
-        ("member priority 2 256", 6, "-ERR a priority is a number from 0 to 255"),
-        ("member priority 2 0", 5, "-ERR MEMBER PRIORITY needs cluster version 6"),
-        ("member priority 2 0", 6, "+OK"),
+fn setting_a_member_priority_checks_the_node_and_the_value() {
+    for (line, said) in [
+        ("member priority 9 2", "-ERR node 9 is not a member"),
+        ("member priority 2 256", "-ERR a priority is a number from 0 to 255"),
+        ("member priority 2 0", "+OK"),
     ] {
         let mut harness = harness();
-        harness.process.version = Version::new(version, 0);
         harness.feed(format!("{line}\r\n").as_bytes());
         harness.settle();
         assert!(harness.text().starts_with(said), "{line}");

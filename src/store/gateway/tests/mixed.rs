@@ -5,20 +5,8 @@ use bytes::Bytes;
 
 use super::super::Event;
 use super::Harness;
-use crate::raft::Version;
-use crate::replica::{Outcome, Refused, StateMachine};
+use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
-
-fn at(version: Version) -> Harness {
-    let mut h = Harness::new();
-    h.process.version = version;
-    h.store.raised(version.machine);
-    h
-}
-
-fn newest() -> Harness {
-    at(Version::new(6, 1))
-}
 
 /// Takes the output, and returns the first word of each line, separated by spaces.
 fn codes(h: &mut Harness) -> String {
@@ -27,7 +15,7 @@ fn codes(h: &mut Harness) -> String {
 
 #[test]
 fn pipeline_of_reads_and_writes_is_sent_as_one_write_request() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\nINCR a\r\nGET a\r\n");
     assert_eq!(h.waiting(), "W");
     assert_eq!(h.say(""), "$-1\r\n+OK\r\n$1\r\n1\r\n:2\r\n$1\r\n2\r\n");
@@ -36,28 +24,17 @@ fn pipeline_of_reads_and_writes_is_sent_as_one_write_request() {
 }
 
 #[test]
-fn reads_do_not_go_through_the_log_before_the_cluster_is_upgraded() {
-    for version in [Version::new(5, 0), Version::new(6, 0)] {
-        let mut h = at(version);
-        h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
-        assert_eq!(h.waiting(), "R");
-    }
-}
-
-#[test]
-fn pipelined_expire_shares_a_request_from_level_3_on_and_gets_the_same_replies() {
-    for (version, requests) in [(Version::new(7, 2), "WWWW"), (Version::new(8, 3), "W")] {
-        let mut h = at(version);
-        h.feed(b"INCR a\r\nEXPIRE a 100\r\nINCR a\r\nPEXPIRE b 100\r\n");
-        assert_eq!(h.waiting(), requests);
-        assert_eq!(h.say(""), ":1\r\n:1\r\n:2\r\n:0\r\n");
-        assert_eq!(h.say("TTL a\r\n"), ":100\r\n");
-    }
+fn pipelined_expire_shares_a_request() {
+    let mut h = Harness::new();
+    h.feed(b"INCR a\r\nEXPIRE a 100\r\nINCR a\r\nPEXPIRE b 100\r\n");
+    assert_eq!(h.waiting(), "W");
+    assert_eq!(h.say(""), ":1\r\n:1\r\n:2\r\n:0\r\n");
+    assert_eq!(h.say("TTL a\r\n"), ":100\r\n");
 }
 
 #[test]
 fn pipelined_reads_do_not_wait_for_transactions_or_session_writes() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"GET a\r\nMULTI\r\nINCR a\r\nEXEC\r\nGET a\r\nONCE 100 1 1 INCR a\r\nMULTI\r\nGET a\r\nEXEC\r\n");
     h.feed(b"GET a\r\n");
     assert_eq!(h.waiting(), "WWWOWW");
@@ -67,7 +44,7 @@ fn pipelined_reads_do_not_wait_for_transactions_or_session_writes() {
 
 #[test]
 fn expensive_read_waits_for_earlier_writes_in_its_pipeline() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"SET a 1\r\nBITCOUNT a\r\nSET a 2\r\n");
     assert_eq!(h.waiting(), "W");
     assert_eq!(h.say(""), "+OK\r\n:3\r\n+OK\r\n");
@@ -78,7 +55,7 @@ fn expensive_read_waits_for_earlier_writes_in_its_pipeline() {
 
 #[test]
 fn reads_bypass_the_log_again_after_a_connection_stops_writing() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"SET a 1\r\n");
     let logged = (0..1_000).take_while(|_| {
         h.feed(b"GET a\r\n");
@@ -94,7 +71,7 @@ fn reads_bypass_the_log_again_after_a_connection_stops_writing() {
 #[test]
 fn full_disk_does_not_fail_reads_that_precede_the_first_pipelined_write() {
     for (write, requests) in [("SET a 1", 1), ("DEL a", 2)] {
-        let mut h = newest();
+        let mut h = Harness::new();
         h.feed(format!("GET a\r\nEXISTS a\r\n{write}\r\n").as_bytes());
         h.answer(Outcome::Refused(Refused::DiskFull));
         assert_eq!(h.requests.len(), 1, "the reads wait for a write that is pending");
@@ -109,7 +86,7 @@ fn full_disk_does_not_fail_reads_that_precede_the_first_pipelined_write() {
 
 #[test]
 fn failed_read_in_a_write_pipeline_returns_tryagain() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
     h.answer(Outcome::Undetermined);
     assert_eq!(codes(&mut h), "-TRYAGAIN -UNDETERMINED -TRYAGAIN");
@@ -124,7 +101,7 @@ fn failed_read_in_a_write_pipeline_returns_tryagain() {
 
 #[test]
 fn chunked_replies_are_matched_to_the_right_batch_of_commands() {
-    let mut h = newest();
+    let mut h = Harness::new();
     h.feed(b"SET a 1\r\nGET a\r\nGET b\r\nPING\r\nGET a\r\n");
     assert_eq!(h.waiting(), "WW");
     h.answer(Outcome::Piece(Bytes::new()));
@@ -150,7 +127,7 @@ fn replies_are_identical_whether_or_not_reads_go_through_the_log() {
                 (_, key) => format!("INCR k{key}\r\n"),
             })
             .collect();
-        let [waited, logged] = [at(Version::new(5, 0)), newest()].map(|mut h| {
+        let [waited, logged] = [Harness::new().without_logged_reads(), Harness::new()].map(|mut h| {
             let mut text = String::new();
             for chunk in script.as_bytes().chunks(1 + rng.below(900) as usize) {
                 h.feed(chunk);

@@ -78,9 +78,6 @@ fn session_stores_that_a_command_is_too_new_so_that_no_late_attempt_runs_after_t
 
 #[test]
 fn session_write_returns_tryagain_if_its_session_cannot_be_checked() {
-    let mut old = Harness::new();
-    short_of_memory(&mut old);
-    assert!(old.say("ONCE 7 1 1 INCR n\r\n").starts_with("-TRYAGAIN"));
     for before in ["MULTI\r\n", "SELECT 99\r\n"] {
         let mut h = raised();
         h.say(before);

@@ -10,7 +10,6 @@ const MIB: usize = 1 << 20;
 /// under the key `job`.
 fn consumer(memory: &mut ClientMemory, id: u64) -> Harness {
     let mut h = Harness::new();
-    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.store.raised(KvStore::LEVEL);
     h.store_runs(&format!("SETRANGE job {} x", MIB - 1));
     h.connection.id = id;
@@ -413,7 +412,6 @@ fn read_replies_after_the_last_write_reply_may_be_dropped() {
 #[test]
 fn evicting_a_client_cancels_its_blocked_command() {
     let mut h = Harness::new();
-    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.feed(b"BLPOP jobs 0\r\n");
     assert!(!h.connection.evict());
     assert_eq!(h.connection.wake_at(), Some(0));

@@ -46,7 +46,7 @@ fn single_command_produces_the_same_request_with_and_without_batching() {
 
 #[test]
 fn batch_holds_only_small_commands_of_the_same_kind() {
-    let mut h = Harness::new();
+    let mut h = Harness::new().without_logged_reads();
     let long = "x".repeat(3000);
     h.feed(
         format!("SET a 1\r\nSET b 1\r\nDEL a\r\nSET c {long}\r\nSET d 1\r\nPING\r\nSET e 1\r\n").as_bytes(),
@@ -82,7 +82,7 @@ fn batch_size_is_limited_by_command_count_and_by_bytes() {
 
 #[test]
 fn failure_of_a_batch_is_reported_for_each_of_its_commands() {
-    let mut h = Harness::new();
+    let mut h = Harness::new().without_logged_reads();
     h.feed(b"SET a 1\r\nSET b 1\r\nGET a\r\n");
     h.answer(Outcome::Undetermined);
     assert_eq!(h.text().matches("-UNDETERMINED ").count(), 2);

@@ -43,7 +43,6 @@ fn readonly_mode_survives_a_write_when_redirects_are_enabled() {
 #[test]
 fn readonly_mode_survives_a_blocking_xread() {
     let mut h = Harness::new();
-    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.feed(b"READONLY\r\nXREAD BLOCK 1 STREAMS s 0\r\n");
     assert!(!h.connection.owes_reply());
     h.answer(Outcome::Reply("*0\r\n".into()));

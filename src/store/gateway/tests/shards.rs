@@ -8,7 +8,6 @@ use crate::shard::{Caller, Gossip, Group, MigrationStep, Mover, Slots, Table, te
 
 fn node(sharded: &str) -> Harness {
     let (mut h, mut options) = (Harness::new(), Options::default());
-    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
     h.store.raised(KvStore::LEVEL);
     options.set("sharded", sharded).unwrap();
     h.process.set_options(options);

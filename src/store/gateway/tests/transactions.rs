@@ -9,7 +9,7 @@ use crate::replica::{Outcome, Refused, Request};
 
 #[test]
 fn multi_queues_commands_and_exec_sends_them_as_one_request() {
-    let mut h = Harness::new();
+    let mut h = Harness::new().without_logged_reads();
     h.feed(b"MULTI\r\nSET a 1\r\nINCR a\r\nGET a\r\nEXEC\r\nGET a\r\n");
     assert_eq!(h.waiting(), "W", "the read behind it waits for it");
     h.settle();
@@ -210,7 +210,7 @@ fn exactly_once_transaction_is_sent_as_a_single_request() {
     assert_eq!((*session, *seq, *ack), (100, 7, 6));
     h.settle();
     assert!(h.output().ends_with(b"*2\r\n+OK\r\n$1\r\n1\r\n"));
-    assert!(h.say("ONCE 100 8 6 EXEC\r\n").ends_with("again (ERR EXEC without MULTI)\r\n"));
+    assert!(h.say("ONCE 100 8 6 EXEC\r\n").contains("ERR EXEC without MULTI"));
     let said = h.say("MULTI\r\nSET a 2\r\nONCE x 8 6 EXEC\r\nEXEC\r\n");
     assert!(said.contains("-ERR value is not an integer or out of range\r\n"), "{said}");
 }
@@ -253,9 +253,11 @@ fn command_getkeys_and_command_info_report_the_keys_of_watch() {
 /// after it still ran.
 #[test]
 fn command_that_exceeds_a_size_limit_aborts_its_transaction() {
-    let mut h = Harness::new();
+    let (mut h, mut limit) = (Harness::new(), crate::replica::redis::MemoryLimit::default());
+    limit.command_limits[1] = 1 << 20;
+    crate::replica::StateMachine::limit_memory(&mut h.store, limit);
     let reply = h.say("SET old 1\r\nMULTI\r\nSETBIT new 100000000 1\r\nDEL old\r\nEXEC\r\nEXISTS old\r\n");
-    assert!(reply.ends_with("previous errors.\r\n:1\r\n"), "{reply}");
+    assert!(reply.contains("-EXECABORT") && reply.ends_with(":1\r\n"), "{reply}");
 }
 
 #[test]

@@ -15,7 +15,6 @@ impl Server {
         let connect = |id| {
             let mut h = Harness::new();
             (h.connection.id, h.process.delivers) = (id, true);
-            h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
             runs.manage(&mut h.connection);
             h
         };

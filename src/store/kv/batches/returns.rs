@@ -61,7 +61,7 @@ mod tests {
 
     fn call(line: &str) -> Call {
         let argv: Vec<Bytes> = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-        Commands::KEY_VALUE.parse_at(u64::MAX, &argv, || 0).unwrap()
+        Commands::KEY_VALUE.parse(&argv, || 0).unwrap()
     }
 
     fn of(call: Call) -> Returns {

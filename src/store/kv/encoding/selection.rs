@@ -17,5 +17,5 @@ pub fn parse_in(database: u8, args: &[Bytes]) -> Result<Call, CommandError> {
     let space = &mut BytesMut::new();
     let name = args.first().ok_or(CommandError::Empty)?;
     let info = CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?;
-    Ok(prefix.wrap(info.encode(args, u64::MAX, space)?, space))
+    Ok(prefix.wrap(info.encode(args, space)?, space))
 }

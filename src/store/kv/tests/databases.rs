@@ -9,12 +9,12 @@ fn database(number: &str) -> Prefix {
     Prefix::select(&words(&format!("select {number}"))).unwrap()
 }
 
-/// Encodes a line such as `3 get k` for feature level 1. The first word is the number of the database in which
+/// Encodes a line such as `3 get k`. The first word is the number of the database in which
 /// the command runs.
 fn call(line: &str) -> Call {
     let (number, command) = line.split_once(' ').unwrap();
     let (argv, space) = (words(command), &mut BytesMut::new());
-    database(number).wrap(CommandInfo::find(&argv[0]).unwrap().encode(&argv, 1, space).expect(line), space)
+    database(number).wrap(CommandInfo::find(&argv[0]).unwrap().encode(&argv, space).expect(line), space)
 }
 
 fn bytes(line: &str) -> Bytes {

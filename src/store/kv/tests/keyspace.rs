@@ -77,14 +77,14 @@ fn keys_command_fails_if_its_reply_exceeds_the_size_limit() {
 }
 
 #[test]
-fn flushall_hands_the_old_keys_to_background_cleanup_exactly_once() {
+fn flushdb_hands_the_old_keys_to_background_cleanup_exactly_once() {
     let mut client = Client::new();
     assert!(client.store.take_garbage().is_none());
-    client.say("flushall");
+    client.say("flushdb");
     assert!(client.store.take_garbage().is_none(), "nothing was there");
     for _ in 0..2 {
         client.say("mset a 1 b 2");
-        client.say("flushall");
+        client.say("flushdb");
     }
     assert_eq!((client.store.len(), client.store.digest()), (0, 0));
     let garbage = client.store.take_garbage().expect("two trees");

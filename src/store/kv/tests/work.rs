@@ -138,7 +138,7 @@ fn work_estimate_grows_with_the_data_that_a_command_accesses() {
     }
     assert_eq!(client.store.work(b"\xee"), 0, "what cannot be read is refused at once");
     assert!(work(&client, "randomkey") < 10_000);
-    client.say("flushall");
+    client.say("flushdb");
     client.say("setex k 1000 v");
     assert!(work(&client, "randomkey") > 100_000, "it may have to look for one that lives");
 }

@@ -3,7 +3,7 @@
 
 use quorate_core::replica::StateMachine;
 use quorate_core::replica::redis::{Answer, MemoryLimit};
-use quorate_store::kv::test_client::{Client, packed, parse_long, words};
+use quorate_store::kv::test_client::{Client, packed, words};
 use quorate_store::kv::{Call, transaction};
 
 const MIB: u64 = 1 << 20;
@@ -18,7 +18,8 @@ fn with(command_limits: [u64; 3]) -> Client {
 }
 
 fn exec(client: &mut Client, lines: impl IntoIterator<Item: AsRef<str>>) -> String {
-    let calls: Vec<_> = lines.into_iter().map(|line| parse_long(&words(line.as_ref())).unwrap()).collect();
+    let calls: Vec<_> =
+        lines.into_iter().map(|line| quorate_store::kv::parse(&words(line.as_ref())).unwrap()).collect();
     let (Call::Write(packed) | Call::Read(packed), mut out) = (transaction(&[], &calls), Vec::new());
     client.store.apply_in_pieces(client.context(), &packed, true, &mut out);
     String::from_utf8_lossy(&out[..out.len().min(200)]).into()
@@ -191,7 +192,7 @@ fn large_list_element_raises_the_estimated_cost_of_pop_and_lindex() {
     exec(&mut client, [format!("rpush queue {}", "x".repeat(17 << 20))]);
     let are_heavy = |client: &Client| {
         ["rpop queue", "lindex queue -1", "brpop other queue 0"].map(|line| {
-            let (Call::Write(packed) | Call::Read(packed)) = parse_long(&words(line)).unwrap();
+            let (Call::Write(packed) | Call::Read(packed)) = quorate_store::kv::parse(&words(line)).unwrap();
             client.store.work(&packed) > 30_000_000
         })
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_core::replica::StateMachine;
-use quorate_store::kv::test_client::{Client, parse_long, words};
+use quorate_store::kv::test_client::{Client, words};
 use quorate_store::kv::{COMMANDS, Call, KvStore, transaction};
 
 /// The number of keys, and of the elements of each collection.
@@ -90,9 +90,9 @@ fn weigh_and_run(client: &mut Client, line: &str, has_checkpoint: bool) -> (u64,
     if let Some(key) = line.split_once("DUMP(").and_then(|(_, rest)| rest.strip_suffix(')')) {
         arguments[3] = dump(client, key);
     }
-    let mut call = parse_long(&arguments).expect(line).drawing(|| 1);
+    let mut call = quorate_store::kv::parse(&arguments).expect(line).drawing(|| 1);
     if has_checkpoint {
-        call = transaction(&[], &[call, parse_long(&words("getdel none")).unwrap()]);
+        call = transaction(&[], &[call, quorate_store::kv::parse(&words("getdel none")).unwrap()]);
     }
     let Call::Write(packed) = call else { panic!("{line} is no write") };
     let (estimate, mut reply) =
@@ -131,7 +131,7 @@ fn no_write_allocates_more_than_its_estimate_or_far_less() {
 fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
     let mut client = store_for("copy zset new");
     let (size, used) = (client.store.usage().bytes.unwrap(), 17 << 20);
-    let Call::Write(copy) = parse_long(&words("copy zset new")).unwrap() else { panic!() };
+    let Call::Write(copy) = quorate_store::kv::parse(&words("copy zset new")).unwrap() else { panic!() };
     assert!(client.store.weigh_against_headroom(&copy, false, size / 2).is_err());
     (0..100).for_each(|number| _ = client.say(&format!("copy zset {number}")));
     assert!(client.store.usage().memory_after_restart(used) >= 150 * size);
@@ -146,7 +146,8 @@ fn parsing_restore_holds_little_more_than_its_payload() {
         let payload = dump(&mut store_for(&format!("dump {key}")), key);
         let (len, mut arguments) = (payload.len() as u64, words("restore new 0"));
         arguments.push(payload);
-        let allocated = allocation_counter::measure(|| _ = parse_long(&arguments).unwrap()).bytes_max;
+        let allocated =
+            allocation_counter::measure(|| _ = quorate_store::kv::parse(&arguments).unwrap()).bytes_max;
         assert!(allocated < len + SLACK, "{key}: {allocated} bytes for a payload of {len}");
     }
 }

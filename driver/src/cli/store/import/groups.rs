@@ -47,12 +47,6 @@ impl Groups {
         Ok(Self { links, holders })
     }
 
-    /// Fails if the cluster's feature level supports only strings. A sharded cluster is not checked: it
-    /// supports all types, and might redirect the probe command.
-    pub(super) fn check_level(&mut self) -> Done {
-        if self.is_sharded() { Ok(()) } else { self.links[0].check_level() }
-    }
-
     /// Runs one step of a SCAN over all groups, one group after another. The combined cursor has the form
     /// `GROUP-CURSOR`.
     fn scan(&mut self, argv: &[Bytes]) -> Done<Value> {

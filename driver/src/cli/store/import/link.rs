@@ -13,13 +13,9 @@ use super::server::{Batch, Done, Server, info_of, is_transient};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::nodes::{Nodes, accepted};
 use crate::cli::{Failure, complain};
-use crate::flags::Usage;
 use crate::os::clock::unix_ms;
 use crate::tools::blocking_client::BlockingConnection;
 use crate::tools::node_info::NodeInfo;
-
-const TOO_OLD: &str = "the dump has collections or several databases, and the cluster cannot keep them yet: \
-    start this build on all nodes and run 'quorate upgrade', or use --strings-only; nothing was written";
 
 /// The interval at which a server is [checked](Server::check) for keys that have left it unnoticed.
 pub(super) const CHECK: Duration = Duration::from_secs(1);
@@ -82,13 +78,6 @@ impl Link {
             is_group,
             ahead: 0,
         })
-    }
-
-    /// Fails if the cluster supports only strings. The probe is LLEN: an old build does not know that command,
-    /// and a new build rejects it until the cluster is upgraded.
-    pub(super) fn check_level(&mut self) -> Done {
-        let reply = self.try_ask(0, &[b"LLEN", b"quorate-import"])?;
-        if reply.error_code() == Some(b"ERR") { Err(Usage(TOO_OLD.into()).into()) } else { Ok(()) }
     }
 
     /// Warns if the cluster's Redis mode (standalone or cluster) differs from the source's. `is_cluster` is

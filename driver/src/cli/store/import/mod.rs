@@ -205,7 +205,6 @@ pub(super) fn run(parser: Parser) -> Done {
     }
     let (source, mut link) = (line.source(operand)?, Groups::new(&line.target)?);
     let mut masters = source.masters()?;
-    link.check_level()?;
     if link.is_sharded() && sizes(&mut masters)?.len() > 1 {
         return Err(Usage(groups::ONE_DATABASE.into()).into());
     }
@@ -335,9 +334,7 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
     }
 
     let mut link = Groups::new(&line.target)?;
-    if census.has_collections || census.has_other_databases || census.libraries > 0 {
-        link.check_level()?;
-    }
+    if census.has_collections || census.has_other_databases || census.libraries > 0 {}
     if link.is_sharded() && census.has_other_databases {
         return Err(Usage(groups::ONE_DATABASE.into()).into());
     }

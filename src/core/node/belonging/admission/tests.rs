@@ -1,6 +1,7 @@
 //! Tests of the leader's steps for each kind of applicant.
 
 use super::*;
+use crate::raft::Version;
 use crate::raft::testing::configuration;
 
 const NEW: DiskId = DiskId(77);
@@ -8,18 +9,17 @@ const NEW: DiskId = DiskId(77);
 struct Leader {
     members: Configuration,
     seats: Seats,
-    version: Version,
 }
 
 impl Leader {
     fn new(members: Configuration) -> Self {
-        Self { members, seats: Seats::default(), version: Version::new(10, 0) }
+        Self { members, seats: Seats::default() }
     }
 
     fn decide<R>(&self, function: impl FnOnce(Cluster<'_>) -> R) -> R {
-        let Self { members, seats, version } = self;
+        let Self { members, seats } = self;
         let (bars, advice) = (&Bars::default(), Advice::Commands);
-        function(Cluster { members, bars, seats, version: *version, admits: false, advice })
+        function(Cluster { members, bars, seats, advice })
     }
 
     /// Returns the application of an empty node `id`.
@@ -30,11 +30,11 @@ impl Leader {
             cluster: None,
             process: 1,
             term: 0,
-            can_do: self.version,
+            can_do: Version::new(10, 0),
             address: String::new(),
             is_leaving: false,
             has_lost_data: false,
-            terms: None,
+            terms: Terms::default(),
         }
     }
 
@@ -50,7 +50,6 @@ impl Leader {
             has_rival: false,
             rival_answers: false,
             may_be_forgotten: false,
-            is_listed: false,
         };
         self.decide(|it| it.next_step(&applicant))
     }
@@ -105,14 +104,11 @@ fn repair_ends_without_a_removal_if_the_old_disk_comes_back() {
 }
 
 #[test]
-fn node_that_dies_in_its_repair_blocks_the_next_only_below_version_10() {
-    for (version, steps) in [(9, 0), (10, 5)] {
-        let mut leader = Leader::new(configuration(&[1, 2, 3, 4, 5], &[]));
-        leader.version = Version::new(version, 0);
-        assert_eq!(leader.repair(5, 2), ["seat", "remove"]);
-        assert_eq!(leader.repair(4, 9).len(), steps);
-        assert_eq!(leader.repair(5, 9), ["add", "promote", "free"]);
-    }
+fn node_that_dies_in_its_repair_does_not_block_the_next() {
+    let mut leader = Leader::new(configuration(&[1, 2, 3, 4, 5], &[]));
+    assert_eq!(leader.repair(5, 2), ["seat", "remove"]);
+    assert_eq!(leader.repair(4, 9).len(), 5);
+    assert_eq!(leader.repair(5, 9), ["add", "promote", "free"]);
 }
 
 #[test]
@@ -139,7 +135,6 @@ fn applicant_is_barred_only_beside_a_member_that_still_answers_after_the_wait() 
             has_rival: true,
             rival_answers,
             may_be_forgotten: false,
-            is_listed: false,
         };
         matches!(leader.decide(|it| it.next_step(&applicant)), Step::Bars(..))
     };
@@ -152,14 +147,11 @@ struct Case {
     members: Configuration,
     bars: Bars,
     seats: Seats,
-    version: Version,
-    admits: bool,
     application: Application,
     terms: Terms,
     answered_at: Option<&'static str>,
     has_rival: bool,
     may_be_forgotten: bool,
-    is_listed: bool,
 }
 
 /// A change to a [`Case`], and a part of the debug text of the step that must follow.
@@ -174,13 +166,10 @@ impl Case {
             members: leader.members,
             bars: Bars::default(),
             seats: leader.seats,
-            version: leader.version,
-            admits: true,
-            terms: Terms { wish: Wish::Voter, repairs: true, ..Terms::default() },
+            terms: Terms { name: Some("shop".into()), wish: Wish::Voter, repairs: true, ..Terms::default() },
             answered_at: Some("n4"),
             has_rival: false,
             may_be_forgotten: false,
-            is_listed: false,
         }
     }
 
@@ -211,8 +200,9 @@ impl Case {
         self
     }
 
-    fn named(&mut self) -> &mut Self {
-        self.terms.name = Some("shop".into());
+    /// Makes the applicant a node of release 0.1.9 without a name.
+    fn nameless(&mut self) -> &mut Self {
+        self.terms.name = None;
         self
     }
 
@@ -233,8 +223,8 @@ impl Case {
     }
 
     fn cluster(&self) -> Cluster<'_> {
-        let Self { members, bars, seats, version, admits, .. } = self;
-        Cluster { members, bars, seats, version: *version, admits: *admits, advice: Advice::Commands }
+        let Self { members, bars, seats, .. } = self;
+        Cluster { members, bars, seats, advice: Advice::Commands }
     }
 
     #[track_caller]
@@ -242,9 +232,7 @@ impl Case {
         for (row, (change, expected)) in rows.iter().enumerate() {
             let mut case = Self::new();
             change(&mut case);
-            let Self {
-                ref application, ref terms, answered_at, has_rival, may_be_forgotten, is_listed, ..
-            } = case;
+            let Self { ref application, ref terms, answered_at, has_rival, may_be_forgotten, .. } = case;
             let applicant = Applicant {
                 application,
                 terms,
@@ -252,7 +240,6 @@ impl Case {
                 has_rival,
                 rival_answers: true,
                 may_be_forgotten,
-                is_listed,
             };
             let step = format!("{:?}", case.cluster().next_step(&applicant));
             assert!(step.contains(expected), "row {row} expects {expected:?}: {step}");
@@ -264,22 +251,12 @@ impl Case {
 fn stranger_is_added_only_if_it_is_wanted_and_has_answered_at_its_address() {
     Case::assert_steps(&[
         (|_| {}, "AddLearner"),
-        (|it| it.answered_at = None, r#"Call(["n4"])"#),
-        (|it| it.admits = false, "admits no nodes"),
-        (|it| it.version = Version::new(8, 0), "older release"),
+        (|it| it.answered_at = None, r#"Call("n4")"#),
         (|it| it.members.outgoing = vec![NodeId(1)], "joint configuration"),
         (|it| _ = it.at(""), "is not a member"),
-        (|it| _ = it.at("n2"), "the member 2 has the address"),
-        (|it| _ = it.at("n2").named(), "AddLearner"),
-        (|it| _ = it.wishing(Wish::Modest), "is not a member"),
-        (|it| it.wishing(Wish::Modest).is_listed = true, "asks to join"),
-        (|it| (it.wishing(Wish::Modest).is_listed, it.answered_at) = (true, None), r#"Call(["n4"])"#),
-        (|it| it.wishing(Wish::Modest).barred(true).is_listed = true, "Removed"),
-        (|it| (it.wishing(Wish::Modest).is_listed, it.application.cluster) = (true, Some(7)), "not a member"),
-        (
-            |it| (it.wishing(Wish::Modest).barred(true).is_listed, it.application.disk) = (true, NEW),
-            "not a member",
-        ),
+        (|it| _ = it.at("n2"), "AddLearner"),
+        (|it| _ = it.wishing(Wish::Nothing), "is not a member"),
+        (|it| _ = it.nameless(), "is not a member"),
     ]);
 }
 
@@ -306,12 +283,14 @@ fn leaving_node_is_barred_before_it_is_removed() {
         (|it| _ = it.member(3).leaving().at("new"), "asks to leave"),
         (|it| _ = it.member(3).leaving().barred(true), "Change(Remove("),
         (|it| _ = it.leaving(), "asks to leave"),
-        (|it| it.leaving().admits = false, "Removed"),
         (|it| _ = it.leaving().barred(false), "Removed"),
-        (|it| _ = it.twin().leaving().at("new"), "AlreadyMember"),
-        (|it| _ = it.twin().leaving().at("new").barred(false), "AlreadyMember"),
-        (|it| it.twin().leaving().at("new").application.has_lost_data = true, "AlreadyMember"),
-        (|it| it.twin().leaving().at("new").barred(false).application.has_lost_data = true, "Removed"),
+        (|it| _ = it.twin().nameless().leaving().at("new"), "AlreadyMember"),
+        (|it| _ = it.twin().nameless().leaving().at("new").barred(false), "AlreadyMember"),
+        (|it| it.twin().nameless().leaving().at("new").application.has_lost_data = true, "AlreadyMember"),
+        (
+            |it| it.twin().nameless().leaving().at("new").barred(false).application.has_lost_data = true,
+            "Removed",
+        ),
     ]);
 }
 
@@ -322,7 +301,6 @@ fn member_gets_the_role_that_it_wishes_unless_an_operator_has_demoted_it() {
         (|it| _ = it.member(3).barred(true), "Settled"),
         (|it| _ = it.member(5), "Promote"),
         (|it| _ = it.member(5).barred(false), "Settled"),
-        (|it| it.member(5).admits = false, "admits no nodes"),
         (|it| _ = it.member(5).wishing(Wish::Learner), "Settled"),
         (|it| _ = it.member(3).wishing(Wish::Learner), "Demote"),
         (|it| it.member(1).wishing(Wish::Learner).members.voters.truncate(1), "Settled"),
@@ -335,9 +313,8 @@ fn member_moves_only_to_an_address_at_which_it_alone_has_answered() {
         (|it| _ = it.member(3).at("new"), "Readdress"),
         (|it| _ = it.member(3).at(""), "Settled"),
         (|it| it.member(3).at("new").has_rival = true, "a copy of this node's directory"),
-        (|it| it.member(3).at("new").answered_at = Some("n3"), r#"Call(["new"])"#),
-        (|it| it.member(3).at("new").wishing(Wish::Modest).answered_at = Some("n3"), "Settled"),
-        (|it| it.member(3).at("new").wishing(Wish::Modest).answered_at = None, r#"Call(["n3", "new"])"#),
+        (|it| it.member(3).at("new").answered_at = Some("n3"), r#"Call("new")"#),
+        (|it| it.member(3).at("new").wishing(Wish::Nothing).answered_at = Some("n3"), "Settled"),
     ]);
 }
 
@@ -345,20 +322,19 @@ fn member_moves_only_to_an_address_at_which_it_alone_has_answered() {
 fn empty_node_replaces_a_member_only_if_nothing_shows_that_it_is_another_node() {
     Case::assert_steps(&[
         (|it| _ = it.twin(), "repairing it"),
-        (|it| it.twin().answered_at = None, r#"Call(["n3"])"#),
+        (|it| it.twin().answered_at = None, r#"Call("n3")"#),
         (|it| it.twin().terms.repairs = false, "awaits its self-repair"),
         (|it| it.twin().terms.was_member = true, "awaits its self-repair"),
-        (|it| it.twin().version = Version::new(7, 0), "older release"),
         (|it| it.twin().has_rival = true, "stop one of the two"),
         (|it| _ = it.twin().barred(true), "has not joined"),
         (|it| _ = it.twin().barred(true).leaving(), "Removed"),
         (|it| it.twin().barred(true).application.cluster = Some(7), "Removed"),
-        (|it| _ = it.twin().at("new"), "has not joined"),
-        (|it| _ = it.twin().at("new").named(), "repairing it"),
-        (|it| it.twin().at("new").named().terms.old_disks = vec![3], "repairing it"),
-        (|it| it.twin().at("new").named().terms.old_disks = vec![9], "only outdated files"),
+        (|it| _ = it.twin().at("new").nameless(), "has not joined"),
+        (|it| _ = it.twin().at("new"), "repairing it"),
+        (|it| it.twin().at("new").terms.old_disks = vec![3], "repairing it"),
+        (|it| it.twin().at("new").terms.old_disks = vec![9], "only outdated files"),
         (|it| it.twin().terms.old_disks = vec![9], "repairing it"),
-        (|it| (it.twin().at("new").named().terms.old_disks, it.seats) = (vec![9], seats(3..4)), "Remove("),
+        (|it| (it.twin().at("new").terms.old_disks, it.seats) = (vec![9], seats(3..4)), "Remove("),
     ]);
 }
 
@@ -413,18 +389,17 @@ fn cluster_keeps_at_most_as_many_seats_as_it_may_have_members() {
 #[test]
 fn node_without_a_firm_wish_or_an_address_is_repaired_at_its_stored_address() {
     Case::assert_steps(&[
-        (|it| _ = it.twin().at("new").wishing(Wish::Modest), r#"Call(["n3"])"#),
-        (|it| _ = it.twin().at(""), r#"Call(["n3"])"#),
+        (|it| _ = it.twin().at("new").wishing(Wish::Nothing), r#"Call("n3")"#),
+        (|it| _ = it.twin().at(""), r#"Call("n3")"#),
     ]);
 }
 
 #[test]
-fn rival_is_barred_only_at_another_address_and_in_a_cluster_that_has_bars() {
+fn rival_is_barred_only_at_another_address() {
     Case::assert_steps(&[
-        (|it| _ = it.twin().named().rivalled().at("new"), "will not be admitted"),
-        (|it| _ = it.twin().named().rivalled(), "stop one of the two"),
-        (|it| it.twin().named().rivalled().at("new").has_rival = false, "repairing it"),
-        (|it| it.twin().named().rivalled().at("new").version = Version::new(8, 0), "stop one of the two"),
+        (|it| _ = it.twin().rivalled().at("new"), "will not be admitted"),
+        (|it| _ = it.twin().rivalled(), "stop one of the two"),
+        (|it| it.twin().rivalled().at("new").has_rival = false, "repairing it"),
     ]);
 }
 

@@ -3,12 +3,10 @@
 use alloc::collections::BTreeMap;
 
 use super::super::settings::Settings;
-use super::super::standing::{Lack, Log};
 use super::{Card, DiskId, Facts, LogIndex, Rejection, Severity, Standing};
 use crate::node::Addresses;
 use crate::node::options::Advice;
 use crate::raft::NodeId;
-use crate::raft::testing::configuration;
 
 /// All that the node knows.
 struct Known {
@@ -27,13 +25,14 @@ fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejecti
     let &Known { advice, own, cluster, is_joining, commit, has_leader, is_authoritative, member } = known;
     let founders = BTreeMap::from([(own, Addresses { peer: "p".into(), client: "c".into() })]);
     let mut standing =
-        Standing::new(Settings { advice, may_found: !is_joining, ..Settings::new(own, founders) });
+        Standing::new(Settings { advice, may_found: !is_joining, ..Settings::of(own, founders) });
     match cluster {
         Some(cluster) => standing.begin_formed(DiskId(11), cluster),
         None => standing.begin_empty(DiskId(11), 0),
     }
     let facts = Facts { founders: facts.founders ^ 1 ^ standing.founding.hash(), ..facts.clone() };
-    standing.check_card(&Card::guessed(facts.node, Some(&facts)), has_leader)?;
+    let card = Card { name: Some("shop".into()), cluster: facts.cluster, ..Card::blank(facts.node) };
+    standing.check_card(&card, has_leader)?;
     standing.check_peer(&super::Known { commit, has_leader, is_authoritative, member }, &facts, applies)
 }
 
@@ -59,7 +58,6 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
         (Known { member: None, ..known() }, facts(), false),
         (known(), Facts { disk: DiskId(34), ..facts() }, false),
         (unformed(), founder(1), true),
-        (unformed(), founder(2), false),
         (unformed(), founder(!1), false),
     ] {
         let text = check_peer(&known, &facts, applies).expect_err("it is rejected").text;
@@ -69,11 +67,9 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
 
 /// The advice for a manual replacement would make an operator remove a node that has just repaired itself.
 #[test]
-fn node_of_a_named_cluster_advises_no_command_for_a_peer_that_has_lost_its_disk() {
-    let mut settings = Settings { repairs: true, ..Settings::new(NodeId(1), BTreeMap::new()) };
+fn node_that_repairs_itself_advises_no_command_for_a_peer_that_has_lost_its_disk() {
+    let mut settings = Settings { repairs: true, ..Settings::of(NodeId(1), BTreeMap::new()) };
     let remedy = |settings: &Settings| Standing::new(settings.clone()).remedy_for_loss(NodeId(3));
-    assert!(remedy(&settings).starts_with("unless its log says that it repairs itself"));
-    settings.enrolment.name = Some("shop".into());
     assert_eq!(remedy(&settings), "it repairs itself, which needs no command");
     settings.repairs = false;
     assert!(remedy(&settings).starts_with("unless its log says"));
@@ -168,24 +164,4 @@ fn handshake_accepts_an_unknown_peer_whose_log_may_be_newer() {
     // A peer whose log ends before our commit index cannot know a newer configuration, so it is rejected.
     assert!(check_peer(&stranger, &Facts { last: 59, ..facts() }, false).is_err());
     assert!(check_peer(&known(), &Facts { disk: DiskId(34), last: 59, ..facts() }, false).is_err());
-}
-
-#[test]
-fn learner_with_a_vote_asks_each_new_leader_again() {
-    let mut settings = Settings::new(NodeId(3), BTreeMap::new());
-    settings.enrolment.wish = crate::codec::letter::Wish::Learner;
-    let (mut standing, committed) = (Standing::new(settings), &configuration(&[1, 2, 3], &[]));
-    standing.begin_formed(committed.members[&NodeId(3)].disk, 7);
-    let log = Log {
-        committed,
-        commit: 9,
-        has_leader: true,
-        is_cut_off: false,
-        was_removed: false,
-        stores_addresses: true,
-    };
-    standing.settle();
-    assert_eq!(standing.lack(Some(&log)), None);
-    standing.leader_found();
-    assert_eq!(standing.lack(Some(&log)), Some(Lack::Role));
 }

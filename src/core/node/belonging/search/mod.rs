@@ -4,7 +4,7 @@
 //! in every order, at every point between the steps of the nodes, which it also takes in every order. It checks five
 //! properties:
 //!
-//! 1. A node joins only the cluster that its operator means, apart from the [mistakes](Mistake) that need a name.
+//! 1. A node joins only the cluster that its operator means.
 //! 2. No cluster has two histories, unless all listed peers were wiped or an operator has restored it.
 //! 3. Nothing outside a cluster halts a node that serves it.
 //! 4. A removed disk is never a member again, and no repair leaves one voter.
@@ -24,36 +24,18 @@ mod operator;
 mod protocol;
 mod world;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use self::operator::Move::{self, *};
-use self::operator::Style::{self, Founders, Named, Seeds};
+use self::operator::Style::{self, AllPeers, FirstPeer, OneName};
 use self::world::{World, hash_of};
 use crate::planted;
 
-/// The cases in which a node without a name takes another cluster for its own. The head of `belonging` lists them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Mistake {
-    AllAnswersAreForeign,
-    CallerHasTheSameList,
-    NobodyIsListed,
-}
-
-/// The reason why the search does not go on from a state.
-#[derive(Debug)]
-enum Stop {
-    Violation(&'static str),
-    Unnoticed(Mistake),
-}
+/// The property that a state violates.
+type Violation = &'static str;
 
 /// The style of the settings, the sizes of the clusters, and the operators' moves.
 type Scenario<'a> = (Style, &'a [usize], &'a [Move]);
-
-#[derive(Debug, Default)]
-struct Found {
-    states: usize,
-    mistakes: BTreeSet<Mistake>,
-}
 
 /// The states that have been reached, by their numbers.
 #[derive(Default)]
@@ -63,7 +45,7 @@ struct Graph {
     origins: Vec<(usize, String)>,
     /// The states from which a step of a node leads to each state.
     sources: Vec<Vec<usize>>,
-    /// The states that have healed, or have a mistake before them.
+    /// The states that have healed.
     ends: Vec<usize>,
 }
 
@@ -89,12 +71,12 @@ impl Graph {
     }
 }
 
-/// Searches all states of a scenario. Returns the first violation with the steps that lead to it.
-fn search(first: &World, (style, _, moves): Scenario<'_>) -> Result<Found, String> {
+/// Searches all states of a scenario. Returns their number, or the first violation with the steps that lead to it.
+fn search(first: &World, (style, _, moves): Scenario<'_>) -> Result<usize, String> {
     let mut graph =
         Graph { origins: vec![(0, String::new())], sources: vec![Vec::new()], ..Graph::default() };
     graph.numbers.insert(hash_of(first), 0);
-    let (mut mistakes, mut open) = (BTreeSet::new(), VecDeque::from([(0, first.clone())]));
+    let mut open = VecDeque::from([(0, first.clone())]);
     while let Some((number, world)) = open.pop_front() {
         graph.ends.extend(world.is_healed().then_some(number));
         let steps = world.actions().into_iter().map(Ok);
@@ -109,12 +91,8 @@ fn search(first: &World, (style, _, moves): Scenario<'_>) -> Result<Found, Strin
             };
             let name = || step.as_ref().map_or_else(|at| format!("{:?}", moves[*at]), |it| format!("{it:?}"));
             match result {
-                Err(Stop::Violation(what)) => {
+                Err(what) => {
                     return Err(format!("{what}: {}, {}", graph.trace(number), name()));
-                }
-                Err(Stop::Unnoticed(mistake)) => {
-                    mistakes.insert(mistake);
-                    graph.ends.push(number);
                 }
                 Ok(false) => {}
                 Ok(true) => {
@@ -132,23 +110,22 @@ fn search(first: &World, (style, _, moves): Scenario<'_>) -> Result<Found, Strin
     }
     match graph.dead_end() {
         Some(state) => Err(format!("the cluster cannot heal: {}", graph.trace(state))),
-        None => Ok(Found { states: graph.origins.len(), mistakes }),
+        None => Ok(graph.origins.len()),
     }
 }
 
 /// Searches all `scenarios`, and panics after the last if any has a violation.
-fn search_all<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) -> BTreeSet<Mistake> {
-    let (mut all, mut count, mut failures) = (Found::default(), 0, Vec::new());
+fn search_all<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) {
+    let (mut all, mut count, mut failures) = (0, 0, Vec::new());
     let mut worlds = BTreeMap::new();
     for scenario in scenarios {
         count += 1;
         let first =
             worlds.entry((scenario.0, scenario.1)).or_insert_with(|| World::new(scenario.0, scenario.1));
         match search(first, scenario) {
-            Ok(found) => {
-                println!("{scenario:?}: {found:?}");
-                all.states += found.states;
-                all.mistakes.extend(found.mistakes);
+            Ok(states) => {
+                println!("{scenario:?}: {states} states");
+                all += states;
             }
             Err(failure) => {
                 println!("{scenario:?} fails: {failure}");
@@ -157,28 +134,21 @@ fn search_all<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) -> BTreeSet
         }
     }
     assert_eq!(failures, []);
-    println!("{count} scenarios have {} states", all.states);
-    all.mistakes
+    println!("{count} scenarios have {all} states");
 }
 
 /// For each rule, the bugs that take it out, each with a scenario that shows it and the property that fails.
-const RULES: [(u8, &str, Scenario<'static>, &str); 11] = [
-    (1, "old-files-name-no-cluster", (Seeds, &[3, 1], &[Go(3, 0), Damage(2)]), "joins another cluster"),
-    (1, "first-answer-decides", (Founders, &[3, 1], &[Go(3, 0), Replace(2, 9)]), "joins another cluster"),
-    (2, "names-are-not-compared", (Named, &[2, 1], &[Go(2, 0), Wipe(1)]), "joins another cluster"),
-    (
-        3,
-        "any-call-adopts",
-        (Founders, &[3, 3], &[Replace(5, 2), Partition(3), Crash(4)]),
-        "joins another cluster",
-    ),
-    (4, "founders-do-not-wait-for-each-other", (Named, &[3], &[Crash(0), Wipe(1)]), "two histories"),
-    (5, "stale-node-halts-a-cluster", (Named, &[3], &[Refound(2)]), "an outsider halts"),
-    (6, "address-is-not-announced", (Named, &[3], &[Go(2, 9)]), "cannot heal"),
-    (6, "copy-takes-the-address", (Named, &[3], &[StartCopy(2)]), "a copy takes"),
-    (7, "removal-precedes-the-record", (Named, &[2], &[Wipe(1)]), "leaves one disk"),
-    (7, "removed-disk-is-admitted", (Named, &[3], &[Wipe(2), StartCopy(2)]), "a removed disk"),
-    (7, "one-repair-at-a-time", (Named, &[4], &[DieInRepair(3), Wipe(2)]), "cannot heal"),
+const RULES: [(u8, &str, Scenario<'static>, &str); 10] = [
+    (1, "old-files-name-no-cluster", (OneName, &[3, 1], &[Go(3, 0), Damage(2)]), "joins another cluster"),
+    (1, "first-answer-decides", (OneName, &[3, 1], &[Go(3, 0), Replace(2, 9)]), "joins another cluster"),
+    (2, "names-are-not-compared", (AllPeers, &[2, 1], &[Go(2, 0), Wipe(1)]), "joins another cluster"),
+    (4, "founders-do-not-wait-for-each-other", (AllPeers, &[3], &[Crash(0), Wipe(1)]), "two histories"),
+    (5, "stale-node-halts-a-cluster", (AllPeers, &[3], &[Refound(2)]), "an outsider halts"),
+    (6, "address-is-not-announced", (AllPeers, &[3], &[Go(2, 9)]), "cannot heal"),
+    (6, "copy-takes-the-address", (AllPeers, &[3], &[StartCopy(2)]), "a copy takes"),
+    (7, "removal-precedes-the-record", (AllPeers, &[2], &[Wipe(1)]), "leaves one disk"),
+    (7, "removed-disk-is-admitted", (AllPeers, &[3], &[Wipe(2), StartCopy(2)]), "a removed disk"),
+    (7, "one-repair-at-a-time", (AllPeers, &[4], &[DieInRepair(3), Wipe(2)]), "cannot heal"),
 ];
 
 #[test]
@@ -198,18 +168,6 @@ fn each_rule_is_needed() {
 #[test]
 fn all_rules_together_keep_the_properties() {
     search_all(RULES.map(|it| it.2));
-}
-
-#[test]
-fn only_a_name_reveals_three_mistakes() {
-    let moves: [(&[usize], &[Move]); 3] = [
-        (&[3, 1], &[Go(3, 0), Wipe(2)]),
-        (&[3, 1], &[Crash(0), Imitate(3, 2), Grow(0)]),
-        (&[3, 1], &[Replace(3, 0), Start(1)]),
-    ];
-    let expected = [Mistake::AllAnswersAreForeign, Mistake::CallerHasTheSameList, Mistake::NobodyIsListed];
-    assert_eq!(search_all(moves.map(|(sizes, moves)| (Seeds, sizes, moves))), expected.into());
-    assert_eq!(search_all([moves[0], moves[2]].map(|(sizes, moves)| (Named, sizes, moves))), [].into());
 }
 
 /// Each kind of move, at the leader of "shop" and at a follower, and the moves of "test" onto their addresses.
@@ -237,7 +195,7 @@ const MOVES: [Move; 18] = [
 #[test]
 fn each_single_move_keeps_the_properties() {
     let scenarios =
-        MOVES.chunks(1).flat_map(|moves| [Named, Founders, Seeds].map(|it| (it, &[3, 3][..], moves)));
+        MOVES.chunks(1).flat_map(|moves| [AllPeers, FirstPeer].map(|it| (it, &[3, 3][..], moves)));
     search_all(scenarios);
 }
 
@@ -247,7 +205,5 @@ fn all_pairs_of_moves() {
     let pairs = Vec::from_iter(
         (0..MOVES.len()).flat_map(|one| (0..one).map(move |other| [MOVES[one], MOVES[other]])),
     );
-    search_all(
-        pairs.iter().flat_map(|moves| [Named, Founders, Seeds].map(|it| (it, &[3, 3][..], &moves[..]))),
-    );
+    search_all(pairs.iter().flat_map(|moves| [AllPeers, FirstPeer].map(|it| (it, &[3, 3][..], &moves[..]))));
 }

@@ -4,22 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::super::admission::Step;
-use super::super::settings::{Enrolment, Settings};
-use super::Stop;
+use super::super::settings::Settings;
+use super::Violation;
 use super::protocol::Action;
 use super::world::{Disk, History, Host, Meaning, Shared, World};
-use crate::codec::letter::Wish;
 use crate::node::Addresses;
 use crate::raft::{Change, Configuration, DiskId, Member, MemberChange, NodeId};
 
 /// The kinds of settings that all nodes of a deployment have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Style {
-    Named,
-    /// All nodes are founders without a name.
-    Founders,
-    /// The first node of a cluster is its only founder, and the seed of the others.
-    Seeds,
+    /// Each node lists all nodes of its cluster.
+    AllPeers,
+    /// The first node of a cluster is its only founder, and each other node lists only itself and that node.
+    FirstPeer,
+    /// Like `AllPeers`, but both clusters have the same name, as a restored cluster and its predecessor have.
+    OneName,
 }
 
 /// The hosts are numbered through both clusters. Each begins at the address with its number, and 9 is a free address.
@@ -47,8 +47,6 @@ pub(super) enum Move {
     Refound(usize),
     /// A copy of the host's directory from the beginning starts at the free address.
     StartCopy(usize),
-    /// The first host starts empty, with the second host's id, address and settings.
-    Imitate(usize, usize),
 }
 
 const FREE: usize = 9;
@@ -80,7 +78,7 @@ impl World {
     }
 
     fn add_host(&mut self, meaning: Meaning, id: NodeId, address: usize) -> usize {
-        let (settings, host) = (Rc::new(Settings::new(id, BTreeMap::new())), self.hosts.len());
+        let (settings, host) = (Rc::new(Settings::of(id, BTreeMap::new())), self.hosts.len());
         let (disk, address) = (empty(DiskId(100 * (host as u128 + 1))), address.to_string());
         self.hosts.push(Shared::new(Host { meaning, address, settings, disk, process: None, is_cut: false }));
         host
@@ -92,22 +90,11 @@ impl World {
         let peers = self.hosts.iter().filter(|other| other.meaning == it.meaning).rev().chain([it]);
         let addresses = |peer: &String| Addresses { peer: peer.clone(), client: String::new() };
         let mut founders = BTreeMap::from_iter(peers.map(|it| (it.id(), addresses(&it.address))));
-        let mut enrolment = Enrolment { wish: Wish::Modest, admits: true, ..Enrolment::default() };
-        match style {
-            Style::Named => {
-                enrolment.name = Some(["shop", "test"][it.meaning].into());
-                enrolment.wish = Wish::Voter;
-            }
-            Style::Founders => {}
-            Style::Seeds if it.id() == NodeId(1) => founders.retain(|id, _| *id == NodeId(1)),
-            Style::Seeds => {
-                enrolment.seeds = vec![founders[&NodeId(1)].peer.clone()];
-                enrolment.address = Some(it.address.clone());
-                enrolment.wish = Wish::Voter;
-                founders.clear();
-            }
+        if style == Style::FirstPeer {
+            founders.retain(|id, _| [NodeId(1), it.id()].contains(id));
         }
-        let settings = Settings { enrolment, repairs: true, ..Settings::new(it.id(), founders) };
+        let name = if it.meaning == 0 || style == Style::OneName { "shop" } else { "test" }.into();
+        let settings = Settings { name, repairs: true, ..Settings::of(it.id(), founders) };
         self.hosts[host].edit().settings = Rc::new(settings);
     }
 
@@ -136,7 +123,7 @@ impl World {
     }
 
     /// Makes a move in a world that has begun as `first`. Returns `false` if it is not possible now.
-    pub(super) fn make(&mut self, style: Style, first: &Self, chosen: Move) -> Result<bool, Stop> {
+    pub(super) fn make(&mut self, style: Style, first: &Self, chosen: Move) -> Result<bool, Violation> {
         match chosen {
             Move::Crash(host) => self.end(host),
             Move::Start(host) => self.restart(host),
@@ -201,19 +188,12 @@ impl World {
                 self.configure(style, host);
                 self.restart(host);
             }
-            Move::Imitate(host, model) => {
-                self.wipe(host);
-                let it = self.hosts[host].edit();
-                it.address.clone_from(&first.hosts[model].address);
-                it.settings = Rc::clone(&first.hosts[model].settings);
-                self.restart(host);
-            }
         }
         self.replicate();
         Ok(true)
     }
 
-    fn remove(&mut self, host: usize) -> Result<bool, Stop> {
+    fn remove(&mut self, host: usize) -> Result<bool, Violation> {
         let is_led = |it: &History| it.meaning == self.hosts[host].meaning && it.leader.is_some();
         let Some((&cluster, _)) = self.histories.iter().find(|it| is_led(it.1)) else { return Ok(false) };
         let removal = MemberChange::Remove(self.hosts[host].id());

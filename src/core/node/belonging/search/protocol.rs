@@ -5,19 +5,19 @@ use super::super::choice::{Choice, EVIDENCE_LASTS};
 use super::super::greeting::{Known, Rejection};
 use super::super::refusals::{Consequence, Refusal};
 use super::super::standing::LISTENING;
+use super::Violation;
 use super::world::{History, Shared, World};
-use super::{Mistake, Stop};
 use crate::codec::card::{Card, Memory};
 use crate::codec::letter::{Application, Decision, Terms};
 use crate::codec::peer::Severity;
 use crate::node::options::Advice;
-use crate::raft::{CLUSTER_VERSION, Change, MemberChange, NodeId, Version, is_majority};
+use crate::raft::{Change, MemberChange, NodeId, is_majority};
 use crate::storage::ClusterId;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The host dials a node, or a seed, at an address.
-    Dial(usize, Option<NodeId>, String),
+    /// The host dials a node at an address.
+    Dial(usize, NodeId, String),
     /// The host's application reaches the leader.
     Apply(usize),
     /// The leader finishes a repair.
@@ -35,13 +35,13 @@ impl World {
         let mut actions = Vec::new();
         for host in self.running() {
             let (it, standing) = (&self.hosts[host], self.standing(host));
-            let stored = it.disk.members.members.iter().map(|(id, at)| (Some(*id), at.peer_address.as_str()));
-            let is_needed = |id: &Option<NodeId>| match id {
-                Some(id) if it.disk.members.members.contains_key(id) => *id != it.id(),
-                _ => it.disk.members.members.is_empty() || self.leader_of(host).is_none(),
+            let stored = it.disk.members.members.iter().map(|(id, at)| (*id, at.peer_address.as_str()));
+            let is_needed = |id: &NodeId| match it.disk.members.members.contains_key(id) {
+                true => *id != it.id(),
+                false => it.disk.members.members.is_empty() || self.leader_of(host).is_none(),
             };
             let mut dials = Vec::from_iter(stored.chain(it.settings.listed()).filter(|it| is_needed(&it.0)));
-            dials.retain(|(id, _)| self.peers_of(host).all(|peer| Some(self.hosts[peer].id()) != *id));
+            dials.retain(|(id, _)| self.peers_of(host).all(|peer| self.hosts[peer].id() != *id));
             dials.sort_unstable();
             dials.dedup();
             actions.extend(dials.into_iter().map(|(id, address)| Action::Dial(host, id, address.into())));
@@ -59,7 +59,7 @@ impl World {
         actions
     }
 
-    pub(super) fn take(&mut self, action: &Action) -> Result<(), Stop> {
+    pub(super) fn take(&mut self, action: &Action) -> Result<(), Violation> {
         match *action {
             Action::Dial(host, id, ref address) => self.dial(host, id, address)?,
             Action::Apply(host) => self.apply(host)?,
@@ -95,20 +95,11 @@ impl World {
         self.follow(host);
     }
 
-    fn dial(&mut self, host: usize, id: Option<NodeId>, address: &str) -> Result<(), Stop> {
+    fn dial(&mut self, host: usize, id: NodeId, address: &str) -> Result<(), Violation> {
         let other = self.reach(host, address).filter(|it| *it != host);
-        if self.hosts[host].disk.cluster.is_none() {
-            let is_listed = |at: &usize| self.hosts[host].settings.lists(self.hosts[*at].id(), address);
-            let meaning = other.filter(is_listed).and_then(|it| Some(self.history_of(it)?.meaning));
-            let process = self.hosts[host].edit().process.as_mut().expect("it runs");
-            process.answers.insert(address.into(), meaning);
-            if other.is_none() {
-                process.standing.miss(address, EVIDENCE_LASTS);
-            }
-        }
-        let Some(other) = other else { return Ok(()) };
-        let Some(id) = id else {
-            return self.hear(host, other, &self.card(other, self.hosts[host].id()), Some(address));
+        let Some(other) = other else {
+            self.hosts[host].edit().standing().miss(address, EVIDENCE_LASTS);
+            return Ok(());
         };
         let hello = Card { dialled: Some((id, address.into())), ..self.card(host, id) };
         self.hear(other, host, &hello, None)?;
@@ -127,7 +118,13 @@ impl World {
         }
     }
 
-    fn hear(&mut self, host: usize, from: usize, card: &Card, dialled: Option<&str>) -> Result<(), Stop> {
+    fn hear(
+        &mut self,
+        host: usize,
+        from: usize,
+        card: &Card,
+        dialled: Option<&str>,
+    ) -> Result<(), Violation> {
         if self.hosts[host].disk.cluster.is_none() {
             self.hosts[host].edit().standing().hear(card, dialled, 0);
         }
@@ -166,20 +163,12 @@ impl World {
         by: usize,
         severity: Severity,
         dialled: Option<&str>,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Violation> {
         let (it, card) = (&self.hosts[host], self.card(by, self.hosts[host].id()));
         let severity = if card.cluster.is_some() { severity } else { Severity::Retry };
         let peers = it.disk.members.members.len().max(it.settings.founders.len()).saturating_sub(1);
         let connected = Vec::from_iter(self.peers_of(host).map(|it| self.hosts[it].id()));
-        let refusal = Refusal {
-            card: &card,
-            severity,
-            dialled,
-            is_legacy: false,
-            peers,
-            connected: &connected,
-            patience: 1,
-        };
+        let refusal = Refusal { card: &card, severity, dialled, peers, connected: &connected, patience: 1 };
         let (mut standing, log) = (self.standing(host).clone(), self.log(host));
         let [_, consequence] = [0, LISTENING].map(|now| standing.refused(&refusal, log.as_ref(), now));
         *self.hosts[host].edit().standing() = standing;
@@ -192,24 +181,20 @@ impl World {
     }
 
     /// Halts `host` because of `by`, and checks the third property.
-    fn halt(&mut self, host: usize, by: usize) -> Result<(), Stop> {
+    fn halt(&mut self, host: usize, by: usize) -> Result<(), Violation> {
         let is_outsider = self.hosts[host].disk.cluster != self.hosts[by].disk.cluster;
         if let Some(history) = self.history_of(host).filter(|_| is_outsider) {
             let is_older = |it: &History| it.meaning == history.meaning && !it.is_given_up;
             let is_second = self.history_of(by).is_some_and(is_older);
             if self.leader_of(host).is_some() && !history.is_given_up && !is_second {
-                let settings = &self.hosts[host].settings;
-                return Err(match settings.name().is_none() && settings.listed().next().is_none() {
-                    true => Stop::Unnoticed(Mistake::NobodyIsListed),
-                    false => Stop::Violation("an outsider halts a node that serves"),
-                });
+                return Err("an outsider halts a node that serves");
             }
         }
         self.end(host);
         Ok(())
     }
 
-    fn connect(&mut self, one: usize, other: usize) -> Result<(), Stop> {
+    fn connect(&mut self, one: usize, other: usize) -> Result<(), Violation> {
         for (host, peer) in [(one, other), (other, one)] {
             let (facts, history) = (self.facts(peer), self.history_of(peer).cloned());
             let it = self.hosts[host].edit();
@@ -259,15 +244,14 @@ impl World {
 
     pub(super) fn decide<R>(&self, cluster: ClusterId, function: impl FnOnce(Cluster<'_>) -> R) -> R {
         let History { members, bars, seats, .. } = &*self.histories[&cluster];
-        let version = Version::new(CLUSTER_VERSION, 0);
-        function(Cluster { members, bars, seats, version, admits: true, advice: Advice::Methods })
+        function(Cluster { members, bars, seats, advice: Advice::Methods })
     }
 
     /// Returns the cluster to which `host` applies, and its leader's step after any calls.
     pub(super) fn step_for(&self, host: usize) -> Option<(ClusterId, Step)> {
         let application = &self.application(host)?;
         // No link of the search is half open, so each rival is alive.
-        let terms = &Terms { waited: RIVALRY, ..application.terms.clone()? };
+        let terms = &Terms { waited: RIVALRY, ..application.terms.clone() };
         let (cluster, leader) = terms.seeks.and_then(|it| Some((it, self.histories[&it].leader?)))?;
         self.reach(host, &self.hosts[leader].address)?;
         let member = self.member_at(cluster, application.node).filter(|it| self.are_linked(leader, *it));
@@ -280,17 +264,14 @@ impl World {
                 has_rival,
                 rival_answers: true,
                 may_be_forgotten: false,
-                // The operator has given the leader the longer list too.
-                is_listed: true,
             };
             self.decide(cluster, |it| it.next_step(&applicant))
         };
-        let Step::Call(addresses) = step(None) else { return Some((cluster, step(None))) };
-        let answered_at = addresses.iter().find(|it| self.reach(leader, it) == Some(host));
-        Some((cluster, step(answered_at.map(String::as_str))))
+        let Step::Call(address) = step(None) else { return Some((cluster, step(None))) };
+        Some((cluster, step(Some(&*address).filter(|it| self.reach(leader, it) == Some(host)))))
     }
 
-    fn apply(&mut self, host: usize) -> Result<(), Stop> {
+    fn apply(&mut self, host: usize) -> Result<(), Violation> {
         let Some((cluster, step)) = self.step_for(host) else { return Ok(()) };
         match step {
             Step::Answer(Decision::Removed | Decision::Rejected(_)) => self.end(host),
@@ -301,14 +282,14 @@ impl World {
             }
             Step::Answer(_) | Step::Call(_) => {}
             _ if self.histories[&cluster].meaning != self.hosts[host].meaning => {
-                return Err(self.mistake(host));
+                return Err("a node joins another cluster than its operator means");
             }
             Step::Change(MemberChange::Readdress { id, .. })
                 if self
                     .member_at(cluster, id)
                     .is_some_and(|it| it != host && self.leader_of(it).is_some()) =>
             {
-                return Err(Stop::Violation("a copy takes the address of a member that serves"));
+                return Err("a copy takes the address of a member that serves");
             }
             step => {
                 let is_leaving = self.application(host).is_some_and(|it| it.is_leaving);
@@ -324,31 +305,13 @@ impl World {
         Ok(())
     }
 
-    /// Says why `host` applies to another cluster than its operator means. This checks the first property.
-    fn mistake(&self, host: usize) -> Stop {
-        let it = &self.hosts[host];
-        let answers = &it.process.as_ref().expect("it runs").answers;
-        let has_asked_all = it.settings.listed().all(|(_, address)| answers.contains_key(address));
-        let has_heard_its_own = answers.values().any(|meaning| *meaning == Some(it.meaning));
-        let has_same_list = |other: &Shared<_>| {
-            let other: &super::world::Host = other;
-            other.meaning != it.meaning && other.settings.hash() == it.settings.hash()
-        };
-        if it.settings.name().is_some() || it.disk.home.is_some() || has_heard_its_own || !has_asked_all {
-            Stop::Violation("a node joins another cluster than its operator means")
-        } else if answers.values().any(Option::is_some) {
-            Stop::Unnoticed(Mistake::AllAnswersAreForeign)
-        } else if it.settings.listed().next().is_none() {
-            Stop::Unnoticed(Mistake::NobodyIsListed)
-        } else if self.hosts.iter().any(has_same_list) {
-            Stop::Unnoticed(Mistake::CallerHasTheSameList)
-        } else {
-            Stop::Violation("a call adopts a node whose settings do not identify the caller")
-        }
-    }
-
     /// Commits `step` if a majority allows that. `may_shrink` says that an operator has asked for a removal.
-    pub(super) fn commit(&mut self, cluster: ClusterId, step: Step, may_shrink: bool) -> Result<bool, Stop> {
+    pub(super) fn commit(
+        &mut self,
+        cluster: ClusterId,
+        step: Step,
+        may_shrink: bool,
+    ) -> Result<bool, Violation> {
         let mut history = History::clone(&self.histories[&cluster]);
         let leader = history.leader.expect("it has a leader");
         match step {
@@ -365,9 +328,9 @@ impl World {
                 if next.voters.iter().filter(is_promoted).any(is_absent) {
                     return Ok(false);
                 } else if next.members.values().any(|it| history.removed.contains(&it.disk)) {
-                    return Err(Stop::Violation("a removed disk is a member again"));
+                    return Err("a removed disk is a member again");
                 } else if next.voters.len() == 1 && history.members.voters.len() > 1 && !may_shrink {
-                    return Err(Stop::Violation("a repair leaves one disk to acknowledge writes"));
+                    return Err("a repair leaves one disk to acknowledge writes");
                 }
                 history.members = next;
                 history.commit += 1;
@@ -388,11 +351,11 @@ impl World {
     }
 
     /// Checks the second property.
-    pub(super) fn check_histories(&self) -> Result<(), Stop> {
+    pub(super) fn check_histories(&self) -> Result<(), Violation> {
         let serving = || self.histories.values().filter(|it| it.has_had_leader);
         let has_twin = |one: &Shared<History>| serving().filter(|it| it.meaning == one.meaning).count() > 1;
         match serving().any(|it| !it.is_excused && has_twin(it)) {
-            true => Err(Stop::Violation("a cluster has two histories")),
+            true => Err("a cluster has two histories"),
             false => Ok(()),
         }
     }
@@ -428,34 +391,22 @@ impl World {
 
     fn needs_a_person(&self, host: usize, cluster: ClusterId) -> bool {
         let it = &self.hosts[host];
-        let is_named = it.settings.name().is_some();
         match (self.standing(host).choice(), self.step_for(host)) {
             // Each refusal tells such a node that its directory belongs to another cluster.
             _ if it.disk.cluster.is_some_and(|own| own != cluster) => true,
-            (Some(Choice::Wait(why)), _) => {
-                !is_named || why.contains("stop") || why.contains("check the list")
-            }
+            (Some(Choice::Wait(why)), _) => why.contains("stop") || why.contains("check the list"),
             // The node says that it may have heard from the leftovers of an earlier cluster.
-            (Some(Choice::Join(Some(chosen))), _) if chosen != cluster => {
-                !is_named || self.histories[&chosen].is_given_up
-            }
-            // Without a name, a lost disk is replaced only at its old address, and the node names that address.
-            (_, Some((_, Step::Call(_)))) if !is_named && it.disk.cluster.is_none() => true,
+            (Some(Choice::Join(chosen)), _) if chosen != cluster => self.histories[&chosen].is_given_up,
             // The call of `leave` fails with the reason.
             (_, Some((_, Step::Answer(Decision::Refused(_))))) => true,
             _ if self.application(host).is_some_and(|it| it.is_leaving) => {
                 !self.has_majority_without(host, cluster)
             }
-            (_, Some((_, Step::Answer(Decision::Wait(why))))) => [
-                "to bring it back",
-                "needs two voters",
-                "stop one of the two",
-                "if this node replaces it",
-                "start it there",
-                "to add it",
-            ]
-            .iter()
-            .any(|advice| why.contains(advice)),
+            (_, Some((_, Step::Answer(Decision::Wait(why))))) => {
+                ["to bring it back", "needs two voters", "stop one of the two", "start it there", "to add it"]
+                    .iter()
+                    .any(|advice| why.contains(advice))
+            }
             _ => false,
         }
     }

@@ -81,8 +81,6 @@ pub(super) struct Process {
     pub(super) standing: Standing,
     /// The hash of the settings with which the process has met each member.
     pub(super) met: BTreeMap<NodeId, u128>,
-    /// The cluster that has last answered at each listed address, as the operator sees it.
-    pub(super) answers: BTreeMap<String, Option<Meaning>>,
 }
 
 #[derive(Clone, Hash)]
@@ -162,7 +160,7 @@ impl Host {
             Some(cluster) => standing.begin_formed(self.disk.id, cluster),
             None => standing.begin_empty(self.disk.id, 0),
         }
-        self.process = Some(Process { standing, met: BTreeMap::new(), answers: BTreeMap::new() });
+        self.process = Some(Process { standing, met: BTreeMap::new() });
     }
 }
 
@@ -227,7 +225,6 @@ impl World {
             has_leader,
             is_cut_off: !has_leader,
             was_removed: false,
-            stores_addresses: true,
         })
     }
 
@@ -296,7 +293,7 @@ impl World {
     /// Shows the node's side of `host` its log.
     pub(super) fn follow(&mut self, host: usize) {
         let (mut standing, Some(log)) = (self.standing(host).clone(), self.log(host)) else { return };
-        standing.follow(&log, log.has_leader);
+        standing.follow(&log);
         *self.hosts[host].edit().standing() = standing;
     }
 }

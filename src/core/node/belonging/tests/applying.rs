@@ -1,24 +1,21 @@
 //! Tests of where a node sends its application, what it does with the answer, and what it logs meanwhile.
 
-use super::super::{Answer, Lack};
+use super::super::Lack;
 use super::*;
-use crate::codec::letter::{Content, Wish};
+use crate::codec::letter::Content;
 use crate::codec::peer::Severity;
-use crate::node::tests::rig::{Setup, never_founding};
+use crate::node::tests::rig::never_founding;
 use crate::node::{Event, Fault};
 use crate::replica::Refused;
 
 /// Returns a named node with an empty directory that dials the nodes 2 and 3.
 fn joining() -> Rig {
-    Rig::empty(3, |node| {
-        named(node);
-        node.options.may_found = false;
-    })
+    Rig::empty(3, never_founding)
 }
 
 /// Returns a follower of node 2 that wants to leave.
 fn leaving() -> Rig {
-    let mut rig = Rig::following(named);
+    let mut rig = Rig::following(plain);
     rig.node.belonging.standing.set_leaving(true);
     apply(&mut rig);
     rig
@@ -26,7 +23,7 @@ fn leaving() -> Rig {
 
 /// Returns a follower of node 2 that was restarted at another address.
 fn moved() -> Rig {
-    let mut rig = Rig::leading(named).restart(move_away, named);
+    let mut rig = Rig::leading(plain).restart(move_away, plain);
     rig.call(&rig.member(2));
     rig.follow(2);
     rig
@@ -42,7 +39,7 @@ fn lose_leader(rig: &mut Rig) {
 }
 
 fn answer(rig: &mut Rig, from: u64, decision: Decision) {
-    let card = Some(rig.member(from).card);
+    let card = rig.member(from).card;
     rig.receive_letter(
         rig.link(from),
         Content::Decision { decision, leader: None, members: Vec::new(), card },
@@ -86,14 +83,12 @@ fn member_applies_to_its_leader_and_without_a_leader_to_all_peers() {
 }
 
 #[test]
-fn named_member_dials_its_listed_peers_only_when_it_has_long_had_no_leader() {
+fn member_dials_its_listed_peers_only_when_it_has_long_had_no_leader() {
     let mut rig = leaving();
     lose_leader(&mut rig);
     assert_eq!(rig.node.helpers(), []);
     rig.skip(rig.node.config.request_timeout);
     assert_eq!(rig.node.helpers(), [1, 2, 3].map(|id| (NodeId(id), addresses(id).peer)));
-    rig.node.belonging.enrolment.name = None;
-    assert_eq!(rig.node.helpers(), []);
 }
 
 #[test]
@@ -108,7 +103,7 @@ fn obstacle_is_logged_after_three_seconds_and_then_every_thirty() {
 
 #[test]
 fn warning_says_what_a_member_applies_for() {
-    let mut lost = Rig::following(named);
+    let mut lost = Rig::following(plain);
     lose_leader(&mut lost);
     lost.skip(lost.node.config.request_timeout);
     apply(&mut lost);
@@ -154,23 +149,6 @@ fn new_series_of_applications_forgets_the_last_refusal() {
 }
 
 #[test]
-fn silence_of_a_seed_is_the_obstacle_only_until_a_leader_is_known() {
-    let mut rig = joining();
-    let card = Card { leader: Some((NodeId(2), "n2".into())), ..rig.member(2).card };
-    let foreign = Card { cluster: Some(THEIRS), name: Some("bank".into()), ..rig.member(3).card };
-    for (address, result, obstacle) in [
-        ("n3", Err("timed out".into()), "asked \"n3\": timed out"),
-        ("n2", Ok((card, Decision::Wait("soon".into()))), "asked \"n2\": soon"),
-        ("n3", Err("timed out".into()), "asked \"n2\": soon"),
-        ("n3", Ok((foreign, Decision::Removed)), "asked \"n2\": soon"),
-    ] {
-        rig.node.belonging.applying.take_answer(Answer { address: address.into(), result });
-        rig.step(Event::Wake);
-        assert_eq!((rig.node.obstacle().as_str(), &rig.halted), (obstacle, &None));
-    }
-}
-
-#[test]
 fn decision_in_a_refusal_counts_only_from_the_chosen_cluster() {
     let mut rig = joining();
     let mut foreign = rig.member(2);
@@ -186,7 +164,7 @@ fn node_without_a_cluster_to_apply_to_warns_but_a_member_that_lacks_nothing_does
     for id in [2, 3] {
         waiting.step(Event::DialFailed { peer: NodeId(id) });
     }
-    for (mut rig, warnings) in [(waiting, 1), (Rig::following(named), 0)] {
+    for (mut rig, warnings) in [(waiting, 1), (Rig::following(plain), 0)] {
         rig.skip(3_000_000);
         apply(&mut rig);
         assert_eq!(
@@ -211,44 +189,6 @@ fn node_that_chooses_its_cluster_dials_at_once_and_applies_only_there() {
 }
 
 #[test]
-fn leader_of_release_0_1_8_is_asked_for_a_move_only_by_a_node_with_seeds() {
-    let with_seeds: Setup = |node| {
-        named(node);
-        node.belonging.enrolment.seeds.push("n2".into());
-    };
-    let asks = Some(Lack::Address);
-    for (setup, version, level, lack) in
-        [(with_seeds, 9, 5, asks), (with_seeds, 8, 5, None), (named, 9, 5, None), (named, 9, 6, asks)]
-    {
-        let mut rig = Rig::founded(version, named).elected().restart(move_away, setup);
-        rig.call(&rig.member(2).of_level(level));
-        rig.follow(2);
-        assert_eq!(rig.node.lack(), lack);
-    }
-}
-
-#[test]
-fn modest_member_settles_only_once_it_has_caught_up_with_a_leader() {
-    let modest: Setup = |node| node.belonging.enrolment.wish = Wish::Modest;
-    let mut rig = Rig::leading(modest);
-    rig.node.review_belonging();
-    assert!(rig.node.belonging.standing.is_settled);
-    let mut rig = rig.restart(|_| {}, modest);
-    rig.call(&rig.member(2));
-    rig.follow(2);
-    assert!(!rig.node.belonging.standing.is_settled, "it has no entry of the leader's term");
-}
-
-#[test]
-fn member_whose_leader_reads_no_cards_sends_no_letter_to_anybody() {
-    let mut rig = Rig::following(named);
-    rig.call(&rig.member(2).of_level(5));
-    rig.node.belonging.standing.set_leaving(true);
-    apply(&mut rig);
-    assert_eq!([2, 3].map(|id| rig.take_letters(rig.link(id)).len()), [0, 0]);
-}
-
-#[test]
 fn decision_does_not_replace_the_fault_that_its_refusal_has_caused() {
     let mut rig = joining();
     rig.refuse(&rig.member(2), Severity::Stranger(9), None);
@@ -269,7 +209,7 @@ fn dial_that_is_closed_without_an_answer_counts_as_silence() {
 #[test]
 fn application_says_how_long_its_series_has_lasted_and_is_repeated_after_an_eighth_of_that() {
     let mut rig = leaving();
-    let waited = |rig: &Rig| rig.node.application().unwrap().terms.unwrap().waited;
+    let waited = |rig: &Rig| rig.node.application().unwrap().terms.waited;
     answer(&mut rig, 2, Decision::Refused(Refused::DiskFull));
     rig.skip(800_000);
     apply(&mut rig);
@@ -297,7 +237,7 @@ fn follower_whose_log_has_its_removal_believes_the_final_answer() {
 fn answer_to_an_application_tells_where_the_leader_is() {
     let mut rig = leaving();
     rig.hang_up(2);
-    let card = Some(Card { leader: Some((NodeId(2), "new".into())), ..rig.member(3).card });
+    let card = Card { leader: Some((NodeId(2), "new".into())), ..rig.member(3).card };
     let content = Content::Decision { decision: Decision::Settled, leader: None, members: Vec::new(), card };
     rig.receive_letter(rig.link(3), content);
     assert_eq!(rig.dials, [(2, "new".into())]);

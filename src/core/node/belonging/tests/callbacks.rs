@@ -1,16 +1,15 @@
 //! Tests of how a leader checks the address of an applicant, and takes the applications in handshakes.
 
 use super::*;
-use crate::codec::letter::{Content, Wish};
+use crate::codec::letter::Content;
 use crate::codec::peer::{Facts, Severity};
 use crate::node::Event;
 use crate::node::tests::rig::Peer;
-use crate::raft::CLUSTER_VERSION;
 
 const NOT_REACHED: &str = "has not reached this node";
 
 fn call_back(rig: &mut Rig, application: &Application) -> Decision {
-    rig.with(|node, out| node.call_back(application, core::slice::from_ref(&application.address), out))
+    rig.with(|node, out| node.call_back(application, &application.address, out))
 }
 
 fn callbacks(rig: &Rig) -> Vec<u64> {
@@ -19,39 +18,33 @@ fn callbacks(rig: &Rig) -> Vec<u64> {
 
 #[test]
 fn new_node_is_added_once_it_has_answered_a_dial_and_is_then_dialled_as_a_member() {
-    for version in [9, CLUSTER_VERSION] {
-        let mut rig = Rig::founded(version, named).elected();
-        let peer = rig.applicant(4);
-        let call = rig.call(&peer);
-        assert_says(&rig.refusal(call), "Stranger");
-        assert_says(&rig.handshake(call).unwrap().1.decision, NOT_REACHED);
-        assert!(!rig.node.roster.configuration.members.contains_key(&NodeId(4)));
-        let proof = rig.welcome(&peer);
-        assert!(rig.node.roster.configuration.names(NodeId(4), peer.facts.disk));
-        assert_eq!(
-            rig.take_letters(proof).len(),
-            usize::from(version > 9),
-            "an older build takes no letter here"
-        );
-        assert_eq!(rig.closed, [call, proof]);
-        assert_eq!(rig.dials, [(4, "n4".into()), (4, "n4".into())]);
-        assert_eq!(callbacks(&rig), [0; 0]);
-    }
+    let mut rig = Rig::leading(plain);
+    let peer = rig.applicant(4);
+    let call = rig.call(&peer);
+    assert_says(&rig.refusal(call), "Stranger");
+    assert_says(&rig.handshake(call).unwrap().1.decision, NOT_REACHED);
+    assert!(!rig.node.roster.configuration.members.contains_key(&NodeId(4)));
+    let proof = rig.welcome(&peer);
+    assert!(rig.node.roster.configuration.names(NodeId(4), peer.facts.disk));
+    assert_eq!(rig.take_letters(proof).len(), 1);
+    assert_eq!(rig.closed, [call, proof]);
+    assert_eq!(rig.dials, [(4, "n4".into()), (4, "n4".into())]);
+    assert_eq!(callbacks(&rig), [0; 0]);
 }
 
 #[test]
 fn member_moves_only_after_its_own_process_has_answered_at_the_new_address() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let mut peer = rig.member(3);
     peer.application.address = "new".into();
-    peer.terms().client_address = "new client".into();
+    peer.application.terms.client_address = "new client".into();
     let copy = Application { process: 9, ..peer.application.clone() };
     assert_says(&consider(&mut rig, &copy), "a copy of this node's directory");
     rig.receive_letter(rig.link(3), Content::Application(peer.application.clone()));
     assert_eq!(rig.dials, [(3, "new".into())]);
     assert_says(&rig.take_letters(rig.link(3)), NOT_REACHED);
     let link = rig.welcome(&peer);
-    assert_eq!(rig.node.answered_at(&copy, Wish::Voter), None);
+    assert_eq!(rig.node.answered_at(&copy), None);
     rig.receive_letter(link, Content::Application(peer.application));
     let moved = Member { peer_address: "new".into(), client_address: "new client".into(), ..member(3) };
     assert_eq!(rig.node.roster.configuration.members[&NodeId(3)], moved);
@@ -59,33 +52,31 @@ fn member_moves_only_after_its_own_process_has_answered_at_the_new_address() {
 
 #[test]
 fn leader_lets_its_followers_check_its_own_new_address_in_turns() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let application = Application { address: "new".into(), ..rig.member(1).application };
     for follower in [2, 3] {
         call_back(&mut rig, &application);
         assert_eq!(rig.take_letters(rig.link(follower)), [Content::CallMe("new".into())]);
     }
-    assert_eq!(rig.node.answered_at(&application, Wish::Voter), None);
+    assert_eq!(rig.node.answered_at(&application), None);
     let mut peer = rig.member(2);
     peer.card.dialled = Some((NodeId(1), "new".into()));
     rig.call(&peer);
-    assert_eq!(rig.node.answered_at(&application, Wish::Voter), Some("new"));
+    assert_eq!(rig.node.answered_at(&application), Some("new"));
 }
 
 #[test]
-fn leader_that_no_follower_can_check_believes_its_address_if_it_is_alone_or_its_wish_is_firm() {
-    let mut rig = Rig::leading(named);
+fn leader_that_no_follower_can_check_believes_its_address() {
+    let mut rig = Rig::leading(plain);
     let application = Application { address: "new".into(), ..rig.member(1).application };
     rig.hang_up(2);
     rig.hang_up(3);
-    assert_eq!(rig.node.answered_at(&application, Wish::Voter), Some("new"));
-    assert_eq!(rig.node.answered_at(&application, Wish::Modest), Some("n1"));
-    assert_eq!(Rig::empty(1, unnamed).node.answered_at(&application, Wish::Modest), Some("new"));
+    assert_eq!(rig.node.answered_at(&application), Some("new"));
 }
 
 #[test]
 fn leader_calls_at_most_sixteen_applicants_at_once() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let mut apply = |id| {
         let application = rig.applicant(id).application;
         call_back(&mut rig, &application)
@@ -99,7 +90,7 @@ fn leader_calls_at_most_sixteen_applicants_at_once() {
 
 #[test]
 fn applicant_that_has_answered_keeps_its_place_against_another_disk_with_its_id() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let peer = rig.applicant(4);
     let other = Application { disk: disk(66), ..peer.application.clone() };
     rig.call(&peer);
@@ -107,17 +98,14 @@ fn applicant_that_has_answered_keeps_its_place_against_another_disk_with_its_id(
     unsettle(&mut rig);
     let proof = rig.welcome(&peer);
     assert_says(&call_back(&mut rig, &other), "applies too");
-    assert_eq!(
-        [&peer.application, &other].map(|it| rig.node.answered_at(it, Wish::Voter)),
-        [Some("n4"), None]
-    );
+    assert_eq!([&peer.application, &other].map(|it| rig.node.answered_at(it)), [Some("n4"), None]);
     assert_says(&call_back(&mut rig, &peer.application), NOT_REACHED);
     assert!(rig.closed.contains(&proof), "the leader wants another address of this applicant");
 }
 
 #[test]
 fn leader_stops_calling_five_seconds_after_the_last_application() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     for peer in [rig.member(3), rig.applicant(4)] {
         call_back(&mut rig, &peer.application);
     }
@@ -133,7 +121,7 @@ fn leader_stops_calling_five_seconds_after_the_last_application() {
 
 #[test]
 fn deposed_leader_lets_its_applicants_go() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let peer = rig.applicant(4);
     rig.call(&peer);
     unsettle(&mut rig);
@@ -146,18 +134,17 @@ fn deposed_leader_lets_its_applicants_go() {
 
 #[test]
 fn empty_node_with_the_id_of_a_member_is_told_to_retry_only_if_its_repair_can_begin() {
-    for (version, is_member_connected, repairs, expected) in [
-        (8, false, true, "Retry, \"node 3 has lost its data"),
-        (7, false, true, "Replaced("),
-        (8, true, true, "Replaced("),
-        (8, false, false, "Replaced("),
+    for (is_member_connected, repairs, expected) in [
+        (false, true, "Retry, \"node 3 has lost its data"),
+        (true, true, "Replaced("),
+        (false, false, "Replaced("),
     ] {
-        let mut rig = Rig::founded(version, named).elected();
+        let mut rig = Rig::leading(plain);
         if !is_member_connected {
             rig.hang_up(3);
         }
         let mut peer = rig.applicant(3);
-        peer.terms().repairs = repairs;
+        peer.application.terms.repairs = repairs;
         let link = rig.call(&peer);
         assert_says(&rig.refusal(link), expected);
     }
@@ -165,13 +152,13 @@ fn empty_node_with_the_id_of_a_member_is_told_to_retry_only_if_its_repair_can_be
 
 #[test]
 fn leader_keeps_no_link_to_a_stranger_that_answers_at_the_address_of_a_member() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     rig.hang_up(3);
     reserve_seats(&mut rig, &[3]);
     rig.node.links.redial_now(0);
     rig.step(Event::Wake);
     let mut peer = rig.applicant(3);
-    peer.terms().repairs = false;
+    peer.application.terms.repairs = false;
     let link = rig.welcome(&peer);
     assert!(rig.closed.contains(&link));
     assert_eq!(callbacks(&rig), [0; 0]);
@@ -186,7 +173,7 @@ fn applicant_with_a_longer_log_is_a_guest_unless_a_current_leader_awaits_it() {
         let link = rig.call(&peer);
         rig.refusal(link)
     };
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[4, 5, 6]);
     assert_eq!(
         call(&mut rig, 4, 0),
@@ -199,27 +186,8 @@ fn applicant_with_a_longer_log_is_a_guest_unless_a_current_leader_awaits_it() {
 }
 
 #[test]
-fn handshake_without_cards_stands_for_an_earlier_letter_or_for_a_repair() {
-    let mut rig = Rig::leading(unnamed);
-    let [mover, lost, new] = [rig.member(2), rig.applicant(3), rig.applicant(4)];
-    for peer in [&mover, &lost, &new] {
-        call_back(&mut rig, &peer.application);
-    }
-    let implied = |facts: &Facts, applies| rig.node.implied_application(facts, &lost.announcement, applies);
-    assert_eq!(implied(&mover.facts, false), None);
-    assert_eq!(implied(&Facts { disk: disk(66), ..new.facts.clone() }, false), None);
-    for (peer, applies) in [(&new, false), (&new, true), (&lost, false)] {
-        assert_eq!(implied(&peer.facts, applies).as_ref(), Some(&peer.application));
-    }
-    let repair = implied(&lost.facts, true).unwrap();
-    let terms = repair.terms.unwrap();
-    assert_eq!((repair.disk, repair.address.as_str()), (lost.facts.disk, ""));
-    assert_eq!((terms.repairs, terms.wish, terms.seeks), (true, Wish::Nothing, Some(rig.cluster())));
-}
-
-#[test]
 fn only_the_leader_dials_a_node_that_has_a_seat() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[4]);
     assert_eq!(rig.node.expected_nodes(), [(NodeId(4), "n4".into())]);
     rig.follow(2);
@@ -228,7 +196,7 @@ fn only_the_leader_dials_a_node_that_has_a_seat() {
 
 #[test]
 fn first_call_back_follows_at_once_on_a_dial_of_the_stored_address() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     rig.hang_up(3);
     rig.node.links.redial_now(0);
     rig.step(Event::Wake);
@@ -240,7 +208,7 @@ fn first_call_back_follows_at_once_on_a_dial_of_the_stored_address() {
 
 #[test]
 fn empty_node_is_told_of_its_repair_if_it_has_a_seat_or_only_a_guest_has_its_id() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[4]);
     rig.follow(2);
     let mut guest = rig.member(3);
@@ -254,7 +222,7 @@ fn empty_node_is_told_of_its_repair_if_it_has_a_seat_or_only_a_guest_has_its_id(
 
 #[test]
 fn applicant_that_answers_with_another_address_gets_no_letter_on_the_closed_link() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let mut peer = rig.applicant(4);
     rig.call(&peer);
     peer.application.address = "new".into();
@@ -265,7 +233,7 @@ fn applicant_that_answers_with_another_address_gets_no_letter_on_the_closed_link
 
 #[test]
 fn applicant_that_has_answered_is_added_as_soon_as_the_leader_is_free() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let peer = rig.applicant(4);
     rig.call(&peer);
     // For a while, the leader has applied no entry of its term.

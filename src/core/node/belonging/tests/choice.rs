@@ -1,12 +1,12 @@
 //! Tests of how a node with an empty directory chooses its cluster.
 
-use super::super::choice::{Choice, EVIDENCE_LASTS, settings_identify};
+use super::super::choice::{Choice, EVIDENCE_LASTS, is_akin};
 use super::*;
 use crate::codec::peer::Severity;
 
-/// Returns a node without a name that has dialled the nodes 2 and 3. `None` stands for a dial without an answer.
+/// Returns a node that has dialled the nodes 2 and 3. `None` stands for a dial without an answer.
 fn after_dials(clusters: [Option<u128>; 2]) -> Standing {
-    let mut standing = seeking(settings(3, None));
+    let mut standing = seeking(settings(3));
     dial(&mut standing, clusters, |_| {});
     standing
 }
@@ -32,7 +32,7 @@ fn call(standing: &mut Standing, cluster: u128, has_leader: bool) {
 }
 
 fn joins(cluster: u128) -> Option<Choice> {
-    Some(Choice::Join(Some(cluster)))
+    Some(Choice::Join(cluster))
 }
 
 #[test]
@@ -46,15 +46,15 @@ fn node_joins_only_the_one_cluster_that_answers_at_its_listed_addresses() {
 #[test]
 fn answer_with_another_id_than_the_listed_one_counts_as_silence() {
     let mut standing = after_dials([Some(OURS), None]);
-    standing.hear(&Card { settings: OTHER_SETTINGS, ..card(&standing, 9, THEIRS) }, Some("n2"), 0);
+    standing.hear(&Card { name: Some("bank".into()), ..card(&standing, 9, THEIRS) }, Some("n2"), 0);
     assert_says(&standing.choice(), "no member has answered");
 }
 
 #[test]
 fn call_of_a_listed_peer_replaces_its_answer_only_if_the_settings_identify_its_cluster() {
-    let mut standing = seeking(settings(2, None));
+    let mut standing = seeking(settings(2));
     let card = card(&standing, 2, OURS);
-    standing.hear(&Card { settings: OTHER_SETTINGS, ..card.clone() }, None, 0);
+    standing.hear(&Card { name: Some("bank".into()), ..card.clone() }, None, 0);
     assert_eq!(standing.choice(), Some(Choice::Ask));
     standing.hear(&card, None, 0);
     assert_eq!(standing.choice(), joins(OURS));
@@ -92,46 +92,24 @@ fn only_a_caller_with_a_leader_casts_doubt_on_an_answer() {
 }
 
 #[test]
-fn caller_without_cards_names_the_cluster_of_listed_peers_without_cards() {
-    let mut standing = after_dials([None, None]);
-    let modern = Card { settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) };
-    let old = Card { is_guessed: true, ..modern.clone() };
-    // An empty founder sends the hash of its settings, and a refusal has none.
-    standing.hear(&Card { settings: OTHER_SETTINGS, ..Card::guessed(NodeId(2), None) }, Some("n2"), 0);
-    standing.hear(&old, None, 0);
-    assert_says(&standing.choice(), "no member has answered");
-    standing.hear(&Card::guessed(NodeId(2), None), Some("n2"), 0);
-    standing.hear(&modern, None, 0);
-    assert_eq!(standing.choice(), Some(Choice::Join(None)));
-    standing.hear(&old, None, 0);
-    assert_eq!(standing.choice(), joins(OURS));
-}
-
-#[test]
 fn settings_identify_a_caller_by_its_name_or_else_by_its_list_of_peers() {
-    let same = settings(3, None).hash();
-    for (own, name, hash, memory, is_identified) in [
-        (None, None, same, Memory::Founder, true),
-        (None, None, !same, Memory::Founder, true),
-        (None, None, OTHER_SETTINGS, Memory::Founder, false),
-        (None, None, OTHER_SETTINGS, Memory::Member, false),
-        (None, None, OTHER_SETTINGS, Memory::Met(same), true),
-        (None, Some("shop"), same, Memory::Founder, false),
-        (Some("shop"), Some("shop"), OTHER_SETTINGS, Memory::Stranger, true),
-        (Some("shop"), Some("bank"), same, Memory::Founder, false),
-        (Some("shop"), None, same, Memory::Founder, true),
-        (Some("shop"), None, OTHER_SETTINGS, Memory::Founder, false),
+    let same = settings(3).hash_with(None);
+    for (name, hash, is_identified) in [
+        (Some("shop"), OTHER_SETTINGS, true),
+        (Some("bank"), same, false),
+        (None, same, true),
+        (None, !same, true),
+        (None, OTHER_SETTINGS, false),
     ] {
-        let card =
-            Card { name: name.map(String::from), settings: hash, memory, ..Card::guessed(NodeId(9), None) };
-        assert_eq!(settings_identify(&settings(3, own), &card), is_identified, "{own:?} {card:?}");
+        let card = Card { name: name.map(String::from), settings: hash, ..Card::blank(NodeId(9)) };
+        assert_eq!(is_akin(&settings(3), &card), is_identified, "{card:?}");
     }
 }
 
 #[test]
 fn node_with_old_files_joins_no_other_cluster_and_halts_only_for_a_database_among_foreign_leaders() {
     let choice = |is_in_database, clusters, change: fn(&mut Card)| {
-        let mut standing = seeking(settings(3, None));
+        let mut standing = seeking(settings(3));
         standing.remember(Some(OURS as u64), is_in_database);
         dial(&mut standing, clusters, change);
         standing.choice()
@@ -152,7 +130,7 @@ fn cluster_of_the_database_outranks_that_of_old_folders() {
         (Some(THEIRS as u64), false, joins(OURS)),
         (None, true, joins(OURS)),
     ] {
-        let mut standing = seeking(settings(3, None));
+        let mut standing = seeking(settings(3));
         standing.remember(Some(OURS as u64), false);
         standing.remember(home, is_in_database);
         call(&mut standing, OURS, true);
@@ -165,7 +143,7 @@ fn operator_may_add_a_node_to_another_cluster_unless_that_overwrites_a_database(
     for (home, is_in_database, tolerates_others) in
         [(Some(OURS as u64), true, false), (Some(OURS as u64), false, true), (None, true, true)]
     {
-        let mut standing = seeking(settings(3, None));
+        let mut standing = seeking(settings(3));
         standing.remember(home, is_in_database);
         let is_accepted = |cluster| standing.check_card(&card(&standing, 2, cluster), false).is_ok();
         assert_eq!([OURS, THEIRS].map(is_accepted), [true, tolerates_others], "{home:?} {is_in_database}");
@@ -174,7 +152,7 @@ fn operator_may_add_a_node_to_another_cluster_unless_that_overwrites_a_database(
 
 #[test]
 fn member_keeps_its_links_while_its_cluster_gets_a_name_but_rejects_any_other_name() {
-    let standing = formed(settings(3, Some("shop")));
+    let standing = formed(settings(3));
     let check = |name: Option<&str>, cluster| {
         let card =
             Card { name: name.map(String::from), settings: OTHER_SETTINGS, ..card(&standing, 2, cluster) };
@@ -189,23 +167,15 @@ fn member_keeps_its_links_while_its_cluster_gets_a_name_but_rejects_any_other_na
 }
 
 #[test]
-fn named_node_joins_a_cluster_without_a_name_that_has_its_list_of_peers() {
-    let mut standing = seeking(settings(2, Some("shop")));
-    standing.hear(&card(&empty(settings(2, None)), 2, OURS), Some("n2"), 0);
+fn node_joins_a_cluster_without_a_name_that_has_its_list_of_peers() {
+    let mut standing = seeking(settings(2));
+    standing.hear(&without_a_name(&standing, card(&standing, 2, OURS)), Some("n2"), 0);
     assert_eq!(standing.choice(), joins(OURS));
 }
 
 #[test]
-fn refusal_without_a_card_counts_as_one_of_the_own_cluster_once_the_node_has_a_cluster() {
-    let guessed = Card::guessed(NodeId(2), None);
-    let standings = [formed(settings(3, None)), after_dials([Some(OURS), None]), after_dials([None, None])];
-    assert_eq!(standings.each_ref().map(|it| it.means(&guessed)), [true, true, false]);
-    assert!(!standings[0].means(&Card { is_guessed: false, ..guessed }));
-}
-
-#[test]
 fn old_files_do_not_lead_a_node_to_a_cluster_with_another_name() {
-    let mut standing = seeking(settings(3, Some("shop")));
+    let mut standing = seeking(settings(3));
     standing.remember(Some(OURS as u64), false);
     dial(&mut standing, [Some(OURS); 2], |it| it.name = Some("bank".into()));
     assert_says(&standing.choice(), "no member of the cluster");
@@ -213,17 +183,17 @@ fn old_files_do_not_lead_a_node_to_a_cluster_with_another_name() {
 
 #[test]
 fn peer_that_names_no_cluster_does_not_help_to_halt_a_node_with_a_database() {
-    let mut standing = seeking(settings(3, None));
+    let mut standing = seeking(settings(3));
     standing.remember(Some(OURS as u64), true);
     dial(&mut standing, [Some(THEIRS), None], |_| {});
-    standing.hear(&Card::guessed(NodeId(3), None), Some("n3"), 0);
+    standing.hear(&Card::blank(NodeId(3)), Some("n3"), 0);
     assert_says(&standing.choice(), "old files belong to another cluster");
 }
 
 #[test]
 fn call_of_an_empty_listed_peer_replaces_its_answer_and_names_no_cluster() {
-    for hash in [settings(2, None).hash(), OTHER_SETTINGS] {
-        let mut standing = seeking(settings(2, None));
+    for hash in [settings(2).hash(), OTHER_SETTINGS] {
+        let mut standing = seeking(settings(2));
         standing.hear(&Card { cluster: None, settings: hash, ..card(&standing, 2, OURS) }, None, 0);
         assert_says(&standing.choice(), "no member has answered");
     }
@@ -231,23 +201,15 @@ fn call_of_an_empty_listed_peer_replaces_its_answer_and_names_no_cluster() {
 
 #[test]
 fn old_files_identify_a_caller_whatever_its_list_of_peers() {
-    let mut standing = seeking(settings(3, None));
+    let mut standing = seeking(settings(3));
     standing.remember(Some(OURS as u64), false);
-    standing.hear(&Card { settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) }, None, 0);
+    standing.hear(&Card { name: None, settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) }, None, 0);
     assert_eq!(standing.choice(), joins(OURS));
 }
 
 #[test]
-fn node_without_a_name_accepts_a_named_peer_only_from_its_own_cluster() {
-    let (member, founder) = (formed(settings(3, None)), empty(settings(3, None)));
-    let named = Card { name: Some("shop".into()), ..card(&member, 2, OURS) };
-    assert_eq!(member.check_card(&named, true), Ok(()));
-    assert!(founder.check_card(&Card { cluster: None, ..named }, false).is_err());
-}
-
-#[test]
 fn empty_node_that_seeks_another_cluster_is_only_told_to_retry() {
-    let standing = formed(settings(3, None));
+    let standing = formed(settings(3));
     let seeker = Card { cluster: None, seeks: Some(THEIRS), ..card(&standing, 2, THEIRS) };
     assert_eq!(standing.check_card(&seeker, true).map_err(|it| it.severity), Err(Severity::Retry));
 }

@@ -5,10 +5,10 @@ use super::super::admission::RIVALRY;
 use super::super::records::{BARS, Bars};
 use super::*;
 use crate::codec::letter::{Content, Wish};
-use crate::node::tests::rig::{Peer, Setup};
+use crate::node::tests::rig::Peer;
 use crate::node::{Event, Phase};
 use crate::raft::MemberChange::{AddLearner, Demote, Promote, Remove};
-use crate::raft::{CLUSTER_VERSION, Change, ChangeRefused, DiskId, MAX_MEMBERS, MemberChange, Version};
+use crate::raft::{Change, ChangeRefused, DiskId, MAX_MEMBERS, MemberChange, Version};
 use crate::replica::{self, Refused, Request};
 
 const UNDER_WAY: &str = "the leader changes the membership";
@@ -20,7 +20,7 @@ fn leaving(peer: Peer) -> Application {
 /// Returns the application of a second node with the id `id`, which has waited for long enough to be barred.
 fn twin(rig: &Rig, id: u64) -> Application {
     let mut peer = rig.applicant(id);
-    peer.terms().waited = RIVALRY;
+    peer.application.terms.waited = RIVALRY;
     Application { address: "elsewhere".into(), ..peer.application }
 }
 
@@ -34,7 +34,7 @@ fn has_bars(rig: &Rig) -> bool {
 
 /// Returns a leader that has not heard from node 3 for an election timeout.
 fn without_node_3() -> Rig {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     rig.hang_up(3);
     rig.pass(rig.node.config.raft.election_timeout);
     rig
@@ -42,15 +42,15 @@ fn without_node_3() -> Rig {
 
 #[test]
 fn leader_takes_no_step_for_another_cluster_a_later_term_or_an_older_build() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let mut decide = |change: fn(&mut Peer)| {
         let mut peer = rig.member(3);
         change(&mut peer);
         consider(&mut rig, &peer.application)
     };
     assert_eq!(decide(|_| {}), Decision::Settled);
-    assert_says(&decide(|it| it.terms().seeks = Some(THEIRS)), "not a member of the cluster");
-    assert_says(&decide(|it| it.terms().name = Some("bank".into())), "not a member of the cluster");
+    assert_says(&decide(|it| it.application.terms.seeks = Some(THEIRS)), "not a member of the cluster");
+    assert_says(&decide(|it| it.application.terms.name = Some("bank".into())), "not a member of the cluster");
     assert_eq!(decide(|it| it.application.term += 1), Decision::Refused(Refused::NoLeader));
     assert_says(&decide(|it| it.application.can_do = Version::FIRST), "Rejected(\"the cluster is at version");
     rig.follow(2);
@@ -69,7 +69,7 @@ fn leader_decides_nothing_while_the_membership_or_the_catalog_may_still_change()
         |rig| rig.node.phase = Phase::Stopping,
     ];
     for cause in causes {
-        let mut rig = Rig::leading(named);
+        let mut rig = Rig::leading(plain);
         rig.followers.clear();
         cause(&mut rig);
         let application = rig.member(3).application;
@@ -78,21 +78,8 @@ fn leader_decides_nothing_while_the_membership_or_the_catalog_may_still_change()
 }
 
 #[test]
-fn only_an_applicant_of_release_0_1_8_gets_the_list_of_members_in_place_of_a_card() {
-    let mut rig = Rig::leading(unnamed);
-    let modern = rig.member(3).application;
-    let old = Application { terms: None, ..modern.clone() };
-    let foreign = Application { cluster: Some(THEIRS), ..old.clone() };
-    for (application, expected) in [(modern, (0, true)), (old, (3, false)), (foreign, (0, false))] {
-        let answer = rig.with(|node, out| node.answer_application(&application, out));
-        let Content::Decision { members, card, .. } = answer else { panic!("{answer:?}") };
-        assert_eq!((members.len(), card.is_some()), expected, "{application:?}");
-    }
-}
-
-#[test]
 fn member_leaves_in_two_steps_and_a_stranger_in_one() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     for (id, steps) in [(3, 2), (4, 1)] {
         let application = leaving(rig.member(id));
         for _ in 0..steps {
@@ -116,20 +103,8 @@ fn member_whose_removal_cannot_be_made_is_not_barred() {
 }
 
 #[test]
-fn leaving_node_is_refused_by_an_old_cluster_but_waits_for_the_first_upgrade_of_a_new_one() {
-    let mut old = Rig::founded(8, named).elected();
-    let application = leaving(old.member(2));
-    assert_eq!(consider(&mut old, &application), Decision::Refused(Refused::NotRaised));
-    let staying = old.member(2).application;
-    assert_eq!(consider(&mut old, &staying), Decision::Settled);
-    let mut new = Rig::founded(CLUSTER_VERSION, named);
-    new.hang_up(3);
-    assert_eq!(consider(&mut new.elected(), &application), Decision::Wait("the cluster is new".into()));
-}
-
-#[test]
 fn second_node_with_the_id_of_a_member_is_barred_only_while_that_member_answers() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let application = twin(&rig, 3);
     rig.followers.remove(&3);
     rig.pass(RIVALRY / 2);
@@ -143,7 +118,7 @@ fn second_node_with_the_id_of_a_member_is_barred_only_while_that_member_answers(
 
 #[test]
 fn leader_takes_an_application_that_a_follower_passes_on_only_from_its_own_twin() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     for application in [leaving(rig.member(3)), leaving(rig.member(1)), twin(&rig, 1)] {
         assert_eq!(rig.notes, [""; 0]);
         rig.receive_letter(rig.link(2), Content::Application(application));
@@ -154,7 +129,7 @@ fn leader_takes_an_application_that_a_follower_passes_on_only_from_its_own_twin(
 
 #[test]
 fn follower_reports_a_named_node_with_the_id_of_the_leader_at_another_address() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let record = Bars::default().with(NodeId(2), Some(disk(66))).encode(rig.cluster());
     assert!(store(&mut rig, BARS, record.as_bytes()));
     rig.follow(2);
@@ -171,11 +146,7 @@ fn follower_reports_a_named_node_with_the_id_of_the_leader_at_another_address() 
     assert_says(&report(|it| (it.disk, it.cluster) = (disk(66), Some(OURS))), "stop one of the two");
     assert_eq!(report(|it| it.node = NodeId(3)), None);
     assert_eq!(report(|it| it.address = "n2".into()), None);
-    assert_eq!(report(|it| it.terms.as_mut().unwrap().name = None), None);
-    // A leader of release 0.1.8 would not understand the report.
-    rig.call(&rig.member(2).of_level(5));
-    let application = twin(&rig, 2);
-    assert_eq!(rig.with(|node, out| node.report_twin(&application, out)), None);
+    assert_eq!(report(|it| it.terms.name = None), None);
 }
 
 #[test]
@@ -183,7 +154,7 @@ fn repair_replaces_the_disk_and_ends_only_when_the_new_disk_acknowledges_entries
     for wish in [Wish::Voter, Wish::Learner] {
         let mut rig = without_node_3();
         let mut peer = rig.applicant(3);
-        peer.terms().wish = wish;
+        peer.application.terms.wish = wish;
         rig.followers.remove(&3);
         rig.call(&peer);
         rig.notes.clear();
@@ -222,7 +193,7 @@ fn health_report_says_what_a_repair_waits_for_and_ignores_the_seat_of_a_new_node
 
 #[test]
 fn repairs_go_on_one_step_at_a_time_and_after_the_change_of_an_operator() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[2, 3]);
     let request = Request::Reconfigure(Change::one(add_learner(4)));
     rig.node.inbox.push(replica::Event::Request { tag: 0, client: 0, deadline: 0, request });
@@ -236,7 +207,7 @@ fn repairs_go_on_one_step_at_a_time_and_after_the_change_of_an_operator() {
 
 #[test]
 fn failed_step_is_not_logged_and_is_followed_by_a_pause() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let application = leaving(rig.member(3));
     consider(&mut rig, &application);
     let Some(replica::Event::Request { tag, .. }) = rig.node.inbox.pop() else { panic!("no step has begun") };
@@ -246,15 +217,10 @@ fn failed_step_is_not_logged_and_is_followed_by_a_pause() {
 }
 
 #[test]
-fn removal_by_an_operator_bars_the_id_only_where_nodes_can_join_by_themselves() {
-    let embedded: Setup = |node| node.is_embedded = true;
-    for (setup, version, is_barred) in
-        [(embedded, 9, true), (named, 9, true), (named, 8, false), (unnamed, 9, false)]
-    {
-        let mut rig = Rig::founded(version, setup).elected();
-        assert_says(&rig.change(Remove(NodeId(3))), "Reconfigured");
-        assert_eq!(has_bars(&rig), is_barred, "version {version}");
-    }
+fn removal_by_an_operator_bars_the_id() {
+    let mut rig = Rig::leading(plain);
+    assert_says(&rig.change(Remove(NodeId(3))), "Reconfigured");
+    assert!(has_bars(&rig));
 }
 
 #[test]
@@ -279,12 +245,10 @@ fn change_that_cannot_be_made_bars_nobody_unless_it_is_forced_and_the_bar_can_be
 
 #[test]
 fn removal_by_an_operator_ends_the_repair_of_a_node_that_is_no_member_at_the_moment() {
-    for (setup, is_barred) in [(named as Setup, true), (unnamed, false)] {
-        let mut rig = Rig::leading(setup);
-        reserve_seats(&mut rig, &[4]);
-        rig.change(Remove(NodeId(4)));
-        assert_eq!((rig.node.has_seat(NodeId(4)), has_bars(&rig)), (false, is_barred));
-    }
+    let mut rig = Rig::leading(plain);
+    reserve_seats(&mut rig, &[4]);
+    rig.change(Remove(NodeId(4)));
+    assert!(!rig.node.has_seat(NodeId(4)) && has_bars(&rig));
 }
 
 #[test]
@@ -292,7 +256,7 @@ fn change_of_an_operator_waits_for_a_record_that_is_being_stored() {
     let causes: [fn(&mut Rig); 2] =
         [unsettle, |rig| assert_says(&consider(rig, &leaving(rig.member(2))), UNDER_WAY)];
     for cause in causes {
-        let mut rig = Rig::leading(unnamed);
+        let mut rig = Rig::leading(plain);
         reserve_seats(&mut rig, &[4]);
         cause(&mut rig);
         let queued = rig.node.inbox.len();
@@ -306,7 +270,7 @@ fn change_of_an_operator_waits_for_a_record_that_is_being_stored() {
 
 #[test]
 fn leader_pauses_between_two_bars_and_begins_none_while_it_stops() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let begins_bar = |rig: &mut Rig, id| {
         assert_eq!(rig.node.holds_back(&Change::one(Demote(NodeId(id)))), Ok(true));
         !rig.node.inbox.is_empty()
@@ -324,7 +288,7 @@ fn leader_pauses_between_two_bars_and_begins_none_while_it_stops() {
 
 #[test]
 fn permanent_learner_is_not_promoted_until_its_handshake_says_otherwise() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let is_refused = |rig: &mut Rig, id| {
         let refusal = Refused::Change(ChangeRefused::PermanentLearner(NodeId(id)));
         rig.node.holds_back(&Change::one(Promote(NodeId(id)))) == Err(refusal)
@@ -345,7 +309,7 @@ fn permanent_learner_is_not_promoted_until_its_handshake_says_otherwise() {
 
 #[test]
 fn follower_is_no_settled_leader() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     assert!(rig.node.is_settled_leader());
     rig.node.role = crate::raft::Role::Follower;
     assert!(!rig.node.is_settled_leader());
@@ -353,7 +317,7 @@ fn follower_is_no_settled_leader() {
 
 #[test]
 fn leader_closes_the_link_of_a_guest_with_a_seat_so_that_it_can_dial_that_node() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     let mut guest = rig.member(4);
     guest.facts.last += 9;
     let link = rig.call(&guest);
@@ -364,7 +328,7 @@ fn leader_closes_the_link_of_a_guest_with_a_seat_so_that_it_can_dial_that_node()
 
 #[test]
 fn leader_with_a_seat_is_not_ready_until_it_has_ended_its_own_repair() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[1]);
     assert_says(&rig.node.why_not_ready(), "it waits for its vote");
     rig.with(|node, out| node.tend_applicants(out));
@@ -373,8 +337,8 @@ fn leader_with_a_seat_is_not_ready_until_it_has_ended_its_own_repair() {
 }
 
 #[test]
-fn new_leader_holds_a_removal_back_until_it_knows_whether_the_cluster_has_bars() {
-    let mut rig = Rig::founded(8, named).elected();
+fn new_leader_holds_a_removal_back_until_it_knows_the_bars() {
+    let mut rig = Rig::leading(plain);
     rig.node.term += 1;
     assert_eq!(rig.node.holds_back(&Change::one(Remove(NodeId(3)))), Ok(true));
     assert!(rig.node.inbox.is_empty());
@@ -382,7 +346,7 @@ fn new_leader_holds_a_removal_back_until_it_knows_whether_the_cluster_has_bars()
 
 #[test]
 fn repair_pauses_while_the_change_of_an_operator_is_held_back() {
-    let mut rig = Rig::leading(named);
+    let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[2]);
     rig.node.phase = Phase::Stopping;
     assert_eq!(rig.node.holds_back(&Change::one(Demote(NodeId(3)))), Ok(true));

@@ -3,29 +3,26 @@
 use super::*;
 use crate::codec::letter::Wish;
 use crate::codec::peer::{PeerMessage, Severity};
-use crate::node::options::Advice;
-use crate::node::tests::rig::{Setup, never_founding, repairing};
-use crate::node::{Actions, Event, Node};
+use crate::node::tests::rig::repairing;
+use crate::node::{Event, Node};
 use crate::raft::{CLUSTER_VERSION, MemberChange, Promise};
 use crate::replica::testing::Tape;
 use crate::storage::FileName;
 use crate::time::Now;
 
 #[test]
-fn name_gives_a_wish_only_to_a_node_that_knows_its_own_address() {
+fn node_has_a_wish_only_if_it_knows_its_own_address() {
     for (id, is_learner, wish) in
         [(1, false, Wish::Voter), (1, true, Wish::Learner), (4, false, Wish::Nothing)]
     {
-        let config = Config::new(NodeId(id), settings(3, None).founders, disk(id), 42);
-        let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut Actions::new()).unwrap();
-        node.name_cluster("shop", is_learner).unwrap();
-        assert_eq!(node.belonging.enrolment.wish, wish);
+        let config = Config::new(NodeId(id), settings(3).founders, disk(id), 42);
+        assert_eq!(Settings::new(&Config { is_learner, ..config }, &Default::default()).wish, wish);
     }
 }
 
 #[test]
 fn claimed_founder_stores_its_verdict_and_halts_without_an_answer() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, named);
+    let mut rig = Rig::founded(CLUSTER_VERSION, plain);
     let mut peer = rig.member(9);
     peer.facts.cluster = Some(THEIRS);
     peer.card = card(&rig.node.belonging.standing, 9, THEIRS);
@@ -44,7 +41,7 @@ fn member_of_a_cluster_ends_a_founding_unless_the_directory_is_being_written() {
         |rig| _ = rig.refuse(&rig.member(2), Severity::Stranger(9), None),
     ];
     for (sign, is_writing) in signs.into_iter().flat_map(|it| [(it, false), (it, true)]) {
-        let mut rig = Rig::empty(3, unnamed);
+        let mut rig = Rig::empty(3, plain);
         rig.held_jobs = Some(Vec::new());
         rig.call(&rig.founder(2));
         if is_writing {
@@ -58,7 +55,7 @@ fn member_of_a_cluster_ends_a_founding_unless_the_directory_is_being_written() {
 
 #[test]
 fn member_is_an_outsider_while_most_peers_do_not_know_it() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     for (id, is_outsider) in [(2, false), (3, true)] {
         rig.refuse(&rig.member(id), Severity::Stranger(0), None);
         assert_eq!(rig.node.is_outsider(), is_outsider);
@@ -70,7 +67,7 @@ fn member_is_an_outsider_while_most_peers_do_not_know_it() {
 
 #[test]
 fn leader_that_has_removed_itself_halts_without_being_refused() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     assert_says(&rig.change(MemberChange::Remove(NodeId(1))), "Reconfigured");
     rig.pass(1_000_000);
     assert_says(&rig.halted, "node 1 was removed from the cluster");
@@ -95,81 +92,37 @@ fn refusal_is_logged_only_with_advice_that_fits_this_node() {
         // A card of another cluster keeps the refusal from having any other consequence.
         let card = Card { name: Some("bank".into()), cluster: Some(THEIRS), ..rig.member(2).card };
         rig.notes.clear();
-        rig.with(|node, out| node.refused(&card, (text.into(), severity), (None, 6), out));
+        rig.with(|node, out| node.refused(&card, (text.into(), severity), None, out));
         rig.notes.concat()
     };
-    let (stranger, replaced, plain) =
+    let (stranger, replaced, quoted) =
         (Severity::Stranger(9), Severity::Replaced(9), "node 2 refuses this node: no");
-    assert_eq!(logged(Rig::empty(3, unnamed), "no", stranger), plain);
-    assert_eq!(logged(Rig::empty(3, named), "no", stranger), "");
-    assert_says(&logged(Rig::empty(3, never_founding), "no", stranger), "not a member yet");
-    assert_eq!(logged(Rig::empty(1, named), "no", stranger), plain);
-    assert_eq!(logged(Rig::empty(1, named), "no", replaced), "");
-    assert_eq!(logged(Rig::empty(1, unnamed), "no", replaced), plain);
-    assert_eq!(logged(Rig::empty(3, named), "no", replaced), plain);
-    assert_eq!(logged(Rig::following(repairing), "no", replaced), plain);
+    let outsider = Config::new(NodeId(4), settings(3).founders, disk(4), 42).named("shop");
+    assert_says(&logged(Rig::start(outsider, Default::default(), plain), "no", stranger), "not a member yet");
+    assert_eq!(logged(Rig::empty(3, plain), "no", stranger), "");
+    assert_eq!(logged(Rig::empty(1, plain), "no", stranger), quoted);
+    assert_eq!(logged(Rig::empty(1, plain), "no", replaced), "");
+    assert_eq!(logged(Rig::empty(3, plain), "no", replaced), quoted);
     assert_says(&logged(Rig::empty(3, repairing), "no", replaced), "self-repair needs no command");
-    let in_program: Setup = |node| node.options.advice = Advice::Methods;
-    let remedy = Advice::Methods.replace_and_start(NodeId(1));
-    assert_eq!(logged(Rig::empty(3, in_program), "no", replaced), format!("{plain}; in a program, {remedy}"));
-    assert_eq!(
-        logged(Rig::empty(3, in_program), &remedy, replaced),
-        format!("node 2 refuses this node: {remedy}")
-    );
-}
-
-#[test]
-fn only_a_node_of_release_0_1_8_at_the_stored_address_is_claimed_by_a_credible_member() {
-    let claims = |mut rig: Rig, link_level, address| {
-        if rig.node.links.link_of(NodeId(3)).is_some() {
-            rig.hang_up(3);
-            rig.node.links.dial_at(NodeId(3), address, 0);
-            rig.step(Event::Wake);
-        }
-        let link = rig.refuse(&rig.member(3).of_level(link_level), Severity::Retry, None);
-        let claim = PeerMessage::Claim { node: NodeId(3), cluster: rig.cluster() };
-        rig.take_sent(link).contains(&claim)
-    };
-    let founded = |setup: Setup| Rig::founded(CLUSTER_VERSION, setup);
-    assert!(claims(founded(unnamed), 5, "n3"));
-    assert!(!claims(founded(unnamed), 4, "n3"));
-    assert!(!claims(founded(unnamed), 5, "elsewhere"));
-    assert!(!claims(founded(named), 5, "n3"));
-    let restarted = founded(unnamed).restart(|_| {}, unnamed);
-    assert!(!claims(restarted, 5, "n3"), "it has no leader, and has met nobody");
-    let mut led = founded(unnamed).restart(|_| {}, unnamed);
-    led.call(&led.member(2));
-    led.follow(2);
-    assert!(claims(led, 5, "n3"), "a leader makes up for the meeting");
-    let mut rig = founded(unnamed);
-    rig.node.links.dial_at(NodeId(3), "n3", 0);
-    rig.step(Event::Wake);
-    let (link, peer) = (rig.open(Some(3)), rig.member(3).of_level(5));
-    rig.greet(link, &peer, &PeerMessage::Refuse { text: "no".into(), severity: Severity::Retry }, None);
-    let is_claimed = rig.take_sent(link).iter().any(|it| matches!(it, PeerMessage::Claim { .. }));
-    assert!(!is_claimed, "the member is connected on another link");
 }
 
 #[test]
 fn proof_from_a_newer_build_than_release_0_1_0_halts_a_member_at_once() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     rig.refuse(&rig.member(3), Severity::Proof, None);
     assert_says(&rig.halted, "Fenced");
 }
 
 #[test]
-fn leader_names_the_address_in_its_settings_unless_nobody_can_dial_that() {
-    let bind_only: fn(&mut Config) = |it| it.founders.get_mut(&NodeId(1)).unwrap().peer = "0.0.0.0:1".into();
-    for (change, address) in [(bind_only, "n1"), (move_away, "n9")] {
-        let mut rig = Rig::leading(unnamed).restart(change, unnamed);
-        rig.call(&rig.member(2));
-        assert_eq!(rig.elected().node.card(NodeId(2)).leader, Some((NodeId(1), address.into())));
-    }
+fn leader_names_the_address_in_its_settings() {
+    let mut rig = Rig::leading(plain).restart(move_away, plain);
+    rig.call(&rig.member(2));
+    assert_eq!(rig.elected().node.card(NodeId(2)).leader, Some((NodeId(1), "n9".into())));
 }
 
 #[test]
 fn address_in_a_card_is_a_hint_only_from_a_peer_that_means_this_node_and_its_cluster() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     let mut is_taken = |change: fn(&mut Card)| {
         let mut card = Card { address: "new".into(), ..rig.member(3).card };
         change(&mut card);
@@ -185,7 +138,7 @@ fn address_in_a_card_is_a_hint_only_from_a_peer_that_means_this_node_and_its_clu
 #[test]
 fn follower_names_the_address_of_its_leader_and_not_that_of_an_earlier_node_with_the_same_id() {
     for (address, named) in [("moved", "moved"), ("0.0.0.0:1", "n2")] {
-        let mut rig = Rig::following(unnamed);
+        let mut rig = Rig::following(plain);
         let mut leader = rig.member(2);
         leader.card.address = address.into();
         rig.call(&leader);
@@ -200,7 +153,7 @@ fn follower_names_the_address_of_its_leader_and_not_that_of_an_earlier_node_with
 
 #[test]
 fn risk_of_a_second_cluster_is_logged_once() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::empty(1, plain).elected();
     for id in [4, 5] {
         rig.change(MemberChange::AddLearner { id: NodeId(id), member: member(id) });
         assert_eq!(rig.count_notes("this node could found a second cluster"), 1);
@@ -209,7 +162,7 @@ fn risk_of_a_second_cluster_is_logged_once() {
 
 #[test]
 fn node_that_another_machine_has_replaced_halts_and_names_that_machine() {
-    let mut rig = Rig::following(named);
+    let mut rig = Rig::following(plain);
     let mut peer = rig.member(2);
     peer.card.stored = "elsewhere".into();
     rig.refuse(&peer, Severity::Replaced(99), None);
@@ -218,21 +171,20 @@ fn node_that_another_machine_has_replaced_halts_and_names_that_machine() {
 
 #[test]
 fn follower_names_no_leader_whose_address_it_does_not_know() {
-    let mut rig = Rig::following(unnamed);
+    let mut rig = Rig::following(plain);
     rig.node.leader = Some(NodeId(9));
     assert_eq!(rig.node.card(NodeId(3)).leader, None);
 }
 
 #[test]
 fn empty_node_says_whether_it_waits_for_founders_for_an_operator_or_for_its_own_application() {
-    for (wish, has_given_up, reason) in [
-        (Wish::Voter, false, "it waits until all founders run"),
-        (Wish::Voter, true, "it joins its cluster"),
-        (Wish::Modest, true, "it waits until a cluster adds it"),
+    for (id, has_given_up, reason) in [
+        (1, false, "it waits until all founders run"),
+        (1, true, "it joins its cluster"),
+        (4, false, "it waits until a cluster adds it"),
     ] {
-        let mut rig = Rig::empty(3, unnamed);
-        rig.node.belonging.enrolment.wish = wish;
-        rig.node.fix_settings();
+        let config = Config::new(NodeId(id), settings(3).founders, disk(id), 42).named("shop");
+        let mut rig = Rig::start(config, Default::default(), plain);
         if has_given_up {
             rig.node.belonging.standing.give_up_founding();
         }
@@ -242,25 +194,14 @@ fn empty_node_says_whether_it_waits_for_founders_for_an_operator_or_for_its_own_
 
 #[test]
 fn founder_that_gives_up_dials_its_peers_at_once() {
-    let mut rig = Rig::empty(3, unnamed);
+    let mut rig = Rig::empty(3, plain);
     rig.with(|node, out| node.give_up_founding(out));
     rig.step(Event::Wake);
     assert_eq!(rig.dials, [(2, "n2".into()), (3, "n3".into())]);
 }
 
 #[test]
-fn only_an_embedded_node_warns_of_a_stored_address_that_nobody_can_dial() {
-    let node = &mut Rig::leading(unnamed).node;
-    let members = &mut alloc::sync::Arc::make_mut(&mut node.roster).configuration.members;
-    members.get_mut(&NodeId(1)).unwrap().peer_address = "0.0.0.0:1".into();
-    for is_embedded in [false, true] {
-        node.is_embedded = is_embedded;
-        assert_eq!(node.risky_settings().count(), usize::from(is_embedded));
-    }
-}
-
-#[test]
 fn node_that_has_not_read_its_directory_is_no_outsider() {
-    let config = Config::new(NodeId(4), settings(3, None).founders, disk(4), 42);
+    let config = Config::new(NodeId(4), settings(3).founders, disk(4), 42);
     assert!(!Node::<Tape>::blank(config, Now::new(0, 0)).is_outsider());
 }

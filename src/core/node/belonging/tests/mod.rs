@@ -25,7 +25,7 @@ use super::standing::{Log, Standing};
 use crate::codec::card::{Card, Memory};
 use crate::codec::letter::{Application, Decision};
 use crate::node::Config;
-use crate::node::tests::rig::{CLUSTER as OURS, Rig, addresses, assert_says, disk, named, unnamed};
+use crate::node::tests::rig::{CLUSTER as OURS, Rig, addresses, assert_says, disk, plain};
 use crate::raft::{Configuration, Member, NodeId};
 use crate::replica::{Amendment, Outcome};
 
@@ -34,12 +34,14 @@ const THEIRS: u128 = 8 << 32;
 /// A hash of settings that no node of these tests has.
 const OTHER_SETTINGS: u128 = 5;
 
-/// Returns the settings of the first of `founders` founders.
-fn settings(founders: u64, name: Option<&str>) -> Settings {
-    let mut settings =
-        Settings::new(NodeId(1), (1..=founders).map(|id| (NodeId(id), addresses(id))).collect());
-    settings.enrolment.name = name.map(String::from);
-    settings
+/// Returns the settings of the first of `founders` founders of the cluster "shop".
+fn settings(founders: u64) -> Settings {
+    Settings::of(NodeId(1), (1..=founders).map(|id| (NodeId(id), addresses(id))).collect())
+}
+
+/// Returns `card` as a node of release 0.1.9 sends it, which has the peers of `standing` but no name.
+fn without_a_name(standing: &Standing, card: Card) -> Card {
+    Card { name: None, settings: standing.settings.hash_with(None), ..card }
 }
 
 fn empty(settings: Settings) -> Standing {
@@ -80,14 +82,7 @@ fn voters(ids: &[u64]) -> Configuration {
 
 /// Returns the log of a node that has committed up to index 9, and has no leader.
 fn log(committed: &Configuration) -> Log<'_> {
-    Log {
-        committed,
-        commit: 9,
-        has_leader: false,
-        is_cut_off: false,
-        was_removed: false,
-        stores_addresses: true,
-    }
+    Log { committed, commit: 9, has_leader: false, is_cut_off: false, was_removed: false }
 }
 
 fn move_away(config: &mut Config) {

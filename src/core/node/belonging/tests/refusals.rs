@@ -16,7 +16,6 @@ struct Case {
     cluster: u128,
     change_card: fn(&mut Card),
     is_listed: bool,
-    is_legacy: bool,
     has_leader: bool,
     was_removed: bool,
     connected: Vec<NodeId>,
@@ -31,7 +30,6 @@ impl Case {
             cluster: OURS,
             change_card: |_| {},
             is_listed: true,
-            is_legacy: false,
             has_leader: false,
             was_removed: false,
             connected: Vec::new(),
@@ -40,12 +38,12 @@ impl Case {
     }
 
     fn member() -> Self {
-        Self::new(formed(settings(3, None)))
+        Self::new(formed(settings(3)))
     }
 
     /// Returns an empty node that has chosen its cluster by the name.
     fn chosen(repairs: bool) -> Self {
-        let mut standing = seeking(Settings { repairs, ..settings(3, Some("shop")) });
+        let mut standing = seeking(Settings { repairs, ..settings(3) });
         standing.miss("n3", 0);
         standing.hear(&card(&standing, 2, OURS), Some("n2"), 0);
         Self::new(standing)
@@ -58,7 +56,6 @@ impl Case {
             card: &card,
             severity,
             dialled: Some(if self.is_listed { &address } else { "stored" }),
-            is_legacy: self.is_legacy,
             peers: 2,
             connected: &self.connected,
             patience: PATIENCE,
@@ -87,7 +84,7 @@ fn member_halts_only_if_it_stays_alone_while_another_cluster_answers_at_most_lis
     assert_eq!(case().insist(&[2], Severity::Identity, LISTENING), Consequence::None);
     assert_eq!(insist(Case { is_listed: false, ..case() }), Consequence::None);
     assert_eq!(insist(Case { has_leader: true, ..case() }), Consequence::None);
-    let renamed = Case { change_card: |it| it.name = Some("shop".into()), ..Case::member() };
+    let renamed = Case { change_card: |it| it.name = None, ..Case::member() };
     assert_eq!(insist(renamed), Consequence::None);
     assert_eq!(insist(Case { connected: vec![NodeId(4)], ..case() }), Consequence::None);
 }
@@ -104,19 +101,11 @@ fn only_its_own_cluster_halts_a_member_with_a_proof_whatever_the_name() {
 }
 
 #[test]
-fn proof_from_release_0_1_0_counts_only_if_it_is_repeated() {
-    let case = Case { is_legacy: true, ..Case::member() };
-    assert_eq!(case.insist(&[2, 3], Severity::Proof, 0), Consequence::Fenced);
-}
-
-#[test]
-fn named_member_that_was_replaced_at_another_address_does_not_start_over() {
+fn member_that_was_replaced_at_another_address_does_not_start_over() {
     let elsewhere: fn(&mut Card) = |it| it.stored = "elsewhere".into();
-    let named = || Case::new(formed(settings(3, Some("shop"))));
     let replace = |mut case: Case| case.refuse(2, Severity::Replaced(9));
-    assert_eq!(replace(named()), Consequence::Replaced);
-    assert_eq!(replace(Case { change_card: elsewhere, ..named() }), Consequence::Superseded);
-    assert_eq!(replace(Case { change_card: elsewhere, ..Case::member() }), Consequence::Replaced);
+    assert_eq!(replace(Case::member()), Consequence::Replaced);
+    assert_eq!(replace(Case { change_card: elsewhere, ..Case::member() }), Consequence::Superseded);
 }
 
 #[test]
@@ -154,7 +143,7 @@ fn peer_that_refuses_only_for_the_moment_withdraws_its_doubt_of_the_identity() {
 
 #[test]
 fn refusal_under_another_name_does_not_keep_a_founder_from_founding() {
-    let mut case = Case::new(empty(settings(3, Some("shop"))));
+    let mut case = Case::new(empty(settings(3)));
     case.change_card = |it| it.name = Some("bank".into());
     case.refuse(2, Severity::Stranger(9));
     assert!(!case.standing.founding.is_joining());
@@ -166,7 +155,7 @@ fn refusal_under_another_name_does_not_keep_a_founder_from_founding() {
 #[test]
 fn empty_node_heeds_only_its_chosen_cluster_or_a_listed_peer_that_it_tolerates() {
     let prove = |mut case: Case| case.refuse(2, Severity::Proof);
-    let undecided = || Case::new(seeking(settings(3, None)));
+    let undecided = || Case::new(seeking(settings(3)));
     assert_eq!(prove(Case { is_listed: false, ..Case::chosen(false) }), Consequence::Fenced);
     assert_eq!(prove(Case { cluster: THEIRS, ..Case::chosen(false) }), Consequence::None);
     assert_eq!(prove(undecided()), Consequence::Fenced);
@@ -182,11 +171,7 @@ fn empty_node_learns_of_its_repair_from_a_card_of_its_cluster_that_counts_it_as_
         retry(Case { change_card: |it| it.memory = Memory::Stranger, ..Case::chosen(true) }),
         Consequence::None
     );
-    assert_eq!(
-        retry(Case { change_card: |it| it.is_guessed = true, ..Case::chosen(true) }),
-        Consequence::None
-    );
-    assert_eq!(retry(Case::new(seeking(Settings { repairs: true, ..settings(3, None) }))), Consequence::None);
+    assert_eq!(retry(Case::new(seeking(Settings { repairs: true, ..settings(3) }))), Consequence::None);
 }
 
 #[test]

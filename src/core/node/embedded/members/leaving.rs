@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::PAUSE;
 use crate::clerk::CallError;
-use crate::codec::peer::LETTER_LEVEL;
 use crate::node::embedded::{Action, Embedded, Stage, refusal};
 use crate::raft::ChangeRefused;
 use crate::replica::{Outcome, Refused, StateMachine};
@@ -81,15 +80,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if !self.members.leaving.has_applied && (!self.has_calls() || waited >= patience) {
             self.members.leaving.has_applied = true;
             self.node.belonging.applying.restart();
-            self.members.inquiries.hurry();
         }
         // A node that starts over in a repair forgets that it leaves, so this is repeated.
         let has_applied = self.members.leaving.has_applied;
         self.node.belonging.standing.set_leaving(has_applied);
-        let route = self.node.leader().and_then(|it| self.node.links.route_to(it));
         let is_late = waited >= self.call_timeout;
         let error = match self.node.belonging.applying.refusal.filter(|_| has_applied) {
-            _ if route.is_some_and(|it| it.level < LETTER_LEVEL) => CallError::Refused(Refused::NotRaised),
             // A new leader needs a moment to hear from its followers.
             Some(why @ Refused::Change(ChangeRefused::CouldNotCommit { .. })) if waited > 2 * patience => {
                 CallError::Refused(why)

@@ -5,10 +5,8 @@
 //! | `mod.rs` | passes letters and timeouts to the other files |
 //! | `orders.rs` | the program's own changes, transfers and upgrades |
 //! | `leaving.rs` | the calls of `leave` |
-//! | `inquiries.rs` | asks the seeds of a node that joins |
-//! | `probes.rs` | connections for one question and its answer, to nodes that are no peers |
+//! | `probes.rs` | asks a node that the program adds for its disk |
 
-mod inquiries;
 mod leaving;
 mod orders;
 mod probes;
@@ -17,7 +15,6 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
 
-use self::probes::Purpose;
 use super::{Action, Embedded, Stage};
 use crate::codec::frame::Frame;
 use crate::codec::letter::{Content, Letter};
@@ -28,7 +25,6 @@ use crate::replica::StateMachine;
 use crate::time::{Micros, earliest};
 
 pub(super) struct Members<T> {
-    inquiries: inquiries::Inquiries,
     leaving: leaving::Leaving<T>,
     orders: Vec<orders::OpenOrder<T>>,
     probes: Vec<probes::Probe>,
@@ -36,14 +32,8 @@ pub(super) struct Members<T> {
 }
 
 impl<T> Members<T> {
-    pub(super) fn new(has_seeds: bool) -> Self {
-        Self {
-            inquiries: inquiries::Inquiries::default(),
-            leaving: leaving::Leaving::new(),
-            orders: Vec::new(),
-            probes: Vec::new(),
-            wake_at: has_seeds.then_some(0),
-        }
+    pub(super) fn new() -> Self {
+        Self { leaving: leaving::Leaving::new(), orders: Vec::new(), probes: Vec::new(), wake_at: None }
     }
 
     pub(super) fn has_orders(&self) -> bool {
@@ -81,7 +71,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 // The node reads these itself.
                 Content::Application(_)
                 | Content::Decision { .. }
-                | Content::WhoIsThere
                 | Content::CallMe(_)
                 | Content::Readable { .. }
                 | Content::Compare(_)
@@ -89,20 +78,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 | Content::Aligned(_) => {}
             }
         }
-        for (purpose, address, answer) in self.ended_probes() {
-            match purpose {
-                Purpose::Apply(disk, is_leaving) => {
-                    self.take_decision(|it| (it.disk, it.is_leaving) == (disk, is_leaving), address, answer);
-                }
-                Purpose::Greet(id) => self.take_greeting(id, &address, answer),
-            }
+        for (id, address, answer) in self.ended_probes() {
+            self.take_greeting(id, &address, answer);
         }
         self.tend_orders();
         let leaving = self.tend_leaving();
-        let inquiries = self.tend_inquiries(leaving.is_some());
         let Members { orders, probes, wake_at, .. } = &mut self.members;
         let orders = orders.first().map(|_| self.now.mono.saturating_add(PAUSE));
-        *wake_at = earliest([orders, leaving, inquiries, probes.first().map(probes::Probe::deadline)]);
+        *wake_at = earliest([orders, leaving, probes.first().map(probes::Probe::deadline)]);
     }
 
     fn send_frame(&mut self, link: LinkId, frame: Frame) {

@@ -9,13 +9,13 @@ use alloc::format;
 use alloc::string::String;
 use core::mem;
 
-use super::probes::{Answer, Purpose};
+use super::probes::Answer;
 use super::{PAUSE, seal};
 use crate::clerk::CallError;
 use crate::codec::announcement::Announcement;
 use crate::codec::card::Enclosure;
 use crate::codec::letter::{Content, Order, Receipt};
-use crate::codec::peer::{LETTER_LEVEL, MAX_HEADER, PeerMessage};
+use crate::codec::peer::{MAX_HEADER, PeerMessage};
 use crate::node::LinkId;
 use crate::node::embedded::{Action, Embedded, Stage, refusal};
 use crate::raft::{
@@ -229,7 +229,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
         if !self.node.leads() {
             let route = self.node.links.route_to(leader).ok_or(Refused::NoLeader)?;
-            if route.level < LETTER_LEVEL || !self.node.config.forward {
+            if !self.node.config.forward {
                 return Err(Refused::NotLeader(leader));
             }
             let (id, timeout) = (self.next_number(), deadline - self.now.mono);
@@ -270,13 +270,6 @@ impl<S: StateMachine, T> Embedded<S, T> {
             return Ok(());
         }
         let (node, is_default) = (&self.node, priority == DEFAULT_PRIORITY);
-        if !node.version().has_priorities() {
-            return Err(if node.startup.raised_in_term.is_some() {
-                Refused::Busy
-            } else {
-                Refused::NotRaised
-            });
-        }
         // The default needs no record, so it also clears the priority of a node that has left.
         if !(is_default || node.roster.configuration.members.contains_key(&id) || node.has_seat(id)) {
             return Err(Refused::Change(ChangeRefused::NotMember(id)));
@@ -383,7 +376,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if let Some(facts) = self.node.facts() {
             let enclosure = Enclosure { card: self.node.card(id), application: None, decision: None };
             let hello = self.node.seal_handshake(&PeerMessage::Hello(facts), &enclosure);
-            self.probe(Purpose::Greet(id), (id, address), hello);
+            self.probe(id, address, hello);
         }
         Refused::Change(ChangeRefused::Unreachable(id))
     }
@@ -395,14 +388,15 @@ impl<S: StateMachine, T> Embedded<S, T> {
             |it: &&mut OpenOrder<T>| it.order == order && matches!(it.progress, Progress::Due(_));
         let orders = self.members.orders.iter_mut().filter(is_waiting);
         let why = match answer
-            .map(|it| (PeerMessage::open(&it).map(|it| it.0), Announcement::read(&it).can_do))
+            .map(|it| (PeerMessage::open(&it).map(|it| it.0), Announcement::read(&it).map(|it| it.0.can_do)))
         {
             Ok((Ok(PeerMessage::Welcome(facts)), _)) if facts.node != id => {
                 // Each further greeting would replace the link to that node.
                 orders.for_each(|it| it.deadline = Some(now));
                 format!("node {} answers there", facts.node)
             }
-            Ok((Ok(PeerMessage::Welcome(_)), can_do)) if !can_do.covers(&self.node.version()) => {
+            Ok((Ok(PeerMessage::Welcome(_)), None)) => "it runs a release before 0.1.9".into(),
+            Ok((Ok(PeerMessage::Welcome(_)), Some(can_do))) if !can_do.covers(&self.node.version()) => {
                 let receipt = Receipt::Refused(Refused::Raise(RaiseRefused::Outdated(id, can_do)));
                 return orders.for_each(|it| it.progress = Progress::Answered(receipt));
             }

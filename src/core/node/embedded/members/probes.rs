@@ -1,5 +1,5 @@
-//! A *probe* is a connection for one frame and its answer. The node's own links cannot serve for that, because they
-//! lead only to members, and need the id of the other end.
+//! A *probe* is a connection for one `Hello` and its answer, which tells the disk of a node that the program adds. The
+//! node's own links cannot serve for that, because they lead only to members.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,41 +7,25 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::codec::frame::Frame;
-use crate::codec::letter::Content;
-use crate::codec::peer::PeerMessage;
 use crate::node::embedded::dialling::{LIFETIME, PATIENCE};
 use crate::node::embedded::{Action, Embedded};
 use crate::node::{Event, LinkId};
-use crate::raft::{DiskId, NodeId};
+use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
 /// The number of probes in progress from which the oldest is given up.
 const MAX_PROBES: usize = 64;
 
-const HAS_CLOSED: &str = "it has closed the connection without an answer, as a node of release 0.1.7 or with other TLS settings does";
-
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// Bring a member the application of this node's disk. The flag says whether the node leaves.
-    Apply(DiskId, bool),
-    /// Learn the disk of a node that the program adds. A `Hello` asks for it, which every release answers.
-    Greet(NodeId),
-}
+const HAS_CLOSED: &str =
+    "it has closed the connection without an answer, as a node with other TLS settings does";
 
 /// The payload of the first frame that has come back, or the reason why there is none.
 pub(super) type Answer = Result<Bytes, String>;
 
-pub(super) fn letter_in(answer: Answer) -> Result<Content, String> {
-    match PeerMessage::open(&answer?) {
-        Ok((PeerMessage::Letter(letter), _)) => Ok(letter.0),
-        _ => Err("its answer cannot be read".into()),
-    }
-}
-
 #[derive(Debug)]
 pub(super) struct Probe {
-    purpose: Purpose,
+    peer: NodeId,
     address: String,
     link: LinkId,
     began: Micros,
@@ -59,15 +43,12 @@ impl Probe {
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Sends `question` to `address`, unless an equal probe is under way. As with dials, a slow probe goes on while
     /// another begins.
-    pub(super) fn probe(&mut self, purpose: Purpose, (peer, address): (NodeId, String), question: Frame) {
+    pub(super) fn probe(&mut self, peer: NodeId, address: String, question: Frame) {
         let (began, probes) = (self.now.mono, &mut self.members.probes);
-        if !probes
-            .iter()
-            .any(|it| it.purpose == purpose && it.address == address && began - it.began < PATIENCE)
-        {
+        if !probes.iter().any(|it| it.peer == peer && it.address == address && began - it.began < PATIENCE) {
             let link = self.links.next_id();
             self.early.push(Action::Connect { link, peer, address: address.clone() });
-            probes.push(Probe { purpose, address, link, began, question: Some(question), answer: None });
+            probes.push(Probe { peer, address, link, began, question: Some(question), answer: None });
         }
     }
 
@@ -93,7 +74,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Closes and returns the probes that have ended. The node ignores their events, since it never hears of their links.
-    pub(super) fn ended_probes(&mut self) -> Vec<(Purpose, String, Answer)> {
+    pub(super) fn ended_probes(&mut self) -> Vec<(NodeId, String, Answer)> {
         let (now, probes) = (self.now.mono, &mut self.members.probes);
         let excess = probes.len().saturating_sub(MAX_PROBES);
         for (at, probe) in probes.iter_mut().enumerate() {
@@ -111,7 +92,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let close = |probe: Probe| {
             let unopened = probe.question.map(|_| Action::Close(probe.link));
             self.early.extend(self.links.end(probe.link, None, &mut self.events).or(unopened));
-            Some((probe.purpose, probe.address, probe.answer?))
+            Some((probe.peer, probe.address, probe.answer?))
         };
         probes.extract_if(.., |it| it.answer.is_some()).filter_map(close).collect()
     }

@@ -261,7 +261,7 @@ fn gate_closes_while_the_node_stores_a_verdict_or_the_evidence_of_a_rollback() {
 
 #[test]
 fn another_program_is_kept_apart_unless_both_nodes_are_members() {
-    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::guessed(NodeId(9), None));
+    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::blank(NodeId(9)));
     hosts.start(founder(2, 2), MemoryDisk::default());
     card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
     for (id, cluster, is_apart) in [(1, None, true), (2, Some(7), true), (1, Some(7), false)] {
@@ -283,9 +283,11 @@ fn reader_that_has_timed_out_at_the_gate_does_not_block_the_next() {
 
 #[test]
 fn answer_of_another_program_counts_as_silence() {
-    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::guessed(NodeId(1), None));
+    let (mut hosts, mut card) = (Sums::founded(1), crate::codec::card::Card::blank(NodeId(1)));
     hosts.muted.insert(1);
-    hosts.start(founder(2, 1), MemoryDisk::default());
+    let mut config = founder(2, 1);
+    config.options = config.options.may_found(false);
+    hosts.start(config, MemoryDisk::default());
     hosts.run_for(0);
     card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
     let node = &mut hosts[2].node;

@@ -2,7 +2,6 @@
 
 use super::health::{changed, reported};
 use super::*;
-use crate::codec::peer::BUILDS_LEVEL;
 use crate::node::{Actions, Diagnosis, Obstacle, Phase, RepairReport, Vitals};
 
 #[test]
@@ -89,21 +88,6 @@ fn node_whose_files_are_missing_must_not_stop() {
 }
 
 #[test]
-fn voter_that_sends_no_reports_counts_only_while_it_has_the_log_of_two_reports_ago() {
-    let mut hosts = Hosts::of(3);
-    hosts.run_for(2_000_000);
-    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
-    let machine = &mut hosts[1];
-    set_link_level(&mut machine.node, 2, BUILDS_LEVEL - 1);
-    machine.node.watch.forget(NodeId(2));
-    let behind = "the majority needs it, because node 2 has not shown that it has caught up";
-    for needed in [None, None, Some(behind)] {
-        report(&mut machine.node);
-        assert_eq!(machine.health().needed.as_deref(), needed);
-    }
-}
-
-#[test]
 fn unanswered_ping_is_repeated_after_ten_seconds() {
     let node = &mut Hosts::of(2)[1].node;
     let pings = [0, 9_999_999, 1].map(|time| {
@@ -132,11 +116,11 @@ fn stall_of_a_process_is_an_incident_and_so_is_the_beginning_of_a_stall_of_its_d
 
 #[test]
 fn node_without_a_replica_reports_its_own_repair() {
-    let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| founder(id, 3).named("shop")));
+    let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| repairing(id, 3)));
     let mut disk = hosts.crash(3);
     disk.spoil(crate::storage::FileName::Vote, |bytes| bytes.fill(0xaa));
     hosts.muted.insert(3);
-    hosts.start(founder(3, 3).named("shop"), disk);
+    hosts.start(repairing(3, 3), disk);
     hosts.run_for(0);
     let node = &mut hosts[3].node;
     assert!(report(node).is_empty() && node.replica().is_none());

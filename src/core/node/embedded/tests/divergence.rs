@@ -7,7 +7,7 @@ use crate::codec::letter::Content;
 use crate::node::Actions;
 use crate::node::files::checkups::Checkups;
 use crate::node::files::job::Work;
-use crate::raft::{Change, LogIndex, MemberChange};
+use crate::raft::LogIndex;
 use crate::replica::{Fingerprint, Range, Recheck, Sample};
 use crate::storage::{DiskError, DiskOp, FileName, ReadResults};
 use crate::typed::Typed;
@@ -190,20 +190,6 @@ fn housekeeping_adds_the_latest_replies_to_the_results_for_a_replay() {
     let before = results(node);
     node.housekeep_builds(&mut Actions::new());
     assert_ne!(results(node), before);
-}
-
-/// A build before link level 5 halts when a majority tells it of a digest, even if it has none itself.
-#[test]
-fn only_voter_tells_its_digest_to_no_older_build() {
-    for (is_alone, level, is_told) in [(true, 4, false), (true, 5, true), (false, 4, true)] {
-        let (mut hosts, mut out) = (Hosts::of(2), Actions::new());
-        let demotion = Request::Reconfigure(Change::one(MemberChange::Demote(NodeId(2))));
-        let call = if is_alone { Call::Other(demotion) } else { Call::Write("a".into()) };
-        assert!(hosts.call(1, call).is_ok());
-        set_link_level(&mut hosts[1].node, 2, level);
-        hosts[1].node.housekeep_comparisons(&mut out);
-        assert_eq!(messages(out).iter().any(|it| matches!(it, PeerMessage::Digest { .. })), is_told);
-    }
 }
 
 /// Runs the housekeeping of the comparisons, and returns the claims that it sends.
@@ -435,22 +421,6 @@ fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_repli
 }
 
 #[test]
-fn only_an_older_build_is_told_a_digest_again_and_only_after_its_first_claim() {
-    for (level, answers) in [(4, [1, 0]), (5, [0, 0])] {
-        let mut hosts = Hosts::of(2);
-        assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
-        let (index, node) = (hosts[1].applied(), &mut hosts[1].node);
-        set_link_level(node, 2, level);
-        housekeep(node);
-        for expected in answers {
-            let mut out = Actions::new();
-            node.digest_claimed(NodeId(2), index, 7, &mut out);
-            assert_eq!(messages(out).len(), expected);
-        }
-    }
-}
-
-#[test]
 fn alignment_accepts_a_changed_replay_and_is_stored_at_once() {
     let (node, mut out) = (&mut Sums::founded(1)[1].node, Actions::new());
     await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
@@ -487,14 +457,4 @@ fn answer_to_an_announced_range_of_replies_is_compared() {
         node.replies_claimed(NodeId(2), (after, last), hash_of_peer, &mut Actions::new());
         assert_eq!(differences(node).is_empty(), hash_of_peer == hash);
     }
-}
-
-#[test]
-fn blank_digest_is_safe_to_repeat_to_an_older_build() {
-    let (mut hosts, _) = written();
-    let (node, mut out) = (&mut hosts[1].node, Actions::new());
-    set_link_level(node, 2, 4);
-    housekeep(node);
-    node.repeat_digest(NodeId(2), &mut out);
-    assert!(matches!(messages(out)[..], [PeerMessage::Digest { .. }]));
 }

@@ -56,14 +56,14 @@ fn scrub_that_is_requested_during_another_follows_it() {
 }
 
 #[test]
-fn node_of_a_named_cluster_gets_its_vote_back_with_an_empty_or_a_damaged_disk() {
+fn node_gets_its_vote_back_with_an_empty_or_a_damaged_disk() {
     for is_wiped in [true, false] {
-        let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| founder(id, 3).named("shop")));
+        let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| repairing(id, 3)));
         assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
         let disk_of = |hosts: &Hosts| hosts[1].node.roster.configuration.members[&NodeId(3)].disk;
         let (old, mut disk) = (disk_of(&hosts), hosts.crash(3));
         disk.spoil(FileName::Vote, |bytes| bytes.fill(0xaa));
-        hosts.start(founder(3, 3).named("shop"), if is_wiped { MemoryDisk::default() } else { disk });
+        hosts.start(repairing(3, 3), if is_wiped { MemoryDisk::default() } else { disk });
         hosts.run_until(Hosts::are_ready);
         assert!(disk_of(&hosts) != old && hosts[1].node.roster.configuration.is_voter(NodeId(3)));
         assert_eq!(hosts.call(3, Call::Read("all".into())), reply("a,"));
@@ -93,12 +93,12 @@ fn snapshot_that_meets_a_damaged_identity_has_it_written_again() {
 
 #[test]
 fn node_that_gives_up_a_rolled_back_state_refuses_its_reads_and_tells_its_watchers() {
-    let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| founder(id, 3).named("shop")));
+    let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| repairing(id, 3)));
     let old = hosts.disk(3).clone();
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
     hosts.run_for(1_100_000);
     hosts.crash(3);
-    hosts.start(founder(3, 3).named("shop"), old);
+    hosts.start(repairing(3, 3), old);
     hosts[3].read_local(1, "all".into(), Freshness::MinIndex(99));
     hosts[3].join_barrier(2);
     assert_eq!((hosts.finish(1), hosts.ended.len()), (refused(Refused::Stopping), 0));

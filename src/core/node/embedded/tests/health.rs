@@ -135,14 +135,6 @@ fn writes_are_hopeless_once_the_leader_or_three_of_five_disks_are_full() {
     }
 }
 
-#[test]
-fn voter_with_an_older_build_counts_once_it_has_the_committed_log() {
-    let mut hosts = Hosts::of(3);
-    set_link_level(&mut hosts[1].node, 2, crate::codec::peer::BUILDS_LEVEL - 1);
-    hosts.run_for(4_000_000);
-    assert_eq!(hosts[1].health().needed, None);
-}
-
 /// The shared side of a database, whose condition the test sets. Its scrub has three slices, which it notes.
 #[derive(Default)]
 pub(super) struct Database {
@@ -284,7 +276,9 @@ fn ailment_is_logged_at_its_beginning_and_at_its_end_and_explains_a_full_disk() 
         node.space.lacks_descriptors = lacks_descriptors;
         node.log_ailment(&mut out);
         match out.iter().as_slice() {
-            [node::Action::Note(note)] => assert!(!line.is_empty() && note.0.starts_with(line)),
+            [node::Action::Note(note) | node::Action::Warn(note)] => {
+                assert!(!line.is_empty() && note.0.starts_with(line))
+            }
             other => assert!(line.is_empty() && other.is_empty()),
         }
         let is_explained = [Full, Hangs].map(|it| node.describe_trouble(it).contains("no file descriptor"));

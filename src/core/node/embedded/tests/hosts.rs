@@ -56,29 +56,32 @@ impl<S: StateMachine> IndexMut<u64> for Hosts<S> {
     }
 }
 
-/// Returns the settings of the founder `id` of `size` nodes. Node 1 has the shortest election timeout.
+/// Returns the settings of the founder `id` of `size` nodes. Node 1 has the shortest election timeout. Without self-repair, founders do not listen first.
 pub(super) fn founder(id: u64, size: u64) -> Config {
-    let mut config = Config::new(id, (1..=size).map(|id| (id, address(id))), random());
+    let mut config =
+        Config::new(id, (1..=size).chain([id]).map(|id| (id, address(id))), random()).named("shop");
+    config.options = config.options.self_repair(false);
     config.node.raft.election_timeout = if id == 1 { 300_000 } else { 900_000 };
+    config
+}
+
+/// Returns the settings of a node that knows no peer, and waits until a cluster adds it.
+pub(super) fn waiting(id: u64) -> Config {
+    let mut config = founder(id, 0);
+    config.options = config.options.may_found(false);
+    config
+}
+
+/// Like `founder`, but with self-repair, as in a driver.
+pub(super) fn repairing(id: u64, size: u64) -> Config {
+    let mut config = founder(id, size);
+    config.options = config.options.self_repair(true);
     config
 }
 
 impl Hosts {
     pub(super) fn of(size: u64) -> Self {
         Self::founded(size)
-    }
-
-    /// Returns a single node whose cluster has never been upgraded.
-    pub(super) fn of_first_version() -> Self {
-        let mut hosts = Self::of(1);
-        hosts.start(founder(1, 1), MemoryDisk::default());
-        for _ in 0..30 {
-            hosts.step(1);
-            hosts[1].node.startup.raised_in_term = None;
-        }
-        hosts.run_until(Self::are_ready);
-        assert_eq!(hosts[1].node.version(), crate::raft::Version::FIRST);
-        hosts
     }
 }
 

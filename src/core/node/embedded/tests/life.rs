@@ -19,29 +19,21 @@ fn begin_each_kind(machine: &mut Embedded<Tape>) {
 #[test]
 fn invalid_settings_are_refused_with_their_reason() {
     let of = |id: u64, founders: &[u64]| Config::new(id, founders.iter().map(|&id| (id, "a:1")), 7);
-    let joining = |address: &str, seeds| of(2, &[]).joining(address.into(), vec!["a:1".into(); seeds]);
-    let mut joining_founder = joining("b:1", 1);
-    joining_founder.node.founders = of(1, &[1]).node.founders;
-    let mut learner = of(1, &[1]);
-    learner.is_learner = true;
+    let start = |config| Embedded::<Tape>::new(config, Supervisor::UNGUARDED, Now::new(0, 0));
     for (config, reason) in [
-        (of(1, &[]), "needs founders"),
+        (of(1, &[1]), "add .named(\"NAME\")"),
         (of(0, &[1]), "count from 1"),
         (of(1, &[0, 1]), "count from 1"),
-        (joining("b:1", 0), "as its seed"),
-        (joining_founder, "and no founders"),
-        (joining("0.0.0.0:1", 1), "only for binding"),
-        (learner, "a learner needs"),
-        (of(1, &[1]).named(""), "1 to 255 bytes"),
+        (of(1, &[1]).named("n".repeat(256)), "1 to 255 bytes"),
         (of(1, &[1]).named("a\n"), "control characters"),
         (of(1, &[2]).named("c"), "this node's own id"),
         (of(1, &[1, 2]).named("c"), "an address of its own"),
         (Config::new(1, [(1, "10.0.0.1:0")], 7).named("c"), "only for binding"),
     ] {
-        let error = config.validate().expect_err(reason);
+        let error = start(config).expect_err(reason);
         assert!(error.0.contains(reason), "{error}");
     }
-    assert_eq!([of(1, &[1]), joining("b:1", 1), of(1, &[1]).named("c")].map(|it| it.validate()), [Ok(()); 3]);
+    assert!(start(of(1, &[1]).named("c")).is_ok());
 }
 
 #[test]
@@ -229,12 +221,12 @@ fn node_awaits_the_catalog_until_it_has_applied_the_newest_amendment() {
 fn empty_node_lacks_the_catalog_unless_it_can_only_be_a_founder() {
     let mut hosts = Hosts::of(1);
     hosts.muted.extend([2, 3, 4]);
-    for config in [founder(2, 1), founder(3, 5), founder(4, 5).named("shop")] {
+    for config in [super::hosts::waiting(2), founder(3, 5), super::hosts::repairing(4, 5)] {
         hosts.start(config, MemoryDisk::default());
     }
     hosts.run_for(0);
     assert_eq!([1, 2, 3, 4].map(|id| hosts[id].node.lacks_catalog()), [false, true, false, true]);
-    assert!(hosts[2].health().to_string().starts_with("not ready: it waits until a cluster adds it"));
+    assert!(hosts[2].health().to_string().starts_with("not ready: it joins its cluster"));
     hosts.crash(3);
     hosts.crash(4);
     hosts.muted.clear();
@@ -245,8 +237,8 @@ fn empty_node_lacks_the_catalog_unless_it_can_only_be_a_founder() {
 
 #[test]
 fn newest_amendment_is_none_until_the_catalog_has_changed() {
-    assert_eq!(Hosts::of_first_version()[1].node.newest_amendment(), None);
     let mut hosts = Hosts::of(1);
+    assert_eq!(hosts[1].node.newest_amendment(), None);
     hosts[1].set_priority(1, NodeId(1), 3);
     assert!(hosts.finish(1).is_ok());
     assert_eq!(hosts[1].node.newest_amendment(), hosts[1].node.replica().map(|it| it.applied()));
@@ -264,17 +256,8 @@ fn new_member_awaits_no_amendment_that_only_another_cluster_has_named() {
 }
 
 #[test]
-fn only_a_name_seeds_or_the_list_of_founders_give_a_node_a_wish() {
-    use crate::codec::letter::Wish;
-    let joining = founder(2, 1).joining(address(2), vec![address(1)]);
-    let wishes =
-        [founder(2, 1), founder(1, 1), founder(1, 1).named("shop"), joining].map(|it| it.enrolment().wish);
-    assert_eq!(wishes, [Wish::Nothing, Wish::Modest, Wish::Voter, Wish::Voter]);
-}
-
-#[test]
 fn node_gets_its_random_number_its_supervisor_and_the_options_that_suit_a_program() {
-    let mut config = Config::new(1, [(1, "a:1")], 7 << 64 | 9);
+    let mut config = Config::new(1, [(1, "a:1")], 7 << 64 | 9).named("shop");
     config.options = config.options.heavy_work(Some(1)).chunked_replies(true);
     let machine = Embedded::<Tape>::new(config, Supervisor::LOCKSTEP, Now::new(0, 0)).unwrap();
     let Node { config, options, is_embedded, .. } = &machine.node;

@@ -5,7 +5,7 @@ use crate::codec::frame::Frame;
 use crate::node::embedded::dialling::{LIFETIME, PATIENCE};
 
 fn listening() -> Embedded<Tape> {
-    let config = Config::new(1, [(1, "a")], 7 << 100);
+    let config = Config::new(1, [(1, "a")], 7 << 100).named("shop");
     let mut machine = Embedded::new(config, Supervisor::UNGUARDED, Now::new(0, 0)).unwrap();
     assert_eq!(machine.accept(), None, "the node has not read its disk");
     machine.links.is_listening = true;

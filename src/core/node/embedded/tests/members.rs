@@ -118,7 +118,7 @@ fn learner_is_added_only_if_it_answers_at_its_address_under_its_id() {
     let member = Some(CallError::Refused(Refused::Change(ChangeRefused::AlreadyMember(NodeId(1)))));
     for (id, at, error) in [(2, 2, None), (2, 3, unreachable(2)), (3, 2, unreachable(3)), (1, 2, member)] {
         let mut hosts = Hosts::of(1);
-        hosts.start(founder(2, 1), MemoryDisk::default());
+        hosts.start(super::hosts::waiting(2), MemoryDisk::default());
         hosts[1].add_learner(1, NodeId(id), address(at));
         let members = if error.is_none() { 2 } else { 1 };
         assert_eq!(hosts.finish(1).err(), error, "{id} at {at}");
@@ -212,18 +212,15 @@ fn alignment_that_is_interrupted_says_that_states_may_have_changed() {
 }
 
 #[test]
-fn node_with_a_seed_joins_as_it_wishes_only_if_the_leader_admits_joiners() {
-    for (admits, is_learner, role) in
-        [(true, false, "voter"), (true, true, "learner"), (false, false, "none")]
-    {
+fn node_that_lists_one_member_joins_as_it_wishes() {
+    for (is_learner, role) in [(false, "voter"), (true, "learner")] {
         let mut hosts = Hosts::of(2);
-        hosts[1].node.belonging.enrolment.admits = admits;
-        let mut config = Config::new(3, [(3, "")], random()).joining(address(3), vec![address(2)]);
+        let mut config = Config::new(3, [2, 3].map(|id| (id, address(id))), random()).named("shop");
         config.is_learner = is_learner;
         hosts.start(config, MemoryDisk::default());
         hosts.run_for(3_000_000);
         assert_eq!(hosts[1].node.roster.configuration.role(NodeId(3)), role);
-        assert_eq!(hosts[3].health().is_ready(), admits);
+        assert!(hosts[3].health().is_ready());
     }
 }
 
@@ -243,12 +240,8 @@ fn leader_that_learns_of_its_removal_during_a_transfer_halts_when_that_has_ended
 #[test]
 fn leader_dials_an_applicant_again_after_a_failed_dial() {
     let mut hosts = Hosts::of(1);
-    hosts[1].node.belonging.enrolment.admits = true;
     hosts.unreachable.insert(2);
-    hosts.start(
-        Config::new(2, [(2, "")], random()).joining(address(2), vec![address(1)]),
-        MemoryDisk::default(),
-    );
+    hosts.start(founder(2, 2), MemoryDisk::default());
     hosts.run_for(500_000);
     assert_eq!(voters(&hosts, 1), [1]);
     hosts.unreachable.clear();
@@ -262,16 +255,6 @@ fn leader_that_no_majority_confirms_does_not_judge_the_membership() {
     hosts[1].call(1, change(MemberChange::Remove(NodeId(9))));
     let ending = hosts.finish(1);
     assert!(matches!(ending, Err(CallError::Refused(Refused::NoLeader | Refused::TimedOut))), "{ending:?}");
-}
-
-#[test]
-fn follower_sends_no_order_to_a_leader_that_cannot_read_it() {
-    let mut hosts = Hosts::of(3);
-    set_link_level(&mut hosts[2].node, 1, crate::codec::peer::LETTER_LEVEL - 1);
-    hosts[2].call(1, change(MemberChange::Demote(NodeId(3))));
-    assert_eq!(hosts.at_once(1), Some(refused(Refused::NotLeader(NodeId(1)))));
-    hosts[2].leave(2);
-    assert_eq!(hosts.at_once(2), Some(refused(Refused::NotRaised)));
 }
 
 #[test]

@@ -34,7 +34,7 @@ mod readers;
 mod reads;
 mod steps;
 
-use self::hosts::{Hosts, address, founder, random};
+use self::hosts::{Hosts, address, founder, random, repairing};
 use super::*;
 use crate::codec::frame::FRAME_HEADER;
 use crate::codec::peer::PeerMessage;
@@ -93,11 +93,4 @@ fn tend_members(machine: &mut Embedded<Tape>, time: Micros) -> Vec<Action<Tape>>
     machine.members.wake_at = Some(0);
     machine.tend_members(&mut out);
     out
-}
-
-/// Makes `node` believe that its `peer` runs a build with this link `level`.
-fn set_link_level<S: StateMachine>(node: &mut Node<S>, peer: u64, level: u16) {
-    let mut incarnation = node.links.incarnation(NodeId(peer)).unwrap();
-    incarnation.announcement.link_level = level;
-    node.links.set_incarnation(NodeId(peer), incarnation);
 }

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::codec::announcement::Announcement;
+use crate::codec::card::{Card, Enclosure};
 use crate::codec::letter::{Content, Letter, Receipt};
-use crate::codec::peer::{LETTER_LEVEL, MAX_HEADER};
+use crate::codec::peer::MAX_HEADER;
 use crate::node::belonging::PAUSE;
 use crate::raft::{
     Change, ChangeRefused, DEFAULT_PRIORITY, DiskId, Member, MemberChange, TransferFailed, Version,
@@ -139,7 +140,6 @@ fn transfer_waits_for_another_only_if_that_may_be_its_own_earlier_attempt() {
 #[test]
 fn follower_repeats_an_order_after_a_pause_with_the_rest_of_its_timeout() {
     let (machine, order) = (&mut Hosts::of(2)[2], Order::AddLearner { id: NodeId(3), address: address(3) });
-    set_link_level(&mut machine.node, 1, LETTER_LEVEL);
     let (number, term) = (machine.last_number, machine.node.term);
     let attempt = |id, timeout| [Content::Order { id: number + id, term, timeout, order: order.clone() }];
     begin(machine, order.clone());
@@ -228,17 +228,6 @@ fn leader_says_that_a_learner_is_a_member_only_after_a_majority_has_confirmed_it
 }
 
 #[test]
-fn priority_waits_for_a_barrier_and_for_the_first_upgrade_of_a_new_cluster() {
-    for (upgrade, ending) in [(None, Some(refused(Refused::NotRaised))), (Some(0), None)] {
-        let machine = &mut Hosts::of_first_version()[1];
-        machine.node.startup.raised_in_term = upgrade;
-        assert_eq!(begin(machine, Order::Priority(NodeId(1), 3)), None);
-        assert_eq!(requests(machine), [Request::Barrier]);
-        assert_eq!((confirm(machine, Outcome::Applied(1)), requests(machine)), (ending, vec![]));
-    }
-}
-
-#[test]
 fn default_priority_leaves_no_record() {
     let mut hosts = Hosts::of(1);
     let records = |hosts: &Hosts| hosts[1].node.replica().unwrap().catalog().iter().count();
@@ -263,7 +252,8 @@ fn greeting_of_an_outdated_learner_ends_only_the_order_that_adds_it() {
     }
     let link = connects(&tend_members(machine, 0))[0].0;
     machine.connected(link);
-    machine.receive(link, &older.seal(&welcome).0.concat());
+    let enclosure = Enclosure { card: Card::blank(NodeId(2)), application: None, decision: None };
+    machine.receive(link, &older.seal(&welcome, &enclosure).0.concat());
     let outdated = Refused::Raise(RaiseRefused::Outdated(NodeId(2), Version::FIRST));
     assert_eq!(endings(tend_members(machine, 0)), [(2, refused(outdated))]);
 }

@@ -1,10 +1,6 @@
-//! Tests of the probes for new learners, and of the applications of nodes that join or leave.
+//! Tests of the probes for new learners.
 
 use super::*;
-use crate::codec::card::CARD_LEVEL;
-use crate::codec::letter::{Content, Decision, Letter};
-use crate::codec::peer::LETTER_LEVEL;
-use crate::node::belonging::PAUSE;
 use crate::node::embedded::dialling::{LIFETIME, PATIENCE};
 use crate::raft::ChangeRefused;
 
@@ -72,78 +68,6 @@ fn failure_of_a_probe_ends_only_that_probe_and_is_explained() {
         assert_eq!(closes(&actions), [link]);
         let Some(Action::Warn(text)) = actions.last() else { panic!("{actions:?}") };
         assert!(text.starts_with("cannot connect to node 3") && text.contains(reason), "{text}");
-    }
-}
-
-/// Starts node 2 with a seed that is down. Returns the hosts, and the link of a new probe of that seed.
-fn joiner() -> (Hosts, LinkId) {
-    let mut hosts = Hosts::of(1);
-    let config = Config::new(2, [(2, "")], random()).joining(address(2), vec![address(2), address(9)]);
-    hosts.start(config, MemoryDisk::default());
-    assert_eq!([1, 2].map(|id| hosts[id].members.wake_at), [None, Some(0)]);
-    assert!(probed(&mut hosts[2], 0).is_empty(), "the node has not read its disk");
-    hosts.run_for(0);
-    let probes = connects(&tend_members(&mut hosts[2], PAUSE));
-    assert!(matches!(&probes[..], [(_, seed)] if *seed == address(9)), "{probes:?}");
-    (hosts, probes[0].0)
-}
-
-/// Answers a probe as release 0.1.8 does, with `members` of which node 6 leads.
-fn answer_without_a_card(machine: &mut Embedded<Tape>, link: LinkId, members: &[u64]) {
-    let content = Content::Decision {
-        decision: Decision::Wait("ask the leader".into()),
-        leader: Some(NodeId(6)),
-        members: members.iter().map(|&id| (NodeId(id), address(id))).collect(),
-        card: None,
-    };
-    let frame = PeerMessage::Letter(Box::new(Letter(content))).seal(|_| Default::default());
-    machine.connected(link);
-    machine.receive(link, &frame.0.concat());
-    tend_members(machine, 0);
-    machine.events.clear();
-}
-
-#[test]
-fn joiner_asks_the_leader_that_an_older_seed_has_named_until_that_leader_fails() {
-    let (mut hosts, link) = joiner();
-    let machine = &mut hosts[2];
-    answer_without_a_card(machine, link, &[5, 6]);
-    let probes = connects(&tend_members(machine, PATIENCE));
-    assert_eq!(Vec::from_iter(probes.iter().map(|it| it.1.clone())), [9, 6].map(address));
-    machine.closed(probes[1].0, "refused");
-    assert_eq!(probed(machine, PATIENCE), [address(9)]);
-}
-
-#[test]
-fn older_seed_that_names_no_members_counts_as_a_stranger() {
-    let (mut hosts, link) = joiner();
-    answer_without_a_card(&mut hosts[2], link, &[]);
-    hosts.step(2);
-    assert!(hosts[2].node.obstacle().contains("is not a member"), "{}", hosts[2].node.obstacle());
-}
-
-#[test]
-fn answer_to_an_application_to_join_is_ignored_once_the_node_leaves() {
-    let (mut hosts, link) = joiner();
-    let machine = &mut hosts[2];
-    machine.leave(1);
-    tend_members(machine, 0);
-    answer_without_a_card(machine, link, &[6]);
-    assert_eq!(probed(machine, PATIENCE), [address(9)]);
-}
-
-#[test]
-fn leaving_node_probes_its_leader_at_once_but_only_if_that_reads_no_cards() {
-    for (has_seeds, level, probes) in
-        [(false, LETTER_LEVEL, 1), (true, LETTER_LEVEL, 1), (false, CARD_LEVEL, 0)]
-    {
-        let machine = &mut Hosts::of(2)[2];
-        set_link_level(&mut machine.node, 1, level);
-        machine.node.belonging.enrolment.seeds.extend(has_seeds.then(|| address(9)));
-        assert!(probed(machine, 0).is_empty());
-        assert_eq!(machine.members.wake_at, has_seeds.then_some(machine.now.mono + PATIENCE));
-        machine.leave(1);
-        assert_eq!(probed(machine, 0), vec![address(1); probes]);
     }
 }
 

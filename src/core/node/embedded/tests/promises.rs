@@ -132,7 +132,7 @@ fn latest_process_on_a_known_disk_waits_a_second_for_the_answer_to_its_own_ping(
     let facts = hosts[2].node.facts().unwrap();
     let node = &mut hosts[1].node;
     let mut copy = node.links.incarnation(PEER).unwrap();
-    copy.announcement.process = Some(7);
+    copy.announcement.process = 7;
     for (link, replaced) in [(links[0], vec![]), (links[1], vec![links[0]])] {
         let mut out = Actions::new();
         assert!(node.probe_predecessor(link, &facts, copy, &mut out));
@@ -151,17 +151,14 @@ fn latest_process_on_a_known_disk_waits_a_second_for_the_answer_to_its_own_ping(
 }
 
 #[test]
-fn new_process_waits_for_no_predecessor_with_another_disk_or_without_pings() {
+fn new_process_waits_for_no_predecessor_with_another_disk() {
     let mut hosts = Hosts::of(2);
     let facts = hosts[2].node.facts().unwrap();
     let node = &mut hosts[1].node;
-    for (level, disk) in [(1, DiskId(9)), (0, facts.disk)] {
-        set_link_level(node, 2, level);
-        let mut newcomer = node.links.incarnation(PEER).unwrap();
-        newcomer.disk = disk;
-        newcomer.announcement.process = Some(7);
-        assert!(!node.probe_predecessor(9, &facts, newcomer, &mut Actions::new()));
-    }
+    let mut newcomer = node.links.incarnation(PEER).unwrap();
+    newcomer.disk = DiskId(9);
+    newcomer.announcement.process = 7;
+    assert!(!node.probe_predecessor(9, &facts, newcomer, &mut Actions::new()));
 }
 
 #[test]

@@ -100,14 +100,11 @@ fn learner_is_not_asked() {
 }
 
 #[test]
-fn command_with_an_approved_skeleton_is_not_decoded_until_the_version_changes() {
-    let node = &mut Hosts::of_first_version()[1].node;
+fn command_with_an_approved_skeleton_is_not_decoded_again() {
+    let node = &mut Hosts::of(1)[1].node;
     assert_eq!(judge(node, vec![write(1); 5]).passed, 5);
-    assert_eq!(DECODINGS.take(), [1, 1]);
+    assert_eq!(DECODINGS.take(), [CLUSTER_VERSION; 2]);
     assert_eq!((judge(node, [write(1)]).passed, DECODINGS.take()), (1, vec![]));
-    // A leader that has applied no entry of its term does not know the version.
-    node.term += 1;
-    assert_eq!((judge(node, [write(1)]).passed, DECODINGS.take()), (1, vec![CLUSTER_VERSION]));
 }
 
 #[test]

@@ -180,7 +180,7 @@ fn each_kind_of_input_asks_for_a_step_at_once() {
     use crate::codec::letter::{Content, Letter};
     let inputs: [fn(&mut Embedded<Tape>); 10] = [
         |it| it.gatherings[WRITES].wake_at = Some(0),
-        |it| it.node.letters.push((1, Letter(Content::WhoIsThere))),
+        |it| it.node.letters.push((1, Letter(Content::Aligned(1)))),
         |it| it.set_priority(1, NodeId(1), 3),
         |it| it.leave(1),
         |it| it.report(Event::Wake),

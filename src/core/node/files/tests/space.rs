@@ -22,7 +22,7 @@ fn node_without_file_descriptors_behaves_as_on_a_full_disk() {
 #[test]
 fn leader_with_a_full_disk_refuses_writes_even_if_it_would_otherwise_hold_them_back() {
     let mut only = Lone::only();
-    only.node.startup.awaits_raise = true;
+    only.node.floor.holds_requests = true;
     only.step(Event::DiskRoom(false));
     assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
     assert!(!only.node.space.is_held);
@@ -33,7 +33,7 @@ fn leader_with_a_full_disk_refuses_writes_even_if_it_would_otherwise_hold_them_b
 #[test]
 fn held_writes_are_limited_to_the_uncommitted_bytes_but_the_oldest_always_stays() {
     let mut only = Lone::only();
-    only.node.startup.awaits_raise = true;
+    only.node.floor.holds_requests = true;
     only.steps((1..=3).map(|number| Event::request(number, write(""))).collect());
     for (limit, held) in [(3 * ENTRY_OVERHEAD, 3), (3 * ENTRY_OVERHEAD - 1, 2), (0, 1)] {
         only.node.config.raft.max_uncommitted_bytes = limit;
@@ -86,11 +86,11 @@ fn log_behind_a_copy_is_kept_within_twice_its_length_and_while_the_disk_has_room
 #[test]
 fn held_write_does_not_run_after_an_earlier_one_of_its_pipeline_has_timed_out() {
     let mut only = Lone::only();
-    only.node.startup.awaits_raise = true;
+    only.node.floor.holds_requests = true;
     let (id, deadline) = (RequestId { connection: 1, number: 1 }, Some(only.now() + 100));
     only.steps(vec![Event::Request { id, epoch: 0, deadline, request: write("a") }, piped(2, write("b"))]);
     assert_eq!(only.after(100).replies, [(1, refused(Refused::Busy))]);
-    only.node.startup.awaits_raise = false;
+    only.node.floor.holds_requests = false;
     assert_eq!(only.steps(Vec::new()).replies, [(2, refused(Refused::AfterRefusal))]);
 }
 
@@ -117,7 +117,7 @@ fn node_without_a_next_segment_takes_only_entries_that_fit_and_looks_full_near_t
 #[test]
 fn follower_takes_no_entries_while_it_is_behind_or_a_restart_would_lose_them() {
     let conditions: [fn(&mut Lone); 3] = [
-        |it| it.node.startup.awaits_raise = true,
+        |it| it.node.floor.holds_requests = true,
         |it| it.node.space.lacks_directory = true,
         |it| it.node.space.lacks_database = true,
     ];
@@ -145,7 +145,7 @@ fn write_waits_for_the_next_segment_and_the_log_does_not_look_full_meanwhile() {
 #[test]
 fn node_that_does_not_lead_holds_back_no_write() {
     let mut follower = Lone::follower();
-    follower.node.startup.awaits_raise = true;
+    follower.node.floor.holds_requests = true;
     follower.node.inbox.push(replica::Event::Request {
         tag: 1,
         client: 1,

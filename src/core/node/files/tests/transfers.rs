@@ -1,7 +1,7 @@
 //! Tests of single transitions in sending and receiving snapshots.
 
 use super::*;
-use crate::node::tests::rig::{Rig, unnamed};
+use crate::node::tests::rig::{Rig, plain};
 use crate::storage::LoadError;
 
 const CHUNK: u64 = 128 << 10;
@@ -146,7 +146,7 @@ fn snapshot_that_the_log_never_uses_is_removed_once_a_later_one_is_durable() {
 
 #[test]
 fn snapshot_file_outlives_a_newer_one_until_its_follower_gets_that_instead() {
-    let mut rig = Rig::leading(unnamed);
+    let mut rig = Rig::leading(plain);
     let mut ids = Vec::new();
     for _ in 0..2 {
         rig.ask(write("a"));

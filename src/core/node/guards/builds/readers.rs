@@ -5,8 +5,7 @@
 //! sends the command to the voters as a *question*, and holds all later writes until they have answered. That costs a
 //! round trip for each new variant or field, and again after a peer has restarted.
 //!
-//! A minority has no veto, because one node with a wrong build would then stop all writes. A node of release 0.1.8
-//! cannot be asked, and counts as a reader.
+//! A minority has no veto, because one node with a wrong build would then stop all writes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -18,7 +17,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::letter::Content;
-use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
+use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, LinkId, Node};
 use crate::raft::{CLUSTER_VERSION, NodeId, Version, is_majority};
 use crate::replica::{self, Demands, Outcome, Program, Refused, Request, StateMachine};
@@ -253,14 +252,13 @@ impl<S: StateMachine> Node<S> {
             command: Bytes::copy_from_slice(command),
         };
         let voters = self.links.open().map(|(peer, _)| peer);
-        let (awaited, mut readers): (Vec<_>, Vec<_>) = voters
+        let awaited: Vec<_> = voters
             .filter(|peer| self.roster.configuration.is_voter(*peer) && self.is_known_member(*peer))
-            .partition(|peer| self.links.route_to(*peer).is_some_and(|it| it.level >= BUILDS_LEVEL));
+            .collect();
         for peer in &awaited {
             self.send(*peer, &message, out);
         }
-        readers.push(self.config.raft.id);
-        Question { awaited, readers, others: BTreeMap::new(), seconds: 0 }
+        Question { awaited, readers: [self.config.raft.id].into(), others: BTreeMap::new(), seconds: 0 }
     }
 
     /// Answers a leader's question whether this build can read `command`.

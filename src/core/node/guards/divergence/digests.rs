@@ -8,7 +8,6 @@
 //! but does not count for a verdict on either side.
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
 use super::{Claims, Kind};
 use crate::codec::peer::PeerMessage;
@@ -23,10 +22,6 @@ const SAMPLES: usize = 256;
 
 /// The leader announces a digest after this many applied entries, and otherwise once a second.
 const ANNOUNCE_INTERVAL: LogIndex = 4096;
-
-/// The lowest link level of a build that knows blank claims. An older build without a digest halts as soon as a
-/// majority tells it of their digest.
-const KNOWS_BLANK: u16 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sample {
@@ -104,35 +99,12 @@ impl<S: StateMachine> Node<S> {
 
     fn announce_digest(&mut self, sample: Sample, out: &mut Actions<S>) {
         let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
-        let is_first = !digests.claims.awaits(sample.index, own);
         digests.claims.record(sample.index, own, sample.digest);
         if digests.announced.is_none_or(|it| it.index < sample.index) {
             digests.announced = Some(sample);
         }
-        for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
-            self.tell_digest(peer, sample, is_first, out);
-        }
+        self.broadcast(&PeerMessage::Digest { index: sample.index, digest: sample.digest }, out);
         self.compare_digests(sample, out);
-    }
-
-    /// Sends this node's claim to `peer`, unless that could halt an older build that has no digest.
-    ///
-    /// Such a peer is told once its own claim has shown that it has a digest. The first claim for an index, which
-    /// makes the peer answer, is safe unless this node alone is a majority.
-    fn tell_digest(&mut self, peer: NodeId, sample: Sample, is_first: bool, out: &mut Actions<S>) {
-        let Sample { index, digest, blank } = sample;
-        let is_safe = match self.divergence.digests.claims.of(index, peer) {
-            _ if digest == blank || self.knows_blank_claims(peer) => true,
-            Some(theirs) => theirs != blank,
-            None => is_first && self.roster.configuration.voters.len() > 1,
-        };
-        if is_safe {
-            self.send(peer, &PeerMessage::Digest { index, digest }, out);
-        }
-    }
-
-    fn knows_blank_claims(&self, peer: NodeId) -> bool {
-        self.links.route_to(peer).is_some_and(|route| route.level >= KNOWS_BLANK)
     }
 
     /// Repeats this node's newest claim to `peer`, which has just connected. In an idle cluster, a node that has
@@ -140,7 +112,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn repeat_digest(&mut self, peer: NodeId, out: &mut Actions<S>) {
         let digests = &self.divergence.digests;
         if let Some(sample) = digests.announced.filter(|it| it.index == digests.last_index()) {
-            self.tell_digest(peer, sample, false, out);
+            self.send(peer, &PeerMessage::Digest { index: sample.index, digest: sample.digest }, out);
         }
     }
 
@@ -153,14 +125,10 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
-        let is_news = digests.claims.of(index, peer).is_none();
         digests.claims.record(index, peer, digest);
         let Some(sample) = digests.at(index) else { return };
         if digests.claims.awaits(index, own) {
             return self.announce_digest(sample, out);
-        }
-        if is_news && digests.claims.of(index, own).is_some() && !self.knows_blank_claims(peer) {
-            self.tell_digest(peer, sample, false, out);
         }
         self.compare_digests(sample, out);
     }

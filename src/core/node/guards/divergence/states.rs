@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Kind, POSITIONS};
 use crate::codec::letter::{Content, Letter};
-use crate::codec::peer::{BUILDS_LEVEL, PeerMessage};
+use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, Node};
 use crate::raft::{LogIndex, NodeId, is_majority};
 use crate::replica::{Fingerprint, Sample, StateMachine};
@@ -67,7 +67,7 @@ impl<S: StateMachine> Node<S> {
         // The cost of a database is an estimate, which no stall raises. It can be an hour.
         let longest = if self.has_database() { Micros::MAX } else { LONGEST_REST };
         let has_rested = self.now.mono - states.hashed_at >= rest.min(longest);
-        let mut nodes = self.links.open_at(BUILDS_LEVEL).map(|(peer, _)| peer).chain([own]);
+        let mut nodes = self.links.open().map(|(peer, _)| peer).chain([own]);
         let is_complete = nodes.all(|it| states.claim(index, it).is_some());
         drop(nodes);
         if !is_complete

@@ -1,7 +1,6 @@
 //! The last stage of a start: creates the replica from a recovered or newly formed directory, and connects it to the
 //! other parts of the node.
 
-use alloc::format;
 use alloc::string::ToString;
 
 use super::State;
@@ -29,9 +28,9 @@ impl<S: StateMachine> Node<S> {
         // was completed earlier, or that this node joined an existing cluster.
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
-        let is_new = self.is_new_cluster(&recovered, last);
-        self.startup.is_successor = !is_new && self.is_new_successor(&recovered);
-        self.startup.raised_in_term = (is_new || self.startup.is_successor).then_some(0);
+        if self.is_new_cluster(&recovered, last) {
+            self.floor.note_new_cluster();
+        }
         self.await_amendment(crate::replica::last_amendment(recovered.entries.iter()));
         self.begin_membership(&recovered);
         let vote = recovered.vote;
@@ -84,7 +83,6 @@ impl<S: StateMachine> Node<S> {
         }
         replica.set_allowance(self.memory_budget);
         replica.choose_reply_hashing(replica.digest());
-        self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.disk.offer_stored_log(self.member.insert(Member { replica, log }), &self.config, &self.options);
         self.scrubs.read_at = self.now.mono;
@@ -121,26 +119,6 @@ impl<S: StateMachine> Node<S> {
         {
             let members = members.into_keys().collect();
             self.belonging.standing.begin_probation(members, self.startup.has_founded, self.now.mono);
-        }
-    }
-
-    /// Warns about each member whose address in the settings differs from its address in the log. The log takes
-    /// precedence, so an operator who has moved a node by changing only its command line needs to be told.
-    fn compare_addresses(&self, configuration: &Configuration, out: &mut Actions<S>) {
-        // With a name, the leader stores a node's new address by itself.
-        for (id, member) in configuration.members.iter().filter(|_| self.belonging.enrolment.name.is_none()) {
-            let Some(flag) = self.config.founders.get(id) else { continue };
-            let (peer, client) = (&member.peer_address, &member.client_address);
-            if (peer, client) != (&flag.peer, &flag.client) {
-                let text = format!(
-                    "the cluster knows node {id} as {peer}/{client}, and that counts; the settings here say {}/{}; if it has \
-                     moved there: {}",
-                    flag.peer,
-                    flag.client,
-                    self.options.advice.moving(*id, flag)
-                );
-                out.warn(text);
-            }
         }
     }
 }

@@ -73,7 +73,7 @@ impl<S: StateMachine> Node<S> {
             Err(error) if error.is_loss() => {
                 self.lose_disk(error.finding(), Fault::Directory(self.options.advice.explain(&error)))
             }
-            Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
+            Err(error) => self.fault = Some(Fault::Directory(self.options.advice.explain(&error))),
             Ok(Opened::Unformed(identity)) => {
                 if let Some(Err(text)) = self.startup.database.as_ref().map(|it| it.fits_empty_directory()) {
                     if !self.may_replace_database(None) {

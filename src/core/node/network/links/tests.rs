@@ -221,19 +221,6 @@ fn contact_is_dialled_without_a_delay_but_is_no_member() {
 }
 
 #[test]
-fn shorter_log_is_proved_only_on_a_link_that_was_dialled_after_the_first_suspicion() {
-    for (dialled_at, is_proved) in [(10, false), (11, true)] {
-        let mut links = links(2, &[1]);
-        assert!(links.opened(5, None, 10));
-        assert!(!links.suspect(NodeId(1), 5, 10));
-        assert!(!links.suspect(NodeId(1), 5, 11));
-        dialled(&mut links, dialled_at);
-        assert!(links.opened(6, Some(NodeId(1)), dialled_at));
-        assert_eq!(links.suspect(NodeId(1), 6, 20), is_proved);
-    }
-}
-
-#[test]
 fn only_an_incoming_link_stays_open_for_the_record_of_a_rejected_peer() {
     let mut links = links(2, &[1]);
     dialled(&mut links, 0);
@@ -245,12 +232,11 @@ fn only_an_incoming_link_stays_open_for_the_record_of_a_rejected_peer() {
 }
 
 #[test]
-fn handshake_forgets_the_backoff_the_suspicion_the_stamp_and_the_address_to_check() {
+fn handshake_forgets_the_backoff_the_stamp_and_the_address_to_check() {
     let (mut links, peer) = (links(2, &[1]), NodeId(1));
     for _ in 0..4 {
         fail_next_dial(&mut links);
     }
-    links.suspect(peer, 4, 0);
     links.set_stamped_term(peer, Some(7));
     links.dial_at(peer, "other:1", 0);
     links.establish(5, peer);
@@ -258,7 +244,6 @@ fn handshake_forgets_the_backoff_the_suspicion_the_stamp_and_the_address_to_chec
     links.closed(5, 0);
     assert_eq!(links.due(BACKOFF_MIN), [(peer, "h:1".into())]);
     assert!(links.is_dialling(peer) && links.opened(6, Some(peer), BACKOFF_MIN));
-    assert!(!links.suspect(peer, 6, BACKOFF_MIN));
 }
 
 #[test]

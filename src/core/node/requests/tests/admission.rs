@@ -20,30 +20,6 @@ fn nonce_of_a_session_has_at_most_64_bytes() {
     assert_eq!(follower.ask(2, open(65)).replies, [(2, refused(Refused::TooLarge))]);
 }
 
-/// An older leader would close the link on which such a request arrives.
-#[test]
-fn request_that_needs_a_newer_cluster_version_is_not_forwarded() {
-    let mut follower = Lone::old_follower();
-    for (number, request) in [(1, Request::Amend("user".into())), (2, block())] {
-        let output = follower.ask(number, request);
-        assert_eq!((output.replies, output.forwards), (vec![(number, refused(Refused::NotRaised))], vec![]));
-    }
-}
-
-#[test]
-fn long_request_is_too_large_for_an_old_cluster_only_once_the_node_has_caught_up() {
-    let mut follower = Lone::old_follower();
-    let node = &mut follower.node;
-    node.config.raft.max_entry_bytes = 1_000;
-    node.defer_heavy_work(u64::MAX);
-    let long = write_of_len(1_000);
-    assert_eq!(node.check_request(&long), Some(Refused::TooLarge));
-    let leader = node.leader.take();
-    assert_eq!(node.check_request(&long), Some(Refused::Busy), "it knows no leader");
-    (node.leader, node.term) = (leader, node.term + 1);
-    assert_eq!(node.check_request(&long), Some(Refused::Busy), "it has applied nothing of this term");
-}
-
 #[test]
 fn only_commands_and_queries_may_be_longer_than_an_entry() {
     let mut only = Lone::only();

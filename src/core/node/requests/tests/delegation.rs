@@ -4,7 +4,7 @@ use super::receipts::{Fallback, LONG};
 use super::*;
 use crate::budget::UNREAD_REPLIES;
 use crate::codec::forward::{ANSWERED_HEADER, Forwarded};
-use crate::codec::peer::{BUILDS_LEVEL, MAX_HEADER};
+use crate::codec::peer::MAX_HEADER;
 use crate::raft::{Change, ChangeRefused, MemberChange, Message};
 use crate::storage::DiskError;
 
@@ -131,18 +131,6 @@ fn halting_leader_refuses_forwarded_reads_but_not_writes_that_may_still_commit()
 }
 
 #[test]
-fn older_follower_gets_a_refusal_in_place_of_an_outcome_that_it_cannot_decode() {
-    let mut leader = Lone::leader();
-    let unreadable = Outcome::Unreadable("field".into());
-    for (level, expected) in
-        [(BUILDS_LEVEL, unreadable.clone()), (BUILDS_LEVEL - 1, refused(Refused::NotRaised))]
-    {
-        leader.set_peer_level(level);
-        assert_eq!(answer_to(&mut leader, write("a"), unreadable.clone()), expected);
-    }
-}
-
-#[test]
 fn reply_that_fits_into_no_frame_is_left_to_the_follower() {
     let mut leader = Lone::leader();
     leader.node.config.raft.max_entry_bytes = 1_000;
@@ -163,15 +151,12 @@ fn answers_for_a_closed_link_are_dropped() {
 fn long_replies_are_withheld_while_the_budget_is_unconfirmed() {
     let mut leader = Lone::leader();
     assert_eq!(leader.node.withhold(leader.link, UNREAD_REPLIES, Fallback::Log), None);
-    // A follower of level 3 would pass the refusal on to its client.
-    for (level, request, len, expected) in [
-        (4, read(), LONG - 1, reply_of_len(LONG - 1)),
-        (4, read(), LONG, refused(Refused::NoLeader)),
-        (4, write("a"), LONG, Outcome::Undetermined),
-        (3, read(), LONG, reply_of_len(LONG)),
+    for (request, len, expected) in [
+        (read(), LONG - 1, reply_of_len(LONG - 1)),
+        (read(), LONG, refused(Refused::NoLeader)),
+        (write("a"), LONG, Outcome::Undetermined),
     ] {
-        leader.set_peer_level(level);
-        assert!(answer_to(&mut leader, request, reply_of_len(len)) == expected, "{level}, {len}");
+        assert!(answer_to(&mut leader, request, reply_of_len(len)) == expected, "{len}");
     }
 }
 
@@ -212,7 +197,8 @@ fn refusal_that_rests_on_the_membership_waits_for_a_round_of_heartbeats() {
 #[test]
 fn temporary_refusal_of_a_change_does_not_wait() {
     let mut leader = Lone::leader();
-    leader.ask(1, Request::Reconfigure(Change::one(MemberChange::Remove(leader.peer))));
+    let learner = MemberChange::AddLearner { id: NodeId(4), member: crate::raft::testing::member(4) };
+    leader.ask(1, Request::Reconfigure(Change::one(learner)));
     let replies = leader.ask(2, Request::Reconfigure(promotion())).replies;
     assert!(matches!(replies[..], [(2, Outcome::Refused(Refused::Change(ChangeRefused::UnderWay { .. })))]));
 }
@@ -252,23 +238,15 @@ fn overtaken_write_is_dropped_only_if_it_names_its_origin() {
     }
 }
 
-/// Older nodes could not apply an entry with an origin.
-#[test]
-fn leader_that_has_not_applied_the_upgrade_is_busy_for_a_write_with_an_origin() {
-    let mut lone = Lone::old_follower();
-    lone.node.role = Role::Leader;
-    assert_eq!(submit(&mut lone, Some(5), 7, TIMEOUT), [(7, refused(Refused::Busy))]);
-}
-
 /// Rule 9.
 #[test]
 fn held_write_of_a_follower_does_not_run_after_an_earlier_one_has_timed_out() {
     let mut leader = Lone::leader();
-    leader.node.startup.awaits_raise = true;
+    leader.node.floor.holds_requests = true;
     submit(&mut leader, Some(5), 7, 100);
     leader.forward(8, write("b"));
     assert_eq!(leader.after(100).answers, [(7, refused(Refused::Busy))]);
-    leader.node.startup.awaits_raise = false;
+    leader.node.floor.holds_requests = false;
     let output = leader.forward(9, read());
     assert_eq!((output.answers, output.log_writes), (vec![(8, refused(Refused::AfterRefusal))], 0));
 }

@@ -20,7 +20,7 @@ use crate::replica::{Request, Tag};
 ///
 /// Three other terms describe all open (in-flight) writes at once, so they are not states:
 ///
-/// * *Traced* ([`Route::is_traced`]): the log entries of the writes name this node as the origin, so this node
+/// * *Traced*: the writes were forwarded. Their log entries name this node as the origin, so this node
 ///   finds the replies in its own log if the leader fails.
 /// * *Covered* (`Writes::covered_up_to`): an installed snapshot may contain the entries of the writes. This
 ///   node then cannot tell whether they have run, and answers `Undetermined` instead of sending them again.

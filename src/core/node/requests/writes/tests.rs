@@ -285,18 +285,6 @@ fn blocking_command_is_followed_in_the_log_but_does_not_count_as_a_write_in_prog
     assert_eq!(condition(&follower), (0, false));
 }
 
-/// Rule 8.
-#[test]
-fn write_without_an_origin_is_undetermined_as_soon_as_the_leader_cannot_tell() {
-    for is_link_lost in [false, true] {
-        let mut follower = Lone::old_follower();
-        let tag = follower.ask(1, write("a")).forwards[0].id;
-        let output =
-            if is_link_lost { follower.hang_up() } else { follower.answer(tag, Outcome::Undetermined) };
-        assert_eq!(output.replies, [(1, Outcome::Undetermined)]);
-    }
-}
-
 #[test]
 fn write_of_the_leader_is_left_to_its_replica() {
     let mut only = Lone::only();
@@ -364,7 +352,7 @@ fn snapshot_covers_the_writes_in_flight_only_if_it_reaches_their_term() {
 fn on_a_new_link(request: Request) -> Lone {
     let (mut follower, _) = sent(request);
     follower.node.config.raft.election_timeout = 1_000;
-    follower.call(|node, out| node.give_up_writes(|_, _| true, out));
+    follower.call(|node, _| node.give_up_writes(|_, _| true));
     replace_link(&mut follower);
     follower.steps(Vec::new());
     follower

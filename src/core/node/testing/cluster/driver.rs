@@ -5,7 +5,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::{Cluster, Process, addresses};
+use super::{Cluster, Process};
 use crate::clerk::Call;
 use crate::codec::frame::Frame;
 use crate::node::embedded::Action;
@@ -136,10 +136,7 @@ impl<S: StateMachine> Cluster<S> {
                 }
                 return Some(Effect::Reply(request, outcome));
             }
-            Action::Connect { link, peer, address } => {
-                // A node knows only the address of a seed.
-                let seed = machine.seeds.iter().flatten().find(|it| addresses(**it).peer == address);
-                let peer = seed.copied().unwrap_or(peer);
+            Action::Connect { link, peer, .. } => {
                 self.dial(id, link, peer);
                 return Some(Effect::Dial(peer));
             }

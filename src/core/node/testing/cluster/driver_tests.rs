@@ -61,24 +61,24 @@ fn outgrow_the_founder<S: TypedMachine<Command = u64, Query = (), Reply = u64>>(
 }
 
 #[test]
-fn cluster_of_models_grows_through_seeds_and_loses_its_founder() {
+fn cluster_of_models_grows_and_loses_its_founder() {
     outgrow_the_founder(Sums::of(1));
 }
 
 #[test]
-fn cluster_of_databases_grows_through_seeds_and_loses_its_founder() {
+fn cluster_of_databases_grows_and_loses_its_founder() {
     let mut files = BTreeMap::new();
     let open = move |id| OnDisk::from(Adder::open(Flaw::None, files.entry(id).or_default()));
     outgrow_the_founder(Cluster::on_disk(1, |_| {}, open));
 }
 
 #[test]
-fn joiner_asks_only_its_seeds_and_keeps_them_through_a_crash() {
+fn joiner_asks_only_its_peers_and_keeps_them_through_a_crash() {
     let mut cluster = Sums::of(3).like_drivers();
     cluster.crash(C);
     cluster.join_through(D, [C]);
     cluster.run_for(2 * SECOND);
-    assert!(cluster.health(D).to_string().starts_with("not ready: it joins its cluster"));
+    assert!(cluster.health(D).to_string().starts_with("not ready: it waits until all founders run"));
     cluster.crash(D);
     cluster.start(D);
     cluster.start(C);

@@ -13,7 +13,7 @@ impl<S: StateMachine> Cluster<S> {
         (config.raft.id, config.fresh_disk) = (id, DiskId(disk(id).0 | u128::from(self.starts) << 64));
         let Addresses { peer, client } = addresses(id);
         let member = Member { disk: config.fresh_disk, peer_address: peer, client_address: client };
-        self.add_machine(config, None);
+        self.add_machine(config);
         member
     }
 

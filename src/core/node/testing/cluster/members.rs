@@ -13,14 +13,13 @@ use crate::replica::{Request, StateMachine};
 impl<S: StateMachine> Cluster<S> {
     /// Starts another node with an empty disk. Pass the result to [`MemberChange::AddLearner`] to make it a member.
     pub fn join(&mut self, id: NodeId) -> Member {
-        self.add_machine(self.config_for(id), None);
+        self.add_machine(self.config_for(id));
         let Addresses { peer, client } = addresses(id);
         Member { disk: disk(id), peer_address: peer, client_address: client }
     }
 
-    /// Starts another node that [joins by itself](crate::node::embedded::Config::joining) as a voter, but does not run
-    /// the cluster. At each start, the node gets the addresses of the `seeds`, which need not exist yet. Every leader
-    /// of a test cluster admits such nodes.
+    /// Starts another node that joins by itself as a voter, but does not run the cluster. Its settings list the node
+    /// itself and the given `peers`, which need not exist yet.
     ///
     /// ```
     /// use quorate_core::{node::testing::Cluster, raft::NodeId, replica::testing::Tape};
@@ -37,9 +36,12 @@ impl<S: StateMachine> Cluster<S> {
     ///
     /// # Panics
     ///
-    /// If there are no seeds, or if the cluster has had a node with this id.
-    pub fn join_through(&mut self, id: NodeId, seeds: impl IntoIterator<Item = NodeId>) {
-        self.add_machine(self.config_for(id), Some(seeds.into_iter().collect()));
+    /// If there are no peers, or if the cluster has had a node with this id.
+    pub fn join_through(&mut self, id: NodeId, peers: impl IntoIterator<Item = NodeId>) {
+        let mut config = self.config_for(id);
+        config.founders = peers.into_iter().chain([id]).map(|it| (it, addresses(it))).collect();
+        assert!(config.founders.len() > 1, "node {id} needs a peer through which it can join");
+        self.add_machine(config);
     }
 
     /// Lets a node [leave](crate::node::embedded::Embedded::leave), as a driver's `Handle::leave` does, and runs the

@@ -211,7 +211,8 @@ impl Cluster {
         let last = node.log[node.commit - 1].id;
         let point =
             SnapshotPoint { last, stamp: Stamp::default(), configuration: self.configuration.clone() };
-        let identity = Identity { node: NodeId(1), disk: DiskId(1), cluster: Some(CLUSTER), boots: 1 };
+        let identity =
+            Identity { node: NodeId(1), disk: DiskId(1), cluster: Some(CLUSTER), boots: 1, name: None };
         let snapshot = node.disk.finish(SaveSnapshot::new(&identity, point, State(false))).take().unwrap();
         node.snapshot = node.commit;
         node.persist(None, Some(SnapshotSwitch { snapshot, keeps_suffix }), &[]);

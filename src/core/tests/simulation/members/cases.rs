@@ -13,10 +13,10 @@ use crate::{MS, SECOND};
 
 /// Returns a cluster of `count` nodes, each of which has had the one before it as its seed. Host 0 leads.
 fn grown(count: usize) -> World {
-    let mut world = World::empty(1).of_one(Build::Model, true);
+    let mut world = World::empty(1).of_one(Build::Model);
     world.network.delay = MS;
     for host in 1..count {
-        world.settings(host).seeds = vec![address(host - 1)];
+        world.list(host, host - 1);
         join(&mut world, host);
     }
     world
@@ -99,23 +99,13 @@ fn removed_node_comes_back_only_by_a_call() {
 }
 
 #[test]
-fn node_with_a_wrong_address_or_a_taken_id_is_not_added() {
+fn node_with_a_wrong_address_is_not_added() {
     check(&["joiner-is-added-at-any-address"], || {
         let mut world = grown(2);
-        world.settings(2).announced = address(3);
+        world.settings(2).founders[1].1 = address(3);
         assert!(stays_outside(&mut world, 2).contains("has not reached this node at \"4\""));
-        world.settings(4).id = 1;
-        assert!(stays_outside(&mut world, 4).contains("another node at \"1\" has the id 1"));
-        world.start(4);
-        world.finish_order(4, Ask::Leave).expect_err("its id stays a member");
         assert_eq!(world.voters(), [0, 1]);
     });
-}
-
-#[test]
-fn admission_is_off_unless_the_leader_turns_it_on() {
-    let mut world = World::empty(1).of_one(Build::Model, false);
-    assert!(stays_outside(&mut world, 1).contains("Config::admits_joiners"));
 }
 
 #[test]
@@ -173,21 +163,10 @@ fn members_move_to_new_addresses_one_after_the_other() {
         world.crash(old);
         world.hosts[new].drive.disk = std::mem::take(&mut world.hosts[old].drive.disk);
         world.settings(new).id = world.settings(old).id;
+        world.list(new, (old + 1) % 3 + 3 * usize::from(old == 2));
         join(&mut world, new);
     }
     world.judge_members(&[3, 4, 5]);
-}
-
-#[test]
-fn new_id_at_the_address_of_a_member_waits_for_its_removal() {
-    let mut world = grown(3);
-    world.wipe(2);
-    world.settings(2).id = 9;
-    world.start(2);
-    world.run_for(5 * SECOND);
-    assert!(world.node(2).health().to_string().contains("Handle::remove(3)"));
-    world.finish_order(1, change(MemberChange::Remove(NodeId(3)))).expect("it is removed");
-    join(&mut world, 2);
 }
 
 #[test]
@@ -196,6 +175,7 @@ fn copy_of_a_running_member_does_not_take_its_address() {
     world.run_for(3 * SECOND);
     world.restore(3, 2, world.hosts[2].drive.disk.clone());
     world.settings(3).id = 3;
+    world.list(3, 0);
     let before = world.committed(0).0;
     world.hosts[2].cut_until = world.now + 100 * MS;
     assert!(stays_outside(&mut world, 3).contains("running already") && world.committed(0).0 == before);
@@ -204,7 +184,7 @@ fn copy_of_a_running_member_does_not_take_its_address() {
 #[test]
 fn database_that_has_left_stays_outside_when_it_loses_data() {
     check(&["trial-disk-passes-for-new"], || {
-        let mut world = World::empty(1).of_one(Build::Database, true);
+        let mut world = World::empty(1).of_one(Build::Database);
         join(&mut world, 1);
         world.finish_order(1, Ask::Leave).expect("it leaves");
         assert!(world.damage(1) && stays_outside(&mut world, 1).contains("was removed"));
@@ -214,7 +194,7 @@ fn database_that_has_left_stays_outside_when_it_loses_data() {
 #[test]
 fn database_that_was_restored_from_a_copy_repairs_itself_while_it_is_busy() {
     check(&["busy-database-is-dropped"], || {
-        let mut world = World::empty(1).of_one(Build::Database, true);
+        let mut world = World::empty(1).of_one(Build::Database);
         (1..3).for_each(|host| join(&mut world, host));
         let database = world.hosts[2].database.lock().clone();
         // The restarted node applies this write again while its peers prove the rollback.
@@ -238,12 +218,12 @@ fn ask_deposed_leader(ask: Ask) -> Result<Outcome, CallError> {
     let wakes_at = world.now + 8 * SECOND;
     world.hosts[0].busy_until = wakes_at;
     world.hosts[0].cut_until = wakes_at + SECOND;
-    world.settings(3).seeds = vec![address(1)];
+    world.list(3, 1);
     join(&mut world, 3);
     world.finish_order(4, Ask::Leave).expect("it leaves");
     assert!(world.now < wakes_at && world.leads(0));
     world.wipe(4);
-    world.settings(4).seeds.clear();
+    world.settings(4).founders.remove(0);
     world.start(4);
     world.finish_order(0, ask)
 }
@@ -274,8 +254,7 @@ fn elect(world: &mut World, host: usize) {
 fn node_leaves_after_its_leader_has_moved() {
     let mut world = grown(4);
     world.swap_addresses(0, 4);
-    world.settings(0).announced = address(4);
-    world.settings(0).seeds = vec![address(1)];
+    world.list(0, 1);
     join(&mut world, 0);
     elect(&mut world, 0);
     world.finish_order(3, Ask::Leave).expect("it leaves");
@@ -284,7 +263,7 @@ fn node_leaves_after_its_leader_has_moved() {
 #[test]
 fn leader_whose_first_connections_came_too_early_still_repairs_an_empty_node() {
     check(&["early-dial-never-ends"], || {
-        let mut world = World::empty(1).of_one(Build::Database, true);
+        let mut world = World::empty(1).of_one(Build::Database);
         (1..3).for_each(|host| join(&mut world, host));
         world.kill(2);
         world.hosts[2].drive.slow_job = "read promises";
@@ -303,14 +282,9 @@ fn database_that_has_left_comes_back_as_its_health_advises() {
         let sizes =
             |world: &World| [0, 1].map(|it| world.node(it).status().roster.configuration.members.len());
         for restarts in [false, true] {
-            let mut world = World::empty(1).of_one(Build::Database, true);
+            let mut world = World::empty(1).of_one(Build::Database);
             (1..3).for_each(|host| join(&mut world, host));
             world.finish_order(2, Ask::Leave).expect("it leaves");
-            for host in 0..2 {
-                world.kill(host);
-                world.settings(host).admits_joiners = false;
-                join(&mut world, host);
-            }
             assert!(world.damage(2) && stays_outside(&mut world, 2).contains("add_learner(3, \"3\")"));
             world.finish_order(0, Ask::AddLearner(NodeId(3), address(2))).expect("it is added");
             world.run_at_most(SECOND, |it| sizes(it) == [3, 3]);

@@ -25,21 +25,14 @@ fn change(step: MemberChange) -> Ask {
 
 impl World {
     /// Lets host 0 found a cluster, and adds the hosts 1 to 5, which have not started yet.
-    fn of_one(mut self, build: Build, admits_joiners: bool) -> Self {
+    fn of_one(mut self, build: Build) -> Self {
         self.add_cluster(1, build);
-        self.settings(0).admits_joiners = admits_joiners;
-        self.settings(0).self_repair = true;
         self.form();
         self.settings(0).may_found = false;
         for (host, id) in (1..).zip([2, 3, 4, 5, 5]) {
             let first = self.settings(0).clone();
-            self.add_host(Settings {
-                id,
-                announced: address(host),
-                seeds: vec![address(0)],
-                admits_joiners: true,
-                ..first
-            });
+            self.add_host(Settings { id, ..first });
+            self.list(host, 0);
         }
         for host in &mut self.hosts {
             host.may_halt = true;
@@ -49,6 +42,12 @@ impl World {
 
     fn settings(&mut self, host: usize) -> &mut Settings {
         &mut self.hosts[host].settings
+    }
+
+    /// Gives `host` a list of peers that has only itself and the host `seed`, at their present addresses.
+    fn list(&mut self, host: usize, seed: usize) {
+        let peer = |at: usize| (self.hosts[at].settings.id, self.hosts[at].address.clone());
+        self.hosts[host].settings.founders = vec![peer(seed), peer(host)];
     }
 
     /// Spoils the log of `host`. Returns `false` if it has none.
@@ -130,7 +129,7 @@ impl Run {
             (Fate::HasLeft, 1..3) => {
                 world.wipe(host);
                 self.fates[host] = Fate::Stays;
-                world.settings(host).seeds = vec![address(voters[0])];
+                world.list(host, voters[0]);
                 self.met.insert("an id is used again");
             }
             _ => world.start(host),
@@ -204,12 +203,13 @@ impl Run {
     fn supervise(&mut self) {
         let members = self.world.members();
         for host in 0..6 {
+            let Settings { id, founders, .. } = &self.world.hosts[host].settings;
             let has_seed =
-                members.iter().any(|it| self.world.hosts[host].settings.seeds.contains(&address(*it)));
+                founders.iter().any(|(seed, at)| seed != id && members.iter().any(|it| address(*it) == *at));
             if !members.contains(&host) && !has_seed {
                 self.world.crash(host);
                 let seed = members[self.world.rng.below(members.len() as u64) as usize];
-                self.world.settings(host).seeds = vec![address(seed)];
+                self.world.list(host, seed);
             }
             self.world.start(host);
         }
@@ -218,7 +218,7 @@ impl Run {
 
 fn run(seed: u64) -> BTreeSet<&'static str> {
     let build = if seed % 3 == 2 { Build::Database } else { Build::Model };
-    let world = World::random(seed).of_one(build, true);
+    let world = World::random(seed).of_one(build);
     let mut run = Run { world, fates: [Fate::Stays; 6], patient: None, met: BTreeSet::new() };
     while run.world.now < 60 * SECOND {
         match run.world.rng.below(40) {

@@ -26,32 +26,18 @@ pub struct Settings {
     pub build: Build,
     pub id: u64,
     pub founders: Vec<(u64, String)>,
-    /// If there are any, the node joins through them instead of founding.
-    pub seeds: Vec<String>,
-    /// The address that a joining node gives as its own.
-    pub announced: String,
+    pub name: &'static str,
     pub may_found: bool,
-    pub admits_joiners: bool,
     pub self_repair: bool,
-    /// With a name, the three settings above have their defaults for a named cluster.
-    pub name: Option<&'static str>,
     pub is_learner: bool,
 }
 
 impl Settings {
     pub(super) fn config(&self, random: u128) -> Config {
-        let mut config = Config::new(self.id, self.founders.clone(), random);
+        let mut config = Config::new(self.id, self.founders.clone(), random).named(self.name);
         config.is_learner = self.is_learner;
-        if let Some(name) = self.name {
-            return config.named(name);
-        }
         config.options = config.options.self_repair(self.self_repair).may_found(self.may_found);
-        config.admits_joiners = self.admits_joiners;
-        if self.seeds.is_empty() {
-            config
-        } else {
-            config.joining(self.announced.clone(), self.seeds.clone())
-        }
+        config
     }
 }
 

@@ -95,17 +95,14 @@ impl World {
     pub fn add_cluster(&mut self, count: usize, build: Build) -> Vec<usize> {
         let founders = Vec::from_iter((1..).zip((self.hosts.len()..).map(address)).take(count));
         let cluster = self.add_history();
-        let settings = |(id, announced)| Settings {
+        let settings = |(id, _)| Settings {
             cluster,
             build,
             id,
             founders: founders.clone(),
-            seeds: Vec::new(),
-            announced,
+            name: "shop",
             may_found: true,
-            admits_joiners: false,
-            self_repair: false,
-            name: None,
+            self_repair: true,
             is_learner: false,
         };
         founders.iter().cloned().map(|it| self.add_host(settings(it))).collect()

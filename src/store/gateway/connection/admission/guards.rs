@@ -107,10 +107,8 @@ impl Connection {
         let catalog = process.access.catalog();
         let events = catalog.get(Catalog::KEYSPACE_EVENTS);
         if !MessageLimit::new(events, process.guards.memory_budget.room_for_messages()).admits(command)
-            && let Some(refusal) = self.recorded_refusal(
-                &Reply::error(&format!("{TOO_MANY_MESSAGES}: change fewer keys at a time")),
-                step,
-            )
+            && let Some(refusal) = self
+                .recorded_refusal(&Reply::error(&format!("{TOO_MANY_MESSAGES}: change fewer keys at a time")))
         {
             *command = refusal;
         }

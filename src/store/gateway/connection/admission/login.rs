@@ -16,7 +16,6 @@ use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::connection::batching::assembly::split_reply;
 use crate::gateway::connection::step::Held;
 use crate::gateway::connection::{Connection, Step};
-use crate::gateway::process::Process;
 use crate::gateway::reply::{self, Reply};
 use crate::gateway::server::kills_sessions_of_others;
 use crate::gateway::table::CommandSpec;
@@ -82,17 +81,15 @@ impl Login {
 
     /// Returns the owner under which this connection opens and uses `ONCE` sessions. It is derived from the
     /// user, so that users cannot use each other's sessions.
-    pub(crate) fn owner(&self, process: &Process) -> Owner {
-        Self::owner_for(self.user.as_deref(), process)
+    pub(crate) fn owner(&self) -> Owner {
+        Self::owner_for(self.user.as_deref())
     }
 
-    pub(crate) fn owner_for(user: Option<&User>, process: &Process) -> Owner {
+    pub(crate) fn owner_for(user: Option<&User>) -> Owner {
         match user.filter(|user| user.name != DEFAULT) {
-            Some(user) if process.version.has_identities() && !planted!("owner-has-16-bits") => {
-                Owner::identified(&user.name, user.identity)
-            }
-            Some(user) if process.version.has_catalog() => Owner::named(&user.name),
-            _ => Owner::default(),
+            Some(user) if planted!("owner-has-16-bits") => Owner::named(&user.name),
+            Some(user) => Owner::identified(&user.name, user.identity),
+            None => Owner::default(),
         }
     }
 }

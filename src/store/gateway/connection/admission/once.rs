@@ -73,18 +73,14 @@ impl Connection {
 
     /// Returns whether an error of the gateway can be stored in a session. That requires a command that does
     /// nothing but reply. Only the key-value store has such a command: the effects of a script without writes.
-    pub(in crate::gateway) fn can_record_refusals(&self, step: &Step<'_>) -> bool {
-        self.commands.has_scripts() && step.context.process.version.has_scripts()
+    pub(in crate::gateway) fn can_record_refusals(&self) -> bool {
+        self.commands.has_scripts()
     }
 
     /// Returns an encoded command that changes nothing and replies with `error`, or `None` if the cluster has
     /// no such command.
-    pub(in crate::gateway::connection) fn recorded_refusal(
-        &self,
-        error: &Reply,
-        step: &Step<'_>,
-    ) -> Option<Bytes> {
-        (self.can_record_refusals(step)).then(|| kv::Effects::default().finish(error.bytes()))
+    pub(in crate::gateway::connection) fn recorded_refusal(&self, error: &Reply) -> Option<Bytes> {
+        self.can_record_refusals().then(|| kv::Effects::default().finish(error.bytes()))
     }
 
     /// Handles a `ONCE` that the gateway refuses with `error`. Returns either a request that sends the error to
@@ -127,11 +123,11 @@ impl Connection {
         if self.current.marks & Stamp::INVALID != 0 || leaves_open(error.error_text()) || is_queued {
             return Err(error);
         }
-        let Some(command) = self.recorded_refusal(&error, step) else { return Err(error) };
+        let Some(command) = self.recorded_refusal(&error) else { return Err(error) };
         let numbers = once_numbers(self, arguments, step)?;
         match self.transaction {
             Some(_) => self.run_transaction(Some(numbers), Some(command), step),
-            None => Ok(Response::Request(self.once(numbers, command, 0, step))),
+            None => Ok(Response::Request(self.once(numbers, command, 0))),
         }
     }
 
@@ -152,7 +148,7 @@ impl Connection {
         let may_ask = self.is_once(self.current)
             && argv.len() == 4
             && !self.inbound.is_garbage
-            && self.can_record_refusals(step)
+            && self.can_record_refusals()
             && self.commands.resolve(&argv).zip(self.login.user()).is_some_and(|(spec, user)| {
                 !self.modes.is_sentinel && self.check_permissions(user, spec, &argv).is_ok()
             });

@@ -29,8 +29,8 @@ pub(in crate::gateway) struct Refusals {
     /// The number of input bytes that had arrived when a read last failed. A write that starts before this
     /// offset begins a refusal, because it might delete the data that the read should have returned.
     pub(in crate::gateway::connection) read_up_to: u64,
-    /// Whether a SELECT was refused because the cluster does not have the database yet, or has an unknown
-    /// outcome. Writes are refused until a SELECT succeeds, because they would go to the wrong database.
+    /// Whether a SELECT was refused because there is no such database, or has an unknown outcome.
+    /// Writes are refused until a SELECT succeeds, because they would go to the wrong database.
     pub(in crate::gateway) has_missing_database: bool,
     /// Whether a full disk has caused a refusal that no reply has reported yet, because only logged reads were
     /// affected so far. The next refused write then gets the disk-full error.

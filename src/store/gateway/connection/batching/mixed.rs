@@ -35,10 +35,7 @@ impl Connection {
         let process = step.context.process;
         // A long reply to a logged read cannot be aborted, and keeps an old version of the data in memory. Do
         // not log more reads while such replies exceed their memory budget.
-        if !crate::kv::level::has_logged_reads(process.version)
-            || self.commands.joining.is_none()
-            || process.node.keeps_old_data
-        {
+        if self.commands.joining.is_none() || process.node.keeps_old_data {
             return;
         }
         let pending = self.queue.pending();

@@ -21,7 +21,6 @@ use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::connection::admission::guards::NO_ROOM_FOR_REQUEST;
 use crate::gateway::connection::admission::once::leaves_open;
-use crate::gateway::connection::dispatch::takes_old_form;
 use crate::gateway::connection::encoding::{Encoding, is_long};
 use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
@@ -75,9 +74,6 @@ pub(in crate::gateway::connection) struct Transaction {
     word_bytes: usize,
     /// The database that the next queued command uses.
     database: Prefix,
-    /// Whether a queued command was encoded in a form that is valid only at feature level 0. EXEC fails if the
-    /// cluster has been upgraded since.
-    has_old_form: bool,
 }
 
 /// The reason why EXEC will discard a transaction.
@@ -279,7 +275,6 @@ impl Connection {
             return self.reject(Reply::error(NO_ROOM_FOR_REQUEST));
         }
         transaction.is_paused = is_paused;
-        transaction.has_old_form |= takes_old_form(&spec, arguments, step);
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
         match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
             Ok(()) => {
@@ -373,8 +368,7 @@ impl Connection {
     }
 
     /// Handles EXEC, or `ONCE … EXEC` if `once` is given. Runs the transaction unless a command failed to
-    /// queue, a permission was revoked, the keys span several hash slots, or the cluster upgrade has made an
-    /// encoding invalid.
+    /// queue, a permission was revoked, or the keys span several hash slots.
     ///
     /// EXEC ends the transaction and unwatches all keys, whatever its reply is.
     pub(in crate::gateway) fn exec(
@@ -403,7 +397,7 @@ impl Connection {
                     self.mark_invalid();
                     return Err(Reply::error(ABORTED));
                 });
-                match self.recorded_refusal(&error, step) {
+                match self.recorded_refusal(&error) {
                     Some(refusal) => return self.run_transaction(Some(numbers), Some(refusal), step),
                     None => error,
                 }
@@ -413,9 +407,6 @@ impl Connection {
             (None, None) if transaction.lacks_room => Reply::error(ABORTED),
             _ if transaction.crosses_slots => {
                 Reply::error(crate::gateway::connection::admission::slots::CROSSSLOT)
-            }
-            _ if transaction.has_old_form && step.context.process.version.machine > 0 => {
-                Reply::error(&kv::discarded("the cluster was upgraded since MULTI; send it again"))
             }
             _ => return self.run_transaction(once, None, step),
         };
@@ -516,7 +507,7 @@ impl Connection {
         };
         let slot = transaction.slot.unwrap_or_default();
         let request = match (call, once) {
-            (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
+            (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot),
             (call, None) => NodeRequest::of(call, slot, self.reads_locally(step) && watched.is_empty()),
         };
         let request = NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly));
@@ -569,15 +560,9 @@ impl Connection {
 
     /// Builds the request that runs an encoded command exactly once, in a session that belongs to this
     /// connection's user.
-    pub(in crate::gateway) fn once(
-        &self,
-        numbers: OnceNumbers,
-        command: Bytes,
-        slot: u16,
-        step: &Step<'_>,
-    ) -> NodeRequest {
+    pub(in crate::gateway) fn once(&self, numbers: OnceNumbers, command: Bytes, slot: u16) -> NodeRequest {
         let (OnceNumbers { session, seq, ack }, bytes) = (numbers, command.len());
-        let owner = self.login.owner(step.context.process);
+        let owner = self.login.owner();
         let request = owner.sign(Request::Once { session: owner.claim(session), seq, ack, command });
         NodeRequest { slot, ..NodeRequest::new(Kind::Write, request, bytes) }
     }

@@ -5,13 +5,12 @@
 //! connection runs between WATCH and its reply. While keys are watched, reads are linearizable even after
 //! READONLY, so that the client never reads a state older than the watched versions.
 
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::{Call, CommandError};
+use crate::command::CommandError;
 use crate::gateway::connection::{Connection, Continuation, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::kv;
@@ -20,44 +19,6 @@ use crate::redis::resp::parse_integer;
 /// The maximum number of keys that a connection can watch. The keys are sorted within a single step, which must
 /// stay short.
 const MAX_WATCHED: usize = 100_000;
-
-/// A WATCH command that is waiting for the versions of its keys.
-#[derive(Debug)]
-pub(crate) struct Watch {
-    pub(in crate::gateway::connection) keys: Vec<Bytes>,
-    /// The version query in its old form, for a store without tombstones (records of deleted keys). `None` once
-    /// the new form has been sent.
-    old_query: Option<Call>,
-    /// The reply to the old form of the query, kept as a fallback in case the store rejects the new form.
-    old_reply: Option<Bytes>,
-}
-
-impl Watch {
-    /// Handles the reply to a version query. Returns `Ok` with another query to send, or `Err` with the final
-    /// reply.
-    ///
-    /// With the old form of the query, WATCH does not notice that a missing key is created and deleted again.
-    /// The new form does, but needs a store with tombstones. A lagging node forwards its reads, and may not
-    /// know the cluster's feature level even after the reply. If the old form reports a missing key, the new
-    /// form is therefore tried as well, and the old reply is used if that fails.
-    pub(in crate::gateway::connection) fn next(&mut self, reply: Bytes) -> Result<Call, Bytes> {
-        let has_missing_key = reply.starts_with(b"*") && reply.windows(4).any(|it| it == b":0\r\n");
-        match self.old_query.take().filter(|_| has_missing_key) {
-            Some(query) => {
-                self.old_reply = Some(reply);
-                Ok(kv::watch(&query))
-            }
-            None => Err(self.old_reply.take().filter(|_| reply.starts_with(b"-ERR")).unwrap_or(reply)),
-        }
-    }
-
-    fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
-        self.old_query
-            .take_if(|_| kv::level::has_tombstones(step.context.process.version))
-            .as_ref()
-            .map(kv::watch)
-    }
-}
 
 impl Connection {
     pub(in crate::gateway) fn unwatch(&mut self) {
@@ -76,13 +37,11 @@ impl Connection {
             _ => Err(CommandError::Limit("ERR too many keys are watched: at most 100000 by one connection")),
         };
         let query = query.inspect_err(|_| self.begin_refusal())?;
-        let query = self.database().wrap(query, &mut BytesMut::new());
+        let query = kv::watch(&self.database().wrap(query, &mut BytesMut::new()));
         self.watching = Some(step.context.process.counters.watching.clone());
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()), old_reply: None });
-        let query = watch.new_query(step).unwrap_or(query);
-        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
+        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(keys)))
     }
 
     /// Stores the key versions that the node has returned for WATCH, and returns the reply for the client.

@@ -15,7 +15,7 @@ use crate::gateway::acl::{Rule, User, record_of};
 use crate::gateway::connection::{Continuation, DriverRequest, Kind, NodeRequest};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
-use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
+use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority};
 use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
 
 /// The maximum number of attempts for a change that keeps conflicting with concurrent changes of the same
@@ -28,16 +28,12 @@ pub(crate) enum Edit {
     User(Vec<u8>, Vec<Rule>),
     DeleteUser(Vec<u8>),
     Setting(&'static [u8], String),
-    /// Sets a `maxmemory-policy` under which the leader chooses the keys to evict. This needs a higher cluster
-    /// version than other settings.
-    Policy(String),
     Priority(NodeId, Priority),
 }
 
 /// The state of a pending command that changes replicated users or settings.
 #[derive(Debug)]
 pub(crate) struct Editing {
-    command: &'static str,
     edits: Vec<Edit>,
     /// The reply for the client if the pending amendment succeeds. `None` while no amendment is pending, as
     /// when this node is catching up.
@@ -58,20 +54,6 @@ pub(crate) fn too_many_rules() -> Reply {
 }
 
 impl Editing {
-    /// Returns the cluster version that the changes require, or `None` if `version` is sufficient.
-    fn missing(&self, version: Version) -> Option<u16> {
-        let missing = self.edits.iter().filter_map(|edit| match edit {
-            Edit::Priority(..) => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
-            Edit::Policy(_) => {
-                (!crate::kv::level::has_nominations(version)).then_some(Catalog::POLICIES_SINCE)
-            }
-            Edit::User(..) | Edit::DeleteUser(_) | Edit::Setting(..) => {
-                (!version.has_catalog()).then_some(Catalog::SINCE)
-            }
-        });
-        missing.max()
-    }
-
     /// Computes the new records from `catalog`, and returns the request that stores them unless the old records
     /// have changed. Also prepares the reply for the case of success.
     fn plan(&mut self, catalog: &Catalog) -> Result<Request, Reply> {
@@ -99,7 +81,6 @@ impl Editing {
                     amendment.set(catalog, &record, b"");
                 }
                 Edit::Setting(name, value) => amendment.set(catalog, name, value.as_bytes()),
-                Edit::Policy(name) => amendment.set(catalog, Catalog::MAXMEMORY_POLICY, name.as_bytes()),
                 Edit::Priority(id, priority) => {
                     let value =
                         if *priority == DEFAULT_PRIORITY { String::new() } else { format!("{priority}") };
@@ -115,36 +96,19 @@ impl Editing {
     /// Advances the change with the outcome of its pending request. Returns `Ok` with the next request, or
     /// `Err` with the final outcome.
     ///
-    /// After a read barrier or a conflict, the amendment is computed again from the newest catalog. If the
-    /// cluster version is too low, a no-op write and a second barrier first make sure that no upgrade is in
-    /// flight.
+    /// After a read barrier or a conflict, the amendment is computed again from the newest catalog.
     pub(in crate::gateway) fn next(
         &mut self,
         outcome: Outcome,
         process: &Process,
     ) -> Result<Request, Outcome> {
-        let missing = self.missing(process.version);
         let (verdict, catalog) = match outcome {
             // `+OK` and `-ERR` come from the driver, in reply to the node-local part of a CONFIG SET. Any other
             // reply is the node's answer to the amendment.
             Outcome::Reply(reply) if reply == "+OK\r\n" => return Ok(Request::Barrier),
             Outcome::Reply(reply) if reply.starts_with(b"-ERR ") => return Err(Outcome::Reply(reply)),
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
-            Outcome::Applied(_) if missing.is_none() => (Amended::Done, process.access.catalog()),
-            // A new cluster upgrades its version right after its first commit. Send a no-op write, which is
-            // ordered after that upgrade, before concluding that the version is too low.
-            Outcome::Applied(_) if self.tries == 0 => {
-                self.tries += 1;
-                return Ok(Request::MARKER);
-            }
-            Outcome::SessionClosed => return Ok(Request::Barrier),
-            Outcome::Applied(_) => {
-                let (command, since) = (self.command, missing.unwrap_or_default());
-                let text = format!(
-                    "ERR {command} needs cluster version {since}: upgrade every node, then run 'quorate upgrade'"
-                );
-                return Err(Reply::error(&text).into_outcome());
-            }
+            Outcome::Applied(_) => (Amended::Done, process.access.catalog()),
             failed => return Err(failed),
         };
         process.access.adopt(&catalog);
@@ -172,8 +136,7 @@ impl Edit {
         old: Vec<(&'static str, String)>,
         process: &Process,
     ) -> Result<NodeRequest, Reply> {
-        let mut first =
-            NodeRequest { request: Request::Barrier, ..Self::request("CONFIG SET", edits, process)? };
+        let mut first = NodeRequest { request: Request::Barrier, ..Self::request(edits, process)? };
         if let Continuation::Edit(it) = &mut first.continuation {
             (it.reply, it.own, it.undo) =
                 (None, Some(DriverRequest::Configure(own)), Some(DriverRequest::Configure(old)));
@@ -181,13 +144,8 @@ impl Edit {
         Ok(first)
     }
 
-    /// Returns the first request for applying `edits`. `command` is the command's name, for error messages.
-    /// Fails if an edited user is defined in this node's `aclfile`.
-    pub(crate) fn request(
-        command: &'static str,
-        edits: Vec<Self>,
-        process: &Process,
-    ) -> Result<NodeRequest, Reply> {
+    /// Returns the first request for applying `edits`. Fails if an edited user is defined in this node's `aclfile`.
+    pub(crate) fn request(edits: Vec<Self>, process: &Process) -> Result<NodeRequest, Reply> {
         for edit in &edits {
             if let Self::User(name, _) | Self::DeleteUser(name) = edit
                 && process.access.is_in_file(name)
@@ -197,7 +155,6 @@ impl Edit {
             }
         }
         let mut editing = Box::new(Editing {
-            command,
             edits,
             reply: None,
             tries: 0,
@@ -205,12 +162,9 @@ impl Edit {
             own: None,
             undo: None,
         });
-        // If the change cannot be made with the version or the catalog that this node knows, send a read
-        // barrier instead of an error. This node may merely be out of date.
-        let request = match editing.missing(process.version).is_none() {
-            true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
-            false => Request::Barrier,
-        };
+        // If the change cannot be made with the catalog that this node knows, send a read barrier instead of an error.
+        // This node may merely be out of date.
+        let request = editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier);
         Ok(NodeRequest::new(Kind::Write, request, 0).then(Continuation::Edit(editing)))
     }
 }

@@ -15,7 +15,6 @@ use crate::command::{Call, CommandInfo, MAX_VALUE, Needs};
 use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, DriverRequest, NodeRequest, Step};
-use crate::gateway::reply::Reply;
 use crate::gateway::table::CommandSpec;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Outcome;
@@ -30,9 +29,6 @@ pub(in crate::gateway) const fn is_long(bytes: usize, count: usize) -> bool {
     bytes > MAX_VALUE || count > 32 << 10
 }
 
-const NOT_UPGRADED: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len), which is 8 MiB until the \
-    cluster is upgraded: start this build on all nodes, then send UPGRADE";
-
 /// An encoding job that the driver runs on another thread, for [`DriverRequest::Encode`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Encoding(Source);
@@ -43,7 +39,6 @@ enum Source {
     Command {
         argv: Arc<Vec<Bytes>>,
         first: usize,
-        level: u64,
         prefix: Prefix,
     },
     Transaction(Vec<(Bytes, u64)>, Vec<Call>),
@@ -59,10 +54,10 @@ impl Encoding {
     pub fn run(self) -> Outcome {
         let call = match self.0 {
             Source::Transaction(watched, calls) => Some(kv::transaction(&watched, &calls)),
-            Source::Command { argv, first, level, prefix } => {
+            Source::Command { argv, first, prefix } => {
                 let (argv, space) = (&argv[first..], &mut BytesMut::new());
                 let info = crate::gateway::Commands::KEY_VALUE.resolve(argv).map(CommandSpec::info);
-                info.and_then(|it| it.encode(argv, level, space).ok()).map(|call| prefix.wrap(call, space))
+                info.and_then(|it| it.encode(argv, space).ok()).map(|call| prefix.wrap(call, space))
             }
         };
         call.map_or(Outcome::Undetermined, |(Call::Write(packed) | Call::Read(packed))| {
@@ -92,17 +87,10 @@ impl Connection {
         self.max_long_request > 0 && step.context.process.takes_orders
     }
 
-    /// Returns whether this node applies the fixed size limits of old clusters. It may be doing so only because
-    /// it has not learned the cluster's current feature level yet.
-    pub(in crate::gateway) fn may_miss_command_limits(&self, step: &Step<'_>) -> bool {
-        self.max_long_request > 0 && step.context.process.version.machine < kv::level::COMMAND_LIMITS
-    }
-
     /// Dispatches a command that may be long.
     ///
-    /// A long command may come through here up to three times: to catch up if the feature level seems too low
-    /// for it, to be sent to the driver for encoding, and finally to run with the result in `self.encoded`. A
-    /// command that is not long runs directly.
+    /// A long command comes through here twice: to be sent to the driver for encoding, and to run with the result in
+    /// `self.encoded`. A command that is not long runs directly.
     #[cold]
     pub(in crate::gateway) fn run_long(
         &mut self,
@@ -110,20 +98,13 @@ impl Connection {
         is_caught_up: bool,
         step: &mut Step<'_>,
     ) {
-        let version = step.context.process.version;
-        let Some((info, first)) = self.long_command(argv).filter(|_| self.max_long_request > 0) else {
-            return self.run(argv, is_caught_up, step);
-        };
-        if self.may_miss_command_limits(step) && !is_caught_up {
-            self.catch_up(argv, step);
-        } else if self.may_miss_command_limits(step) && argv.iter().any(|arg| arg.len() > MAX_VALUE) {
-            self.reject_invalid(Reply::error(NOT_UPGRADED));
-        } else if self.encoded.is_some() || !self.encodes_apart(step) || self.may_miss_command_limits(step) {
-            self.run(argv, is_caught_up, step);
-        } else {
-            let (argv, level, prefix) = (Arc::new(mem::take(argv)), version.machine, self.prefix(info));
-            let encoding = Encoding(Source::Command { argv: argv.clone(), first, level, prefix });
-            self.encode_apart(encoding, Awaiting::Command(argv), step);
+        match self.long_command(argv).filter(|_| self.encoded.is_none() && self.encodes_apart(step)) {
+            Some((info, first)) => {
+                let (argv, prefix) = (Arc::new(mem::take(argv)), self.prefix(info));
+                let encoding = Encoding(Source::Command { argv: argv.clone(), first, prefix });
+                self.encode_apart(encoding, Awaiting::Command(argv), step);
+            }
+            None => self.run(argv, is_caught_up, step),
         }
     }
 

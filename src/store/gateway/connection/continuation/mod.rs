@@ -25,9 +25,8 @@ use bytes::Bytes;
 
 use super::replies::queue::Stamp;
 use super::step::{Held, Phase};
-use super::{Connection, Continuation, NodeRequest, Step};
+use super::{Connection, Continuation, Step};
 use crate::gateway::reply::Reply;
-use crate::raft::Version;
 use crate::replica::{Outcome, Refused, Request};
 
 const NO_BARRIER: &str = "TRYAGAIN this node could not reach the leader for a command of the transaction; nothing \
@@ -39,12 +38,11 @@ const NO_BARRIER: &str = "TRYAGAIN this node could not reach the leader for a co
 pub(crate) struct CatchUp {
     stamp: Stamp,
     arguments: Vec<Bytes>,
-    has_written: bool,
 }
 
 impl CatchUp {
     pub(super) fn new(stamp: Stamp, arguments: &[Bytes]) -> Self {
-        Self { stamp, arguments: arguments.into(), has_written: false }
+        Self { stamp, arguments: arguments.into() }
     }
 }
 
@@ -73,10 +71,6 @@ impl Connection {
                 self.close_after_replies();
                 Err(Outcome::Reply(Bytes::new()))
             }
-            (Some(Continuation::Watch(watch)), Outcome::Reply(reply)) => watch
-                .next(reply)
-                .map(|query| NodeRequest::of(query, 0, false).request)
-                .map_err(Outcome::Reply),
             (Some(Continuation::Edit(editing)), outcome) => {
                 if let Some(order) = editing.own.take_if(|_| matches!(outcome, Outcome::Applied(_))) {
                     self.send_order(number, order, step);
@@ -122,15 +116,6 @@ impl Connection {
                 true => Ok(Request::ReadIndex),
                 false => return self.end_silently(number),
             },
-            (Some(Continuation::CatchUp(_)), Outcome::SessionClosed) => Ok(Request::Barrier),
-            // A new cluster upgrades its version right after its first commit. Send a no-op write, which is
-            // ordered after that upgrade, and then another barrier.
-            (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_))
-                if step.context.process.version == Version::FIRST && !waiting.has_written =>
-            {
-                waiting.has_written = true;
-                Ok(Request::MARKER)
-            }
             (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_)) => {
                 let retry = Held::Retry(waiting.stamp, mem::take(&mut waiting.arguments));
                 self.held = (self.phase == Phase::Open).then_some(retry);

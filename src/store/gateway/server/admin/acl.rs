@@ -75,7 +75,7 @@ fn deluser(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answ
         return Err(Reply::error("ERR The 'default' user cannot be removed"));
     }
     let edits = names.into_iter().map(Edit::DeleteUser).collect();
-    Edit::request("ACL DELUSER", edits, step.context.process).map(Response::Request)
+    Edit::request(edits, step.context.process).map(Response::Request)
 }
 
 fn dryrun(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
@@ -180,7 +180,7 @@ fn setuser(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>
     }
     let rules = Rule::parse_all(rules.iter().map(|rule| &rule[..]), Some(connection.commands));
     let edit = Edit::User(name.into(), rules.map_err(|error| Reply::error(&error.text()))?);
-    Edit::request("ACL SETUSER", alloc::vec![edit], step.context.process).map(Response::Request)
+    Edit::request(alloc::vec![edit], step.context.process).map(Response::Request)
 }
 
 /// Formats the arguments of ACL SETUSER for the audit log, without passwords. If any rule is invalid, all rules

@@ -18,7 +18,7 @@ use crate::gateway::server::{
     ADMIN, Answer, ServerCommand, answer, container, help, ok, rest, retain_matching,
 };
 use crate::gateway::settings::parse_size;
-use crate::kv::{CommandLimits, MAX_BULK_LEN, MAX_VALUE, level};
+use crate::kv::{CommandLimits, MAX_BULK_LEN};
 use crate::redis::resp::write;
 use crate::replica::Catalog;
 use crate::replica::redis::MemoryLimit;
@@ -131,17 +131,10 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
         // such as `CONFIG SET save ""` at startup, and abort on an error.
         let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
         match cluster_edit(name, value, connection.commands.has_scripts(), process).map_err(failed)? {
-            Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
+            Some(edit) => edits.push(edit),
             _ if is_in_force || TUNING.iter().any(|(known, _)| *known == name) => {}
             _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
                 own.push((name, String::from_utf8_lossy(value).into_owned()));
-            }
-            _ if connection.commands.has_scripts()
-                && Catalog::COMMAND_LIMITS.iter().any(|it| it.strip_prefix("config/") == Some(name)) =>
-            {
-                return Err(failed(
-                    "it is fixed until the cluster is upgraded: start this build on all nodes, then send UPGRADE",
-                ));
             }
             _ => return Err(failed("can't set immutable config")),
         }
@@ -151,7 +144,7 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
             let old = own.iter().filter_map(|(name, _)| find(&table, name.as_bytes()).cloned()).collect();
             Edit::request_with(edits, own, old, process).map(Response::Request)
         }
-        (false, true) => Edit::request("CONFIG SET", edits, process).map(Response::Request),
+        (false, true) => Edit::request(edits, process).map(Response::Request),
         (true, false) => Ok(Response::Order(DriverRequest::Configure(own))),
         (true, true) => ok(),
     }
@@ -189,7 +182,6 @@ fn cluster_edit(
     process: &Process,
 ) -> Result<Option<Edit>, &'static str> {
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
-    let has_command_limits = is_store && process.version.machine >= level::COMMAND_LIMITS;
     let upper_bound =
         |at: usize, value: u64| Edit::Setting(Catalog::COMMAND_LIMITS[at].as_bytes(), value.to_string());
     Ok(Some(match (name, &*text) {
@@ -210,32 +202,32 @@ fn cluster_edit(
                  volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
             );
         }
-        ("maxmemory-policy", _) => Edit::Policy(text),
+        ("maxmemory-policy", _) => Edit::Setting(Catalog::MAXMEMORY_POLICY, text),
         ("notify-keyspace-events", _) => {
             let classes = crate::kv::Classes::parse(value)
                 .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?;
             Edit::Setting(Catalog::KEYSPACE_EVENTS, classes.text())
         }
-        ("proto-max-bulk-len", _) if has_command_limits => upper_bound(
+        ("proto-max-bulk-len", _) if is_store => upper_bound(
             0,
             parse_size(&text)
                 .filter(|it| (1 << 20..=MAX_BULK_LEN as u64).contains(it))
                 .ok_or("argument must be between 1048576 and 536870912 inclusive")?,
         ),
-        ("command-max-growth", _) if has_command_limits => upper_bound(
+        ("command-max-growth", _) if is_store => upper_bound(
             1,
             parse_size(&text)
                 .filter(|it| !(1..1 << 20).contains(it))
                 .ok_or("argument must be 0 for the default, or at least 1mb")?,
         ),
-        ("command-max-work-ms", _) if has_command_limits => upper_bound(
+        ("command-max-work-ms", _) if is_store => upper_bound(
             2,
             text.parse()
                 .ok()
                 .filter(|it| !(1..10).contains(it))
                 .ok_or("argument must be 0 for the default, or at least 10")?,
         ),
-        ("stream-node-max-entries", _) if has_command_limits => upper_bound(
+        ("stream-node-max-entries", _) if is_store => upper_bound(
             3,
             text.parse()
                 .map(|it| if it == 0 { u64::MAX } else { it })
@@ -254,10 +246,7 @@ pub(in crate::gateway::server) fn find<'a>(table: &'a [Setting], name: &[u8]) ->
 fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
     let catalog = context.process.access.catalog();
     let limit = catalog.memory_limit();
-    let (command_limits, is_raised) = (
-        CommandLimits::of(&limit),
-        context.process.version.machine >= level::COMMAND_LIMITS || connection.max_long_request == 0,
-    );
+    let command_limits = CommandLimits::of(&limit);
     let of_store = [
         ("command-max-growth", command_limits.growth),
         ("command-max-work-ms", command_limits.work / 1_000_000),
@@ -282,10 +271,7 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         ("maxmemory-policy", text(limit.policy())),
         ("notify-keyspace-events", String::from_utf8_lossy(catalog.get(Catalog::KEYSPACE_EVENTS)).into()),
         ("port", context.process.port.to_string()),
-        (
-            "proto-max-bulk-len",
-            connection.max_value.min(if is_raised { usize::MAX } else { MAX_VALUE }).to_string(),
-        ),
+        ("proto-max-bulk-len", connection.max_value.to_string()),
         // The password is reported as empty, because only its hash is stored.
         (REQUIREPASS, text("")),
         ("save", text("")),

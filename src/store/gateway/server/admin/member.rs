@@ -145,7 +145,7 @@ fn prioritize(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> A
         return Err(Reply::error(&format!("ERR node {id} is not a member; nothing was done")));
     }
     let edits = alloc::vec![Edit::Priority(id, priority)];
-    Ok(Response::Request(Edit::request("MEMBER PRIORITY", edits, step.context.process)?))
+    Ok(Response::Request(Edit::request(edits, step.context.process)?))
 }
 
 fn leave(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
@@ -160,8 +160,8 @@ fn leave(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
 fn announced_disk(id: NodeId, node: &Status) -> Result<DiskId, Reply> {
     node.roster.applicants.get(&id).copied().ok_or_else(|| {
         let text = format!(
-            "TRYAGAIN node {id} has not said hello to this node: start it with --join and the members' addresses, then add it \
-             here; nothing was done"
+            "TRYAGAIN node {id} has not said hello to this node: start it with this cluster's name and the \
+             members' addresses; nothing was done"
         );
         Reply::error(&text)
     })

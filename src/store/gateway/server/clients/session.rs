@@ -69,12 +69,12 @@ fn open(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
         return Err(Reply::error("ERR a session's name has at most 64 bytes"));
     }
     let unique = || u128::from(step.context.node.id.0) << 64 | u128::from(connection.draw(step.now));
-    let nonce = connection.login.owner(step.context.process).nonce(&Bytes::copy_from_slice(nonce), unique);
+    let nonce = connection.login.owner().nonce(&Bytes::copy_from_slice(nonce), unique);
     Ok(Response::Request(NodeRequest::new(Kind::Write, Request::OpenSession { nonce }, MAX_NONCE)))
 }
 
 fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let owner = connection.login.owner(step.context.process);
+    let owner = connection.login.owner();
     closing(owner, own(id_in(argument(arguments, 2))?, step)?)
 }
 
@@ -93,20 +93,17 @@ pub(in crate::gateway) fn kills_sessions_of_others(
 
 fn kill(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let process = step.context.process;
-    if !process.version.has_session_budget() {
-        return Err(CommandError::TooNew("session|kill").into());
-    }
     match (&argument(arguments, 2).to_ascii_lowercase()[..], rest(arguments, 3)) {
         (b"all", []) => closing(Owner::ANYBODY, Owner::EVERY),
         (b"id", [id]) => {
             // Only the replicated state knows who owns the session. The request therefore names the caller as
             // the owner, and is ignored if the session belongs to another user.
             let is_admin = connection.login.user().is_some_and(|user| user.administers(&KILL));
-            let owner = if is_admin { Owner::ANYBODY } else { connection.login.owner(process) };
+            let owner = if is_admin { Owner::ANYBODY } else { connection.login.owner() };
             closing(owner, own(id_in(id)?, step)?)
         }
         (b"user", [name]) => match process.access.user(name) {
-            Some(user) => closing(Login::owner_for(Some(&user), process), Owner::EVERY),
+            Some(user) => closing(Login::owner_for(Some(&user)), Owner::EVERY),
             // An unknown user may still have sessions: the user may be defined in another node's `aclfile`, or
             // may have been removed from this node's file.
             None => closing(Owner::identified(name, 0), Owner::EVERY),
@@ -178,7 +175,7 @@ fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     });
     let error = match encoded {
         Ok((Call::Write(command), slot)) => {
-            return Ok(Response::Request(connection.once(numbers, command, slot, step)));
+            return Ok(Response::Request(connection.once(numbers, command, slot)));
         }
         Ok((Call::Read(_), _)) => CommandError::Text(
             "ERR a command that changes nothing may be sent again as it is: send it without ONCE",
@@ -188,7 +185,7 @@ fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     // An exceeded limit does not prove that the command has never run, because an operator may have lowered the
     // limit since the first attempt. The exception is a cluster that cannot store errors in sessions, whose
     // limits are fixed.
-    if error.limit().is_none() || !connection.can_record_refusals(step) {
+    if error.limit().is_none() || !connection.can_record_refusals() {
         connection.mark_invalid();
     }
     Err(error.into())

@@ -278,7 +278,7 @@ fn fits_listpack(list: Collection<'_>) -> bool {
 /// [`parse`](crate::kv::parse) needs this, because the gateway looks up subcommands itself.
 pub(in crate::kv) fn subcommand(rows: &[CommandInfo], args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let is_called = |row: &&CommandInfo| row.names().1.is_some_and(|name| Parser::new(args).flag(name));
-    rows.iter().find(is_called).ok_or_else(|| CommandError::unknown(args))?.encode(args, u64::MAX, space)
+    rows.iter().find(is_called).ok_or_else(|| CommandError::unknown(args))?.encode(args, space)
 }
 
 /// Parses `OBJECT subcommand key` or `MEMORY USAGE key`, and encodes a query for `fact`.

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::databases::{flush_db, flush_mode};
+use super::databases::flush_mode;
 use crate::command::{
     Call, Categories, CommandError, CommandInfo, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, command,
 };
@@ -21,7 +21,7 @@ use crate::rng::Rng;
 const COMMANDS: &[CommandInfo] = &[
     command("dbsize", 1, READ_FAST, KeyPositions::NONE, positional::<DbSize>)
         .docs(Group::Server, "1.0.0", "Return the number of keys in the selected database"),
-    command("flushall", -1, WRITE, KeyPositions::NONE, flush_all).at_level_0(flush_db)
+    command("flushall", -1, WRITE, KeyPositions::NONE, flush_all)
         .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from all databases")
         .complexity("O(N) where N is the total number of keys in all databases"),

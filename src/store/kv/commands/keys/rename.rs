@@ -14,12 +14,11 @@ use crate::kv::store::{Classes, DbIndex, DbMut};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    command("copy", -3, GROW, KeyPositions::TWO, |args, space| copy(true, args, space))
+    command("copy", -3, GROW, KeyPositions::TWO, copy)
         .with_arguments("source:key destination:key [DB destination-db:int] [REPLACE]")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RO_ACCESS), KeySpec::at(2, KeyAccess::OW_UPDATE)])
         .docs(Group::Generic, "6.2.0", "Copy a key")
-        .complexity("O(N) where N is the length of the value.")
-        .at_level_0(|args, space| copy(false, args, space)),
+        .complexity("O(N) where N is the length of the value."),
     command("rename", 3, WRITE, KeyPositions::TWO, |args, space| rename(false, args, space))
         .with_arguments("key newkey:key")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::OW_UPDATE)])
@@ -195,7 +194,7 @@ fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 /// Parses `COPY source destination [DB destination-db] [REPLACE]`. At feature level 0 (`has_databases` is
 /// false) only database 0 exists, so `DB 0` has no effect and any other index is an error.
-fn copy(has_databases: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+fn copy(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (mut args, mut replace, mut index) = (Parser::new(args), false, None);
     let (from, to) = args.take()?;
     while !args.is_empty() {
@@ -208,9 +207,8 @@ fn copy(has_databases: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
         }
     }
     match index {
-        Some(index) if has_databases => CopyAcross::encode((replace, from, to, index), space),
-        Some(index) if index != DbIndex::DEFAULT => Err(CommandError::NEW_DATABASE),
-        _ if from == to => Err(CommandError::SameKey),
-        _ => CopyKey::encode((replace, from, to), space),
+        Some(index) => CopyAcross::encode((replace, from, to, index), space),
+        None if from == to => Err(CommandError::SameKey),
+        None => CopyKey::encode((replace, from, to), space),
     }
 }
