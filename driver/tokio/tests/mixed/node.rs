@@ -67,7 +67,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let (id, files): (u64, _) = (id.parse()?, Files::open(directory.as_ref())?);
     let (mut config, own) = (Config::cluster("shop", id, (1..).zip(addresses)), &addresses[id as usize - 1]);
-    config.learner = id == 4;
+    config = if id == 4 { config.learner() } else { config };
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (256 << 10, Some(64 << 10));
     match driver.as_str() {
         "mio" => serve!(quorate_mio::spawn(config, files, quorate_mio::Tcp::bind(own)?)?.as_async()),
