@@ -9,6 +9,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
+use quorate::raft::OLDEST_SERVED;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, say};
@@ -136,10 +137,7 @@ fn findings(infos: &[&NodeInfo]) -> Vec<String> {
         (info.text(ERROR).is_none(), info.leader().is_some(), info.number("term"), info.leads())
     };
     let Some(info) = infos.iter().max_by_key(rank) else { return Vec::new() };
-    // Builds before cluster version 6 lack the `writes_refused` field, and report only that the disk is full.
-    let of_old =
-        (info.leads() && info.text("disk") == Some("full")).then_some("the disk of the leader is full");
-    let refusal = info.text("writes_refused").or(of_old).map(|why| format!("writes are refused: {why}"));
+    let refusal = info.text("writes_refused").map(|why| format!("writes are refused: {why}"));
     let all = |name: &'static str| (0..).map_while(move |n| info.text(&format!("{name}{n}")));
     let incidents = all("incident").filter_map(|line| {
         let (at, text) = line.split_once(' ').filter(|(at, _)| Some(*at) != info.text("first_leader_at"))?;
@@ -218,6 +216,12 @@ fn upgrade(answers: &[Answer]) -> Option<String> {
     let current = infos.iter().map(|info| number(info, VERSION)).max()?;
     let can_do = |info: &&&NodeInfo| number(info, "newest_cluster_version");
     let (least, most) = (infos.iter().min_by_key(can_do)?, infos.iter().map(|info| can_do(&info)).max()?);
+    if current < OLDEST_SERVED.into() && most > OLDEST_SERVED.into() && infos.iter().any(|it| it.leads()) {
+        return Some(format!(
+            "the cluster is at version {current}, where nodes of this release serve nothing; before you restart \
+             another node, bring all to 0.1.9 or later, and run: quorate upgrade"
+        ));
+    }
     if can_do(&least) > current {
         return Some(format!(
             "every node supports version {}; to enable it: quorate upgrade",

@@ -149,8 +149,7 @@ pub struct Settings {
     /// While events arrive less than this time apart, the leader busy-polls for the next event instead of
     /// sleeping. Zero disables busy-polling.
     pub busy_poll: Duration,
-    /// The time after which a script is aborted. Before cluster version 7, scripts are also limited to four
-    /// fifths of the request timeout.
+    /// The time after which a script is aborted.
     pub script_timeout: Duration,
     /// How long a stopping node waits for each client connection to reach a point where it can be closed
     /// without interrupting a command.

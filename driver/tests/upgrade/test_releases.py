@@ -140,6 +140,7 @@ def below_the_floor():
         until(lambda: "quorate upgrade" in nodes.get(new, "/readyz")[1] and "quorate upgrade" in nodes.log(new))
         writers.go_on(200)
         assert nodes.versions() == {FLOOR - 1} and nodes.get(new, "/readyz")[0] == 503
+        assert "serve nothing" in nodes.run("status")
         nodes.run("upgrade", "--yes")
         for i in nodes.ids:
             nodes.ready(*nodes.ids)

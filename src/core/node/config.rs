@@ -126,8 +126,8 @@ impl Config {
         self.replica().validate()?;
         if self.name.is_empty() {
             return Err(ConfigError(
-                "the cluster has no name: add .named(\"NAME\") to the Config, with a NAME that all nodes of this cluster \
-                 share and no other cluster has",
+                "the cluster has no name: choose a NAME that all nodes of this cluster share and no other cluster has. \
+                 Pass it to a driver's Config::cluster, or add .named(\"NAME\") to a Config of the core",
             ));
         }
         check_name(&self.name)?;

@@ -116,7 +116,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.report_reads(out);
         loop {
-            self.tend_floor();
+            self.tend_floor(out);
             self.tend_read_gate();
             self.tend_subscriptions(out);
             self.release_writes();

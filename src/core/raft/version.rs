@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 10;
+pub const CLUSTER_VERSION: u16 = 11;
 
 /// The lowest cluster version at which a [`Node`](crate::node::Node) serves: that of the previous release. A node replays
 /// the entries of every version, and a leader below this version upgrades its cluster before any request.

@@ -20,7 +20,7 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Returns the settings for a client of the cluster with the name `cluster`, which is empty if the cluster has none.
+    /// Returns the settings for a client of the cluster with the name `cluster`.
     ///
     /// `addresses` are the ports at which nodes serve clients, each as `host:port`. Any node takes any call, so one address
     /// of a load balancer is enough. The client tries them in this order, and stays at the first that works. Shuffle them to

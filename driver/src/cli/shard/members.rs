@@ -65,7 +65,7 @@ pub(super) fn remove(
         return Ok(());
     }
     let agrees = || agreed("Evict these keys?", &mut io::stdin().lock(), &mut io::stdout()).unwrap_or(false);
-    // A script is not asked, because scripts for earlier releases must keep working.
+    // Only a person at a terminal is asked.
     if evicts && !may_evict && io::stdin().is_terminal() && !agrees() {
         return Err(refused("the other groups would evict keys: raise their maxmemory, or agree with --yes"));
     }

@@ -1,9 +1,7 @@
 //! Tells a node that a backup which it has served was read back from its destination, so that the backup counts
 //! for the alert on old backups. A node knows such a backup by the digest of its state.
 //!
-//! The command exits with 3 if no node remembers the backup, which is still valid. A node of release 0.1.6 or
-//! earlier counts each backup that it serves and cannot be asked. While such a node runs, the command reports
-//! an unknown digest but exits with 0.
+//! The command exits with 3 if no node remembers the backup, which is still valid.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -19,28 +17,18 @@ use crate::flags::Usage;
 use crate::tools::blocking_client::BlockingConnection;
 use crate::tools::crawl::Crawl;
 
-/// What a node says to the confirmation of a backup.
-#[derive(PartialEq)]
-enum Verdict {
-    Counted,
-    Unknown,
-    /// The node runs a release without confirmations, which counts each backup that it has served.
-    TooOld,
-}
-
-fn ask(connection: &mut BlockingConnection, digest: u128, until: Instant) -> io::Result<Verdict> {
-    match connection.ask(&["SNAPSHOT", "CONFIRM", &format!("{digest:032x}")], until)? {
-        Value::Error(text) if text.starts_with(b"ERR unknown") => Ok(Verdict::TooOld),
-        reply => Ok(if accepted(reply)? == Value::Integer(1) { Verdict::Counted } else { Verdict::Unknown }),
-    }
+/// Confirms a backup to one node. Returns whether that node remembers it.
+fn ask(connection: &mut BlockingConnection, digest: u128, until: Instant) -> io::Result<bool> {
+    let reply = connection.ask(&["SNAPSHOT", "CONFIRM", &format!("{digest:032x}")], until)?;
+    Ok(accepted(reply)? == Value::Integer(1))
 }
 
 /// Confirms the backup that the node at `address` has just served. A failure is only a warning, because the backup
 /// is safe.
 pub(super) fn saved_file(nodes: &Nodes, address: &str, digest: u128) {
     let why = match nodes.connect(address).and_then(|mut it| ask(&mut it, digest, nodes.until())) {
-        Ok(Verdict::Counted | Verdict::TooOld) => return,
-        Ok(Verdict::Unknown) => "the node has restarted".into(),
+        Ok(true) => return,
+        Ok(false) => "the node has restarted".into(),
         Err(error) => error.to_string(),
     };
     complain(printable(&format!("warning: the backup is saved, but its metric misses it: {address}: {why}")));
@@ -56,16 +44,14 @@ pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Fa
             Usage("snapshot confirm: DIGEST is missing; 'quorate snapshot status' prints it".into()).into()
         );
     }
-    let (connector, mut errors, mut has_old_nodes) = (target.credentials.connector()?, Vec::new(), false);
+    let (connector, mut errors) = (target.credentials.connector()?, Vec::new());
     let groups = target.groups()?.into_iter().map(|group| group.nodes);
     let clusters = [target.connect.clone()].into_iter().chain(groups);
     for visit in clusters.flat_map(|nodes| Crawl::new(&connector, &nodes, target.timeout)) {
         let asked = visit.answer.and_then(|(_, mut connection)| {
             for &digest in &digests {
-                match ask(&mut connection, digest, Instant::now() + target.timeout)? {
-                    Verdict::Counted => _ = left.remove(&digest),
-                    Verdict::TooOld => has_old_nodes = true,
-                    Verdict::Unknown => {}
+                if ask(&mut connection, digest, Instant::now() + target.timeout)? {
+                    left.remove(&digest);
                 }
             }
             Ok(())
@@ -74,13 +60,6 @@ pub(super) fn run(operands: &[OsString], target: &ConnectFlags) -> Result<(), Fa
     }
     match left.first() {
         None => say("confirmed"),
-        // An old node cannot be asked whether it served the backup. An error would fail every backup job during an
-        // upgrade, although the backup is stored and has been counted.
-        Some(digest) if has_old_nodes => say(format!(
-            "{digest:032x} is not confirmed. If a node of an earlier release served it, that node has counted it \
-             already; otherwise check the digest{}",
-            printable(&errors.concat())
-        )),
         Some(digest) => {
             return Err(Failure::not_done(printable(&format!(
                 "{digest:032x} is not confirmed, because no node remembers serving it. A node forgets its backups \

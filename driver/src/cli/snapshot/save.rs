@@ -47,7 +47,6 @@ pub(super) fn save(
         else {
             return Err(io::Error::other("its reply to SNAPSHOT OPEN is not that of Quorate"));
         };
-        // The reply is ignored: a node of an earlier release refuses this, and counts the backup at its last byte.
         connection.ask(&["SNAPSHOT", "DEFER", &id.to_string()], nodes.until())?;
         let mut download = Download {
             nodes,

@@ -211,8 +211,8 @@ impl<S: StateMachine> Node<S> {
         let id = self.config.raft.id;
         self.belonging.is_removed = true;
         self.fault = Some(Fault::Fenced(format!(
-            "node {id} was removed from the cluster; to bring it back, start it with an empty directory, and add it \
-             again unless it has left by itself"
+            "node {id} was removed from the cluster; to bring it back, start it with an empty directory; if an \
+             operator has removed it, also add it again"
         )));
     }
 

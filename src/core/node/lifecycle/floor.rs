@@ -113,14 +113,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Notices that the node has reached the floor, or lets a leader propose the upgrade.
     #[inline]
-    pub(in crate::node) fn tend_floor(&mut self) {
+    pub(in crate::node) fn tend_floor(&mut self, out: &mut Actions<S>) {
         if self.floor.is_below {
-            self.approach_floor();
+            self.approach_floor(out);
         }
     }
 
     #[cold]
-    fn approach_floor(&mut self) {
+    fn approach_floor(&mut self, out: &mut Actions<S>) {
         let (applied, now) = (self.version(), self.now.mono);
         self.floor.follow(applied, self.leads());
         let Floor { is_below, proposal, proposes_at, .. } = self.floor;
@@ -134,7 +134,14 @@ impl<S: StateMachine> Node<S> {
         }
         let met = replica.raft().configuration().members.keys().filter_map(|id| self.links.incarnation(*id));
         let common = met.fold(self.can_do(), |common, it| common.common(it.announcement.can_do));
-        let (tag, request) = (self.requests.tag(), Request::Raise(self.floor.target(applied, common)));
+        let target = self.floor.target(applied, common);
+        if !self.floor.is_new && proposes_at == 0 {
+            out.warn(format!(
+                "this leader upgrades the cluster from version {applied} to {target}, because its build serves no \
+                 earlier version; releases before 0.1.9 then refuse the directories"
+            ));
+        }
+        let (tag, request) = (self.requests.tag(), Request::Raise(target));
         let deadline = now.saturating_add(self.config.request_timeout);
         self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
         self.floor.proposal = Some(tag);

@@ -112,7 +112,8 @@ impl Advice {
                 error.finding()
             ),
             Self::Methods | Self::Commands if matches!(error, OpenError::WrongName(_)) => format!(
-                "{error}. Only to rename that whole cluster, stop all its nodes, and start each with the old name in {}",
+                "{error}. If this node has stored that name by mistake, start it once with the stored name in {}. To \
+                 rename a whole cluster, stop all its nodes, and do the same at each",
                 self.choose("--renamed-from", "Config::renamed_from")
             ),
             Self::Methods | Self::Commands => error.to_string(),

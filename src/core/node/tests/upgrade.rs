@@ -163,6 +163,9 @@ fn majority_of_an_old_cluster_upgrades_to_the_floor_and_serves() {
     let mut world = stopped_old_cluster(|_| {});
     (1..=2).for_each(|id| world.start(id));
     world.settle();
+    assert!(
+        world.machines[&world.leader()].notes.concat().contains("upgrades the cluster from version 1 to 10")
+    );
     assert_eq!(world.write_through(world.follower(), b"b"), reply("2"));
     world.start(3);
     world.settle();
@@ -205,7 +208,7 @@ fn old_cluster_on_full_disks_upgrades_and_serves_reads() {
     (1..=3).for_each(|id| world.start(id));
     world.settle();
     assert!(matches!(world.query(world.leader(), b"count"), Outcome::Reply(_)));
-    assert!(world.node(world.leader()).is_disk_full());
+    assert_eq!(write(&mut world), Outcome::Refused(Refused::DiskFull));
 }
 
 #[test]

@@ -17,6 +17,9 @@ use crate::remote::wire::{Greeting, MAX_HEAD, Notice, Reason, VERSION};
 use crate::remote::{Action, SECOND};
 use crate::time::Micros;
 
+/// The last cluster version at which a cluster could have no name.
+const LAST_UNNAMED: u16 = 10;
+
 /// The ticks for the transport's handshake and the greeting.
 const GREETING: u32 = 5 * SECOND;
 
@@ -196,7 +199,10 @@ impl Door {
                 "this is a port for clients of Quorate, and that was no greeting".into(),
             ));
         };
-        if greeting.cluster != self.name {
+        // A cluster of release 0.1.9 may get its name while its clients run. They can give it only once every door has
+        // it, so they are served without a name until the upgrade. A new cluster never has this version.
+        let lacks_name = greeting.cluster.is_empty() && self.standing.version.cluster == LAST_UNNAMED;
+        if greeting.cluster != self.name && !lacks_name {
             self.warn("refused a client that asks for another cluster");
             let why =
                 format!("the node's cluster has the name {:?}; check the name and the addresses", self.name);

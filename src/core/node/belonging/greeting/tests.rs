@@ -70,7 +70,10 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
 fn node_that_repairs_itself_advises_no_command_for_a_peer_that_has_lost_its_disk() {
     let mut settings = Settings { repairs: true, ..Settings::of(NodeId(1), BTreeMap::new()) };
     let remedy = |settings: &Settings| Standing::new(settings.clone()).remedy_for_loss(NodeId(3));
-    assert_eq!(remedy(&settings), "it repairs itself, which needs no command");
+    assert_eq!(
+        remedy(&settings),
+        "it repairs itself, which needs no command; if it has self-repair off, turn that on"
+    );
     settings.repairs = false;
     assert!(remedy(&settings).starts_with("unless its log says"));
 }
