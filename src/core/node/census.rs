@@ -78,7 +78,7 @@ pub fn draw(rng: &mut Rng) -> Options {
         entry_cost: is_on().then_some(0),
         closes_silent_links: is_on(),
         scrub_interval: is_on().then_some(4_000_000),
-        repairs_itself: false,
+        repairs_itself: true,
         may_found: true,
         keeps_segments: is_on(),
         max_tracked_keys: if is_on() { 2 } else { usize::MAX },
@@ -108,6 +108,6 @@ mod tests {
         let mut rng = Rng::new(1);
         let draws = [(); 32].map(|()| switches(&draw(&mut rng)));
         let fixed = draws[0].into_iter().filter(|switch| draws.iter().all(|it| it.contains(switch)));
-        assert_eq!(Vec::from_iter(fixed), [("self_repair", false), ("may_found", true)]);
+        assert_eq!(Vec::from_iter(fixed), [("self_repair", true), ("may_found", true)]);
     }
 }

@@ -165,6 +165,12 @@ impl Plan {
         Self { seed, profile, nodes, faults_end, end: faults_end, quirks, faults, errands, clients }
     }
 
+    /// Returns whether a fault of this plan makes a node lose data. The nemesis then plays an operator who expects the node
+    /// to halt, and replaces it, so such a run has no self-repair. `comeback` has the same faults with self-repair.
+    pub(in crate::sim) fn loses_data(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| fault.costs_a_disk())
+    }
+
     /// Returns the cluster's settings, with the plan's quirks applied.
     pub fn settings(&self) -> Settings {
         let mut settings = Settings::new(self.seed, self.nodes);

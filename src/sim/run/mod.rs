@@ -10,7 +10,7 @@
 //!
 //! From the seed, the simulator draws a `Plan`: the number of nodes, their settings, the faults, and the load
 //! from clients. Of ten random runs, six have the preset of the server, two have that of an embedded node,
-//! and two draw each option.
+//! and two draw each option. A run in which nodes lose data has no self-repair, which `comeback` covers instead.
 //!
 //! # Faults
 //!
@@ -137,6 +137,9 @@ impl<'a, W: Workload> Run<'a, W> {
         let mut rng = Rng::stream(plan.seed, 303);
         let mut cluster = Cluster::new(settings);
         cluster.draw_options();
+        if plan.loses_data() {
+            cluster.without_self_repair();
+        }
         cluster.log_fills_until = if plan.faults.is_empty() { 0 } else { plan.faults_end };
         if is_recorded {
             cluster.trace.keep_events(EVENTS);

@@ -210,15 +210,17 @@ impl Run {
                 self.cluster.reinstall(node, &members);
             }
         }
+        // Nodes that run join at once, so the founder is the only member for a while only if they are down.
+        let is_alone = self.rng.chance(1, 2);
+        if is_alone {
+            others.iter().for_each(|node| self.cluster.crash(*node, Crash::Process));
+        }
         self.cluster.reinstall(founder, &members);
         self.cluster.refound(founder, remnant)?;
         self.cluster.start(founder)?;
         self.insist(founder, "GET count")?;
-        self.alone = Some((
-            founder,
-            self.cluster.machine(founder).disk.clone(),
-            self.cluster.committed().len() as u64,
-        ));
+        let committed = self.cluster.committed().len() as u64;
+        self.alone = is_alone.then(|| (founder, self.cluster.machine(founder).disk.clone(), committed));
         self.is_busy = true;
         others.into_iter().try_for_each(|node| self.add(founder, node))?;
         self.check_service()

@@ -220,9 +220,9 @@ impl State {
         loop {
             let keys = KEYS.map(|key| (self.number("PTTL", key), key, self.number("STRLEN", key) as u64));
             let present = keys.iter().filter(|(left, ..)| *left != -2);
-            if others + present.map(|(_, key, len)| key.len() as u64 + len + PER_KEY).sum::<u64>()
-                <= limit.bytes
-            {
+            let bytes = others + present.map(|(_, key, len)| key.len() as u64 + len + PER_KEY).sum::<u64>();
+            // Without eviction, even an empty store is above a limit that no key fits.
+            if bytes.max(if limit.is_cache() { 0 } else { PER_KEY }) <= limit.bytes {
                 return true;
             }
             let Some((_, key, _)) = keys.iter().filter(|(left, ..)| limit.evicts && *left >= 0).min() else {

@@ -45,6 +45,9 @@ impl Site {
         let (mut cluster, ahead_ms) =
             (Cluster::<KvStore>::new(plan.settings()), rng.below(6_000).cast_signed());
         cluster.machines().into_iter().for_each(|node| cluster.machine(node).clock.wall_ahead_ms = ahead_ms);
+        if plan.loses_data() {
+            cluster.without_self_repair();
+        }
         cluster.serve_all(|_| {});
         cluster.start_all()?;
         cluster.run_until(30 * SECOND, |it| {
