@@ -119,10 +119,6 @@ class Nodes(Cluster):
         self.leader()
         until(lambda: len(re.findall(r"\b(voter|leader)\b", self.run("member", "list"))) == count)
 
-    def start_unknown(self, i: int) -> None:
-        """Starts a node that knows no other, and so waits until an operator adds it."""
-        self.start(i, "--may-found=no", among=["--cluster", f"{i}={self.address(i)}"])
-
     def stop(self, i: int) -> None:
         self.processes[i].terminate()
         assert self.processes[i].wait(30) == 0

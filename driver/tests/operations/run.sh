@@ -44,7 +44,7 @@ case "$mode" in
 esac
 
 # A test needs this release. Its build may need the registry, which the workers below cannot reach.
-QUORATE_RELEASE=7a7c1b6 ../../../.ci/upgrade build
+../../../.ci/released server 7a7c1b6 >/dev/null
 export TEST_BRIEF=1
 failed=0 empty=0
 # Pytest exits with 5 if the flags select none of a part's tests.

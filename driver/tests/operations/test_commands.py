@@ -2,6 +2,7 @@
 
 import json
 import signal
+import shutil
 import subprocess
 import threading
 
@@ -13,18 +14,18 @@ from recipe import certificates
 
 def test_changes_of_members_can_be_repeated():
     with Nodes() as nodes:
-        nodes.start_unknown(4)
-        changes = (
-            f"member add 4={nodes.address(4)}",
-            "transfer 4",
-            "member demote 3",
-            "member remove 3",
-        )
-        for line in changes:
-            assert ["done already" in nodes.run(*line.split()) for _ in range(2)] == [False, True], line
-            nodes.run("member", "promote", 4)
-        assert "member move" in nodes.run("member", "add", f"4={nodes.address(3)}", code=3)
-        assert [json.loads(it)["id"] for it in nodes.run("member", "list", "--json").splitlines()] == [1, 2, 4]
+
+        def repeat(*changes):
+            for line in changes:
+                assert ["done already" in nodes.run(*line.split()) for _ in range(2)] == [False, True], line
+
+        repeat("member demote 3", "member remove 3")
+        assert [json.loads(it)["id"] for it in nodes.run("member", "list", "--json").splitlines()] == [1, 2]
+        nodes.kill(3)
+        shutil.rmtree(nodes.data_dir(3))
+        nodes.start(3)
+        repeat(f"member add 3={nodes.address(3)}", "member promote 3", "transfer 3")
+        assert "member move" in nodes.run("member", "add", f"3={nodes.address(4)}", code=3)
         other = "--id=2", "--cluster-name=other", "--data-dir", nodes.data_dir(1), "--cluster", f"2={nodes.address(2)}"
         assert "belongs to node 1" in quorate("serve", "--check", *other, code=2)
         other = "--id=1", "--cluster-name=other", "--data-dir", nodes.data_dir(1), "--cluster", f"1={nodes.address(1)}"

@@ -42,9 +42,10 @@ def test_each_probe_in_each_phase(stalling, tmp_path):
     nodes.start(2)
     nodes.start(3)
     leader = nodes.leader()
-    nodes.start_unknown(4)
+    nodes.start(4, "--may-found=no", among=["--cluster", f"4={nodes.address(4)}"])
     alive_but(4, "member none")
-    nodes.run("member", "add", f"4={nodes.address(4)}")
+    nodes.stop(4)
+    nodes.start(4, "--learner=yes", among=["--cluster", f"4={nodes.address(4)},{leader}={nodes.address(leader)}"])
     nodes.ready(4)
 
     client = nodes.connect(leader)

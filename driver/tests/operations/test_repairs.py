@@ -29,7 +29,7 @@ def wipe_and_start(nodes, i):
 
 
 def test_a_wiped_node_is_replaced_in_the_order_of_its_message():
-    with Nodes() as nodes:
+    with Nodes(3, "--self-repair=no") as nodes:
         assert nodes.connect()("SET k v") == "+OK"
         wipe_and_start(nodes, 3)
         line = [BINARY, "member", "replace", f"3={nodes.address(3)}", "--connect", at(nodes, 1, 2)]
@@ -45,7 +45,7 @@ def test_a_wiped_node_is_replaced_in_the_order_of_its_message():
 
 
 def test_a_replacement_that_gives_up_says_what_it_did_and_can_be_repeated():
-    with Nodes() as nodes:
+    with Nodes(3, "--self-repair=no") as nodes:
         wipe_and_start(nodes, 3)
         nodes.leader()
         replace = "member", "replace", f"3={nodes.address(3)}"
@@ -82,6 +82,10 @@ def test_two_clusters_with_the_same_ids_are_told_apart():
 
 
 def test_two_clusters_swap_their_addresses():
+    def has_moved(nodes):
+        listed = nodes.run("member", "list")
+        return all(nodes.address(i) in listed for i in nodes.ids)
+
     with Nodes() as one, Nodes() as other:
         for name, nodes in ("one", one), ("other", other):
             assert nodes.connect()("SET name", name) == "+OK"
@@ -92,10 +96,8 @@ def test_two_clusters_swap_their_addresses():
             one.start(i, wait=False)
             other.start(i, wait=False)
         for name, nodes in ("one", one), ("other", other):
-            until(lambda it=nodes: it.alive() != it.ids or all("changed this" in it.whole_log(i) for i in it.ids))
-            assert nodes.alive() == nodes.ids
-            listed = nodes.run("member", "list")
-            assert all(nodes.address(i) in listed for i in nodes.ids) and nodes.run("get", "name") == name + "\n"
+            until(lambda it=nodes: it.alive() != it.ids or has_moved(it))
+            assert nodes.alive() == nodes.ids and nodes.run("get", "name") == name + "\n"
 
 
 @pytest.mark.parametrize("how", [[], ["--follow"]])

@@ -9,7 +9,6 @@ import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 import redis
@@ -55,19 +54,18 @@ def upgraded(keys):
 
     The long list and the large value grow with the number of keys, so that three groups can hold equal shares.
     """
-    subprocess.run([f"{ROOT}/.ci/upgrade", "build"], check=True, env=os.environ | {"QUORATE_RELEASE": "7a7c1b6"})
     nodes = Nodes(3, "--segment-bytes=16MiB", "--election-timeout-ms=1000")
-    nodes.binary = str(Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "quorate/7a7c1b6/quorate"))
+    nodes.binary = subprocess.check_output([f"{ROOT}/.ci/released", "server", "7a7c1b6"], text=True).strip()
+    name, nodes.name = nodes.name, None
     with nodes:
         pipeline(client := nodes.connect(nodes.leader()), (TYPES[n % 10].format(n) for n in range(keys)))
         for first in range(0, max(keys, FEWEST_KEYS), 5000):
             assert client("RPUSH k:long", *range(first, first + 5000)) == first + 5000
         assert "quorate upgrade" in quorate("shard", "create", at(nodes), "--yes", code=2)
-        nodes.binary = BINARY
-        for i in nodes.ids:
-            nodes.stop(i)
-            nodes.start(i)
-            nodes.ready(i)
+        nodes.binary, nodes.name = BINARY, name
+        for step in nodes.stop, nodes.start, nodes.ready:
+            for i in nodes.ids:
+                step(i)
         nodes.run("upgrade", "--yes")
         assert nodes.connect(nodes.leader())("SET k:large", os.urandom(50 * max(keys, FEWEST_KEYS))) == "+OK"
         yield nodes
