@@ -262,8 +262,9 @@ def move_slots(quorate: str, port: int, root: str) -> None:
     for database in range(1, 16):
         connection.send(["SELECT", str(database)], ["FLUSHDB"], ["SELECT", "0"])
     connection.send(["SETRANGE", "long", "400000", "x"])
-    place = "--id=1", f"--data-dir={root}/other", f"--cluster=1=127.0.0.1:{peer}/127.0.0.1:{client}", "--cluster-name=other"
-    other = subprocess.Popen([quorate, "serve", *place], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    place = "--id=1", f"--data-dir={root}/other", f"--cluster=1=127.0.0.1:{peer}/127.0.0.1:{client}"
+    command = [quorate, "serve", "--cluster-name=other", *place]
+    other = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         first, second = f"127.0.0.1:{port}", f"127.0.0.1:{client}"
         for line in f"create {first} --yes", f"add {second}", "move 0-16383 --to=1", "repair", "remove 1":

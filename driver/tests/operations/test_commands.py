@@ -1,8 +1,8 @@
 """How the commands find a cluster, that they can be repeated, and the certificates that people bring."""
 
 import json
-import signal
 import shutil
+import signal
 import subprocess
 import threading
 

@@ -277,7 +277,7 @@ def large():
         for how in (signal.SIGINT, signal.SIGKILL):
             restart(cluster, cluster.leader() % 3 + 1, how)
 
-        writer, leader, began = Writer(cluster), cluster.leader(), time.monotonic()
+        writer, began = Writer(cluster), time.monotonic()
         with writing([writer]):
             cluster.start(4)
             wait("the import", lambda: "has imported" in cluster.log(4), 600)

@@ -92,6 +92,8 @@ struct Run {
     fates: [Fate; 6],
     /// The member whose lost disk has not been replaced yet.
     patient: Option<usize>,
+    /// The twin that has halted, and whose directory is therefore never admitted.
+    halted_twin: Option<usize>,
     /// The events that the seeds must reach together.
     met: BTreeSet<&'static str>,
 }
@@ -183,7 +185,10 @@ impl Run {
         assert!(matches!(fault, Fault::Fenced(_)) && !is_member, "host {host} has halted: {fault}");
         self.met.insert(match fate {
             Fate::Stays if host < 4 => panic!("host {host} has halted: {fault}"),
-            Fate::Stays => "a twin halts",
+            Fate::Stays => {
+                self.halted_twin = Some(host);
+                "a twin halts"
+            }
             Fate::Leaves(_) | Fate::HasLeft => "a node that has left restarts",
             Fate::IsRemoved(_) | Fate::WasRemoved => "a removed node halts",
         });
@@ -200,7 +205,11 @@ impl Run {
     }
 
     /// Starts all nodes. A node outside the cluster whose seed has gone gets another, as its log would advise.
+    /// A twin that has halted gets an empty directory once the other has left.
     fn supervise(&mut self) {
+        if let Some(twin) = self.halted_twin.take_if(|it| self.fates[9 - *it] == Fate::HasLeft) {
+            self.world.wipe(twin);
+        }
         let members = self.world.members();
         for host in 0..6 {
             let Settings { id, founders, .. } = &self.world.hosts[host].settings;
@@ -219,7 +228,8 @@ impl Run {
 fn run(seed: u64) -> BTreeSet<&'static str> {
     let build = if seed % 3 == 2 { Build::Database } else { Build::Model };
     let world = World::random(seed).of_one(build);
-    let mut run = Run { world, fates: [Fate::Stays; 6], patient: None, met: BTreeSet::new() };
+    let mut run =
+        Run { world, fates: [Fate::Stays; 6], patient: None, halted_twin: None, met: BTreeSet::new() };
     while run.world.now < 60 * SECOND {
         match run.world.rng.below(40) {
             0 => run.supervise(),
