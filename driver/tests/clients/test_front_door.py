@@ -30,7 +30,7 @@ from typing import NamedTuple
 from cluster import BINARY, ROOT, wait
 
 PAGES = ("README.md", "src/docs/tutorial.md")
-TOOLS = ("cat", "mkdir", "mktemp", "mv", "sleep", "tail")
+TOOLS = ("cat", "grep", "mkdir", "mktemp", "mv", "sleep", "tail")
 # Seconds for one block. Only a failing test waits that long.
 PATIENCE = 60
 

@@ -163,7 +163,7 @@ def live(cluster, clients, new_program):
     for node in NODES[1:]:
         cluster.start(node, "cluster", node - 1)
     cluster.await_members(NODES)
-    wait_for("the stranger's refusal", lambda: "certificate" in cluster.ask(STRANGER, "GET", "/readyz")[1])
+    wait_for("the stranger's refusal", lambda: "certificate" in (cluster.root / f"{STRANGER}.log").read_text())
     clients.write_more()
 
     cluster.kill(1)

@@ -334,7 +334,6 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
     }
 
     let mut link = Groups::new(&line.target)?;
-    if census.has_collections || census.has_other_databases || census.libraries > 0 {}
     if link.is_sharded() && census.has_other_databases {
         return Err(Usage(groups::ONE_DATABASE.into()).into());
     }

@@ -205,5 +205,6 @@ fn all_pairs_of_moves() {
     let pairs = Vec::from_iter(
         (0..MOVES.len()).flat_map(|one| (0..one).map(move |other| [MOVES[one], MOVES[other]])),
     );
-    search_all(pairs.iter().flat_map(|moves| [AllPeers, FirstPeer].map(|it| (it, &[3, 3][..], &moves[..]))));
+    // With `FirstPeer`, a second move may take away a node's only listed peer, which needs an operator.
+    search_all(pairs.iter().map(|moves| (AllPeers, &[3, 3][..], &moves[..])));
 }
