@@ -325,7 +325,22 @@ fn change(
         },
         _ => None,
     };
-    let Some(state) = state else { return Ok(connection.ask(&with_disk(options, end)?, end)) };
+    let state = match (state, &options.command[..]) {
+        (Some(state), _) => state,
+        (None, command) => {
+            let reply = connection.ask(&with_disk(options, end)?, end);
+            // A node that joins by itself may have got its place or its vote since the list was read.
+            if let ([_, verb, id, rest @ ..], Ok(Value::Error(text))) = (command, &reply)
+                && text.starts_with(b"ERR ")
+                && let Ok(Value::Array(members)) = connection.ask(&["MEMBER", "LIST"], end)
+                && let Some(state) = as_asked(&members, verb, id, rest)?
+            {
+                state
+            } else {
+                return Ok(reply);
+            }
+        }
+    };
     // MEMBER LIST shows a change before it is committed. Commit a no-op entry before reporting success: that
     // entry can only commit together with the earlier change.
     Ok(connection.ask(&["SESSION", "CLOSE", "0"], end).map(|reply| match reply {
