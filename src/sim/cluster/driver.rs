@@ -34,7 +34,8 @@ impl<S: StateMachine> Cluster<S> {
         self.preset = match rng.below(10) {
             0..6 => server(),
             6..8 => Options::embedded(),
-            _ => census::draw(&mut rng),
+            // Without self-repair the founders do not listen first, which leaves a short run more time for its faults.
+            _ => census::draw(&mut rng).self_repair(false),
         };
     }
 
