@@ -41,7 +41,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Runs once a second. Closes the connections that have been silent for too long, and pings the others.
-    /// Peers whose build does not understand pings are exempt.
     pub(in crate::node) fn housekeep_silence(&mut self, out: &mut Actions<S>) {
         if !self.options.closes_silent_links {
             return;
