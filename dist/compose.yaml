@@ -39,5 +39,10 @@ services:
     command: [serve, --id=3, --announce-sentinel=7403]
     ports: ["127.0.0.1:7103:7101", "127.0.0.1:7303:7301", "127.0.0.1:7403:7401"]
     volumes: ["q3:/data"]
+  # This runs at each start, so lost volumes give an empty cluster. In production, run `quorate init` by hand, once.
+  init:
+    build: {context: .., dockerfile: dist/Dockerfile}
+    command: [init, "--connect=q1:7101"]
+    depends_on: [q1, q2, q3]
 
 volumes: {q1: {}, q2: {}, q3: {}}

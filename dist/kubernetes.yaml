@@ -4,7 +4,7 @@
 #   (src/docs/running/security.md);
 # - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
 #   `user backup on #HASH +snapshot +info +cluster|nodes`.
-# After the first start, set maxmemory to 1gb: src/docs/running/kubernetes.md has the command.
+# After the first start, run `quorate init` once, and set maxmemory to 1gb: src/docs/running/kubernetes.md has the commands.
 #
 # This prints issuers and certificates for cert-manager:
 # `helm template q dist/chart -n prod --set tls.source=cert-manager -s templates/tls.yaml`. Mount Secrets as

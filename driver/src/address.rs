@@ -15,6 +15,8 @@ use crate::flags::Usage;
 pub(crate) struct Site {
     pub(crate) id: NodeId,
     pub(crate) directory: PathBuf,
+    /// The directory of a state on disk.
+    pub(crate) database: Option<PathBuf>,
     /// The founding members of the cluster. For a node that joins an existing cluster, some of the current
     /// members.
     pub(crate) members: BTreeMap<NodeId, Addresses>,

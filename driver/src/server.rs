@@ -11,7 +11,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::panic::{self, AssertUnwindSafe};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
@@ -37,6 +37,7 @@ use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 use quorate_files::Files;
+use quorate_tls::exposure::{explain_tmpfs, is_loopback, names_loopback};
 
 /// The handles through which other threads call a running node and reload its TLS settings.
 type Handles = (Handle, Weak<TlsReloader>);
@@ -65,6 +66,8 @@ const NO_NAME: &str = "the cluster has no name: add .set(|it| it.cluster_name = 
 pub struct Server<S> {
     id: u64,
     directory: PathBuf,
+    /// The directory of the state that was given to `with_state`.
+    database: Option<PathBuf>,
     members: String,
     settings: Settings,
     log: Option<Log>,
@@ -143,6 +146,7 @@ impl<S: Service> Server<S> {
         Self {
             id,
             directory: directory.into(),
+            database: None,
             members: members.into(),
             settings: Settings::default(),
             log: None,
@@ -178,9 +182,10 @@ impl<S: Service> Server<S> {
     where
         S::Machine: Durable,
     {
+        let database = state.directory().map(PathBuf::from);
         let create: CreateNode<S::Machine> =
             Box::new(|config, now, out| Node::open(config, Timed::new(state), now, out));
-        Self { create: Some(Box::new(create)), ..self }
+        Self { create: Some(Box::new(create)), database, ..self }
     }
 
     /// Starts the node on its own threads, and returns once the node accepts connections. The cluster may not
@@ -194,7 +199,7 @@ impl<S: Service> Server<S> {
         if self.settings.cluster_name.is_none() {
             return Err(ServerError::Setting(NO_NAME.into()));
         }
-        let site = self.site()?;
+        let site = Site { database: self.database.clone(), ..self.site()? };
         let given = self.create.and_then(|it| it.downcast::<CreateNode<S::Machine>>().ok());
         let create: CreateNode<S::Machine> = given.map_or(Box::new(Node::new), |it| *it);
         let stop = StopSignal::new().map_err(ServerError::System)?;
@@ -269,6 +274,7 @@ pub(crate) fn locate(
     let site = Site {
         id,
         directory,
+        database: None,
         listen_client: listen(
             "listen-client",
             Side::Clients,
@@ -304,6 +310,8 @@ pub(crate) struct Checked {
     users: AclFile,
     http: Option<SocketAddr>,
     sentinel: Option<SocketAddr>,
+    /// Whether other machines can reach a port for clients or for peers.
+    is_exposed: bool,
 }
 
 impl Checked {
@@ -318,12 +326,19 @@ impl Checked {
         let mut exposed = site.clone();
         // The Sentinel port and the client port share one TLS policy. If the Sentinel port is reachable from
         // other machines, derive the policy from its address.
-        if let Some(address) = sentinel.filter(|at| !at.ip().is_loopback()) {
+        if let Some(address) = sentinel.filter(|at| !is_loopback(*at)) {
             settings.tls.check_exposure(settings.insecure, "listen-sentinel", address, Side::Clients)?;
             exposed.listen_client = address;
         }
+        let is_exposed = !(is_loopback(exposed.listen_client) && is_loopback(exposed.listen_peer));
+        for directory in [&site.directory].into_iter().chain(&site.database) {
+            if is_exposed && !settings.may_lose_data && would_be_in_memory(directory) {
+                return Err(Usage::flag("data-dir", explain_tmpfs(directory, "--may-lose-data yes")));
+            }
+        }
         Ok(Self {
             sentinel,
+            is_exposed,
             tls: Loaded::new(exposed, settings.tls.clone(), settings.insecure)?,
             users: AclFile::read(settings.aclfile.as_deref(), commands)?,
             http: settings
@@ -333,6 +348,12 @@ impl Checked {
                 .transpose()?,
         })
     }
+}
+
+/// Returns whether `directory`, which may not exist yet, is on a tmpfs.
+fn would_be_in_memory(directory: &Path) -> bool {
+    let Ok(directory) = std::path::absolute(directory) else { return false };
+    directory.ancestors().find(|it| it.exists()).is_some_and(quorate_files::is_in_memory)
 }
 
 impl Prepared {
@@ -386,7 +407,10 @@ impl Prepared {
             stderr,
             stop,
         };
-        let mut server = EventLoop::start(setup, S::commands(), settings, create)?;
+        let is_local =
+            !self.checked.is_exposed && self.site.members.values().all(|it| names_loopback(&it.peer));
+        let for_start = Settings { may_found: settings.may_found && is_local, ..settings.clone() };
+        let mut server = EventLoop::start(setup, S::commands(), &for_start, create)?;
         self.unix_socket.map_or(Ok(()), |socket| server.listen_also(socket)).map_err(ServerError::System)?;
         self.sentinel_listener
             .map_or(Ok(()), |it| server.listen_as_sentinel(it))

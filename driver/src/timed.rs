@@ -311,6 +311,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
 #[deny(clippy::missing_trait_methods, reason = "a default would hide the method of the wrapped machine")]
 impl<S: Durable> Durable for Timed<S> {
+    fn directory(&self) -> Option<&str> {
+        self.state.directory()
+    }
+
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
         self.state.records()
     }

@@ -12,9 +12,9 @@ use syn::{
 /// The methods of the handles and the clients. Rust prefers those to the methods of a trait, so a call `remove(5)` would
 /// remove a member of the cluster. A test compares this list with the drivers' sources.
 pub(crate) const TAKEN: &str = "add_learner align_states as_async backup backup_local call change_members clone close \
-    close_session ended health id inspect inspect_local leave metrics next_role open_session promote read read_local \
-    reader remove role set_priority shutdown snapshot status transfer_leadership upgrade warnings watch write write_once \
-    write_until_known";
+    close_session ended found health id inspect inspect_local leave metrics next_role open_session promote read \
+    read_local reader remove role set_priority shutdown snapshot status transfer_leadership upgrade warnings watch write \
+    write_once write_until_known";
 
 /// The methods that belong to `Model`, each with its number of arguments and its signature.
 const HOOKS: [(&str, usize, &str); 3] = [

@@ -81,7 +81,7 @@ impl Spawn for Tokio {
         let _entered = runtime.enter();
         port.set_nonblocking(true)?;
         let tcp = quorate_tokio::Tcp::from(tokio::net::TcpListener::from_std(port)?);
-        quorate_tokio::serve(node, tcp, Access::anyone());
+        quorate_tokio::serve(node, tcp, Access::anyone()).expect("the port is on loopback");
         Ok(quorate_tokio::connect(config)?)
     }
 }

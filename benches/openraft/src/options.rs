@@ -18,6 +18,7 @@ Compares quorate-tokio with openraft, and prints a Markdown table.
   --at NODES          Quorate's callers use the `leader`, or `all` nodes in turn (default: leader)
   --dir PATH          an existing directory for the data, on a real disk (default: the temporary directory)
   --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)
+  --secret yes|no     whether Quorate's nodes have a secret, and so use TLS; openraft never does (default: no)
   --work WORK         `put`, `empty` (a command that does nothing), `read` or `mixed` (half reads) (default: put)
   --value-bytes N     the length of a value (default: 100)
   --round-trip-ms N   delays the TCP connections between the nodes (default: 0)
@@ -90,6 +91,7 @@ pub struct Options {
     pub appends: Appends,
     pub work: Work,
     pub spreads_callers: bool,
+    pub has_secret: bool,
     pub value_bytes: usize,
     pub round_trip: Duration,
     pub rate: Option<usize>,
@@ -114,6 +116,7 @@ impl Options {
             appends: Appends::Sequential,
             work: Work::Put,
             spreads_callers: false,
+            has_secret: false,
             value_bytes: 100,
             round_trip: Duration::ZERO,
             rate: None,
@@ -134,6 +137,7 @@ impl Options {
         match (flag.as_str(), value.as_str()) {
             ("--rounds", count) => self.rounds = positive(count)?,
             ("--seconds", seconds) => self.duration = Duration::try_from_secs_f64(seconds.parse()?)?,
+            ("--secret", "yes" | "no") => self.has_secret = value == "yes",
             ("--mode", "memory") => self.modes = vec![Mode::Memory],
             ("--mode", "files") => self.modes = vec![Mode::Files],
             ("--mode", "sqlite") => self.modes = vec![Mode::Sqlite],

@@ -188,7 +188,11 @@ async fn start_with_files<T>(
     }
     let start = |(id, transport): (u64, TcpListener)| {
         let directory = directory.join(id.to_string());
-        spawn(Config::cluster("bench", id, founders.clone()), Files::open(&directory)?, transport, &directory)
+        let mut config = Config::cluster("bench", id, founders.clone());
+        if options.has_secret {
+            config = config.secret("a secret for the benchmark, and for nothing else");
+        }
+        spawn(config, Files::open(&directory)?, transport, &directory)
     };
     NODES.into_iter().zip(transports).map(start).collect()
 }

@@ -2,7 +2,7 @@
 # The jobs "join" and "apply". Both can be repeated, and can run at the same time. templates/jobs.yaml explains their
 # order, and has their variables.
 #
-#   join    gets all pods ready: it replaces outdated pods that do not work, and adds new nodes to their groups
+#   join    gets all pods ready: it founds new groups, replaces outdated pods that do not work, and adds new nodes to their groups
 #   apply   does the same, then restarts the other outdated pods, sets limits and priorities, and adds new groups
 set -euo pipefail
 job=$1 account=/var/run/secrets/kubernetes.io/serviceaccount first=${SETS%% *} ids=$(seq "$NODES")
@@ -109,8 +109,21 @@ try_to_renew() {
   holds "$core/pods/$(pod "$1")" ".metadata.labels[\"controller-revision-hash\"] == $revision" && is_ready "$1"
 }
 
+# A group is founded once for each StatefulSet, and a ConfigMap records that. So a later job founds no empty cluster
+# after all volumes are lost. Tools that only render the chart cannot tell an installation from an upgrade.
+try_to_found() {
+  local uid record id is_running=
+  uid=$(api "$sets/$set" | jq -e .metadata.uid) && record=$(api "$core/configmaps/$first-founded") || return 1
+  [ "$(echo "$record" | jq ".data[\"$set\"]")" != "$uid" ] || return 0
+  for id in $ids; do ! is_ready "$id" || is_running=yes; done
+  [ -n "$is_running" ] || group init --timeout-ms 5000 || { delete_broken_pods; return 1; }
+  api "$core/configmaps/$first-founded" --request PATCH --header 'Content-Type: application/merge-patch+json' \
+    --data "{\"data\": {\"$set\": $uid}}"
+}
+
 join_group() {
   newcomers=() ready_at=$SECONDS
+  patiently "$set is founded" try_to_found
   for id in $ids; do patiently "$(pod "$id") is a member" try_to_add "$id"; done
   for id in "${newcomers[@]}"; do patiently "$(pod "$id") has a vote" try_to_promote "$id"; done
   for id in $ids; do patiently "$(pod "$id") is ready" try_to_start "$id"; done

@@ -18,6 +18,7 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [get, delete], resourceNames: {{ toJson $pods }}}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }}}
   - {apiGroups: [""], resources: [configmaps], verbs: [get], resourceNames: ["{{ first $sets }}"]}
+  - {apiGroups: [""], resources: [configmaps], verbs: [get, patch], resourceNames: ["{{ first $sets }}-founded"]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get], resourceNames: [data-{{ first $pods }}]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

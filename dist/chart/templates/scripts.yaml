@@ -22,3 +22,8 @@ data:
     user = "{{ . }}"
     password-file = "/secrets/users/{{ . }}-password"
   {{- end }}
+---
+{{- /* The job "join" records here which groups it has founded. Helm keeps data that the chart does not name. */}}
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: "{{ include "quorate.name" . }}-founded", {{ include "quorate.meta" . }}}

@@ -304,6 +304,11 @@ impl Files {
         self.shared.path.join(file.to_string())
     }
 
+    /// Returns the path of the data directory.
+    pub fn directory(&self) -> &Path {
+        &self.shared.path
+    }
+
     /// Returns the cached handle of the file `name`, and opens the file first if necessary.
     fn file(&self, name: FileName) -> io::Result<Arc<File>> {
         let mut open = self.table();

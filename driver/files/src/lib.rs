@@ -118,7 +118,7 @@ pub use lanes::Lanes;
 pub use panics::{naming_entry, panic_message, run_task, without_entry};
 pub use supervisor::SUPERVISOR;
 #[doc(hidden)]
-pub use sys::max_open_files;
+pub use sys::{is_in_memory, max_open_files};
 
 /// The stack of the threads that run the user's code. A program's main thread usually has as much.
 #[doc(hidden)]

@@ -8,8 +8,9 @@ use quorate_core::raft::NodeId;
 use quorate_files::clock::micros;
 
 use crate::connection::Security;
+use crate::credential::Credential;
 use crate::random::random;
-use crate::{Retention, StartError};
+use crate::{Exposure, Retention, StartError};
 
 /// The settings of one node. Begin with [`cluster`](Self::cluster).
 ///
@@ -20,14 +21,17 @@ use crate::{Retention, StartError};
 /// // The machines are far apart.
 /// let config = Config::cluster("shop", 1, peers).election_timeout(Duration::from_secs(1));
 /// ```
+///
+/// A node on loopback needs nothing else. A node that other machines can reach needs a `secret` or `tls`, a directory on
+/// a disk, and for a new cluster one call of [`Handle::found`](crate::Handle::found).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
     /// The settings of the underlying node: timeouts, limits and snapshots. Each start overwrites
     /// `fresh_disk` and `raft.seed`.
     pub node: node::Config,
-    /// Whether peers that all have empty directories found a cluster. The default is `true`. See
-    /// [`Options::may_found`](node::Options::may_found).
+    /// Whether the node calls [`Handle::found`](crate::Handle::found) by itself if all its ports and peers are on loopback.
+    /// The default is `true`. No other node ever does.
     pub may_found: bool,
     /// Whether a member whose directory is lost or damaged gets its data and its vote back from the others, instead of
     /// halting. The default is `true`. The others must form a majority without the node. A new founder first listens for
@@ -51,9 +55,11 @@ pub struct Config {
     /// The function that reads the wall clock, which a simulation can replace. Elapsed time always comes from
     /// the driver's clock.
     pub wall_clock: fn() -> SystemTime,
-    /// These two are for `start`, which opens the port.
+    /// This is for `start`, which opens the port.
     listen_at: Option<String>,
-    security: Security,
+    credential: Credential,
+    pub(crate) is_insecure: bool,
+    pub(crate) may_lose_data: bool,
 }
 
 impl Config {
@@ -65,13 +71,13 @@ impl Config {
     ///
     /// | to | start |
     /// | --- | --- |
-    /// | found the cluster | all peers, with the same list |
+    /// | found the cluster | all peers, with the same list; beyond loopback, then call [`found`](crate::Handle::found) once |
     /// | add a node | that node, with a list that also has some members |
     /// | move a node | that node, with its new address in its list |
     /// | repair a lost or damaged directory | that node, as usual |
     ///
-    /// A shorter list removes nobody: see [`Handle::leave`](crate::Handle::leave). The name prevents mistakes, and is no
-    /// secret. Use TLS or a closed network to keep strangers out.
+    /// A shorter list removes nobody: see [`Handle::leave`](crate::Handle::leave). The name prevents mistakes, and keeps
+    /// no stranger out.
     pub fn cluster<I: Into<NodeId>, A: ToString>(
         name: impl Into<String>,
         id: I,
@@ -84,7 +90,9 @@ impl Config {
             self_repair: true,
             watch_bytes: 64 << 20,
             listen_at: None,
-            security: Security::Plain,
+            credential: Credential::default(),
+            is_insecure: false,
+            may_lose_data: false,
             call_timeout: Duration::from_micros(call_timeout),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),
             history: None,
@@ -120,11 +128,67 @@ impl Config {
         self
     }
 
-    /// Makes `start` use mutual TLS for all connections between nodes. Needs the feature `tls`.
+    /// Encrypts the connections between nodes, and closes the cluster to all who lack `secret`. Give every node the same
+    /// one, such as the output of `openssl rand -base64 32`.
+    ///
+    /// The start fails if it has fewer than 32 bytes. White space around it, as at the end of a file, does not count. The
+    /// nodes derive a key for TLS 1.3 from it, over any transport. **Whoever has the secret can act as any member,** so give
+    /// it to no client.
+    ///
+    /// Until [`Handle::upgrade`](crate::Handle::upgrade), members that run release 0.1.9 can still connect in plain text.
     #[cfg(feature = "tls")]
     #[must_use]
-    pub fn tls(self, tls: crate::Tls) -> Self {
-        Self { security: Security::Peers(tls), ..self }
+    pub fn secret(mut self, secret: impl AsRef<[u8]>) -> Self {
+        self.credential.secret = Some(secret.as_ref().into());
+        self
+    }
+
+    /// Lets the node also work with peers that have only the `former` secret, so that a cluster can change its secret while
+    /// it serves.
+    ///
+    /// Restart one node after the other with the new [`secret`](Self::secret) and this setting. Then do the same without
+    /// this setting. The former secret is worthless only after that second round.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn former_secret(mut self, former: impl AsRef<[u8]>) -> Self {
+        self.credential.former_secret = Some(former.as_ref().into());
+        self
+    }
+
+    /// Like [`former_secret`](Self::former_secret), for a cluster that has had neither a secret nor TLS. The node also
+    /// accepts plain connections from its present members.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub const fn formerly_insecure(mut self) -> Self {
+        self.credential.was_insecure = true;
+        self
+    }
+
+    /// Uses mutual TLS with certificates for all connections between nodes, in place of a [`secret`](Self::secret).
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn tls(mut self, tls: crate::Tls) -> Self {
+        self.credential.tls = Some(tls);
+        self
+    }
+
+    /// Allows this node's ports to be plain TCP although other machines can reach them. That goes for its peers and for its
+    /// clients. A port with a secret or with TLS keeps that.
+    ///
+    /// **Whoever reaches a plain port for peers can read and change the state,** and whoever sees the traffic of clients has
+    /// their tokens. Use this only if the network itself authenticates and encrypts.
+    #[must_use]
+    pub const fn insecure(mut self) -> Self {
+        self.is_insecure = true;
+        self
+    }
+
+    /// Allows the node's files to be on a tmpfs although other machines can reach it. If a majority of the machines reboot
+    /// together, acknowledged writes are lost.
+    #[must_use]
+    pub const fn may_lose_data(mut self) -> Self {
+        self.may_lose_data = true;
+        self
     }
 
     /// Makes `start` listen at `address`, such as `0.0.0.0:7200`. By default it listens at the node's own address among the
@@ -144,24 +208,34 @@ impl Config {
         self.node.founders.get(&self.node.raft.id).map(|it| &it.peer)
     }
 
-    /// Takes out the address and the security of the port that `start` opens.
+    /// Takes out the address of the port that `start` opens.
     #[doc(hidden)]
-    pub fn take_port(&mut self) -> Result<(String, Security), StartError> {
+    pub fn take_port(&mut self) -> Result<String, StartError> {
         let id = self.node.raft.id;
         let missing = || {
             StartError::Config(format!("the list of peers lacks node {id} itself; add it with its address"))
         };
-        let address = self.listen_at.take().or_else(|| self.own_address().cloned()).ok_or_else(missing)?;
-        Ok((address, std::mem::take(&mut self.security)))
+        self.listen_at.take().or_else(|| self.own_address().cloned()).ok_or_else(missing)
     }
 
-    /// Fails for settings that `spawn` would ignore, which for TLS would leave the node open to anybody.
-    pub(crate) fn refuse_port_settings(&self) -> Result<(), StartError> {
-        if self.listen_at.is_none() && matches!(self.security, Security::Plain) {
-            return Ok(());
+    /// Returns the security that the driver must put around the connections of `port`, and the port that results.
+    #[doc(hidden)]
+    pub fn secure(&self, port: Exposure) -> Result<(Security, Exposure), StartError> {
+        let refuse = |why: &str| Err(StartError::Config(why.into()));
+        if self.listen_at.is_some() {
+            return refuse(
+                "`listen_at` is a setting for `start`; with `spawn`, give the address to `Tcp::bind`",
+            );
         }
-        let why = "`tls` and `listen_at` are settings for `start`; with `spawn`, use `Tcp::bind` and `with_tls` instead";
-        Err(StartError::Config(why.into()))
+        let security = self.credential.security().map_err(StartError::Config)?;
+        self.check_address(|address| security.check_address(address))?;
+        match port {
+            _ if security.is_plain() => Ok((security, port)),
+            Exposure::Tcp { has_tls: true, .. } => refuse(
+                "the port has `with_tls`, and the `Config` has a `secret` or `tls` too; leave out one of them",
+            ),
+            _ => Ok((security, port.with_tls())),
+        }
     }
 
     /// Adds the random number, which cannot be drawn earlier because one `Config` may serve several starts.
@@ -174,6 +248,7 @@ impl Config {
             .self_repair(self.self_repair)
             .keep_segments(self.history.is_some())
             .scrub_interval(self.scrub_interval.map(micros));
+        config.plain_peers = self.credential.plain_peers();
         config.call_timeout = micros(self.call_timeout);
         Ok(config)
     }

@@ -18,15 +18,17 @@ use quorate_tls::wire::{Wire, host};
 pub enum Remote {
     /// This node has dialled this `host:port`.
     Dialled(String),
-    /// The port is left out, so that repeated attempts give the same log line.
-    Accepted(IpAddr),
+    /// The port is left out, so that repeated attempts give the same log line. A transport of the user's has no IP
+    /// address.
+    Accepted(Option<IpAddr>),
 }
 
 impl fmt::Display for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Dialled(address) => write!(f, "to {address}"),
-            Self::Accepted(ip) => write!(f, "from {ip}"),
+            Self::Accepted(Some(ip)) => write!(f, "from {ip}"),
+            Self::Accepted(None) => f.write_str("from a caller"),
         }
     }
 }
@@ -39,6 +41,11 @@ pub enum Security {
     /// Both sides show a certificate.
     #[cfg(feature = "tls")]
     Peers(crate::Tls),
+    /// Both sides show the key of a secret.
+    #[cfg(feature = "tls")]
+    Secret(std::sync::Arc<quorate_tls::secret::ForSecret>),
+    /// Like the inner security, but a caller may also speak plain text. The node then decides whether to hear it.
+    OrPlain(Box<Self>),
     /// Only this side shows a certificate.
     #[cfg(feature = "tls")]
     Door(crate::Tls),
@@ -48,6 +55,10 @@ pub enum Security {
 }
 
 impl Security {
+    pub const fn is_plain(&self) -> bool {
+        matches!(self, Self::Plain)
+    }
+
     /// Returns the security of the same port if it serves clients, which have no certificates.
     pub fn for_door(self) -> Self {
         match self {
@@ -59,8 +70,8 @@ impl Security {
 
     /// Fails unless the nodes that dial `address` would accept this node.
     pub fn check_address(&self, address: &str) -> io::Result<()> {
-        _ = address;
         match self {
+            Self::OrPlain(inner) => inner.check_address(address),
             #[cfg(feature = "tls")]
             Self::Peers(tls) => tls.check_address(address),
             _ => Ok(()),
@@ -69,26 +80,82 @@ impl Security {
 
     /// Returns a connection whose handshake is still to be done.
     pub fn open<S: Read + Write>(&self, socket: S, remote: Remote) -> io::Result<Connection<S>> {
-        let host = if let Remote::Dialled(address) = &remote { host(address) } else { "" };
-        _ = host;
-        let wire: Option<io::Result<Box<dyn Wire>>> = match self {
-            Self::Plain => None,
-            #[cfg(feature = "tls")]
-            Self::Peers(tls) if matches!(remote, Remote::Dialled(_)) => {
-                Some(tls.loaded(|it| it.dial.open(host)))
-            }
-            #[cfg(feature = "tls")]
-            Self::Peers(tls) => Some(tls.loaded(|it| it.accept.open(host))),
-            #[cfg(feature = "tls")]
-            Self::Door(tls) => Some(tls.loaded(|it| it.accept_anyone.open(host))),
-            #[cfg(feature = "tls")]
-            Self::Client(tls) => Some(tls.open(host)),
-        };
-        let mut stream = Stream::plain(socket);
-        if let Some(wire) = wire {
-            stream.secure(wire?);
+        let mut stream = Stream::plain(Peekable { socket, first: Vec::new() });
+        let mut offered = self.wire(&remote).transpose()?;
+        let may_be_plain = matches!((self, &remote), (Self::OrPlain(_), Remote::Accepted(_)));
+        if let Some(wire) = offered.take_if(|_| !may_be_plain) {
+            stream.secure(wire);
         }
-        Ok(Connection { stream, remote })
+        Ok(Connection { stream, remote, offered, lacks_credential: false })
+    }
+
+    fn wire(&self, remote: &Remote) -> Option<io::Result<Box<dyn Wire>>> {
+        let host = if let Remote::Dialled(address) = remote { Some(host(address)) } else { None };
+        match (self, host) {
+            (Self::Plain, _) => None,
+            (Self::OrPlain(inner), _) => inner.wire(remote),
+            #[cfg(feature = "tls")]
+            (Self::Peers(tls), Some(host)) => Some(tls.loaded(|it| it.dial.open(host))),
+            #[cfg(feature = "tls")]
+            (Self::Peers(tls), None) => Some(tls.loaded(|it| it.accept.open(""))),
+            // A key is valid for every host, and an IP address makes rustls send no name.
+            #[cfg(feature = "tls")]
+            (Self::Secret(tls), Some(_)) => Some(tls.dial.open("0.0.0.0")),
+            #[cfg(feature = "tls")]
+            (Self::Secret(tls), None) => Some(tls.accept.open("")),
+            #[cfg(feature = "tls")]
+            (Self::Door(tls), _) => Some(tls.loaded(|it| it.accept_anyone.open(""))),
+            #[cfg(feature = "tls")]
+            (Self::Client(tls), host) => Some(tls.open(host.unwrap_or_default())),
+        }
+    }
+}
+
+/// Returns whether `bytes` begin an alert or a handshake of TLS. As a length, they exceed any first frame.
+const fn begins_tls(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x15 | 0x16, 3, 1..=4, ..])
+}
+
+/// A socket whose first bytes can be looked at before they are read. Not every transport has `peek`.
+#[derive(Debug)]
+struct Peekable<S> {
+    socket: S,
+    first: Vec<u8>,
+}
+
+impl<S: Read> Peekable<S> {
+    /// Returns enough bytes for [`begins_tls`]. After `WouldBlock`, call this again.
+    fn peek(&mut self) -> io::Result<&[u8]> {
+        let missing = 3 - self.first.len();
+        if self.socket.by_ref().take(missing as u64).read_to_end(&mut self.first)? < missing {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        Ok(&self.first)
+    }
+}
+
+impl<S: Read> Read for Peekable<S> {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        if self.first.is_empty() {
+            return self.socket.read(space);
+        }
+        let len = self.first.as_slice().read(space)?;
+        self.first.drain(..len);
+        Ok(len)
+    }
+}
+
+impl<S: Write> Write for Peekable<S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.socket.write(bytes)
+    }
+
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.socket.write_vectored(slices)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
     }
 }
 
@@ -104,13 +171,22 @@ pub(crate) fn is_lasting(error: &io::Error) -> bool {
 /// to decrypt, and bytes count as written only when the socket has them.
 #[derive(Debug)]
 pub struct Connection<S> {
-    pub stream: Stream<S>,
+    stream: Stream<Peekable<S>>,
     remote: Remote,
+    /// The TLS that this side uses if the caller's first bytes ask for it.
+    offered: Option<Box<dyn Wire>>,
+    lacks_credential: bool,
 }
 
 impl<S: Read + Write> Connection<S> {
     /// Completes the TLS handshake, if there is one. After `WouldBlock`, call this again when the socket is ready.
     pub fn handshake(&mut self) -> io::Result<()> {
+        if self.offered.is_some() {
+            self.lacks_credential = !begins_tls(self.stream.socket.peek()?);
+            if let Some(wire) = self.offered.take().filter(|_| !self.lacks_credential) {
+                self.stream.secure(wire);
+            }
+        }
         self.stream.handshake_unless_abandoned().map_err(|error| {
             self.name_remote(match (error.kind(), &self.remote) {
                 (ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset, Remote::Dialled(_)) => {
@@ -119,6 +195,20 @@ impl<S: Read + Write> Connection<S> {
                 _ => error,
             })
         })
+    }
+
+    /// Returns whether the handshake has shown that the caller uses no TLS, although this side has offered it.
+    pub const fn lacks_credential(&self) -> bool {
+        self.lacks_credential
+    }
+
+    pub const fn socket(&mut self) -> &mut S {
+        &mut self.stream.socket.socket
+    }
+
+    /// Ends TLS if the socket can take that, and returns the socket.
+    pub fn finish(self) -> S {
+        self.stream.finish().socket
     }
 
     pub fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
@@ -147,7 +237,8 @@ pub struct FirstBytes {
 }
 
 /// The advice for a node that lacks TLS while a peer uses it.
-pub const NODE_LACKS_TLS: &str = "a peer uses TLS, and this node does not: call with_tls at every node";
+pub const NODE_LACKS_TLS: &str =
+    "a peer uses TLS, and this node does not: give every node the same Config::secret, or Config::tls";
 
 impl FirstBytes {
     pub const fn new(advice: &'static str) -> Self {
@@ -156,8 +247,7 @@ impl FirstBytes {
 
     /// Takes the bytes of each read, and returns their number.
     pub fn check(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // These bytes begin an alert or a handshake. As a length, they exceed any first frame.
-        match self.advice.take().filter(|_| matches!(bytes, [0x15 | 0x16, 3, 1..=4, ..])) {
+        match self.advice.take().filter(|_| begins_tls(bytes)) {
             Some(advice) => Err(refusal(advice)),
             None => Ok(bytes.len()),
         }

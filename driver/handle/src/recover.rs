@@ -99,8 +99,7 @@ impl RecoveryReport {
         text.extend(left_out.iter().flat_map(|it| &it.notes).map(|why| format!("left out: {why}\n\n")));
         text += &format!("The result ends with index {last_index}.\n{verdict}");
         if loss == Loss::Known {
-            text += "\nThe new cluster uses their indexes again. So fencing tokens go back, and callers of write_once need \
-                     new sessions.";
+            text += "\nCallers of write_once need new sessions.";
         }
         text.extend(dissent);
         Self { last_index, loss, text }

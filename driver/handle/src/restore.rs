@@ -21,11 +21,12 @@ pub(crate) const CHUNK: usize = 256 << 10;
 /// its start.
 ///
 /// Then start that node, with a new database if its state is on disk. Start the others with empty directories and with
-/// that node among their peers. The new cluster has a new id, so the old nodes cannot join it.
+/// that node among their peers. The new cluster has a new id, so the old nodes cannot join it. **Restore at one node only.**
+/// That node does not serve while it hears another cluster with its name, and its health says so.
 ///
-/// The new cluster uses the indexes after the backup again. So fencing tokens go back. A session that was opened after
-/// the backup has expired. The new cluster keeps the backup's feature level, and takes at least the
-/// [oldest cluster version](quorate_core::raft::OLDEST_SERVED) that the build which first starts it serves.
+/// The log's index and term jump ahead to the present time in microseconds and in milliseconds, so that fencing tokens keep
+/// growing. A session that was opened after the backup has expired. The new cluster keeps the backup's feature level, and
+/// takes at least the [oldest cluster version](quorate_core::raft::OLDEST_SERVED) that the build which first starts it serves.
 ///
 /// # Errors
 ///
@@ -55,7 +56,7 @@ pub fn restore(
         peer_address: address,
         client_address: String::new(),
     };
-    found(files, id, remains)
+    found(files, id, remains.skip_ahead(quorate_files::clock::unix_ms()))
 }
 
 /// Founds a new cluster whose data is the [`export`](quorate_core::replica::Durable::export) of an existing

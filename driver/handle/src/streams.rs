@@ -49,6 +49,12 @@ impl Agenda {
     }
 }
 
+/// Reports that the handshake of `link` has ended. Its caller may [lack a
+/// credential](crate::connection::Connection::lacks_credential).
+pub fn connected(machine: &mut impl Endpoint, link: LinkId, lacks_credential: bool) {
+    if lacks_credential { machine.connected_in_plain(link) } else { machine.connected(link) }
+}
+
 /// Reports that `link` has ended with `error`.
 pub fn fail(machine: &mut impl Endpoint, link: LinkId, error: &io::Error) {
     if is_lasting(error) { machine.refused(link, error) } else { machine.closed(link, error) }

@@ -20,7 +20,7 @@ const CERTIFICATE: &str = "the TLS certificate";
 const KEY: &str = "the TLS key";
 
 /// The certificates for mutual TLS 1.3 between nodes. Pass them to [`Config::tls`](crate::Config::tls) or `Tcp::with_tls`.
-/// Needs the feature `tls`. A port for clients shows the same certificate, and asks for none.
+/// A port for clients shows the same certificate, and asks for none.
 ///
 /// **Whoever has a certificate from the authority can act as any member**, so give each cluster an authority of its
 /// own. A node that dials also checks that the certificate is valid for the host in the address. Certificates are

@@ -1,6 +1,6 @@
 //! The thread of a node: waits for sockets, wake-ups and the node's deadline, and then runs one turn.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{io, thread};
 
@@ -11,7 +11,7 @@ use quorate_core::time::Now;
 use quorate_files::{Clock, SUPERVISOR, clock::micros};
 use quorate_handle::connection::NODE_LACKS_TLS;
 use quorate_handle::driver::{Machine, STACK_BYTES};
-use quorate_handle::host::Host;
+use quorate_handle::host::{Host, Site};
 
 use crate::poller::{self, Poller};
 use crate::sockets::Sockets;
@@ -19,7 +19,7 @@ use crate::{Config, Files, Handle, Mio, Model, Node, StartError, Storage, Tcp};
 
 /// Starts a node of the model `M` on a thread of its own, with its files in `directory`, and returns a handle to it.
 ///
-/// The node listens at its own address among the peers of `config`, and uses TLS if that has `Config::tls`. The
+/// The node listens at its own address among the peers of `config`. The
 /// directory is created if it is missing. [`spawn`] says how the node starts and ends, and also takes other states, disks
 /// and ports.
 ///
@@ -27,10 +27,10 @@ use crate::{Config, Files, Handle, Mio, Model, Node, StartError, Storage, Tcp};
 ///
 /// The port or the directory cannot be opened, or as for [`spawn`].
 pub fn start<M: Model>(mut config: Config, directory: impl AsRef<Path>) -> Result<Node<M>, StartError> {
-    let (address, security) = config.take_port()?;
+    let address = config.take_port()?;
     let tcp = Tcp::bind(&address).map_err(|error| StartError::of_port(&address, &error))?;
     let files = Files::open(directory.as_ref()).map_err(|error| StartError::Open(io::Error::other(error)))?;
-    spawn(config, files, Tcp { security, ..tcp })
+    spawn(config, files, tcp)
 }
 
 /// Starts a node on a thread of its own, and returns a handle to it.
@@ -44,13 +44,14 @@ pub fn start<M: Model>(mut config: Config, directory: impl AsRef<Path>) -> Resul
 ///
 /// # Errors
 ///
-/// A setting is invalid, another node uses the directory, or the operating system refuses a thread or a descriptor.
+/// * A setting is invalid, another node uses the directory, or the operating system refuses a thread or a descriptor.
+/// * Other machines can reach the port, and the node has no credential or its files are on a tmpfs. See [`Config`].
 pub fn spawn<S: StateMachine>(
     config: Config,
     storage: impl Into<Storage>,
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
-    run(config, storage.into(), tcp, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, (storage.into(), None), tcp, |config, now| Embedded::new(config, SUPERVISOR, now))
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -68,19 +69,23 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     storage: impl Into<Storage>,
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
-    run(config, storage.into(), tcp, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    let place = (storage.into(), state.directory().map(PathBuf::from));
+    run(config, place, tcp, |config, now| Embedded::open(config, state, SUPERVISOR, now))
 }
 
 fn run<S: StateMachine>(
     config: Config,
-    storage: Storage,
+    (storage, database): (Storage, Option<PathBuf>),
     tcp: Tcp,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
     config.check_address(|address| tcp.security.check_address(address))?;
+    let (security, port) = config.secure(tcp.exposure().map_err(StartError::System)?)?;
+    let tcp = if security.is_plain() { tcp } else { Tcp { security, ..tcp } };
     let mut event_loop = EventLoop::new(tcp, config.wall_clock).map_err(StartError::System)?;
     let (now, waker) = (event_loop.clocks.now(), event_loop.poller.waker());
-    let (mut host, handle) = Host::start(config, storage, |config| create(config, now), waker, Mio(()))?;
+    let (mut host, handle) =
+        Host::start(config, Site { storage, database, port }, |config| create(config, now), waker, Mio(()))?;
     let span = tracing::info_span!("quorate", node = handle.id().0);
     let run = move || {
         let _entered = span.enter();

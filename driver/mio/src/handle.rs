@@ -242,6 +242,8 @@ impl<S: StateMachine> Handle<S> {
         fn ended() -> Result<(), Failure>;
         /// Stops the node, and waits until its port and its data directory are released.
         fn shutdown() -> Result<(), Failure>;
+        /// Founds a new cluster of the listed peers. Call this once, and not at each start.
+        fn found() -> Result<(), CallError>;
         /// Removes this node from its cluster, and stops it.
         fn leave() -> Result<(), CallError>;
         /// Adds a member that receives the log but does not vote.

@@ -28,7 +28,7 @@
 //! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
-//! | encrypt and authenticate the connections | `Config::tls`, with the feature `tls` |
+//! | run on several machines | `Config::secret` or `Config::tls`, and [`Handle::found`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no threads |
 //!
 //! The node logs through [`tracing`]. Nodes of this crate and of `quorate-tokio` can share a cluster, and can take over

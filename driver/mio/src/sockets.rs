@@ -59,7 +59,7 @@ impl Socket {
     fn read(&mut self, link: LinkId, machine: &mut impl Endpoint, refusals: &mut Refusals) -> bool {
         if !self.is_connected {
             match self.connection.handshake() {
-                Ok(()) => machine.connected(link),
+                Ok(()) => streams::connected(machine, link, self.connection.lacks_credential()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
                     refusals.log(&error);
@@ -147,7 +147,7 @@ impl Sockets {
                 self.is_failing = false;
                 self.waker.wake_by_ref();
                 if let Some(link) = machine.accept() {
-                    self.add(link, Ok(stream), Remote::Accepted(from.ip()), machine);
+                    self.add(link, Ok(stream), Remote::Accepted(Some(from.ip())), machine);
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => self.may_accept = false,
@@ -207,7 +207,7 @@ impl driver::Sockets for Sockets {
     fn close(&mut self, link: LinkId) {
         self.dialling.remove(&link);
         if let Some(socket) = self.open.remove(&link) {
-            let _ = self.registry.deregister(&mut socket.connection.stream.finish().0);
+            let _ = self.registry.deregister(&mut socket.connection.finish().0);
         }
     }
 }

@@ -4,14 +4,17 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use quorate_handle::Exposure;
 use quorate_handle::connection::Security;
 use quorate_handle::streams::{self, Rotation, SockRef};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The port at which the other nodes reach a node, or at which it [serves](crate::serve) clients. Without `with_tls` it neither encrypts nor authenticates, so anyone
-/// who can connect can read and change the state.
+/// The port at which the other nodes reach a node, or at which it [serves](crate::serve) clients.
+///
+/// A port that other machines can reach is refused unless it has a credential: `Config::secret` or `Config::tls` for nodes,
+/// and `with_tls` for clients with tokens. [`Config::insecure`](crate::Config::insecure) waives that.
 ///
 /// The addresses of peers have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
@@ -33,7 +36,7 @@ impl Tcp {
     }
 
     /// Uses TLS for all connections, and refuses those without it. Other nodes must show a certificate, and clients need
-    /// none. Needs the feature `tls`.
+    /// none.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn with_tls(self, tls: crate::Tls) -> Self {
@@ -47,6 +50,10 @@ impl Tcp {
     /// Returns the operating system's error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+
+    pub(crate) fn exposure(&self) -> io::Result<Exposure> {
+        Ok(Exposure::Tcp { address: self.local_addr()?, has_tls: !self.security.is_plain() })
     }
 }
 

@@ -53,7 +53,7 @@ const CLOSED: &str = "an import has failed; start the node again";
 
 impl<A: App> Sqlite<A> {
     /// Opens the database `data.sqlite` in a `directory` of its own, and creates both if they are missing. Other programs
-    /// may open that file, but only read-only.
+    /// of [the same user](App::IS_PRIVATE) may open that file, but only read-only.
     ///
     /// The checksums of the pages are in `data.checksums`. If those are missing, as after release 0.1.8, this function reads
     /// the whole database twice. A damaged database opens too, so that its node can replace it.
@@ -83,6 +83,7 @@ impl<A: App> Sqlite<A> {
                 Checksums::compute(&database.directory)?;
             }
             database.connect(|_| !is_trusted)?;
+            database.protect()?;
             Ok(database)
         };
         open().map_err(|error| format!("cannot open the database in {}: {error}", directory.display()).into())
@@ -147,6 +148,10 @@ impl<A: App> Sqlite<A> {
         })
     }
 
+    fn protect(&self) -> std::io::Result<()> {
+        if A::IS_PRIVATE { files::make_private(&self.directory) } else { Ok(()) }
+    }
+
     /// Writes the database again from its open files, which were deleted. Does nothing while the directory's parent is
     /// missing, because that may be a volume, or if another database has taken the place.
     fn rewrite(&mut self) -> Result<(), StateError> {
@@ -160,6 +165,7 @@ impl<A: App> Sqlite<A> {
         if self.lock.is_gone(&self.directory) {
             self.lock = Lock::take(&self.directory)?;
             self.lock.claim();
+            self.protect()?;
         }
         let mut incoming = Incoming::begin(&self.directory, &self.shared.patience)?;
         for chunk in export {
@@ -299,6 +305,10 @@ impl<A: App> Lender for Sqlite<A> {
 }
 
 impl<A: App> Durable for Sqlite<A> {
+    fn directory(&self) -> Option<&str> {
+        self.directory.to_str()
+    }
+
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
         self.lock.claim();
         self.shared.patience.set(true);
@@ -409,6 +419,25 @@ mod tests {
         open.writer.commit(&[]).unwrap();
         open.bound_wal(|| Ok(free)).unwrap();
         open.readers.is_pause_due.load(Relaxed)
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn each_open_closes_the_files_to_other_users() {
+        use std::os::unix::fs::PermissionsExt;
+        let directory = tempfile::tempdir().unwrap();
+        let paths = || {
+            directory.path().read_dir().unwrap().map(|it| it.unwrap().path()).chain([directory.path().into()])
+        };
+        for _ in 0..2 {
+            // An earlier release has left such modes.
+            paths().for_each(|it| std::fs::set_permissions(it, PermissionsExt::from_mode(0o755)).unwrap());
+            let mut database = Sqlite::open(directory.path()).unwrap();
+            fill(database.open.as_mut().unwrap(), 1, u64::MAX);
+            let open =
+                Vec::from_iter(paths().filter(|it| it.metadata().unwrap().permissions().mode() & 0o077 != 0));
+            assert!(open.is_empty() && paths().count() > 4, "{open:?}");
+        }
     }
 
     #[test]

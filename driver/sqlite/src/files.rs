@@ -48,6 +48,26 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create(true).truncate(false).open(path)
 }
 
+/// Closes `directory` and its files to other users. SQLite gives each later file of a database the mode of that database.
+///
+/// Only an owner can change a mode, and a mounted volume often belongs to root. The modes of the files then do the job.
+pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
+    #[cfg(unix)]
+    for path in
+        [Ok(directory.into())].into_iter().chain(directory.read_dir()?.map(|it| it.map(|it| it.path())))
+    {
+        let path: std::path::PathBuf = path?;
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(if path.is_dir() { 0o700 } else { 0o600 });
+        match std::fs::set_permissions(path, mode) {
+            Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    #[cfg(not(unix))]
+    let _ = directory;
+    Ok(())
+}
+
 /// Fills `buffer` from `offset` on, with zeros beyond the end of the file.
 pub(crate) fn read_at(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {

@@ -102,6 +102,10 @@ pub trait App: 'static {
     /// each recursion a `LIMIT` before you turn this on.
     const ALLOWS_RECURSION: bool = false;
 
+    /// Whether only the process's own user may read the database. On Unix, each [`Sqlite::open`] then gives the directory the
+    /// mode 0700, and its files 0600. With `false`, modes stay as they are.
+    const IS_PRIVATE: bool = true;
+
     /// Whether each command begins with foreign keys on. A command can change that with `PRAGMA foreign_keys`.
     ///
     /// Like the code of a command, this must not change while old commands are in the log.

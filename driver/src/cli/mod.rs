@@ -5,7 +5,7 @@
 //!
 //! Subcommands:
 //!
-//! * `serve/` runs one node, and `dev.rs` runs a local cluster.
+//! * `serve/` runs one node, `init.rs` founds a cluster of such nodes, and `dev.rs` runs a local cluster.
 //! * `status.rs` shows the state of each node, and `health.rs` tests whether writes commit.
 //! * `scrub.rs` makes the nodes verify their files.
 //! * `member/` changes the members, the leader and the cluster version.
@@ -36,6 +36,7 @@ mod connect_flags;
 mod defaults;
 mod dev;
 mod health;
+mod init;
 mod member;
 mod nodes;
 mod recover;
@@ -82,6 +83,7 @@ Try it on this machine:
 
 Run and watch a cluster:
   serve     run one node of a cluster
+  init      found a new cluster, once
   status    show the state of each node
   health    test whether the cluster accepts writes
   scrub     verify the files of all nodes, and replace damaged ones
@@ -207,6 +209,7 @@ pub fn main<S: Service>() -> ExitCode {
 fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
     match command {
         "serve" => serve::run::<S>(parser),
+        "init" => init::run(parser),
         "dev" => dev::run::<S>(parser),
         "call" => call::run::<S>(parser),
         "status" => status::run(parser),

@@ -199,7 +199,8 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
             .map_or_else(String::new, |absent| format!(", and waits for node {}", absent.replace(',', ", ")));
         return Some(format!(
             "the cluster does not exist yet{waits}: its first start needs every node of --cluster, \
-             with the same list and without --may-found no; see their logs"
+             with the same list, and beyond loopback 'quorate init'. If it has existed, do not run that: look for \
+             the nodes' volumes"
         ));
     }
     Some("no node knows a leader: more than half of the voters must be running".into())

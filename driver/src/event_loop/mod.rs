@@ -476,9 +476,8 @@ where
                 self.events.extend(messages.into_iter().map(|message| Event::Announce(message.into())));
             }
             // Apply ACL changes before performing the actions. Otherwise a user who has just lost a permission
-            // could still receive pub/sub messages, or block again.
-            let has_listeners = || !self.node.audience().is_empty() || self.node.blocked_clients() > 0;
-            if self.process.access.generation() != self.seen.users && has_listeners() {
+            // could still receive pub/sub messages, block again, or have a write sent by the next step.
+            if self.process.access.generation() != self.seen.users {
                 self.review_users();
             }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());

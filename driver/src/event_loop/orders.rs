@@ -8,7 +8,7 @@ use std::{io, thread};
 
 use quorate::gateway::{Context, DriverRequest};
 use quorate::kv::KvStore;
-use quorate::node::{Event, RequestId};
+use quorate::node::{Event, Founded, RequestId};
 use quorate::redis::resp::write;
 use quorate::replica::{Outcome, StateMachine};
 
@@ -129,6 +129,15 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 let number = self.node.start_scrub().ok_or("TRYAGAIN this node has no data yet")?;
                 self.events.push(Event::Wake);
                 format!(":{number}\r\n").into()
+            }
+            DriverRequest::Found => {
+                self.events.push(Event::Wake);
+                match self.node.found() {
+                    Founded::Yes => b":1\r\n".into(),
+                    Founded::Begun => b":0\r\n".into(),
+                    Founded::NotYet(why) => return Err(format!("TRYAGAIN {why}")),
+                    Founded::Refused(why) => return Err(format!("ERR {why}")),
+                }
             }
             DriverRequest::Stop => {
                 self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?

@@ -87,9 +87,11 @@ pub struct Settings {
     pub renamed_from: Option<String>,
     /// Whether this node wants no vote.
     pub learner: bool,
-    /// Whether a founder with an empty directory founds a cluster. Turn this off after the first start, so that a
-    /// node that has lost its directory waits for its cluster. See [`Options::may_found`](node::Options::may_found).
+    /// Whether a node whose ports and peers are all on loopback founds a new cluster by itself. Any other node waits for
+    /// `quorate init`. See [`Node::found`](node::Node::found).
     pub may_found: bool,
+    /// Whether the data directory may be on a tmpfs although other machines can reach the node.
+    pub may_lose_data: bool,
     /// Whether a node whose directory is damaged, rolled back or empty asks the leader to replace it, instead of
     /// exiting. See [`Options::self_repair`](node::Options::self_repair).
     pub self_repair: bool,
@@ -188,6 +190,7 @@ impl Default for Settings {
             renamed_from: None,
             learner: false,
             may_found: true,
+            may_lose_data: false,
             self_repair: true,
             io_uring: true,
             direct_io: true,

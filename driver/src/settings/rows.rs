@@ -84,8 +84,14 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "yes|no",
         |to, flag, value| set(&mut to.settings.may_found, yes_or_no(flag, &value)),
         |of| switch(of.may_found),
-        "no: with an empty directory, wait to be added or repaired, and never found a cluster. Set it after the \
-         first start, so that a lost directory cannot lead to a second cluster",
+        "no: even on loopback, an empty node waits for 'quorate init', or to be added or repaired",
+    ),
+    setting(
+        "may-lose-data",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.may_lose_data, yes_or_no(flag, &value)),
+        |of| switch(of.may_lose_data),
+        "yes: allow a data directory on a tmpfs although other machines can reach the node",
     ),
     about(
         "listen-client",

@@ -99,20 +99,15 @@ impl TlsSettings {
         address: SocketAddr,
         side: Side,
     ) -> Result<(), Usage> {
-        if insecure || address.ip().is_loopback() || self.requires(side) {
-            return Ok(());
-        }
         let (who, cure) = match side {
             Side::Clients if self.mode().is_some() => ("clients", "--tls-mode require"),
             Side::Clients => ("clients", "--tls-cert-file and --tls-key-file"),
             Side::Peers if self.peer_mode().is_some() => ("nodes", "--peer-tls-mode require"),
             Side::Peers => ("nodes", "--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-file"),
         };
-        let what = format!(
-            "{address} can be reached from other machines, and {who} may speak plain text there: give {cure}, \
-             or --insecure if you trust the network"
-        );
-        Err(Usage::flag(flag, what))
+        let (is_allowed, cure) = (insecure || self.requires(side), format!("{cure}, or --insecure"));
+        quorate_tls::exposure::check_plain_text(address, is_allowed, who, &cure)
+            .map_err(|what| Usage::flag(flag, what))
     }
 
     /// Returns the effective mode of the client port, or `None` if the port has no certificate.

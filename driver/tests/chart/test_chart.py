@@ -53,6 +53,25 @@ def test_one_group_is_rolled_out_loses_a_volume_grows_and_shrinks(kubernetes):
     it.uninstall()
 
 
+def test_a_release_that_has_lost_all_volumes_waits_for_a_person(kubernetes):
+    it = Release(kubernetes, "lost")
+    it.helm("cpu=1")
+    assert it.client().set("k", "v")
+    old = [it.pod(f"q-{n}") for n in range(3)]
+    it.kubectl("delete pvc/data-q-0 pvc/data-q-1 pvc/data-q-2 pod/q-0 pod/q-1 pod/q-2")
+    for pod in old:
+        until(lambda pod=pod: it.pod(pod.name) is not pod and "'quorate init'" in it.pod(pod.name).log.read_text(), 120)
+
+    # The jobs of a later change found nothing either.
+    it.helm("memory=3Gi", code=1, seconds=30)
+    assert not any(it.pod(f"q-{n}").is_ready for n in range(3))
+    it.kubectl("delete job q-apply")
+    assert "founded the cluster" in it.quorate("init")
+    it.helm("memory=3Gi")
+    assert it.client().get("k") is None
+    it.uninstall()
+
+
 def test_groups_join_and_a_backup_in_s3_starts_another_release(kubernetes):
     it, keys = Release(kubernetes, "many"), {f"key{n}": os.urandom(1000) for n in range(3000)}
     it.helm("mode=cluster")

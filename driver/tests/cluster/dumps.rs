@@ -96,8 +96,10 @@ fn import_keeps_or_replaces_an_existing_key_and_never_merges_it() {
         "imported 1 keys, and kept 2 that existed"
     );
     assert_eq!(keys(&cluster), [&new[..1], &own].concat());
+    assert!(said(cluster.run(&["import", &file]), 2).contains("would replace 3 keys"));
+    assert_eq!(keys(&cluster), [&new[..1], &own].concat());
     for _ in 0..2 {
-        done(&cluster, &["import", &file]);
+        done(&cluster, &["import", &file, "--existing=replace"]);
         assert!(keys(&cluster) == new);
     }
 }

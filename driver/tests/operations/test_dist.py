@@ -198,6 +198,7 @@ def test_pods_with_the_same_flags_start_restart_lose_a_disk_grow_and_are_restore
         pods = Pods(stack, tmp_path)
         for n in 2, 0, 1:
             pods.start(n)
+        pods.quorate("init")
         pods.says(0)
         pods.quorate("put k v")
         for n in 2, 1, 0:

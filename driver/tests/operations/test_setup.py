@@ -63,6 +63,7 @@ until promtool query instant http://127.0.0.1:9090 'sum(quorate_keys)' 2>&1 | gr
 ssh db1 quorate serve --id 1 --data-dir /var/d --cluster-name a --cluster 1=db1:1/db1:2,2=db2:1/db2:2 --check
 ./quorate serve --id 1 --data-dir d --cluster-name b --cluster 1=10.9.0.9:7201/10.9.0.9:7101 --insecure \
   --segment-bytes 1MiB &
+./quorate init --connect 10.9.0.9:7101
 until ./quorate status | grep '10.9.0.9:7101.*leader'; do sleep 0.2; done
 """
 

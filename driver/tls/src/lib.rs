@@ -10,8 +10,10 @@
 //! | `wire` | the traits that hide rustls | no |
 //! | `stream` | a socket with optional TLS | no |
 //! | `refusals` | marks the errors of TLS, and limits the log lines about them | no |
+//! | `exposure` | what a port beyond loopback needs | no |
 //! | `own` | what a node knows about its own certificate | no |
 //! | `credentials` | checks certificates and keys, and builds the rustls configurations | yes |
+//! | `secret` | builds the rustls configurations from a shared secret | yes |
 //! | `members` | decides which certificates belong to members | yes |
 //! | `ca_chain` | checks whether one CA has signed another | yes |
 //! | `self_signed` | accepts self-signed certificates that are listed in the CA file | yes |
@@ -24,6 +26,8 @@ pub mod ca_chain;
 #[cfg(feature = "rustls")]
 #[doc(hidden)]
 pub mod credentials;
+#[doc(hidden)]
+pub mod exposure;
 #[cfg(feature = "rustls")]
 #[doc(hidden)]
 pub mod members;
@@ -33,6 +37,9 @@ pub mod own;
 pub mod pem;
 #[doc(hidden)]
 pub mod refusals;
+#[cfg(feature = "rustls")]
+#[doc(hidden)]
+pub mod secret;
 #[cfg(feature = "rustls")]
 mod self_signed;
 #[cfg(feature = "rustls")]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection, Error, InvalidMessage,
-    ServerConfig, ServerConnection,
+    PeerIncompatible, ServerConfig, ServerConnection,
 };
 
 use crate::refusals::refusal;
@@ -114,6 +114,12 @@ fn explain(error: &Error) -> io::Error {
         Error::AlertReceived(Alert::AccessDenied) => ours("no name is in its --peer-tls-names"),
         Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
             ours("is it valid for the name that was dialled?")
+        }
+        Error::NoApplicationProtocol | Error::AlertReceived(Alert::NoApplicationProtocol) => {
+            "it has another secret; give all nodes the same Config::secret, and during a change also former_secret".into()
+        }
+        Error::PeerIncompatible(PeerIncompatible::IncorrectCertificateTypeExtension) => {
+            "one side has a secret, and the other has certificates; give all nodes the same kind".into()
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => "what it sends is not TLS".into(),
         other => format!("TLS failed: {other}"),

@@ -1,11 +1,12 @@
 //! A replicated configuration service over HTTP, with watches and leases. Each process is one node.
 //!
 //! ```sh
-//! export TLS=certificates    # optional: a folder with ca.pem, node.pem and node.key
+//! export SECRET=$(openssl rand -base64 32)    # or TLS=FOLDER, which has ca.pem, node.pem and node.key
 //! peers='1=127.0.0.1:7211 2=127.0.0.1:7212 3=127.0.0.1:7213'
 //! http_store 1 data/1 127.0.0.1:8081 127.0.0.1:7211 cluster shop $peers &
 //! http_store 2 data/2 127.0.0.1:8082 127.0.0.1:7212 cluster shop $peers &
 //! http_store 3 data/3 127.0.0.1:8083 127.0.0.1:7213 cluster shop $peers &
+//! curl -X POST localhost:8081/found    # once; nodes on loopback need neither this nor the secret
 //!
 //! curl -N localhost:8083/watch &                                  # all keys, and then a line for each change
 //! curl -X PUT -d hello localhost:8081/keys/greeting               # POST appends, and DELETE deletes
@@ -196,10 +197,12 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
         std::env::var("TLS").map(|at| ["ca.pem", "node.pem", "node.key"].map(|it| format!("{at}/{it}")));
     let tls = pems.ok().map(|[ca, own, key]| Tls::from_pem_files(ca, own, key)).transpose()?;
     let (listener, tcp) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(own).await?);
-    let node: Node = match (Files::open(directory.as_ref())?, tls.clone()) {
-        (files, Some(tls)) => spawn(config, files, tcp.with_tls(tls))?,
-        (files, None) => spawn(config, files, tcp)?,
+    let config = match (tls.clone(), std::env::var("SECRET")) {
+        (Some(tls), _) => config.tls(tls),
+        (None, Ok(secret)) => config.secret(secret),
+        (None, Err(_)) => config,
     };
+    let node: Node = spawn(config, Files::open(directory.as_ref())?, tcp)?;
     if mode == "leave" {
         return Ok(node.leave().await?);
     }
@@ -218,6 +221,7 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
                 node.open_session().await.map(|it| it.to_string()).map_err(failure)
             }),
         )
+        .route("/found", post(async |node: State<Node>| node.found().await.map_err(failure)))
         .route("/watch", get(watch))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics));

@@ -30,7 +30,7 @@
 //! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
 //! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
-//! | encrypt and authenticate the connections | `Config::tls`, with the feature `tls` |
+//! | run on several machines | `Config::secret` or `Config::tls`, and [`Handle::found`] |
 //! | connect nodes by QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
 //! | test your program without sockets and files | [`memory`] |
 //! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
@@ -51,7 +51,7 @@
 //! | --- | --- |
 //! | `task` | the task that steps the node; start reading here |
 //! | `remote` | the tasks of doors and of remote clients |
-//! | `links`, `transport`, `tls` | the streams to the peers, and how they are opened |
+//! | `links`, `transport`, `stream`, `tls` | the streams to the peers, and how they are opened |
 //! | `clock`, `timer`, `runtime` | tokio's clock, channel and threads, as the node and its handles need them |
 //! | `watchdog` | wakes the node while another task blocks its worker |
 //! | `memory` | an in-memory network and disks for tests |
@@ -62,6 +62,7 @@ mod links;
 pub mod memory;
 mod remote;
 mod runtime;
+mod stream;
 mod task;
 mod timer;
 #[cfg(feature = "tls")]

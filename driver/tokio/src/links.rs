@@ -5,7 +5,7 @@
 //! of their own, because they can spend a long time in the transport's code.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
@@ -14,24 +14,27 @@ use std::time::Duration;
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
 use quorate_core::remote::Endpoint;
-use quorate_handle::connection::{FirstBytes, Refusals};
+use quorate_handle::connection::{FirstBytes, Refusals, Security};
 use quorate_handle::driver::Sockets;
 use quorate_handle::streams::{self, Agenda};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Transport;
+use crate::stream::{Secured, or_would_block};
 
 /// The delay before `accept` is called again after an error, such as too many open files.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Links<T: Transport> {
     transport: Arc<T>,
+    /// What this side puts around the streams of the transport.
+    security: Security,
     /// The future that accepts the next incoming connection, or `None` until the node listens.
     accepting: Option<Pin<Box<dyn Future<Output = T::Incoming> + Send>>>,
-    connecting: JoinSet<(LinkId, io::Result<T::Stream>)>,
+    connecting: JoinSet<(LinkId, io::Result<Secured<T::Stream>>)>,
     attempts: BTreeMap<LinkId, AbortHandle>,
-    open: BTreeMap<LinkId, Link<T::Stream>>,
+    open: BTreeMap<LinkId, Link<Secured<T::Stream>>>,
     agenda: Agenda,
     woken: Arc<Woken>,
     refusals: Refusals,
@@ -76,9 +79,6 @@ impl<T: AsyncWrite + Unpin + 'static> Link<T> {
     /// Bytes count as written only when they are flushed, because the node may close the link right afterwards.
     fn poll_write(&mut self, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let cx = &mut Context::from_waker(&self.waker);
-        if let Some(tcp) = (&self.stream as &dyn std::any::Any).downcast_ref() {
-            return crate::transport::poll_send(tcp, cx, slices);
-        }
         if self.unflushed.is_none() {
             self.unflushed = Some(ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, slices))?);
         }
@@ -86,25 +86,29 @@ impl<T: AsyncWrite + Unpin + 'static> Link<T> {
     }
 }
 
-fn or_would_block<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
-    match poll {
-        // These kinds would make the caller try again, although the stream has failed.
-        Poll::Ready(Err(error)) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-            Err(io::Error::other(error))
-        }
-        Poll::Ready(result) => result,
-        Poll::Pending => Err(ErrorKind::WouldBlock.into()),
-    }
-}
-
 impl<T: Transport> Links<T> {
-    pub(crate) fn new(transport: T, lacks_tls: &'static str, task: Waker) -> Self {
+    pub(crate) fn new(transport: T, security: Security, lacks_tls: &'static str, task: Waker) -> Self {
         let (accepting, connecting, attempts, open, agenda, refusals) = Default::default();
         let (transport, woken) = (Arc::new(transport), Arc::new(Woken { links: Mutex::default(), task }));
-        Self { transport, accepting, connecting, attempts, open, agenda, woken, refusals, lacks_tls }
+        Self {
+            transport,
+            security,
+            accepting,
+            connecting,
+            attempts,
+            open,
+            agenda,
+            woken,
+            refusals,
+            lacks_tls,
+        }
     }
 
-    fn begin(&mut self, link: LinkId, attempt: impl Future<Output = io::Result<T::Stream>> + Send + 'static) {
+    fn begin(
+        &mut self,
+        link: LinkId,
+        attempt: impl Future<Output = io::Result<Secured<T::Stream>>> + Send + 'static,
+    ) {
         self.attempts.insert(link, self.connecting.spawn(async move { (link, attempt.await) }));
         self.woken.task.wake_by_ref();
     }
@@ -114,8 +118,10 @@ impl<T: Transport> Links<T> {
         if let Some(Poll::Ready(incoming)) = self.accepting.as_mut().map(|it| it.as_mut().poll(cx)) {
             self.listen();
             if let Some(link) = machine.accept() {
-                let transport = Arc::clone(&self.transport);
-                self.begin(link, async move { transport.handshake(incoming).await });
+                let (transport, security) = (Arc::clone(&self.transport), self.security.clone());
+                self.begin(link, async move {
+                    Secured::open(transport.handshake(incoming).await?, &security, None).await
+                });
             }
         }
         while !self.connecting.is_empty()
@@ -125,9 +131,9 @@ impl<T: Transport> Links<T> {
                 Ok((link, Ok(stream))) => {
                     let waker = Arc::new(LinkWaker(link, Arc::clone(&self.woken))).into();
                     let first_bytes = FirstBytes::new(self.lacks_tls);
+                    streams::connected(machine, link, stream.lacks_credential());
                     self.open.insert(link, Link { stream, waker, first_bytes, unflushed: None });
                     self.agenda.note_ready(link);
-                    machine.connected(link);
                 }
                 Ok((link, Err(error))) => {
                     self.refusals.log(&error);
@@ -182,8 +188,10 @@ impl<T: Transport> Sockets for Links<T> {
     }
 
     fn connect(&mut self, link: LinkId, peer: NodeId, address: String) {
-        let transport = Arc::clone(&self.transport);
-        self.begin(link, async move { transport.dial(peer, &address).await });
+        let (transport, security) = (Arc::clone(&self.transport), self.security.clone());
+        self.begin(link, async move {
+            Secured::open(transport.dial(peer, &address).await?, &security, Some(&address)).await
+        });
     }
 
     fn flush(&mut self, link: LinkId) {

@@ -78,4 +78,8 @@ impl Transport for Endpoint {
     async fn handshake(&self, stream: DuplexStream) -> io::Result<DuplexStream> {
         Ok(stream)
     }
+
+    fn exposure(&self) -> quorate_handle::Exposure {
+        quorate_handle::Exposure::None
+    }
 }

@@ -30,6 +30,11 @@ const LONG_SLEEP: Micros = 3_600_000_000;
 /// a task of its own, and closes when the node ends. It does not keep the node running, so keep a handle, for example by
 /// waiting in [`ended`](quorate_handle::Handle::ended).
 ///
+/// # Errors
+///
+/// Other machines can reach the port, and it would take tokens in plain text or the node's files are on a tmpfs. See
+/// [`Config::insecure`](crate::Config::insecure).
+///
 /// # Panics
 ///
 /// Panics if called outside a tokio runtime with timers enabled.
@@ -37,13 +42,14 @@ pub fn serve<S: TypedMachine>(
     node: &Handle<S>,
     mut port: impl Transport,
     access: Access<S::Command, S::Query>,
-) {
+) -> io::Result<()> {
     port.admit_clients();
     let waker = Arc::new(TaskWaker::default());
-    let mut links = Links::new(port, DoorHost::<S>::LACKS_TLS, Arc::clone(&waker).into());
+    let door = DoorHost::new(node, access, port.exposure(), Arc::clone(&waker).into())?;
+    let mut links = Links::new(port, Security::Plain, DoorHost::<S>::LACKS_TLS, Arc::clone(&waker).into());
     links.listen();
-    let door = DoorHost::new(node, access, Arc::clone(&waker).into());
     tokio::spawn(run(door, links, waker).instrument(tracing::info_span!("quorate", node = node.id().0)));
+    Ok(())
 }
 
 /// Returns a client of a cluster whose nodes [`serve`] clients. `I` is the cluster's model, or another [`Interface`].
@@ -58,17 +64,8 @@ pub fn serve<S: TypedMachine>(
 ///
 /// Panics if called outside a tokio runtime with timers and I/O enabled.
 pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
-    match config.over_tcp()? {
-        Security::Plain => start_client(config, Dialler::default()),
-        #[cfg(feature = "tls")]
-        security => start_client(config, crate::tls::Secured { inner: Dialler::default(), security }),
-        #[cfg(not(feature = "tls"))]
-        #[allow(
-            unreachable_patterns,
-            reason = "another crate may have turned on the feature of quorate-handle"
-        )]
-        _ => Err(io::Error::other("no client was started: TLS needs the feature `tls` of quorate-tokio")),
-    }
+    let security = config.over_tcp()?;
+    start_client(config, Dialler::default(), security)
 }
 
 /// Like [`connect`], but dials the addresses through `transport`, whose `accept` is never called.
@@ -81,15 +78,19 @@ pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
 ///
 /// Panics if called outside a tokio runtime with timers enabled.
 pub fn connect_over<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
-    config.over_transport()?;
-    start_client(config, transport)
+    config.over_transport(transport.exposure())?;
+    start_client(config, transport, Security::Plain)
 }
 
-fn start_client<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
+fn start_client<I: Interface>(
+    config: ClientConfig,
+    transport: impl Transport,
+    security: Security,
+) -> io::Result<Client<I>> {
     let waker = Arc::new(TaskWaker::default());
     let host = ClientHost::new::<I>(config, Arc::clone(&waker).into())?;
     let client = Client::of(&host);
-    let links = Links::new(transport, ClientHost::LACKS_TLS, Arc::clone(&waker).into());
+    let links = Links::new(transport, security, ClientHost::LACKS_TLS, Arc::clone(&waker).into());
     tokio::spawn(run(host, links, waker).in_current_span());
     Ok(client)
 }

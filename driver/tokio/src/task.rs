@@ -2,7 +2,7 @@
 //! input, and writes the streams.
 
 use std::future::poll_fn;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{io, mem};
@@ -13,9 +13,9 @@ use quorate_core::node::embedded::{self, Embedded};
 use quorate_core::raft::{ConfigError, Role, RoleChange};
 use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::{Micros, Now};
-use quorate_handle::connection::{NODE_LACKS_TLS, Security};
+use quorate_handle::connection::NODE_LACKS_TLS;
 use quorate_handle::driver::Machine;
-use quorate_handle::host::Host;
+use quorate_handle::host::{Host, Site};
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -30,7 +30,7 @@ const MAX_SLEEP: Micros = 500_000;
 
 /// Starts a node of the model `M` as a task, with its files in `directory`, and returns a handle to it.
 ///
-/// The node listens at its own address among the peers of `config`, and uses TLS if that has `Config::tls`. The
+/// The node listens at its own address among the peers of `config`. The
 /// directory is created if it is missing. [`spawn`] says how the node starts and ends, and also takes other states, disks
 /// and transports.
 ///
@@ -45,19 +45,10 @@ pub async fn start<M: Model>(
     mut config: Config,
     directory: impl AsRef<Path>,
 ) -> Result<crate::Node<M>, StartError> {
-    let (address, security) = config.take_port()?;
+    let address = config.take_port()?;
     let tcp = Tcp::bind(&address).await.map_err(|error| StartError::of_port(&address, &error))?;
     let files = Files::open(directory.as_ref()).map_err(|error| StartError::Open(io::Error::other(error)))?;
-    match security {
-        #[cfg(feature = "tls")]
-        Security::Peers(tls) => spawn(config, files, tcp.with_tls(tls)),
-        Security::Plain => spawn(config, files, tcp),
-        #[allow(
-            unreachable_patterns,
-            reason = "another crate may have turned on the feature of quorate-handle"
-        )]
-        _ => Err(StartError::Config("TLS needs the feature `tls` of quorate-tokio".into())),
-    }
+    spawn(config, files, tcp)
 }
 
 /// Starts a node as a task on the current tokio runtime, and returns a handle to it.
@@ -72,7 +63,8 @@ pub async fn start<M: Model>(
 ///
 /// # Errors
 ///
-/// A setting is invalid, another node uses the directory, or the operating system fails to start a thread.
+/// * A setting is invalid, another node uses the directory, or the operating system fails to start a thread.
+/// * Other machines can reach the port, and the node has no credential or its files are on a tmpfs. See [`Config`].
 ///
 /// # Panics
 ///
@@ -82,7 +74,7 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    run(config, storage.into(), transport, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, (storage.into(), None), transport, |config, now| Embedded::new(config, SUPERVISOR, now))
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -96,7 +88,8 @@ pub fn spawn<S: StateMachine>(
 ///
 /// # Errors
 ///
-/// A setting is invalid, another node uses the directory, or the operating system fails to start a thread.
+/// * A setting is invalid, another node uses the directory, or the operating system fails to start a thread.
+/// * Other machines can reach the port, and the node has no credential or its files are on a tmpfs. See [`Config`].
 ///
 /// # Panics
 ///
@@ -107,25 +100,33 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    run(config, storage.into(), transport, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    let place = (storage.into(), state.directory().map(PathBuf::from));
+    run(config, place, transport, |config, now| Embedded::open(config, state, SUPERVISOR, now))
 }
 
 /// Starts the task of the node that `create` returns.
 fn run<S: StateMachine>(
     config: Config,
-    storage: Storage,
+    (storage, database): (Storage, Option<PathBuf>),
     transport: impl Transport,
     create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
 ) -> Result<Handle<S>, StartError> {
     config.check_address(|address| transport.check_own_address(address))?;
+    let (security, port) = config.secure(transport.exposure())?;
     let (mut clock, waker) = (Clock::start(config.wall_clock), Arc::new(TaskWaker::default()));
     let watchdog = Watchdog::start(config.node.raft.heartbeat_interval, Arc::clone(&waker).into())
         .map_err(StartError::System)?;
     let (role, roles) = watch::channel(RoleChange { role: Role::Follower, term: 0, leader: None });
     let create = |config| create(config, clock.now());
-    let (mut host, handle) = Host::start(config, storage, create, Arc::clone(&waker).into(), Tokio(roles))?;
+    let (mut host, handle) = Host::start(
+        config,
+        Site { storage, database, port },
+        create,
+        Arc::clone(&waker).into(),
+        Tokio(roles),
+    )?;
     host.on_role(move |new| _ = role.send_replace(new));
-    let links = Links::new(transport, NODE_LACKS_TLS, Arc::clone(&waker).into());
+    let links = Links::new(transport, security, NODE_LACKS_TLS, Arc::clone(&waker).into());
     let task = Task { timer: Timer::new(&clock), clock, has_yielded: false, links, watchdog };
     tokio::spawn(task.run(host, waker).instrument(tracing::info_span!("quorate", node = handle.id().0)));
     Ok(handle)

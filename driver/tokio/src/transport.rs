@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll, ready};
 
 use quorate_core::raft::NodeId;
+use quorate_handle::Exposure;
 use quorate_handle::driver::on_thread;
 use quorate_handle::streams::{self, Port, Rotation, SockRef};
 use tokio::io::{AsyncRead, AsyncWrite, Interest};
@@ -17,11 +18,12 @@ use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 /// A stream must deliver its bytes in order, or fail. The node handles everything else: framing, checksums,
 /// heartbeats, timeouts and reconnecting. Each pair of nodes uses one stream for both directions.
 ///
-/// **The transport is responsible for authentication.** A node checks that its peer belongs to the same
-/// cluster, but that only guards against misconfiguration. Anyone who can open a stream can read and change the
-/// state.
+/// **The transport is responsible for authentication,** unless the node has `Config::secret` or `Config::tls`, which put
+/// TLS around any transport. Otherwise anyone who can open a stream can read and change the state.
 ///
-/// With the feature `tls`, `Tcp::with_tls` returns a transport with mutual TLS.
+/// A node cannot tell how far your transport reaches. It takes itself for a test if all its peers are on loopback, or if its
+/// disk is a [`MemoryDisk`](crate::memory::Disk). Any other new cluster waits for
+/// [`Handle::found`](quorate_handle::Handle::found).
 pub trait Transport: Send + Sync + 'static {
     /// A connection to another node.
     type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
@@ -58,10 +60,18 @@ pub trait Transport: Send + Sync + 'static {
     /// Tells the transport that it is a [port for clients](crate::serve), which show a token and have no certificate of a
     /// member. This is called before the first `accept`.
     fn admit_clients(&mut self) {}
+
+    /// Returns who can reach a transport of this crate.
+    #[doc(hidden)]
+    fn exposure(&self) -> Exposure {
+        Exposure::Unknown
+    }
 }
 
-/// A plain TCP transport, for trusted networks only. It neither encrypts nor authenticates, unless you call
-/// `with_tls`.
+/// The transport over TCP.
+///
+/// A port that other machines can reach is refused unless it has a credential: `Config::secret` or `Config::tls` for nodes,
+/// and `with_tls` for clients with tokens. [`Config::insecure`](crate::Config::insecure) waives that.
 ///
 /// Addresses have the form `host:port`. A host name is resolved again for each connection.
 #[derive(Debug)]
@@ -116,6 +126,12 @@ impl Transport for Tcp {
 
     async fn handshake(&self, stream: TcpStream) -> io::Result<TcpStream> {
         without_delay(stream)
+    }
+
+    fn exposure(&self) -> Exposure {
+        // A port whose address is unknown may be at any address.
+        let address = self.local_addr().unwrap_or(([0; 4], 0).into());
+        Exposure::Tcp { address, has_tls: false }
     }
 }
 

@@ -9,7 +9,8 @@
 //! curl localhost:8083/query   --json '{"sql": "SELECT * FROM notes"}'    # [[1,"hello"]]
 //! ```
 //!
-//! With the name before the `@`, nodes join, move and repair themselves.
+//! With the name before the `@`, nodes join, move and repair themselves. Beyond loopback, give all nodes the same
+//! variable `SECRET`, and call `/found` once.
 //!
 //! | route | effect |
 //! | --- | --- |
@@ -19,6 +20,7 @@
 //! | `POST /sessions/{session}/{seq}` | like `/execute`, but a repeated request gets the first reply and runs nothing |
 //! | `POST /backup` | writes the file `backup` in the node's directory |
 //! | `POST /backup/local` | the same without a majority, from what this node has applied |
+//! | `POST /found` | founds a new cluster of the empty nodes |
 //! | `POST /upgrade` | allows the SQL of this build, once all nodes have it |
 //! | `PUT /members/{id}`, `DELETE /members/{id}` | adds the node whose peer address is the body, or removes a node |
 //! | `GET /status` | shows the leader, the applied index, and the numbers of snapshots |
@@ -96,6 +98,10 @@ async fn remove(node: State<Node>, Path(id): Path<u64>) -> Response {
     node.remove(id).await.map(|()| Json(Value::Null)).map_err(failure)
 }
 
+async fn found(node: State<Node>) -> Response {
+    node.found().await.map(|()| Json(Value::Null)).map_err(failure)
+}
+
 async fn upgrade(node: State<Node>) -> Response {
     node.upgrade().await.map(|()| Json(Value::Null)).map_err(failure)
 }
@@ -133,6 +139,9 @@ async fn serve(
         config.node.segment_bytes = config.node.segment_bytes.min(bytes);
         config.node.raft.trailing_bytes = config.node.raft.trailing_bytes.min(bytes as usize);
     }
+    if let Ok(secret) = std::env::var("SECRET") {
+        config = config.secret(secret);
+    }
     let (listener, transport) = (tokio::net::TcpListener::bind(http).await?, Tcp::bind(peer).await?);
     let files = Files::open(&directory.join("log"))?;
     let state = OnDisk::from(Sqlite::open(&directory.join("database"))?);
@@ -152,6 +161,7 @@ async fn serve(
         .route("/backup", post(backup(false, directory.clone())))
         .route("/backup/local", post(backup(true, directory)))
         .route("/members/{id}", put(add).delete(remove))
+        .route("/found", post(found))
         .route("/upgrade", post(upgrade))
         .route("/status", get(status))
         .with_state(node.clone());

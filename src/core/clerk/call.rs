@@ -119,6 +119,8 @@ pub enum CallError {
     Panicked(String),
     /// The snapshot that was asked for has failed. The node keeps its log, and goes on. Holds the reason.
     NotSaved(String),
+    /// No cluster was founded. The text says why, and what to do.
+    NotFounded(String),
     /// The write did not run: the leader or too many voters run a build that cannot read its command. Holds the nodes, and
     /// the field or the variant.
     UnreadableCommand(String),
@@ -144,6 +146,7 @@ impl CallError {
             | Self::Encoding(_)
             | Self::NotUpgraded { .. }
             | Self::NotSaved(_)
+            | Self::NotFounded(_)
             | Self::UnreadableCommand(_)
             | Self::NotAligned(_)
             | Self::Denied(_)
@@ -169,6 +172,7 @@ impl fmt::Display for CallError {
                 f.write_str("not done: too many requests are in progress; call again after a pause")
             }
             Self::Panicked(message) => write!(f, "not done: the query has panicked: {message}"),
+            Self::NotFounded(why) => write!(f, "no cluster was founded: {why}"),
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::UnreadableCommand(why) => write!(
                 f,

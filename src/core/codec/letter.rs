@@ -36,6 +36,8 @@ pub(crate) enum Content {
     Fingerprint { index: LogIndex, fingerprint: Fingerprint, has_changed: bool },
     /// All members have taken the leader's state, so the differences up to this index are gone.
     Aligned(LogIndex),
+    /// The sender judges its clients by the catalog as of this change. This goes only to builds of cluster version 11.
+    Amended(crate::raft::LogId),
 }
 
 /// A call that only the leader can carry out.

@@ -32,9 +32,10 @@
 //! * [`Phase::Recovering`]: one job reads the data directory, while a second job loads the newest snapshot.
 //!   Further jobs apply the beginning of a long log, and repair what a crash left behind.
 //! * [`Phase::Forming`]: this directory, or that of another founder, may not belong to the cluster yet. The
-//!   founders exchange handshakes. Once a founder knows the disk ids of all founders, it writes the first log
-//!   entry. Once all founders have written that entry, the Raft core may campaign. A node skips this phase if
-//!   it finds a term above 0 or a second entry on its disk, or if it receives a Raft message from a peer.
+//!   founders exchange handshakes. Once a founder knows the disk ids of all founders, and one of them was asked to
+//!   [found](Node::found), it writes the first log entry. Once all founders have written that entry, the Raft core may campaign. A node skips this phase if
+//!   it finds a term above 0 or a second entry on its disk, or if it receives a Raft message from a peer. A restored
+//!   node stays in this phase until it has asked its listed peers.
 //! * [`Phase::Running`], and in the end [`Phase::Stopping`] or [`Phase::Halted`].
 //!
 //! # Requests
@@ -113,6 +114,7 @@ mod timers;
 pub use crate::codec::vitals::{RepairReport, Vitals};
 pub use crate::replica::Garbage;
 pub use action::{Action, Actions, Note};
+pub use belonging::Founded;
 pub use config::{Addresses, Config};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
@@ -253,6 +255,8 @@ pub struct Node<S: StateMachine> {
     /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
     /// from its recovered log or from a peer. The node refuses requests until it has applied that entry.
     awaited_amendment: Option<crate::raft::LogId>,
+    /// The newest such change of which this node has told its peers that it is applied.
+    reported_amendment: LogId,
 
     // State about the log, the snapshots and other disk work.
     disk: DiskWork,
@@ -347,6 +351,7 @@ impl<S: StateMachine> Node<S> {
             watch: health::Watch::default(),
             checkups: None,
             awaited_amendment: None,
+            reported_amendment: LogId::ZERO,
             disk: DiskWork::default(),
             space: Space::new(),
             transfers: Transfers::new(),

@@ -280,6 +280,11 @@ impl Requests {
         }
     }
 
+    /// Refuses each write of `connection` that would be sent, or sent again, from now on.
+    pub(super) fn revoke(&mut self, connection: u64) {
+        self.refusals.note(connection, u32::MAX, 0);
+    }
+
     /// Returns a new tag, which is greater than all earlier tags of this process and never 0.
     pub(super) fn tag(&mut self) -> Tag {
         self.next += 1;

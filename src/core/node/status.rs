@@ -173,6 +173,7 @@ impl<S: StateMachine> Node<S> {
     pub fn warnings(&self) -> Vec<String> {
         let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
         let all = all
+            .chain(self.belonging.standing.rivals.warning())
             .chain(self.database_warnings())
             .chain(self.session_shortage())
             .chain(self.ailment().map(|it| format!("{it}")));

@@ -115,6 +115,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         self.report_reads(out);
+        self.report_amendment(out);
         loop {
             self.tend_floor(out);
             self.tend_read_gate();
@@ -366,6 +367,7 @@ impl<S: StateMachine> Node<S> {
         let RoleChange { role, term, leader } = change;
         if role == Role::Leader && self.role != Role::Leader {
             self.counters.elections_won += 1;
+            self.await_unapplied_amendment();
         }
         if role != Role::Leader && self.role == Role::Leader {
             // This node has lost its leadership. Hand the held-back writes to the replica, which refuses them,

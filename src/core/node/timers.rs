@@ -88,7 +88,7 @@ impl<S: StateMachine> Node<S> {
         self.expire_requests(out);
         self.unblock_silent_peers();
         if self.timers.take_housekeeping(now) {
-            self.housekeep(out);
+            if self.founding().is_complete { self.housekeep(out) } else { self.housekeep_silence(out) }
         }
         if self.timers.scrub_at.take_if(|at| *at <= now).is_some() {
             self.continue_scrub(out);

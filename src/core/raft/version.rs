@@ -56,6 +56,16 @@ impl Version {
         Self { cluster: self.cluster.max(other.cluster), machine: self.machine.max(other.machine) }
     }
 
+    /// Whether every build with this version can use a secret, so that no member needs plain connections.
+    pub(crate) const fn has_credentials(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Whether a build with this version tells its peers which changes of the catalog it has applied.
+    pub(crate) const fn reports_amendments(self) -> bool {
+        self.cluster >= 11
+    }
+
     /// Encodes this version as CBOR, for the data of an upgrade entry.
     pub(crate) fn to_cbor(self) -> Vec<u8> {
         let mut out = Vec::new();

@@ -142,6 +142,8 @@ pub enum Interest {
     Untrack,
     /// Cancels the most recent `Read` of each of these keys, because the client did not read them after all.
     Unread(Vec<Bytes>),
+    /// The connection's user has lost permissions, and the connection closes. None of its writes may be sent from now on.
+    Revoked,
 }
 
 /// The number of subscribers of each topic. Cloning takes constant time.

@@ -36,6 +36,7 @@ pub struct Access<C, Q> {
     commands: Option<Rule<C>>,
     queries: Option<Rule<Q>>,
     pub(super) max_connections: usize,
+    takes_tokens: bool,
 }
 
 impl<C, Q> fmt::Debug for Access<C, Q> {
@@ -48,7 +49,13 @@ impl<C, Q> Access<C, Q> {
     /// Admits the clients for whose token `users` returns the name of a user. They may do nothing until you add
     /// [`commands`](Self::commands) or [`queries`](Self::queries). A client without a token shows the empty text.
     pub fn new(users: impl Fn(&str) -> Option<String> + Send + 'static) -> Self {
-        Self { users: Box::new(users), commands: None, queries: None, max_connections: 10_000 }
+        Self {
+            users: Box::new(users),
+            commands: None,
+            queries: None,
+            max_connections: 10_000,
+            takes_tokens: true,
+        }
     }
 
     /// Allows everything to the clients that show `secret`. An empty secret admits nobody.
@@ -59,7 +66,12 @@ impl<C, Q> Access<C, Q> {
 
     /// Allows everything to whoever can connect.
     pub fn anyone() -> Self {
-        Self::new(|_| Some(String::new())).with_all_rights()
+        Self { takes_tokens: false, ..Self::new(|_| Some(String::new())).with_all_rights() }
+    }
+
+    /// Returns whether clients must show a token. A driver must not let those cross a network in plain text.
+    pub const fn takes_tokens(&self) -> bool {
+        self.takes_tokens
     }
 
     fn with_all_rights(self) -> Self {

@@ -108,6 +108,11 @@ pub trait Endpoint {
     /// Reports that a connection is ready for bytes.
     fn connected(&mut self, link: LinkId);
 
+    /// Like `connected`, for a caller that has shown no credential although this side has one.
+    fn connected_in_plain(&mut self, link: LinkId) {
+        self.closed(link, "it is plain text");
+    }
+
     /// Reports that a link has ended or could not be opened, for the reason `why`.
     fn closed(&mut self, link: LinkId, why: impl fmt::Display);
 
@@ -130,6 +135,10 @@ pub trait Endpoint {
 }
 
 impl<S: StateMachine, T> Endpoint for Embedded<S, T> {
+    fn connected_in_plain(&mut self, link: LinkId) {
+        Self::connected_in_plain(self, link);
+    }
+
     fn accept(&mut self) -> Option<LinkId> {
         Self::accept(self)
     }

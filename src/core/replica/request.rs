@@ -13,8 +13,8 @@ use crate::time::Micros;
 
 /// The id of a session: the log index of the entry that opened it.
 ///
-/// A restored or recovered cluster uses its indexes a second time. From cluster version 10 on, it adds a random number
-/// below 2<sup>44</sup>, so that the ids of the old cluster's clients match no new session.
+/// A node takes the lowest 44 bits of that index, and adds a number below 2<sup>44</sup> that follows from its cluster's
+/// id. So the id of a session in another cluster matches no session here.
 pub type SessionId = u64;
 
 /// The number of bits that a [`SessionId`] uses. A server with shards puts the number of the group above them.

@@ -145,6 +145,39 @@ impl<S: StateMachine> View for ReplicaView<S> {
     }
 }
 
+/// A view of a snapshot in any format, with another log position in its header.
+pub(crate) struct Relabelled<V> {
+    view: V,
+    /// The term and the index, as the header has them after its first four bytes.
+    position: [u8; 16],
+    /// The number of bytes that have been read.
+    offset: usize,
+}
+
+impl<V> Relabelled<V> {
+    pub(crate) fn new(view: V, last: LogId) -> Self {
+        let position = (u128::from(last.index) << 64 | u128::from(last.term)).to_le_bytes();
+        Self { view, position, offset: 0 }
+    }
+}
+
+impl<V: View> View for Relabelled<V> {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        let start = out.len();
+        let has_more = self.view.read(target, out);
+        let places = self.offset..4 + self.position.len();
+        for (byte, place) in out[start..].iter_mut().zip(places).filter(|it| it.1 >= 4) {
+            *byte = self.position[place - 4];
+        }
+        self.offset = self.offset.saturating_add(out.len() - start);
+        has_more
+    }
+
+    fn take_error(&mut self) -> Option<StateError> {
+        self.view.take_error()
+    }
+}
+
 /// Appends the fields of fixed length that a header of the format `form` has.
 pub(super) fn write_header(
     form: u32,

@@ -242,8 +242,8 @@ pub use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
 #[doc(hidden)]
 pub use recovery::{Mend, Opened, Recovery};
-pub(crate) use refounding::session_base;
 pub use refounding::{Refounding, Remains, successor_id};
+pub(crate) use refounding::{is_successor, session_base};
 pub(crate) use results::{ReadResults, WriteResults};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
 pub(crate) use set_aside::{SetAside, home_of, is_of_cluster};

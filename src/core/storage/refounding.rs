@@ -11,27 +11,29 @@ use super::{
 use crate::raft::{
     Configuration, Entries, HardState, LogId, Member, Recovered, SnapshotMeta, SnapshotPoint, Stamp, Term,
 };
-use crate::replica::{SESSION_ID_BITS, SessionId, View};
+use crate::replica::{Relabelled, SESSION_ID_BITS, SessionId, View};
+use crate::time::Millis;
 
 /// The lowest 32 bits of the id of a cluster that goes on from another cluster's state. Every later member knows the id,
-/// and so knows that history. If another id has these bits by chance, its cluster merely has high session ids.
+/// and so knows that history. If another id has these bits by chance, its only member merely dials its listed peers.
 const SUCCESSOR: u32 = 0x5ecc_e550;
 
-/// Makes an id for a [`Refounding`] from a `random` number. A cluster with such an id gives out no
-/// [session id](SessionId) that the old cluster's clients may still hold.
+/// Makes an id for a [`Refounding`] from a `random` number. The first node of a cluster with such an id asks its
+/// listed peers for other clusters before it serves.
 pub const fn successor_id(random: u128) -> ClusterId {
     (random ^ random >> 96) << 32 | SUCCESSOR as u128
 }
 
-/// Returns the number that `cluster` adds to a log index to make a session id. It takes less than half of the ids, and
-/// leaves the rest to the index.
+/// Returns whether `cluster` goes on from another cluster's state.
+pub(crate) const fn is_successor(cluster: ClusterId) -> bool {
+    cluster as u32 == SUCCESSOR
+}
+
+/// Returns the number that `cluster` adds to a log index to make a [session id](SessionId), so that the id of another
+/// cluster's session matches none of its own. It takes less than half of the ids, and leaves the rest to the index.
 pub(crate) fn session_base(cluster: ClusterId) -> SessionId {
     const LEAST: SessionId = 1 << (SESSION_ID_BITS - 2);
-    if cluster as u32 == SUCCESSOR {
-        LEAST + crate::checksum::of(&cluster.to_le_bytes(), 0) % LEAST
-    } else {
-        0
-    }
+    LEAST + crate::checksum::of(&cluster.to_le_bytes(), 0) % LEAST
 }
 
 /// The state that was salvaged from the old cluster, and the addresses of the node that starts the new cluster.
@@ -49,6 +51,32 @@ pub struct Remains<V> {
     pub peer_address: String,
     /// The address at which clients reach this node, as `host:port`.
     pub client_address: String,
+}
+
+/// The latest time that a new cluster's position follows, in the year 2112. Its index then stays below 2<sup>53</sup>, so
+/// that a 64-bit float holds it exactly, as in JSON and Lua.
+const LATEST: Millis = (1 << 52) / 1000;
+
+impl<V: View> Remains<V> {
+    /// Moves the state to a position that the old cluster has not reached, so that indexes and terms keep growing as
+    /// fencing tokens. `now` is the Unix time in milliseconds.
+    ///
+    /// The new index is the time in microseconds, and the new term is the time in milliseconds. A cluster gains far less
+    /// than an entry per microsecond. So this position also lies beyond that of any cluster that was restored earlier. If
+    /// the clock is behind the state's last entry, the time of that entry counts.
+    pub fn skip_ahead(self, now: Millis) -> Remains<impl View> {
+        let time = now.max(self.stamp.unix_ms).min(LATEST);
+        let term = time.max(self.term.max(self.last.term).saturating_add(1000));
+        let index = (time * 1000).max(self.last.index.saturating_add(1_000_000));
+        self.skip_to(LogId::new(term, index))
+    }
+
+    /// Moves the state to the position `last`.
+    #[doc(hidden)]
+    pub fn skip_to(self, last: LogId) -> Remains<impl View> {
+        let Self { term, stamp, view, peer_address, client_address, .. } = self;
+        Remains { term, last, stamp, view: Relabelled::new(view, last), peer_address, client_address }
+    }
 }
 
 impl<V> Remains<V> {

@@ -1121,7 +1121,7 @@ fn storage_follows_the_contract_for_log_stores() {
 fn restored_cluster_keeps_the_id_and_the_session_base_of_release_0_1_9() {
     let cluster = successor_id(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
     assert_eq!(cluster, 0x89ab_cdef_fedc_ba98_7777_7777_5ecc_e550);
-    assert_eq!([session_base(cluster), session_base(CLUSTER)], [10_358_237_389_947, 0]);
+    assert_eq!(session_base(cluster), 10_358_237_389_947);
 }
 
 #[test]

@@ -274,6 +274,10 @@ impl<D: Database> StateMachine for OnDisk<D> {
 }
 
 impl<D: Database> Durable for OnDisk<D> {
+    fn directory(&self) -> Option<&str> {
+        D::directory(self)
+    }
+
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError> {
         D::records(self).inspect(|_| self.note())
     }

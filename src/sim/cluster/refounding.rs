@@ -5,13 +5,16 @@
 use super::settings::addresses;
 use super::{Checked, Cluster};
 use crate::node::Addresses;
-use crate::raft::{Configuration, Entry, LogId, Member, NodeId, Term};
+use crate::raft::{Configuration, Entry, EntryKind, LogId, LogIndex, Member, NodeId, Term};
 use crate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
 use crate::storage::{
     BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains, successor_id,
 };
+
+/// The number of indexes that a restored cluster skips.
+const JUMP: LogIndex = 5;
 
 /// The state that was salvaged from a lost cluster, out of a backup or a node's data directory.
 #[derive(Debug)]
@@ -84,12 +87,21 @@ impl<S: StateMachine> Cluster<S> {
     /// Founds a single-node cluster from `remnant` on the empty disk of `node`. All nodes of the old cluster
     /// must be down.
     pub(in crate::sim) fn refound(&mut self, node: NodeId, remnant: Remnant<S>) -> Checked<()> {
-        let Remnant { replay, term, uncommitted } = remnant;
-        let (member, cluster, last) =
-            (self.member(node), successor_id(self.rng.next_u64().into()), replay.applied());
+        let Remnant { replay, term, mut uncommitted } = remnant;
+        let (member, cluster) = (self.member(node), successor_id(self.rng.next_u64().into()));
+        // The checkers keep a record for each index. So this jump is short, and they take it for entries without effect.
+        let (old, stamp) = (replay.applied(), replay.stamp());
+        let last = LogId::new(term.max(old.term) + 1, old.index + JUMP);
+        let skipped = |index| Entry {
+            id: LogId::new(last.term, index),
+            kind: EntryKind::NoOp,
+            stamp,
+            data: Default::default(),
+        };
+        uncommitted.extend((old.index + 1..=last.index).map(skipped));
         let Member { peer_address, client_address, .. } = member.clone();
-        let remains =
-            Remains { term, last, stamp: replay.stamp(), view: replay.view(), peer_address, client_address };
+        let remains = Remains { term, last: old, stamp, view: replay.view(), peer_address, client_address }
+            .skip_to(last);
         let machine = self.machine(node);
         let mut refounding = Refounding::new(machine.config.storage(), cluster, remains);
         machine.disk.run(&mut refounding, &mut machine.rng);

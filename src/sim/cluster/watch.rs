@@ -52,6 +52,11 @@ impl<S: StateMachine> Cluster<S> {
             |entry: &Committed| entry.command.as_ref().is_some_and(|data| request_of(data).is_none());
         let ticks = self.committed().iter().filter(|entry| is_tick(entry));
         ticks.for_each(|entry| times.tick(entry.id.index));
+        for entry in self.committed() {
+            if let Some(base) = entry.command.as_deref().and_then(crate::replica::session_base_of) {
+                times.open_session(entry.id.index, base);
+            }
+        }
         times
     }
 

@@ -122,7 +122,8 @@ pub(super) fn claimed_founders(seed: u64) -> Checked<()> {
     world.finish()
 }
 
-/// The first node of a grown cluster is recovered as a new cluster, while the old members run and call it.
+/// The first node of a grown cluster is recovered as a new cluster, while the old members run and call it. It
+/// waits until they stop, and goes on serving when they return.
 pub(super) fn recovered_founder(seed: u64) -> Checked<()> {
     let mut world = grown(seed, (1, 3), &[])?;
     world.cluster.nodes().into_iter().for_each(|node| world.cluster.crash(node, Crash::Process));
@@ -133,6 +134,15 @@ pub(super) fn recovered_founder(seed: u64) -> Checked<()> {
         world.cluster.leave_unwatched(old);
     }
     world.cluster.start_all()?;
+    world.run_for(5 * SECOND)?;
+    world.require(!world.cluster.is_running(FIRST), || {
+        "a recovered node serves beside its old cluster".into()
+    })?;
+
+    let old = [2, 3].map(NodeId);
+    old.into_iter().for_each(|node| world.cluster.crash(node, Crash::Process));
+    world.run_for(15 * SECOND)?;
+    old.into_iter().try_for_each(|node| world.cluster.start(node))?;
     world.run_for(5 * SECOND)?;
     world
         .require(world.cluster.is_running(FIRST), || "a recovered node has yielded to its old cluster".into())

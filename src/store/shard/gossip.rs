@@ -4,6 +4,9 @@
 //! A leader sends only what its group has committed, and a receiver ignores what it already has. Gossip
 //! messages may therefore be lost or duplicated, and it is harmless if an old and a new leader both send. At
 //! most one message is in flight to each group, and a slow group does not delay the others.
+//!
+//! Pub/sub messages for a group that is unreachable or far behind are dropped. The next gossip message that reaches it
+//! says so, and its nodes close their subscribers, as they do after any other gap.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -69,6 +72,8 @@ struct Route {
     /// Set while a gossip message is in flight. Holds the value that `told` gets if the message succeeds, and
     /// whether the message is a write rather than only a check.
     sent: Option<((LogIndex, Position), bool)>,
+    /// Whether messages for the other group were dropped, and it has not been told yet.
+    has_gap: bool,
     is_due: bool,
     has_answered: bool,
     /// The failures since the last success. Once they persist, the group counts as unreachable, and pub/sub
@@ -120,7 +125,7 @@ impl Gossip {
         };
         let (from, row) = hearsay.groups.remove_entry(table.unreached.keys().find(is_newer)?)?;
         let (slots, messages, keys) = Default::default();
-        let news = News { from, to: table.address_of(table.own), row, slots, messages, keys };
+        let news = News { from, to: table.address_of(table.own), row, slots, messages, has_gap: false, keys };
         Some(Kind::Learn.call(&news::encode(&news), true))
     }
 
@@ -173,6 +178,12 @@ impl Gossip {
         let Some(table) = store.shard_table().filter(|it| !it.is_removed) else { return Vec::new() };
         let (row, mut letters) = (&table.groups[&table.own], Vec::new());
         let others = || table.groups.iter().filter(|(id, _)| **id != table.own);
+        let lost = store.last_lost_message();
+        for (id, _) in others() {
+            // The leader before this one has relayed the older messages, unless it could not reach the group.
+            let has_gap = table.unreached.contains_key(id) && lost != Position::default();
+            self.routes.entry(*id).or_insert_with(|| Route { told: (0, lost), has_gap, ..Route::default() });
+        }
         if now >= self.turn.1
             && let Some((&next, _)) = others().find(|(id, _)| **id > self.turn.0).or(others().next())
         {
@@ -203,13 +214,14 @@ impl Gossip {
                 continue;
             }
             if route.has_answered && route.told.1 < store.last_displaced_message() {
-                // Do not report an overrun if this route has never relayed a message. This node may be a new
-                // leader, whose predecessor has already sent the dropped messages.
-                self.overrun.extend((route.told.1 != Position::default()).then_some(to));
-                route.told.1 = store.last_displaced_message();
+                self.overrun.insert(to);
             }
-            if route.failures.lasting.is_some() {
-                route.told.1 = store.relayed_after(route.told.1).next_back().map_or(route.told.1, |it| it.0);
+            let unsendable =
+                store.relayed_after(lost).next_back().filter(|_| route.failures.lasting.is_some());
+            let dropped = unsendable.map_or(lost, |it| it.0);
+            if route.told.1 < dropped {
+                route.told.1 = dropped;
+                route.has_gap = true;
             }
             let mut bytes = 0;
             let waiting = store.relayed_after(route.told.1).take_while(|it| {
@@ -219,7 +231,9 @@ impl Gossip {
             let messages: Vec<_> = waiting.cloned().collect();
             let told = (row.index, messages.last().map_or(route.told.1, |it| it.0));
             // Do not make the receiver write a log entry just for a description that is about to be replaced.
-            let writes = told.1 != route.told.1 || (told != route.told && self.outdated != Some(row.index));
+            let writes = route.has_gap
+                || told.1 != route.told.1
+                || (told != route.told && self.outdated != Some(row.index));
             if writes || route.is_due {
                 (route.sent, route.members) = (Some((told, writes)), group.members.len());
                 let news = News {
@@ -228,6 +242,7 @@ impl Gossip {
                     slots: table.held().collect(),
                     row: row.clone(),
                     messages,
+                    has_gap: route.has_gap,
                     keys: Some(store.len() as u64),
                 };
                 letters.push(GossipMessage {

@@ -256,6 +256,35 @@ fn pubsub_relay_between_shards_reports_when_it_cannot_keep_up() {
 }
 
 #[test]
+fn shard_is_told_of_the_pubsub_messages_that_it_has_missed() {
+    // The outage, whether a message is published in it, and whether the sender gets a new leader.
+    for (seconds, publishes, fails_over) in
+        [(1, true, false), (5, false, false), (5, true, false), (15, true, true)]
+    {
+        let mut world = World::new(2);
+        world.run_for(2 * STEP);
+        world.sites[1].is_down = true;
+        if publishes {
+            let mut effects = Effects::default();
+            effects.publish(Scope::Channel, b"news", b"lost");
+            world.sites[0].run(Call::Write(effects.finish(b":0\r\n")));
+        }
+        world.run_for(seconds * 1_000_000);
+        if fails_over {
+            world.sites[0].gossip = Gossip::default();
+        }
+        world.sites[1].is_down = false;
+        world.run_for(3_000_000);
+        let (gap, has_arrived) =
+            (world.sites[1].store.last_gap(), !world.sites[1].store.take_published().is_empty());
+        assert_eq!(gap > 0, publishes && !has_arrived, "{seconds} s");
+        assert!(gap > 0 || !(publishes && seconds == 5), "the message of a lasting outage is dropped");
+        world.run_for(3_000_000);
+        assert_eq!(world.sites[1].store.last_gap(), gap, "it is told once");
+    }
+}
+
+#[test]
 fn invalid_shard_setup_is_rejected_and_leaves_the_store_unchanged() {
     let mut it = site(0);
     it.say("set a 1");

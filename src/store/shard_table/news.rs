@@ -135,6 +135,10 @@ pub(crate) struct News {
     pub(crate) slots: Vec<(Slots, Epoch)>,
     pub(crate) row: Group,
     pub(crate) messages: Vec<Relayed>,
+    /// Whether the sender has dropped messages for the receiver, whose nodes then close their subscribers. That changes no
+    /// replicated state, so a build may ignore this field.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) has_gap: bool,
     /// The sender's number of keys. Only [`Sender`] decodes this field, and the store ignores it.
     #[serde(skip_deserializing)]
     pub(crate) keys: Option<u64>,

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::node::Addresses;
-use quorate_core::raft::{DiskId, NodeId, Term, Version};
+use quorate_core::raft::{DiskId, LogId, NodeId, Term, Version};
 use quorate_core::replica::{Replay, StateMachine, View};
 use quorate_core::storage::{
     ClusterId, DiskOp, FileName, RaiseIdentity, Refounding, Remains, Settings, successor_id,
@@ -61,16 +61,16 @@ impl<'a, S: StateMachine> Founder<'a, S> {
             client_address: addresses.client.clone(),
         };
         let is_upgraded = self.replay.version() != Version::FIRST;
-        let cluster = refound(disk, destination, self.node, remains, is_upgraded, self.random)?;
+        let (cluster, last) = refound(disk, destination, self.node, remains, is_upgraded, self.random)?;
         let made = SourceDisk::<S>::read_from(disk, path)?;
-        if made.last() != self.replay.applied() || made.replay.digest() != self.replay.digest() {
+        if made.last() != last || made.replay.digest() != self.replay.digest() {
             return Err(RecoveryError::disk(path, "the written data could not be read back"));
         }
         Ok(cluster)
     }
 }
 
-/// Writes the files of a cluster whose only member is `node`, and returns the cluster's id.
+/// Writes the files of a cluster whose only member is `node`, and returns the cluster's id and its position.
 pub(super) fn refound(
     disk: &Files,
     Destination { path, .. }: &Destination,
@@ -78,7 +78,9 @@ pub(super) fn refound(
     remains: Remains<impl View>,
     is_upgraded: bool,
     random: fn() -> io::Result<u128>,
-) -> Result<ClusterId, RecoveryError> {
+) -> Result<(ClusterId, LogId), RecoveryError> {
+    let remains = remains.skip_ahead(crate::clock::unix_ms());
+    let last = remains.last;
     let random = || random().map_err(|error| RecoveryError::disk(path, error));
     let (cluster, fresh_disk) = (successor_id(random()?), DiskId(random()?));
     // The two sizes do not have to match the node's settings. Only the first record is written to the log,
@@ -101,7 +103,7 @@ pub(super) fn refound(
         disk.run(&mut raise);
         raise.take().map_err(|error| RecoveryError::disk(path, error))?;
     }
-    Ok(cluster)
+    Ok((cluster, last))
 }
 
 /// The path of a new data directory. The directory may be a mount point, which cannot be renamed, so it is

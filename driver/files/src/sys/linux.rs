@@ -48,6 +48,13 @@ pub fn open_direct(_: &Path) -> Option<File> {
     None
 }
 
+/// Returns whether `path` is on a file system in memory, which a reboot empties.
+pub fn is_in_memory(path: &Path) -> bool {
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    rustix::fs::statfs(path).is_ok_and(|it| matches!(it.f_type as u32, TMPFS | RAMFS))
+}
+
 /// Allocates a buffer that starts at a page boundary, as `O_DIRECT` requires.
 pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
     let buffer = MmapMut::map_anon(len)?;

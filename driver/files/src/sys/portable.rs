@@ -22,6 +22,10 @@ pub fn open_direct(_: &Path) -> Option<File> {
     None
 }
 
+pub const fn is_in_memory(_: &Path) -> bool {
+    false
+}
+
 pub fn aligned_buffer(len: usize) -> io::Result<MmapMut> {
     MmapMut::map_anon(len)
 }

@@ -15,6 +15,21 @@ use crate::driver::Driver;
 /// forwarding is turned off. After [`CallError::Undetermined`], check the [`status`](Self::status) to see whether the
 /// change was made. A node takes 1,024 such calls at once, and refuses further calls with [`Refused::Busy`].
 impl<S: StateMachine, D: Driver> Handle<S, D> {
+    /// Founds a new cluster of the peers in this node's `Config`. Start all of them, and then make this call once, at any
+    /// of them. At a node that belongs to a cluster, it succeeds and changes nothing. Nodes on loopback
+    /// [make the call themselves](crate::Config::may_found).
+    ///
+    /// **Do not call this at each start.** If all nodes ever start without their volumes, they would then serve an empty
+    /// cluster. Let a person or an installation decide, for example through a subcommand or an administrator's request.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::NotFounded`] if a listed peer has a cluster already, or does not connect within the timeout. Nothing
+    /// happens later because of such a call. After [`CallError::Undetermined`], call again.
+    pub async fn found(&self) -> Result<(), CallError> {
+        self.order(|machine, caller| machine.found(caller)).await?.into_result().map(drop)
+    }
+
     /// Removes this node from its cluster, stops it, and waits until its port and its directory are released. Other calls
     /// are refused meanwhile, and those in progress get two election timeouts to finish.
     ///

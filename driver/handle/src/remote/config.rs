@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorate_core::remote;
 use quorate_files::clock::micros;
+use quorate_tls::exposure::names_loopback;
 
+use crate::Exposure;
 use crate::connection::Security;
 
 /// The settings of a remote [`Client`](crate::Client). Their `Debug` leaves out the token.
@@ -17,6 +19,7 @@ use crate::connection::Security;
 pub struct ClientConfig {
     pub(super) core: remote::Config,
     pub(super) security: Security,
+    is_insecure: bool,
 }
 
 impl ClientConfig {
@@ -26,14 +29,21 @@ impl ClientConfig {
     /// of a load balancer is enough. The client tries them in this order, and stays at the first that works. Shuffle them to
     /// spread many clients. A host name is resolved again for each connection.
     pub fn new(cluster: impl Into<String>, addresses: impl IntoIterator<Item = impl ToString>) -> Self {
-        Self { core: remote::Config::new(cluster, addresses), security: Security::Plain }
+        Self { core: remote::Config::new(cluster, addresses), security: Security::Plain, is_insecure: false }
     }
 
-    /// Sets the token by which the nodes' [`Access`](remote::Access) knows this client, with at most 8 KiB. Without
-    /// TLS, whoever can see the traffic can read it.
+    /// Sets the token by which the nodes' [`Access`](remote::Access) knows this client, with at most 8 KiB. Unless all
+    /// addresses are on loopback, a client with a token also needs `trusting`, or [`insecure`](Self::insecure).
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.core.token = token.into();
+        self
+    }
+
+    /// Lets the client send its token to other machines in plain text, where whoever sees the traffic can read it.
+    #[must_use]
+    pub const fn insecure(mut self) -> Self {
+        self.is_insecure = true;
         self
     }
 
@@ -46,7 +56,7 @@ impl ClientConfig {
     }
 
     /// Uses TLS, and accepts only nodes with a certificate from one of the CAs in the PEM file `authority`. That certificate
-    /// must be valid for the host in the address. The file is read once. Needs the feature `tls`.
+    /// must be valid for the host in the address. The file is read once.
     ///
     /// # Errors
     ///
@@ -88,15 +98,30 @@ impl ClientConfig {
             Some(address) => {
                 Err(super::invalid(format!("no client was started: {address:?} is not one `host:port`")))
             }
+            None if self.security.is_plain() => self.check_plain_token().map(|()| Security::Plain),
             None => Ok(self.security.clone()),
         }
     }
 
-    /// Fails if the settings ask for TLS, which a transport of the user's would ignore.
+    /// Fails if plain TCP would take the token to another machine.
+    fn check_plain_token(&self) -> std::io::Result<()> {
+        let is_allowed = self.is_insecure || self.core.token.is_empty();
+        match self.core.addresses.iter().find(|it| !is_allowed && !names_loopback(it)) {
+            Some(address) => Err(super::invalid(format!(
+                "no client was started: its token would reach {address:?} in plain text; give ClientConfig::trusting \
+                 for TLS, or ClientConfig::insecure if you trust the network"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails if the settings ask for TLS, which a transport of the user's would ignore, or if `transport` is plain TCP and
+    /// the token forbids that.
     #[doc(hidden)]
-    pub fn over_transport(&self) -> std::io::Result<()> {
-        if matches!(self.security, Security::Plain) {
-            return Ok(());
+    pub fn over_transport(&self, transport: Exposure) -> std::io::Result<()> {
+        if self.security.is_plain() {
+            let is_plain_tcp = matches!(transport, Exposure::Tcp { has_tls: false, .. });
+            return if is_plain_tcp { self.check_plain_token() } else { Ok(()) };
         }
         Err(super::invalid(
             "no client was started: a transport of your own brings its own security, so leave out `trusting`",

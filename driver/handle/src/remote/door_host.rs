@@ -1,19 +1,19 @@
 //! Joins a door to its node. The door has a thread or a task of its own, so that neither the program's `Access` nor the
 //! decoding of what clients send can delay the node.
 
-use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
+use std::{fmt, io};
 
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::remote::{Access, Action, Door};
 use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
 
-use crate::Handle;
 use crate::doors::Answer;
-use crate::driver::{Driver, Guest, Sockets};
+use crate::driver::{Driver, Guest, Machine, Sockets};
 use crate::shared::Shared;
+use crate::{Exposure, Handle};
 
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
 pub struct DoorHost<S: TypedMachine> {
@@ -33,15 +33,28 @@ impl<S: TypedMachine> fmt::Debug for DoorHost<S> {
 }
 
 impl<S: TypedMachine> DoorHost<S> {
-    /// `waker` is woken whenever a turn is needed.
-    pub fn new<D: Driver>(handle: &Handle<S, D>, access: Access<S::Command, S::Query>, waker: Waker) -> Self {
+    /// `waker` is woken whenever a turn is needed. Fails if the node may not have `port`.
+    pub fn new<D: Driver>(
+        handle: &Handle<S, D>,
+        access: Access<S::Command, S::Query>,
+        port: Exposure,
+        waker: Waker,
+    ) -> io::Result<Self> {
         let node = Handle::shared(handle);
+        let refuse = |why| {
+            // A program that ignores the result would otherwise run without its door, and without a word.
+            tracing::error!("no clients are served: {why}");
+            super::invalid(format!("no clients are served: {why}"))
+        };
+        if node.permit.check_door(port, access.takes_tokens()).map_err(refuse)? {
+            node.mailbox.tell(Machine::await_founding_call);
+        }
         let mut door =
             Door::new::<S>(&node.doors.cluster, node.doors.max_command, access, quorate_files::SUPERVISOR);
         door.limit_sockets(quorate_files::max_open_files() / 2);
         node.board.post(|it| it.doors += 1);
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
-        Self { door, node, number, answers, actions, calls }
+        Ok(Self { door, node, number, answers, actions, calls })
     }
 }
 

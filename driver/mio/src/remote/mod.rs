@@ -21,17 +21,19 @@ use crate::{Access, ClientConfig, Handle, Interface, Tcp};
 ///
 /// # Errors
 ///
-/// The operating system refuses a thread or a descriptor.
+/// * Other machines can reach the port, and it would take tokens in plain text or the node's files are on a tmpfs. See
+///   [`Config::insecure`](crate::Config::insecure).
+/// * The operating system refuses a thread or a descriptor.
 pub fn serve<S: TypedMachine>(
     node: &Handle<S>,
     tcp: Tcp,
     access: Access<S::Command, S::Query>,
 ) -> io::Result<()> {
     let poller = Poller::new()?;
+    let door = DoorHost::new(node.as_async(), access, tcp.exposure()?, poller.waker())?;
     let mut sockets =
         poller.sockets(tcp.security.clone().for_door(), DoorHost::<S>::LACKS_TLS)?.with_port(tcp)?;
     sockets.listen();
-    let door = DoorHost::new(node.as_async(), access, poller.waker());
     run(door, poller, sockets, tracing::info_span!("quorate", node = node.id().0))
 }
 

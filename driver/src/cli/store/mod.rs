@@ -43,6 +43,7 @@ Try it on this machine:
 
 Run and watch a cluster:
   serve     run one node of a cluster
+  init      found a new cluster, once
   status    show the state of each node
   health    test whether the cluster accepts writes
   scrub     verify the files of all nodes, and replace damaged ones

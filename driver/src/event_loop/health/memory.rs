@@ -46,18 +46,27 @@ impl Memory {
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
-    /// Determines the process's memory limit, from the settings or else from the cgroup, and applies the
-    /// settings that depend on it.
+    /// Determines the process's memory limit, from the settings or else from the cgroup or the machine, and applies
+    /// the settings that depend on it.
     pub(in crate::event_loop) fn configure_memory(&mut self) {
         let limit = match self.settings.memory_limit {
             Some(bytes) => {
                 self.memory.cgroup = None;
                 Some(bytes).filter(|it| *it > 0)
             }
-            None => self.memory.cgroup.get_or_insert_with(CgroupLimit::follow).bytes(),
+            None => {
+                self.memory.cgroup.get_or_insert_with(CgroupLimit::follow);
+                self.system_limit()
+            }
         };
         self.set_memory_limit(limit);
         self.measure_memory();
+    }
+
+    /// Returns the cgroup's limit or the machine's memory, whichever is less, or `None` if neither is known.
+    fn system_limit(&self) -> Option<u64> {
+        let machine = Some(self.process.system_memory).filter(|bytes| *bytes > 0);
+        self.memory.cgroup.as_ref()?.bytes().into_iter().chain(machine).min()
     }
 
     /// Sets the limit, and the largest request that follows from it. [`measure_memory`](Self::measure_memory)
@@ -70,9 +79,10 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     /// Logs and applies a change of the cgroup's limit, such as the resize of a container.
     fn follow_cgroup(&mut self) {
         let old = self.memory.memory_budget.limit;
-        let Some(new) = self.memory.cgroup.as_ref().map(CgroupLimit::bytes).filter(|new| *new != old) else {
+        let new = self.system_limit();
+        if self.memory.cgroup.is_none() || new == old {
             return;
-        };
+        }
         let [from, to] =
             [old, new].map(|it| it.map_or("none".into(), |bytes| format!("{} MiB", bytes >> 20)));
         self.stderr.note(format_args!("memory: the limit of the cgroup has changed from {from} to {to}"));

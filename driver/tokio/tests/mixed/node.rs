@@ -4,8 +4,10 @@
 //! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, `add ADDRESS` to add
 //! node 4, `voters` to count them, or `all` to print every written number with its index. `.ci/released` compiles this file
 //! for earlier releases too.
+//! It leaves out each line with the word network, which that module explains.
 
 use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
+mod network;
 
 #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 struct Numbers(Vec<[u64; 2]>);
@@ -28,9 +30,11 @@ impl Model for Numbers {
 macro_rules! serve {
     ($node:expr) => {{
         let node = $node.clone();
+        network::serve(&node)?;
         for line in std::io::stdin().lines() {
             let (node, line) = (node.clone(), line?);
             tokio::spawn(async move {
+                let false = network::obey(&node, &line).await else { return };
                 if let Some(least) = line.strip_prefix("read ") {
                     let print = |len| println!("read {len} {least}");
                     return drop(tokio::join!(
@@ -68,6 +72,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (id, files): (u64, _) = (id.parse()?, Files::open(directory.as_ref())?);
     let (mut config, own) = (Config::cluster("shop", id, (1..).zip(addresses)), &addresses[id as usize - 1]);
     config = if id == 4 { config.learner() } else { config };
+    config = network::configure(config);
     (config.node.segment_bytes, config.node.snapshot_log_bytes) = (256 << 10, Some(64 << 10));
     match driver.as_str() {
         "mio" => serve!(quorate_mio::spawn(config, files, quorate_mio::Tcp::bind(own)?)?.as_async()),

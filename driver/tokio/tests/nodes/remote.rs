@@ -63,10 +63,10 @@ impl Shops {
         let first = quorate_mio::Tcp::from(ports[0].try_clone().unwrap());
         if let Some(tls) = tls {
             quorate_mio::serve(&on_mio, first.with_tls(tls.clone()), access()).unwrap();
-            quorate_tokio::serve(&on_tokio, tcp(&ports[1]).with_tls(tls), access());
+            quorate_tokio::serve(&on_tokio, tcp(&ports[1]).with_tls(tls), access()).unwrap();
         } else {
             quorate_mio::serve(&on_mio, first, access()).unwrap();
-            quorate_tokio::serve(&on_tokio, tcp(&ports[1]), access());
+            quorate_tokio::serve(&on_tokio, tcp(&ports[1]), access()).unwrap();
         }
         Self { on_mio, on_tokio, doors: ports.map(|it| it.local_addr().unwrap()), _data: data }
     }
@@ -170,7 +170,7 @@ async fn client_over_any_transport_survives_its_node_and_frees_its_session() {
         let config = store::config(id, founders);
         let node: store::Node =
             quorate_tokio::spawn(config, memory::Disk::default(), network.bind(address)).unwrap();
-        quorate_tokio::serve(&node, network.bind(format!("door {id}")), Access::anyone());
+        quorate_tokio::serve(&node, network.bind(format!("door {id}")), Access::anyone()).unwrap();
         node
     });
     let config = ClientConfig::new("shop", ["door 1", "door 2", "door 3"]);
@@ -200,7 +200,7 @@ async fn watch_reaches_a_change_although_each_future_is_dropped_before_its_answe
     let config = Config::cluster("shop", 1, [(1, "a")]);
     let node: quorate_tokio::Node<Shop> =
         quorate_tokio::spawn(config, memory::Disk::default(), network.bind("a")).unwrap();
-    quorate_tokio::serve(&node, network.bind("door"), Access::anyone());
+    quorate_tokio::serve(&node, network.bind("door"), Access::anyone()).unwrap();
     let client = ClientConfig::new("shop", ["door"]);
     let client = quorate_tokio::connect_over::<Shop>(client, network.bind("client")).unwrap();
     assert_eq!(client.get("k").await, Ok(None));
@@ -230,9 +230,9 @@ fn settings_that_cannot_work_are_refused_with_advice() {
     assert!(!data.path().join("data").exists());
 
     let secure = Config::cluster("shop", 1, [(1, "127.0.0.1:1")]).tls(Authority::new().tls());
-    let ignored =
-        quorate_mio::spawn::<quorate_mio::Typed<Shop>>(secure, memory::Disk::default(), taken.into());
-    assert!(matches!(ignored, Err(StartError::Config(why)) if why.contains("with_tls")));
+    let port = quorate_mio::Tcp::from(taken).with_tls(Authority::new().tls());
+    let doubled = quorate_mio::spawn::<quorate_mio::Typed<Shop>>(secure, memory::Disk::default(), port);
+    assert!(matches!(doubled, Err(StartError::Config(why)) if why.contains("with_tls")));
     for address in ["127.0.0.1", "http://127.0.0.1:1", "127.0.0.1:1,127.0.0.1:2"] {
         let error = quorate_mio::connect::<Shop>(ClientConfig::new("shop", [address])).unwrap_err();
         assert!(error.to_string().contains("is not one `host:port`"), "{error}");

@@ -59,8 +59,8 @@ pub fn serve(id: u64, root: &Path, addresses: &[&str]) -> Result<()> {
         _on_tokio = runtime.block_on(quorate_tokio::start::<Numbers>(config, directory))?;
         let (tcp, _entered) = (runtime.block_on(quorate_tokio::Tcp::bind(door))?, runtime.enter());
         match tls {
-            Some(tls) => quorate_tokio::serve(&_on_tokio, tcp.with_tls(tls), access),
-            None => quorate_tokio::serve(&_on_tokio, tcp, access),
+            Some(tls) => quorate_tokio::serve(&_on_tokio, tcp.with_tls(tls), access)?,
+            None => quorate_tokio::serve(&_on_tokio, tcp, access)?,
         }
     }
     io::stdin().lines().for_each(drop);

@@ -5,11 +5,16 @@
 //! from their handshakes. Each founder derives the same cluster id and first configuration from those ids, and
 //! stores them. A founder campaigns only when it knows that all founders have done so.
 //!
+//! One founder must be asked to found. It stores the first configuration, and then names the new cluster to the others.
+//! That id is a hash of their own disk ids, so it proves to each of them that this very founding was asked for. The
+//! request therefore needs no message of its own, and survives a crash.
+//!
 //! No founder is special. Because each waits for all the others, a node that has lost its disk cannot help to
 //! found a second cluster while another founder has its data. `standing.rs` protects a cluster that has
 //! members beyond its founders.
 
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_128;
@@ -21,6 +26,19 @@ use crate::storage::ClusterId;
 
 /// The maximum number of nodes whose disk id and cluster id an empty node remembers.
 const MAX_KNOWN_NODES: usize = MAX_MEMBERS;
+
+/// The answer of [`Node::found`](crate::node::Node::found).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Founded {
+    /// The node belongs to a cluster, which may be older than the call.
+    Yes,
+    /// The founding has begun, and ends by itself once all founders run.
+    Begun,
+    /// Nothing was done, and nothing happens without another call. The text says what the founding needs.
+    NotYet(String),
+    /// Nothing was done, and this node founds no cluster, for the given reason.
+    Refused(String),
+}
 
 /// What this node knows about the founders (the initial members): their addresses, their disk ids, and which
 /// cluster each disk already belongs to.
@@ -119,6 +137,11 @@ impl Founding {
         let alike = |formed: &ClusterId| *formed == cluster || planted!("founding-ignores-another-cluster");
         let agreed = self.founders.keys().filter_map(|id| self.formed.get(id)).all(alike);
         (agreed && !members.is_empty()).then(|| (cluster, Configuration::of_voters(members)))
+    }
+
+    /// Returns whether any founder has reported that its disk belongs to `cluster`.
+    pub(super) fn has_begun(&self, cluster: ClusterId) -> bool {
+        self.founders.keys().any(|id| self.formed.get(id) == Some(&cluster))
     }
 
     /// Returns whether every founder has reported that its disk belongs to `cluster`.

@@ -197,9 +197,8 @@ impl Standing {
         } else if facts.founders == !self.founding.hash() {
             // A founder inverts its hash when it gives up founding.
             format!(
-                "node {id} and node {own} do not found a cluster, because one of them waits to be added: it has \
-                 {}, or an existing cluster has called it; see its log",
-                advice.may_found(false)
+                "node {id} and node {own} do not found a cluster, because one of them waits to join an \
+                 existing cluster; see its log"
             )
         } else {
             format!(

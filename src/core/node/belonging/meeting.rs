@@ -41,10 +41,20 @@ impl<S: StateMachine> Node<S> {
         }
         let now = self.now.mono;
         self.tell_standing(out, |standing| standing.hear(card, dialled, now));
+        self.log_rival(out);
         if self.belonging.standing.is_claimed(card, &self.roster.configuration) {
             self.condemn(FileName::Claimed { by: card.node.0 }, out);
         }
         self.take_hints(card, out);
+    }
+
+    fn log_rival(&mut self, out: &mut Actions<S>) {
+        let rivals = &self.belonging.standing.rivals;
+        if let Some(text) = rivals.warning() {
+            self.notices.warn_once(format!("this node {text}"), out);
+        } else if let Some(why) = rivals.why_held().filter(|_| rivals.is_any_heard()) {
+            self.notices.warn_once(format!("this node does not serve: {why}"), out);
+        }
     }
 
     /// Learns from the `card` of a member of this node's cluster where that member and the leader are.
@@ -80,9 +90,13 @@ impl<S: StateMachine> Node<S> {
 
     /// Gives the node's side an `input`, and acts if that changes the choice of an empty node.
     fn tell_standing<R>(&mut self, out: &mut Actions<S>, input: impl FnOnce(&mut super::Standing) -> R) -> R {
+        let was_held = self.belonging.standing.rivals.holds_node();
         self.belonging.standing.elapse(self.now.mono);
         let before = self.belonging.standing.choice();
         let result = input(&mut self.belonging.standing);
+        if was_held {
+            self.check_formation(out);
+        }
         self.follow_choice(before, out);
         result
     }

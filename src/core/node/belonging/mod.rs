@@ -13,19 +13,21 @@
 //!    if it is of the same cluster, or has exactly this node's list of peers, so that such a cluster can be upgraded.
 //! 3. **A call alone proves little.** It keeps an empty node from founding. It adopts that node only if the node's
 //!    settings identify the caller's cluster, or if an operator has added the node's disk there.
-//! 4. **Nodes found a cluster only if every listed peer is empty, and has the same list and name.**
+//! 4. **Nodes found a cluster only if they are asked to,** and if every listed peer is empty, and has the same list and
+//!    name. Empty directories alone prove nothing, because volumes can be missing. It is enough to ask one founder.
 //! 5. **Only a cluster with a leader can halt a node of another cluster.** The one exception is a call that would have
 //!    prevented a founding if it had come 2.5 seconds earlier, from a process that has met the founder as a member.
 //! 6. **The disk id identifies a member, and its address is a hint.** Nodes dial the stored, the listed and the
 //!    announced address. The leader stores a new address once the member has answered there.
 //! 7. **A repair is the removal of a lost disk, followed by a join.** A node that dies in between blocks nobody, and no
 //!    repair leaves fewer than two voters.
+//! 8. **A restored node first serves only while it hears no other cluster with its name.** Later it only warns.
 //!
 //! # The node's side
 //!
 //! | the node | hears | and then |
 //! | --- | --- | --- |
-//! | is an empty founder | from all other founders | founds |
+//! | is an empty founder | from all other founders, and it was asked or one of them has founded | founds |
 //! | is an empty founder | from a member of any cluster with its name | gives up founding, and seeks |
 //! | seeks | from the cluster that its files name | applies there |
 //! | seeks | from all listed peers, or that they are down | applies to their cluster, or waits if they have two or none |
@@ -34,6 +36,7 @@
 //! | is a member | that the log has another address or role than its settings | applies |
 //! | is a member | from its cluster that it was removed or replaced | halts, or repairs itself if the newer disk had its address |
 //! | is a member | from another cluster at most listed addresses, and from nobody else | halts |
+//! | was restored, and has not served yet | from another cluster with its name | waits |
 //! | has founded within ten minutes | that an older cluster counts it as a member | halts for good (`guards/verdict.rs`) |
 //!
 //! The table of the leader's side is in `admission.rs`.
@@ -43,7 +46,7 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | `settings.rs` | the settings that both machines depend on |
-//! | `standing.rs` | the node's side, with `choice.rs`, `founding.rs`, `greeting.rs` and `refusals.rs` |
+//! | `standing.rs` | the node's side, with `choice.rs`, `founding.rs`, `greeting.rs`, `refusals.rs` and `rivals.rs` |
 //! | `admission.rs`, `records.rs` | the leader's side, and what it keeps in the catalog |
 //! | `meeting.rs` | passes handshakes to the node's side |
 //! | `applying.rs` | brings a node's application to the leader |
@@ -62,6 +65,7 @@ mod leading;
 mod meeting;
 mod records;
 mod refusals;
+mod rivals;
 #[cfg(test)]
 mod search;
 mod settings;
@@ -73,6 +77,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 pub(super) use callbacks::Intake;
+pub use founding::Founded;
 pub(super) use founding::Founding;
 pub(super) use greeting::{Known, Rejection};
 pub(super) use settings::{can_be_dialled, check_name, check_peers};
@@ -148,6 +153,7 @@ impl<S: StateMachine> Node<S> {
         self.belonging.standing.elapse(now);
         self.links.is_seeking = self.member.is_none() && self.founding().is_joining();
         self.advance_formation(out);
+        self.check_formation(out);
         if self.belonging.leading.due_at.take_if(|at| *at <= now).is_some() {
             self.tend_applicants(out);
         }
@@ -158,7 +164,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn update_contacts(&mut self, out: &mut Actions<S>) {
-        let contacts: BTreeMap<_, _> = gather(self.helpers().into_iter().chain(self.expected_nodes()));
+        let watched = self.log().map(|log| self.belonging.standing.watched_peers(&log)).unwrap_or_default();
+        let contacts: BTreeMap<_, _> =
+            gather(watched.into_iter().chain(self.helpers()).chain(self.expected_nodes()));
         if self.belonging.contacts != contacts {
             self.belonging.contacts = contacts;
             self.update_peers(out);

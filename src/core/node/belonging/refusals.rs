@@ -109,7 +109,8 @@ impl Standing {
         if self.is_listed(refusal) && has_same_name(&self.settings, refusal.card.name.as_deref()) {
             self.refusals.of_identity.insert(refusal.card.node);
         }
-        let is_alone = !log.has_leader && refusal.connected.is_empty();
+        // A restored node waits instead, because the old nodes may be about to stop (rule 8).
+        let is_alone = !log.has_leader && refusal.connected.is_empty() && !self.rivals.holds_node();
         let is_outvoted = 2 * self.refusals.of_identity.len() > refusal.peers;
         fenced_if(is_alone && is_outvoted && self.has_waited(LISTENING, now))
     }

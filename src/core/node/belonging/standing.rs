@@ -1,7 +1,7 @@
 //! The node's side: a pure machine that decides whether a node waits, founds, applies, serves or halts.
 //!
 //! This file has the machine's state, and what the node asks for. `choice.rs` chooses a cluster, `founding.rs` founds
-//! one, `greeting.rs` judges handshakes, and `refusals.rs` decides on halts.
+//! one, `greeting.rs` judges handshakes, `refusals.rs` decides on halts, and `rivals.rs` holds a restored node back.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -9,15 +9,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::choice::{Choice, Evidence, Past, is_akin};
-use super::founding::Founding;
+use super::founding::{Founded, Founding};
 use super::refusals::Refusals;
+use super::rivals::Rivals;
 use super::settings::Settings;
 use crate::codec::card::{Card, Memory};
 use crate::codec::letter::{Application, Terms, Wish};
 use crate::node::network::links::LONGEST_PAUSE;
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId, Version};
-use crate::storage::ClusterId;
-use crate::time::Micros;
+use crate::storage::{ClusterId, is_successor};
+use crate::time::{Micros, earliest};
 
 /// The time within which a cluster calls a missing member.
 pub(super) const LISTENING: Micros = LONGEST_PAUSE + 500_000;
@@ -72,6 +73,9 @@ pub(in crate::node) struct Standing {
     pub(in crate::node) founding: Founding,
     pub(super) evidence: Evidence,
     pub(super) refusals: Refusals,
+    pub(in crate::node) rivals: Rivals,
+    /// Whether this founder has accepted a call to found.
+    is_asked: bool,
     /// The time before which this founder does not found.
     listens_until: Option<Micros>,
     probation: Option<Probation>,
@@ -92,6 +96,8 @@ impl Standing {
             cluster: None,
             evidence: Evidence::default(),
             refusals: Refusals::default(),
+            rivals: Rivals::default(),
+            is_asked: false,
             listens_until: None,
             probation: None,
             was_member: false,
@@ -124,14 +130,16 @@ impl Standing {
 
     /// Starts with an empty `disk`.
     pub(in crate::node) fn begin_empty(&mut self, disk: DiskId, now: Micros) {
-        let settings = &self.settings;
         self.disk = disk;
-        self.founding.learn(settings.id, disk, None);
-        if !settings.may_found {
-            self.founding.wait_to_be_added();
-        } else if settings.repairs && !planted!("repairing-founder-does-not-listen") {
-            self.listens_until = Some(now.saturating_add(LISTENING)).filter(|_| !self.founding.is_joining());
+        self.founding.learn(self.settings.id, disk, None);
+        if !self.founding.is_joining() && !planted!("repairing-founder-does-not-listen") {
+            self.listens_until = self.end_of_listening(now);
         }
+    }
+
+    /// Returns the time by which an older cluster would have called a node that starts `now`, if the node waits for that.
+    fn end_of_listening(&self, now: Micros) -> Option<Micros> {
+        self.settings.repairs.then(|| now.saturating_add(LISTENING))
     }
 
     /// Starts, or goes on, with a `disk` that belongs to `cluster`.
@@ -141,6 +149,22 @@ impl Standing {
         self.founding.learn(self.settings.id, disk, Some(cluster));
         self.evidence = Evidence::default();
         self.refusals = Refusals::default();
+    }
+
+    /// Holds this restored node back until it has asked its listed peers (rule 8).
+    pub(in crate::node) fn begin_restored(&mut self, now: Micros) {
+        let listed = self.settings.listed().map(|it| it.1.into()).collect();
+        self.rivals.begin_inquiry(listed, self.end_of_listening(now));
+    }
+
+    /// Returns the listed peers that the only member of a restored cluster dials. It goes on after its inquiry, because
+    /// a rival that has restored a backup too would never call.
+    pub(in crate::node) fn watched_peers(&self, log: &Log<'_>) -> Vec<(NodeId, String)> {
+        if !self.cluster.is_some_and(is_successor) || log.committed.members.len() != 1 || !self.is_member(log)
+        {
+            return Vec::new();
+        }
+        self.settings.listed().map(|(id, address)| (id, address.into())).collect()
     }
 
     /// Lets an older cluster claim this founder of a cluster of `members`, which has no command yet.
@@ -157,17 +181,20 @@ impl Standing {
             probation.race_until.take_if(|at| *at <= now);
         }
         self.evidence.elapse(now);
+        self.rivals.elapse(now);
     }
 
     /// Returns whether the first seconds after an empty start or a founding are not over yet.
     #[cfg(test)]
     pub(super) fn is_young(&self) -> bool {
-        self.listens_until.is_some() || self.probation.as_ref().is_some_and(|it| it.race_until.is_some())
+        let is_racing = self.probation.as_ref().is_some_and(|it| it.race_until.is_some());
+        self.listens_until.is_some() || is_racing || self.rivals.is_listening()
     }
 
-    /// Returns the time at which an empty founder has listened for long enough.
-    pub(in crate::node) const fn wake_at(&self) -> Option<Micros> {
-        self.listens_until
+    /// Returns the time at which an empty founder or a restored node has listened for long enough.
+    #[inline]
+    pub(in crate::node) fn wake_at(&self) -> Option<Micros> {
+        earliest([self.listens_until, self.rivals.wake_at()])
     }
 
     /// Records the `card` of a node that has called, or has answered at the address `dialled`.
@@ -179,6 +206,10 @@ impl Standing {
             if is_being_named && card.cluster.is_some() && card.leader.is_some() {
                 self.give_up_founding();
             }
+        } else {
+            let is_rival =
+                card.cluster.is_some() && card.cluster != self.cluster && is_akin(&self.settings, card);
+            self.rivals.hear(card, is_rival, dialled, now);
         }
     }
 
@@ -187,12 +218,69 @@ impl Standing {
         if self.cluster.is_none() {
             self.evidence.miss(&self.settings, address, now);
         }
+        self.rivals.end_dial(address);
+    }
+
+    /// Handles a call to found the cluster. The call takes effect only if the founding can begin at once, so a call that
+    /// has failed does nothing later. `is_connected` says whether this node has a link to a peer.
+    pub(in crate::node) fn found(&mut self, is_connected: impl Fn(NodeId) -> bool) -> Founded {
+        let settings = &self.settings;
+        let absent =
+            settings.listed().filter(|it| !is_connected(it.0)).map(|(id, at)| format!("node {id} at {at:?}"));
+        let absent = Vec::from_iter(absent).join(", ");
+        let has_foreign_peer = absent.is_empty() && self.founding.first_configuration().is_none();
+        if self.cluster.is_some() {
+            return if self.founding.is_complete || self.rivals.holds_node() {
+                Founded::Yes
+            } else {
+                Founded::Begun
+            };
+        } else if self.past.has_old_files {
+            return Founded::Refused(
+                "this node has files of an earlier cluster, and waits for that cluster".into(),
+            );
+        } else if settings.wish == Wish::Nothing {
+            return Founded::Refused(
+                "this node is not among its own peers, so it can only join a cluster".into(),
+            );
+        } else if self.founding.is_joining() || has_foreign_peer {
+            return Founded::Refused("the cluster exists already, and this node waits to join it".into());
+        } else if !absent.is_empty() {
+            return Founded::NotYet(format!(
+                "there is no link to {absent}. Start every listed peer, with the same name, list of peers and credential"
+            ));
+        } else if self.listens_until.is_some() {
+            return Founded::NotYet(
+                "this node listens for an older cluster in its first 2.5 s. Wait for that".into(),
+            );
+        }
+        self.is_asked = true;
+        Founded::Begun
+    }
+
+    /// Makes this node found only if it is asked to.
+    pub(in crate::node) fn await_founding_call(&mut self) {
+        Arc::make_mut(&mut self.settings).may_found = false;
+    }
+
+    /// Says what an empty founder needs, if it is a call, as a reason for a readiness probe.
+    pub(in crate::node) fn why_unfounded(&self) -> Option<String> {
+        let is_waiting = self.cluster.is_none() && !self.founding.is_joining() && !self.is_asked;
+        (is_waiting && !self.settings.may_found).then(|| {
+            format!(
+                "its directory is empty, and no peer has answered with a cluster. If the cluster exists, check that                  the volumes are mounted, and start the other nodes. Only for a new cluster, start all listed peers, and                  {} once",
+                self.settings.advice.founding()
+            )
+        })
     }
 
     /// Returns the cluster that this node may found now, and its first membership.
     pub(in crate::node) fn may_found(&self) -> Option<(ClusterId, Configuration)> {
         let is_ready = self.cluster.is_none() && !self.founding.is_joining() && self.listens_until.is_none();
-        self.founding.first_configuration().filter(|_| is_ready)
+        let is_asked = self.is_asked || self.settings.may_found || planted!("empty-node-founds-unasked");
+        let is_wanted =
+            |cluster| is_asked || (self.founding.has_begun(cluster) && !planted!("founder-does-not-follow"));
+        self.founding.first_configuration().filter(|it| is_ready && is_wanted(it.0))
     }
 
     /// Turns an empty founder into a node that joins, because a cluster exists at its addresses.

@@ -2,6 +2,7 @@
 
 use alloc::string::{String, ToString};
 
+use super::PlainPeers;
 use crate::clerk;
 use crate::node::{self, Addresses, Options};
 use crate::raft::{ConfigError, DiskId, NodeId};
@@ -32,6 +33,8 @@ pub struct Config {
     pub call_timeout: Micros,
     /// Whether this node wants no vote, and only keeps a copy of the state. Off by default.
     pub is_learner: bool,
+    /// The members that may connect without a credential. This matters only to a driver that reports such connections.
+    pub plain_peers: PlainPeers,
     nonce: u128,
 }
 
@@ -63,7 +66,14 @@ impl Config {
     pub fn of_node(mut node: node::Config, random: u128) -> Self {
         (node.fresh_disk, node.raft.seed) = (DiskId(random), random as u64);
         let is_learner = node.is_learner;
-        Self { node, options: Options::embedded(), call_timeout: 10_000_000, is_learner, nonce: random }
+        Self {
+            node,
+            options: Options::embedded(),
+            call_timeout: 10_000_000,
+            is_learner,
+            plain_peers: PlainPeers::None,
+            nonce: random,
+        }
     }
 
     /// Gives the cluster its [`name`](node::Config::name), without which the node does not start. With the name and the

@@ -113,6 +113,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let moved = node.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
                  Handle::change_members with MemberChange::Readdress"));
         let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
+        let plain = self.plain_warning().map(String::from);
         let status = node.status_without_state();
         let diagnosis = Diagnosis::new(&status, node.reports(), node.looks_full());
         let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
@@ -127,7 +128,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
             last_contact: self.contact_at.map(since),
             failed_snapshots: node.counters.snapshots_failed,
             has_diverged: difference.is_some(),
-            warnings: node.warnings().into_iter().chain(moved).chain(repair).chain(of_cluster).collect(),
+            warnings: node
+                .warnings()
+                .into_iter()
+                .chain(moved)
+                .chain(repair)
+                .chain(plain)
+                .chain(of_cluster)
+                .collect(),
         }
     }
 

@@ -46,6 +46,8 @@ enum Stage {
 #[derive(Debug)]
 struct Link {
     stage: Stage,
+    /// Whether the link is plain, and its first frame has yet to show that it may be. See `plain.rs`.
+    needs_proof: bool,
     decoder: Decoder,
     /// The bytes that have arrived since the last step.
     received: usize,
@@ -85,7 +87,17 @@ impl Links {
 
     fn insert(&mut self, id: LinkId, stage: Stage) {
         let decoder = Decoder::new(self.max_frame);
-        self.all.insert(id, Link { stage, decoder, received: 0, output: VecDeque::new(), output_bytes: 0 });
+        let needs_proof = self.all.get(&id).is_some_and(|it| it.needs_proof);
+        self.all.insert(
+            id,
+            Link { stage, needs_proof, decoder, received: 0, output: VecDeque::new(), output_bytes: 0 },
+        );
+    }
+
+    pub(super) fn await_proof(&mut self, id: LinkId) {
+        if let Some(link) = self.all.get_mut(&id) {
+            link.needs_proof = true;
+        }
     }
 
     /// Opens the link `id`, and returns the event that tells the node.
@@ -219,11 +231,26 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let Some(it) = self.links.find_open(link) else { return };
         loop {
             match it.decoder.next_frame() {
+                Ok(Some(frame)) if it.needs_proof => return self.take_proof(link, frame),
                 Ok(Some(frame)) => self.events.push(Event::LinkFrame { link, frame }),
                 Ok(None) => return,
                 Err(error) => return self.early.extend(self.links.end(link, Some(error), &mut self.events)),
             }
         }
+    }
+
+    /// Handles the first `frame` of a plain connection.
+    #[cold]
+    fn take_proof(&mut self, link: LinkId, frame: Bytes) {
+        if !self.proves_plain_peer(&frame) {
+            self.early.extend(self.dials.warn(self.now.mono, None, super::plain::REFUSAL));
+            return self.closed(link, super::plain::REFUSAL);
+        }
+        if let Some(it) = self.links.find_open(link) {
+            it.needs_proof = false;
+        }
+        self.events.push(Event::LinkFrame { link, frame });
+        self.decode(link);
     }
 
     /// Returns the bytes to write to a link's socket, in order. No chunk is empty.

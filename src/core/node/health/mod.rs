@@ -146,6 +146,12 @@ impl<S: StateMachine> Node<S> {
         if let Some(why) = self.why_no_full_member() {
             return Some(why);
         }
+        let standing = &self.belonging.standing;
+        if self.phase == Phase::Forming
+            && let Some(why) = standing.why_unfounded().or_else(|| standing.rivals.why_held())
+        {
+            return Some(why);
+        }
         Some(String::from(match self.phase {
             Phase::Stopping | Phase::Halted => "it stops",
             Phase::Recovering => "it reads its directory",

@@ -55,6 +55,8 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     pub(in crate::node) applied_at_start: LogIndex,
     /// Whether this process has founded the cluster.
     pub(in crate::node) has_founded: bool,
+    /// Whether the directory was restored or recovered, and had not served before this start.
+    is_restored: bool,
 }
 
 impl<S: StateMachine> Startup<S> {
@@ -69,6 +71,7 @@ impl<S: StateMachine> Startup<S> {
             runner: None,
             applied_at_start: 0,
             has_founded: false,
+            is_restored: false,
         }
     }
 

@@ -20,8 +20,8 @@ fn founder_that_may_not_found_says_why_it_waits() {
         let mut lone = Lone::starting(3, MemoryDisk::default());
         lone.node.options.may_found = may_found;
         let output = lone.settle();
-        assert_eq!(output.count_notes("the directory is empty, so this node waits"), usize::from(!may_found));
-        assert_eq!(output.count_notes("waiting for node 2, 3"), usize::from(may_found));
+        assert_eq!(output.count_notes("run 'quorate init' once"), usize::from(!may_found));
+        assert_eq!(output.count_notes("waiting for node 2, 3"), 1);
     }
 }
 

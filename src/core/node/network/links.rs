@@ -19,7 +19,7 @@ use self::dials::{BACKOFF_MIN, Dial, delay};
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::Facts;
 use crate::node::LinkId;
-use crate::raft::{DiskId, NodeId, Term};
+use crate::raft::{DiskId, LogId, NodeId, Term};
 use crate::rng::Rng;
 use crate::time::Micros;
 
@@ -406,6 +406,13 @@ impl Links {
             (incarnation.disk, incarnation.boots, incarnation.announcement.process)
         };
         before.is_some_and(|before| identity(before) != identity(incarnation))
+    }
+
+    /// Records that `peer` has applied the change `id` of the catalog since its handshake.
+    pub(in crate::node) fn note_amendment(&mut self, peer: NodeId, id: LogId) {
+        if let Some(incarnation) = self.peers.get_mut(&peer).and_then(|it| it.incarnation.as_mut()) {
+            incarnation.announcement.amendment = Some(id);
+        }
     }
 
     /// Returns the connection to `peer`, or `None` if the peer is not connected.

@@ -136,6 +136,7 @@ impl<S: StateMachine> Node<S> {
                 self.fingerprint_claimed(peer, index, (fingerprint, has_changed), out);
             }
             Content::Aligned(index) => self.forget_differences(index, out),
+            Content::Amended(id) => self.links.note_amendment(peer, id),
             Content::Order { .. } | Content::Receipt { .. } if self.is_embedded => {
                 self.letters.push((link, Letter(content)));
             }

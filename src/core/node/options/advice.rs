@@ -85,12 +85,9 @@ impl Advice {
         )
     }
 
-    /// Names the setting that allows or forbids founding.
-    pub(in crate::node) fn may_found(self, may_found: bool) -> &'static str {
-        match may_found {
-            true => self.choose("--may-found yes", "Config::may_found = true"),
-            false => self.choose("--may-found no", "Config::may_found = false"),
-        }
+    /// Says how to found a cluster.
+    pub(in crate::node) fn founding(self) -> &'static str {
+        self.choose("run 'quorate init'", "call Handle::found")
     }
 
     /// Names the setting with a node's id.

@@ -182,11 +182,11 @@ impl Options {
         Self { repairs_itself, ..self }
     }
 
-    /// Sets whether one of [the founders](crate::node::Config::founders) founds a cluster if its directory is empty.
-    /// Otherwise it waits to be added or repaired. Turn this off at every start after the first.
+    /// Sets whether one of [the founders](crate::node::Config::founders) [founds](Node::found) a cluster unasked, if all of
+    /// them have empty directories. Otherwise it waits for that call, or until a cluster adds or repairs it.
     ///
-    /// A founder that has lost its directory otherwise founds a second cluster, if it reaches the other founders
-    /// with empty directories, or is the only founder, and no old member reaches it in time.
+    /// **Only a driver knows where its ports are, so it must turn this off beyond one machine,** as all of Quorate's drivers
+    /// do. Nodes that start without their volumes would otherwise serve an empty cluster.
     pub const fn may_found(self, may_found: bool) -> Self {
         Self { may_found, ..self }
     }

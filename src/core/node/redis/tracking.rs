@@ -190,6 +190,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(in crate::node) fn observe(&mut self, connection: u64, interest: Interest, out: &mut Actions<S>) {
         match (interest, &mut self.tracking) {
+            (Interest::Revoked, _) => self.requests.revoke(connection),
             (Interest::Leaving(topic), _) => self.subscriptions.uncount(connection, topic),
             (Interest::Track { prefixes, skips_own }, tracking) => {
                 let it = tracking.get_or_insert_with(|| {

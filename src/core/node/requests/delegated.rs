@@ -135,7 +135,7 @@ impl<S: StateMachine> Node<S> {
             let other = self.leader.filter(|leader| *leader != self.config.raft.id);
             Some(other.map_or(Refused::NoLeader, Refused::NotLeader))
         };
-        let mut upload = None;
+        let (mut upload, is_current) = (None, !self.has_old_catalog(peer));
         for mut forwarded in requests {
             if let Request::Part { offset, len, bytes } = &forwarded.request {
                 upload = self.take_part(link, forwarded.id, [*offset, *len], bytes);
@@ -157,21 +157,21 @@ impl<S: StateMachine> Node<S> {
                     self.unblock_peer(link, forwarded.id..=forwarded.id)
                 }
                 Some(refused) => self.answer_peer(link, forwarded.id, Outcome::Refused(refused)),
-                None => self.take_over((peer, link), process, forwarded, is_whole),
+                None => self.take_over((peer, link), process, forwarded, is_whole && is_current),
             }
         }
         self.share_window();
     }
 
-    /// Passes one forwarded request to this leader's replica, or refuses it. `is_whole` is false if the command
-    /// was uploaded separately and the upload is incomplete; the request is then refused with `Busy`.
+    /// Passes one forwarded request to this leader's replica, or refuses it. Unless the request `may_run`, it is
+    /// refused with `Busy`: its separate upload is incomplete, or its sender has an outdated catalog.
     #[inline]
     fn take_over(
         &mut self,
         (peer, link): (NodeId, LinkId),
         process: Option<u64>,
         forwarded: Forwarded,
-        is_whole: bool,
+        may_run: bool,
     ) {
         let Forwarded { id, connection, epoch, budget, mut request } = forwarded;
         let (tag, bytes) = (self.requests.tag(), write_len(&request));
@@ -181,7 +181,7 @@ impl<S: StateMachine> Node<S> {
             _ => process.map(|_| Fallback::Log),
         };
         let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0, fallback };
-        let mut refused = if is_whole { self.check_request(&request) } else { Some(Refused::Busy) };
+        let mut refused = if may_run { self.check_request(&request) } else { Some(Refused::Busy) };
         if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
         {

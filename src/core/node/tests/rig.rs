@@ -141,6 +141,11 @@ impl Rig {
             number: 0,
         };
         rig.perform(out);
+        if !rig.node.options.may_found {
+            // Such a node stands for one that a cluster has called.
+            rig.with(Node::give_up_founding);
+            rig.step(Event::Wake);
+        }
         rig
     }
 
@@ -342,7 +347,9 @@ impl Rig {
 
     pub(in crate::node) fn take_letters(&mut self, link: LinkId) -> Vec<Content> {
         let content = |message| if let PeerMessage::Letter(it) = message { Some(it.0) } else { None };
-        self.take_sent(link).into_iter().filter_map(content).collect()
+        // A node reports each change of its catalog, whatever a test is about.
+        let letters = self.take_sent(link).into_iter().filter_map(content);
+        letters.filter(|it| !matches!(it, Content::Amended(_))).collect()
     }
 
     /// Returns the node's last handshake on `link`.

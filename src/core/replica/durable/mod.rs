@@ -131,6 +131,11 @@ pub trait Durable {
     /// Return an error for a database that another program has filled.
     fn records(&self) -> Result<Vec<(u64, Vec<u8>)>, StateError>;
 
+    /// Returns the directory of the state's files, so that a driver can refuse a tmpfs. The default is `None`.
+    fn directory(&self) -> Option<&str> {
+        None
+    }
+
     /// Begins the transaction of a batch.
     fn begin(&mut self) -> Result<(), StateError>;
 

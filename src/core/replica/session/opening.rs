@@ -5,9 +5,9 @@
 //! get that start's replies. So the nonce of an embedded node names only its owner, and is never looked up. From cluster
 //! version 10 on, the new session also closes the member's earlier one. Members have a reserve above `max_sessions`.
 //!
-//! **A restored cluster gives out other ids.** Suppose that a backup ends at index 100, and that a client has opened
-//! session 105 afterwards. The restored cluster reaches index 105 again, and the old client would share a session with a
-//! new client. From cluster version 10 on, such a cluster therefore adds a random *base* to the index.
+//! **Each cluster gives out other ids.** A client can bring its session id to another cluster: one that was restored or
+//! founded again at the same addresses, or group 0 after its own cluster has become a further group. If ids were plain
+//! indexes, it would share a session with a client of that cluster. So each cluster adds a random *base* to the index.
 
 use alloc::vec::Vec;
 

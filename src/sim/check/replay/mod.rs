@@ -91,7 +91,7 @@ pub struct Committed {
     pub request: Option<Request>,
 }
 
-/// The timing information that the replay needs in addition to the timestamps of the log entries.
+/// What the replay needs in addition to the requests and the timestamps of the log entries. Most of it concerns time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Times {
     /// Unix time minus log time in milliseconds, keyed by the log index at which each offset takes effect.
@@ -100,6 +100,8 @@ pub struct Times {
     ticks: BTreeSet<LogIndex>,
     /// Samples of the highest log time of any leader, as pairs of history time and log time.
     readings: Vec<(Micros, Millis)>,
+    /// The number that each entry which opens a session adds to its index. It is 0 for an entry that is missing here.
+    session_bases: BTreeMap<LogIndex, u64>,
 }
 
 impl Times {
@@ -112,6 +114,11 @@ impl Times {
     /// that only advances time.
     pub fn tick(&mut self, index: LogIndex) {
         self.ticks.insert(index);
+    }
+
+    /// Records that the session which the entry at `index` opens has the id `index + base`.
+    pub fn open_session(&mut self, index: LogIndex, base: u64) {
+        self.session_bases.insert(index, base);
     }
 
     /// Returns the maximum number of expired items that the state machine processes at the entry at `index`.

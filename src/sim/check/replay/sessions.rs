@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::raft::LogIndex;
 use crate::replica::{self, SessionId};
 use crate::time::Millis;
 
@@ -93,9 +92,9 @@ impl Sessions {
         }
     }
 
-    /// Applies an `OpenSession` entry, whose `index` becomes the session id. Opens no new session if a live
+    /// Applies an `OpenSession` entry, whose session gets the id `new`. Opens no new session if a live
     /// session has the same nonce, or if the session limit is reached.
-    pub(super) fn open(&mut self, index: LogIndex, nonce: &Bytes, now: Millis) {
+    pub(super) fn open(&mut self, new: SessionId, nonce: &Bytes, now: Millis) {
         let same = self.open.iter().find(|(_, session)| !nonce.is_empty() && session.nonce == nonce);
         if let Some(id) = same.map(|(&id, _)| id)
             && self.touch(id, now).is_some()
@@ -104,7 +103,7 @@ impl Sessions {
         }
         if self.open.len() < self.limits.max_sessions {
             let session = Session { nonce: nonce.clone(), used: now, floor: 0, ran: BTreeMap::new() };
-            self.open.insert(index, session);
+            self.open.insert(new, session);
         }
     }
 

@@ -163,7 +163,10 @@ impl<'a, M: Model> Sweep<'a, M> {
                     self.sessions.ran(*session, *seq, *ack, kept);
                 }
             }
-            Some(Request::OpenSession { nonce }) => self.sessions.open(entry.index, nonce, now),
+            Some(Request::OpenSession { nonce }) => {
+                let base = self.times.session_bases.get(&entry.index).unwrap_or(&0);
+                self.sessions.open(entry.index + base, nonce, now)
+            }
             Some(Request::CloseSession { session }) => self.sessions.close(*session),
             Some(
                 Request::Read(_)

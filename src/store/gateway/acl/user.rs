@@ -34,6 +34,28 @@ pub(crate) struct User {
     selectors: Vec<Selector>,
 }
 
+impl User {
+    /// Returns whether this user certainly may do all that `old` may do. Rules are compared as they are written, so a user
+    /// whose rules have only been reworded does not count.
+    pub(crate) fn covers(&self, old: &Self) -> bool {
+        let all = || [&self.root].into_iter().chain(&self.selectors);
+        [&old.root].into_iter().chain(&old.selectors).all(|old| all().any(|new| new.covers(old)))
+    }
+}
+
+impl Selector {
+    fn covers(&self, old: &Self) -> bool {
+        let added =
+            self.commands.strip_prefix(&old.commands[..]).filter(|_| self.all_commands == old.all_commands);
+        let has_commands = (self.all_commands && self.commands.is_empty())
+            || added.is_some_and(|it| it.iter().all(|it| it.0));
+        let has_keys = self.all_keys || (!old.all_keys && old.keys.iter().all(|it| self.keys.contains(it)));
+        let has_channels = self.all_channels
+            || (!old.all_channels && old.channels.iter().all(|it| self.channels.contains(it)));
+        has_commands && has_keys && has_channels
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Selector {
     all_commands: bool,

@@ -139,6 +139,9 @@ pub enum DriverRequest {
     Encode(super::Encoding),
     /// SCRUB: [start a scrub](crate::node::Node::start_scrub), and reply with the integer that this returns.
     Scrub,
+    /// FOUND: call [`Node::found`](crate::node::Node::found). Reply with 1 if the cluster exists, with 0 if its founding
+    /// has begun, and otherwise with the reason as `TRYAGAIN` or `ERR`.
+    Found,
     /// SNAPSHOT DEFER: do not count the open backup with this id as made until it is confirmed. The reply is `+OK`.
     DeferBackup(u64),
     /// SNAPSHOT CONFIRM: count the deferred backup with this digest as made. The reply is `:1`, or `:0` if the node

@@ -148,6 +148,12 @@ impl Connection {
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
         self.note_progress(step.now);
         self.review_readonly(step);
+        if self.login.is_outdated(&step.context.process.access) {
+            self.revoke_requests(step);
+            if self.phase == Phase::Closed {
+                return;
+            }
+        }
         match event {
             Event::Input if self.phase == Phase::Open => self.client.note_activity(step.now),
             Event::Input => self.discard_input(),
@@ -163,6 +169,7 @@ impl Connection {
             Event::Wake if self.is_stalled(step.now) => self.close(step),
             Event::Wake => {
                 self.leave_moved_channels(step);
+                self.close_after_gap(step);
                 self.on_wake(step.now)
             }
             Event::Resume => {}

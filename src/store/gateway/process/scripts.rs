@@ -34,12 +34,13 @@ impl Scripts {
 }
 
 impl Process {
-    /// Copies the facts that are specific to the key-value store: its script texts and its count of expired
-    /// hash fields. Call this after [`follow`](Self::follow), except while the store is lent to a background
+    /// Copies the facts that are specific to the key-value store: its script texts, its count of expired hash fields
+    /// and the digest of its keys. Call this after [`follow`](Self::follow), except while the store is lent to a background
     /// task.
     #[inline]
     pub fn follow_store(&mut self, store: &KvStore) {
         self.counters.expired_fields = store.expired_fields;
+        self.counters.digest_of_keys = Some(store.digest_of_keys());
         if self.scripts.sources.as_ref().is_none_or(|known| known.digest() != store.sources.digest()) {
             self.scripts.sources = Some(store.sources.clone());
         }

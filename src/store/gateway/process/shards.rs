@@ -57,13 +57,15 @@ pub(in crate::gateway) struct Sharding {
     /// Whether the node is still replaying its log up to `replay_end`. Its shard table may then be outdated,
     /// and name groups that were removed long ago.
     pub(crate) has_old_table: bool,
+    /// The index of the last entry that has reported missed messages of another group.
+    pub(crate) last_gap: crate::raft::LogIndex,
 }
 
 impl Process {
     /// Copies the shard table from the store. Call this together with [`follow_store`](Self::follow_store).
     ///
     /// Returns whether the driver must step [`Event::Wake`](crate::gateway::Event::Wake) on all connections,
-    /// because loading may have ended, shard channels may have moved, or the group may have been removed.
+    /// because loading may have ended, shard channels may have moved, messages may be missing, or the group may have been removed.
     #[inline]
     pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &KvStore) -> bool {
         let Some(replica) = node.replica() else { return false };
@@ -80,6 +82,7 @@ impl Process {
         // node counts as loading until the replay ends.
         let is_old = replica.applied().index < replay_end && (table.is_some() || self.awaits_table());
         let mut wakes = core::mem::replace(&mut self.sharding.has_old_table, is_old) && !is_old;
+        wakes |= core::mem::replace(&mut self.sharding.last_gap, store.last_gap()) < store.last_gap();
         self.follow_loading(node);
         if let Some(table) =
             table.filter(|it| self.sharding.table.as_ref().is_none_or(|known| !Arc::ptr_eq(known, it)))

@@ -58,6 +58,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     clients::transaction::DISCARD,
     clients::connection::ECHO,
     clients::transaction::EXEC,
+    admin::snapshot::FOUND,
     clients::connection::HELLO,
     diagnostics::info::INFO,
     admin::snapshot::LASTSAVE,

@@ -126,6 +126,33 @@ fn deleting_a_user_closes_its_connection_even_if_the_user_is_recreated() {
 }
 
 #[test]
+fn follower_ends_the_requests_of_a_user_who_has_lost_permissions() {
+    let changes = [
+        ("", true),
+        ("on >p ~other +get +set", true),
+        ("on >p ~k +get", true),
+        ("on >p ~k +get +set -get", true),
+        ("on >p >q ~k +get +set", false),
+        ("on >p ~k ~more +get +set +del", false),
+        ("on >p ~* +@all", false),
+    ];
+    for ((rules, is_revoked), command) in changes.into_iter().flat_map(|it| [(it, "get k"), (it, "set k v")])
+    {
+        let mut h = Harness::raised("");
+        assert_eq!(h.run("set k secret;acl setuser app on >p ~k +get +set;auth app p"), "+OK|+OK|+OK|");
+        h.process.node.leads = false;
+        h.feed(format!("{command}\r\n").as_bytes());
+        let mut amendment = crate::replica::Amendment::default();
+        amendment.set(&h.catalog, b"user/app", rules.as_bytes());
+        h.outcome(&amendment.into_request());
+        h.process.access.adopt(&h.catalog);
+        h.settle();
+        assert_eq!((h.is_revoked, h.closed), (is_revoked, is_revoked), "{rules}: {command}");
+        assert_eq!(h.text().contains("secret"), command == "get k" && !is_revoked, "{rules}");
+    }
+}
+
+#[test]
 fn joining_node_accepts_admin_commands_only_from_aclfile_users() {
     let mut h = Harness::raised("user admin on >p +@all");
     h.process.node.lacks_users = true;

@@ -44,7 +44,7 @@ pub(in crate::kv) fn write(store: &mut KvStore, index: LogIndex, packed: &[u8], 
             table.into_iter().for_each(|it| install(store, index, it));
             match effect {
                 Effect::None => {}
-                Effect::Publish(news) => publish(store, &news),
+                Effect::Publish(news) => publish(store, &news, index),
                 Effect::Sweep => {
                     store.sweep(&store.shard_table().map(|it| it.foreign()).unwrap_or_default(), SWEPT)
                 }
@@ -120,7 +120,10 @@ fn install(store: &mut KvStore, index: LogIndex, new: Table) {
     store.sharding = Some(Sharding::new(new, heard));
 }
 
-fn publish(store: &mut KvStore, news: &News) {
+fn publish(store: &mut KvStore, news: &News, index: LogIndex) {
+    if news.has_gap {
+        store.outbox.gap = index;
+    }
     let Some(sharding) = &mut store.sharding else { return };
     for message in news.messages.iter().filter(|it| it.1.len() <= MAX_NAME) {
         let last = Arc::make_mut(&mut sharding.heard).entry(news.from).or_default();

@@ -18,6 +18,7 @@ use alloc::vec::Vec;
 
 use super::KvStore;
 use crate::checksum;
+use crate::raft::LogIndex;
 use crate::replica::Context;
 use crate::shard_table::news::{self, Position, Relayed};
 use crate::shard_table::{GroupId, Table};
@@ -87,6 +88,10 @@ pub(super) struct Outbox {
     bytes: usize,
     /// The position of the last message that was dropped because the outbox was full.
     displaced: Position,
+    /// The position of the last message that was dropped for any reason.
+    dropped: Position,
+    /// The index of the last entry by which another group has said that this group has missed messages.
+    gap: LogIndex,
 }
 
 impl KvStore {
@@ -108,7 +113,7 @@ impl KvStore {
     /// Queues a published message for relaying to the other groups. Drops the oldest messages if they are too
     /// old or the outbox is full.
     pub(super) fn relay(&mut self, at: Context, channel: &[u8], payload: &[u8]) {
-        let Outbox { messages, bytes, displaced } = &mut self.outbox;
+        let Outbox { messages, bytes, displaced, dropped, .. } = &mut self.outbox;
         let number = messages
             .back()
             .map(|(_, it)| it.0)
@@ -120,6 +125,7 @@ impl KvStore {
             if time + OUTBOX_MS >= at.unix_ms {
                 *displaced = first.0;
             }
+            *dropped = first.0;
             *bytes -= first.size();
             messages.pop_front();
         }
@@ -130,6 +136,18 @@ impl KvStore {
 
     pub(crate) fn last_displaced_message(&self) -> Position {
         self.outbox.displaced
+    }
+
+    /// Returns the position of the last message that can no longer be relayed.
+    pub(crate) fn last_lost_message(&self) -> Position {
+        let all = &self.outbox.messages;
+        let too_old = all.partition_point(|(time, _)| time + OUTBOX_MS < self.time.log_ms);
+        all.range(..too_old).next_back().map_or(self.outbox.dropped, |(_, it)| it.0)
+    }
+
+    /// Returns the index of the last entry that has reported missed messages of another group, or 0.
+    pub(crate) fn last_gap(&self) -> LogIndex {
+        self.outbox.gap
     }
 
     pub(crate) fn relayed_after(&self, last: Position) -> impl DoubleEndedIterator<Item = &Relayed> {

@@ -256,7 +256,7 @@ impl KvStore {
         Walk::Finished
     }
 
-    pub(super) fn digest_of_keys(&self) -> u128 {
+    pub(crate) fn digest_of_keys(&self) -> u128 {
         Database::digest_of(self.databases.iter())
     }
 

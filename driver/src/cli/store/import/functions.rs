@@ -3,6 +3,9 @@
 //! An import from a running source deletes every key that the source lacks. To protect unrelated data, it
 //! accepts only a cluster that is empty or has the mark of an earlier import from the same source. The mark is
 //! a function library, because a key would be visible in the user's data.
+//!
+//! Programs may use the cluster once an import by SCAN has ended, and a second run would undo their writes. So that import
+//! *seals* its mark with the digest of the keys, and a later run accepts the mark only while that digest holds.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +13,7 @@ use bytes::Bytes;
 use quorate::redis::resp::Value;
 
 use super::sender::Sender;
-use super::server::{Batch, Done, Server, field, items, unlike_redis};
+use super::server::{Batch, Done, Server, field, info_of, items, unlike_redis};
 use crate::cli::store::dump::{DATABASES, Entry};
 use crate::flags::Usage;
 
@@ -22,6 +25,10 @@ pub(super) const REPEATABLE: &str = "quorate_repeatable_import";
 /// The prefix of the Lua comment lines in which a mark identifies its source. The first line has the address,
 /// and the others have the replication ids.
 const FROM: &str = "-- from ";
+
+/// The prefix of the line with a mark's seal, and the seal of an import that is under way.
+const SEAL: &str = "-- keys ";
+const OPEN: &str = "changing";
 
 /// The source code of function libraries, by library name.
 pub(super) type Libraries = BTreeMap<Bytes, Bytes>;
@@ -81,7 +88,16 @@ impl Mark {
         let mut libraries = of(cluster)?;
         let found = libraries.get(self.name.as_bytes()).map(|it| String::from_utf8_lossy(it));
         let origin = match found {
-            Some(text) if self.has_written(&text) => return Ok(None),
+            Some(text) if self.has_written(&text) => {
+                let seal = text.lines().find_map(|line| line.strip_prefix(SEAL));
+                if self.name == UNFINISHED
+                    || seal == Some(OPEN)
+                    || seal.is_some() && seal == digest(cluster)?.as_deref()
+                {
+                    return Ok(None);
+                }
+                ", which have changed since the last import: programs have written there, or keys have expired"
+            }
             Some(_) => " from an import of another server, or of this one before a restart",
             None => "",
         };
@@ -113,13 +129,35 @@ impl Mark {
 
     /// Replaces all function libraries of the cluster with `libraries` and this mark.
     pub(super) fn set(&self, libraries: &Libraries, sender: &mut Sender<'_>) -> Done {
-        let (name, lines) = (self.name, self.lines());
-        let own = format!("#!lua name={name}\n{lines}redis.register_function('{name}', function() end)");
         let mut batch = Batch::of(&[b"FUNCTION", b"FLUSH"]);
-        batch.add(&[b"FUNCTION", b"LOAD", own.as_bytes()]);
+        batch.add(&[b"FUNCTION", b"LOAD", self.library(OPEN).as_bytes()]);
         sender.run(0, batch)?;
         libraries.values().try_for_each(|text| sender.admit(Entry::library(text)))
     }
+
+    /// Records the present keys of the cluster in this mark.
+    pub(super) fn seal(&self, sender: &mut Sender<'_>) -> Done {
+        sender.flush()?;
+        let library = self.library(digest(sender.cluster())?.as_deref().unwrap_or("unknown"));
+        sender.run(0, Batch::of(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])).map(drop)
+    }
+
+    fn library(&self, seal: &str) -> String {
+        let (name, lines) = (self.name, self.lines());
+        format!("#!lua name={name}\n{lines}{SEAL}{seal}\nredis.register_function('{name}', function() end)")
+    }
+}
+
+/// Returns the digests of the keys of all groups, or `None` if a node is too old to tell.
+fn digest(cluster: &mut dyn Server) -> Done<Option<String>> {
+    // INFO shows the node's own state, so a read must first bring that up to date.
+    let (read, info, mut digests) = (Batch::of(&[b"DBSIZE"]), Batch::of(&[b"INFO"]), Vec::new());
+    for group in 0..cluster.groups() {
+        cluster.exchange_with(group, &read)?.iter().try_for_each(|reply| cluster.accept(reply))?;
+        let info = cluster.exchange_with(group, &info)?.first().map(info_of);
+        digests.push(info.and_then(|it| it.text("digest_of_keys").map(String::from)));
+    }
+    Ok(digests.into_iter().collect::<Option<Vec<_>>>().map(|all| all.join(",")))
 }
 
 #[cfg(test)]

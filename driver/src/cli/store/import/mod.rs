@@ -71,7 +71,7 @@ usage: quorate import FILE [FLAGS]
        quorate import [--follow] redis://[USER:PASSWORD@]HOST:PORT [--partial] [--overwrite] [FLAGS]
 
 Writes strings, lists, sets, sorted sets, hashes and streams to the cluster, with their databases and
-TTLs, and functions. An import can be repeated, and 'quorate verify' checks its result.
+TTLs, and functions. 'quorate verify' checks the result.
 
 FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file or directory, JSON as
 'quorate export' writes it, a backup, or - for standard input. All of it is checked before anything is
@@ -83,7 +83,8 @@ SCAN, which managed services allow: stop the writers, and run it again to carry 
 The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tls-ca-cert-file,
 --source-tls-cert-file, --source-tls-key-file and --source-tls-server-name.
 
-  --existing replace|keep  what happens to keys of the dump that the cluster has (replace)
+  --existing replace|keep  what happens to keys of the dump that the cluster has. Without this flag,
+                           the import is refused if there are any
   --overwrite              take a cluster that is not empty, and delete what the running source lacks
   --partial                leave out what cannot come in, such as values of modules, and allow evictions
   --strings-only           take only the strings of one database, and leave out all else
@@ -251,15 +252,18 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
         "copying by SCAN. This is no single moment of the source: the copy is whole only if all writers have stopped",
     );
     let bar = bar(sizes.values().sum(), "keys");
+    let mark = source.mark(REPEATABLE, masters)?;
+    let libraries = functions::of_all(masters)?;
     let mut copy = || {
-        source.mark(REPEATABLE, masters)?.set(&functions::of_all(masters)?, &mut sender)?;
+        mark.set(&libraries, &mut sender)?;
         scan::delete_surplus(masters, &mut sender, &mut tally)?;
         masters
             .iter_mut()
             .try_for_each(|it| scan::copy(it, &mut sender, &mut tally, &|keys| bar.inc(keys)))?;
         masters.iter_mut().try_for_each(Server::check)
     };
-    let done = copy();
+    // Also after a failure, because programs may use the cluster before the next attempt.
+    let done = copy().and(mark.seal(&mut sender));
     bar.finish_and_clear();
     sender.end(done).map_err(|failure| {
         let ((code, text), deleted, sent) = (failure.into_parts(), tally.deleted, sender.sent);
@@ -270,10 +274,9 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
     if torn > 0 {
         say(format_args!("left out: {torn} keys that were replaced while they were read"));
     }
-    say(format_args!(
-        "another run carries over what differs, deletions too. When programs use the cluster, prevent that by \
-         FUNCTION DELETE {REPEATABLE}"
-    ));
+    say(
+        "another run carries over what differs, deletions too, until anything else changes the cluster's keys",
+    );
     line.advise(&[&source.shown]);
     say(format_args!("imported {} keys, deleted {deleted}, and found {equal} equal", sender.sent));
     Ok(())
@@ -350,8 +353,18 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
     })?;
     let was_empty = link.databases().is_ok_and(|all| all.values().all(|keys| *keys == 0));
     if !was_empty && existing == Existing::Replace {
-        let keys = loss::Keys::of(&mut link)?;
-        if keys.total() > 0 {
+        if !line.has("existing") {
+            let keys = loss::replaced_by(&mut dump, &census, &mut link)?;
+            if keys.total() > 0 {
+                return Err(Usage(format!(
+                    "the dump would replace {keys} of the cluster; nothing was written. --existing keep leaves those \
+                     keys as they are, and --existing replace accepts that loss"
+                ))
+                .into());
+            }
+        } else if let keys = loss::Keys::of(&mut link)?
+            && keys.total() > 0
+        {
             complain(format_args!("the cluster has {keys}: the import replaces those that the dump has too"));
         }
     }
@@ -369,7 +382,7 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
     sender.end(done.and(read.map_err(Failure::not_done))).map_err(|failure| {
         let (text, sent) = (failure.into_parts().1, sender.sent);
         Failure::not_done(format!(
-            "{text}; {sent} of {} keys were confirmed, and the import can be repeated",
+            "{text}; {sent} of {} keys were confirmed, and the import can be repeated with --existing",
             census.keys
         ))
     })?;

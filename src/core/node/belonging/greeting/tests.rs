@@ -24,11 +24,13 @@ struct Known {
 fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejection> {
     let &Known { advice, own, cluster, is_joining, commit, has_leader, is_authoritative, member } = known;
     let founders = BTreeMap::from([(own, Addresses { peer: "p".into(), client: "c".into() })]);
-    let mut standing =
-        Standing::new(Settings { advice, may_found: !is_joining, ..Settings::of(own, founders) });
+    let mut standing = Standing::new(Settings { advice, ..Settings::of(own, founders) });
     match cluster {
         Some(cluster) => standing.begin_formed(DiskId(11), cluster),
         None => standing.begin_empty(DiskId(11), 0),
+    }
+    if is_joining {
+        standing.give_up_founding();
     }
     let facts = Facts { founders: facts.founders ^ 1 ^ standing.founding.hash(), ..facts.clone() };
     let card = Card { name: Some("shop".into()), cluster: facts.cluster, ..Card::blank(facts.node) };
@@ -58,7 +60,6 @@ fn embedded_node_advises_methods_and_no_command_or_flag() {
         (Known { member: None, ..known() }, facts(), false),
         (known(), Facts { disk: DiskId(34), ..facts() }, false),
         (unformed(), founder(1), true),
-        (unformed(), founder(!1), false),
     ] {
         let text = check_peer(&known, &facts, applies).expect_err("it is rejected").text;
         assert!(text.contains("::") && !text.contains("quorate") && !text.contains("--"), "{text}");

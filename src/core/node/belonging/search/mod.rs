@@ -5,11 +5,12 @@
 //! properties:
 //!
 //! 1. A node joins only the cluster that its operator means.
-//! 2. No cluster has two histories, unless all listed peers were wiped or an operator has restored it.
+//! 2. No cluster has two histories, unless all listed peers were wiped, or an operator has restored it where no listed
+//!    peer could tell of the other. Beyond loopback, no cluster is founded unasked.
 //! 3. Nothing outside a cluster halts a node that serves it.
 //! 4. A removed disk is never a member again, and no repair leaves one voter.
 //! 5. Without further moves, every running node of a cluster with an intact majority can become ready, or names what a
-//!    person must do.
+//!    person must do. A founding that has begun can end.
 //!
 //! The ignored test `all_pairs_of_moves` is a step of `.ci/release`.
 //!
@@ -27,7 +28,7 @@ mod world;
 use std::collections::{BTreeMap, VecDeque};
 
 use self::operator::Move::{self, *};
-use self::operator::Style::{self, AllPeers, FirstPeer, OneName};
+use self::operator::Style::{self, AllPeers, FirstPeer, OneName, Unasked};
 use self::world::{World, hash_of};
 use crate::planted;
 
@@ -138,17 +139,21 @@ fn search_all<'a>(scenarios: impl IntoIterator<Item = Scenario<'a>>) {
 }
 
 /// For each rule, the bugs that take it out, each with a scenario that shows it and the property that fails.
-const RULES: [(u8, &str, Scenario<'static>, &str); 10] = [
+const RULES: [(u8, &str, Scenario<'static>, &str); 14] = [
     (1, "old-files-name-no-cluster", (OneName, &[3, 1], &[Go(3, 0), Damage(2)]), "joins another cluster"),
     (1, "first-answer-decides", (OneName, &[3, 1], &[Go(3, 0), Replace(2, 9)]), "joins another cluster"),
     (2, "names-are-not-compared", (AllPeers, &[2, 1], &[Go(2, 0), Wipe(1)]), "joins another cluster"),
     (4, "founders-do-not-wait-for-each-other", (AllPeers, &[3], &[Crash(0), Wipe(1)]), "two histories"),
+    (4, "empty-node-founds-unasked", (Unasked, &[3], &[WipeAll]), "founded unasked"),
+    (4, "founder-does-not-follow", (Unasked, &[3], &[WipeAll, Init(1)]), "cannot heal"),
     (5, "stale-node-halts-a-cluster", (AllPeers, &[3], &[Refound(2)]), "an outsider halts"),
     (6, "address-is-not-announced", (AllPeers, &[3], &[Go(2, 9)]), "cannot heal"),
     (6, "copy-takes-the-address", (AllPeers, &[3], &[StartCopy(2)]), "a copy takes"),
     (7, "removal-precedes-the-record", (AllPeers, &[2], &[Wipe(1)]), "leaves one disk"),
     (7, "removed-disk-is-admitted", (AllPeers, &[3], &[Wipe(2), StartCopy(2)]), "a removed disk"),
     (7, "one-repair-at-a-time", (AllPeers, &[4], &[DieInRepair(3), Wipe(2)]), "cannot heal"),
+    (8, "restored-node-asks-nobody", (Unasked, &[3], &[Restore(0)]), "two histories"),
+    (8, "restored-node-serves-beside-a-rival", (Unasked, &[2], &[Restore(0), Restore(1)]), "two histories"),
 ];
 
 #[test]
@@ -168,6 +173,15 @@ fn each_rule_is_needed() {
 #[test]
 fn all_rules_together_keep_the_properties() {
     search_all(RULES.map(|it| it.2));
+}
+
+#[test]
+fn call_to_found_never_makes_a_second_history_beside_a_listed_peer() {
+    search_all([
+        (Unasked, &[3][..], &[Wipe(0), Wipe(1), Init(0)][..]),
+        (Unasked, &[2], &[WipeAll, Init(0), Init(1), Start(0)]),
+        (Unasked, &[2], &[Restore(0), Wipe(1), Init(1)]),
+    ]);
 }
 
 /// Each kind of move, at the leader of "shop" and at a follower, and the moves of "test" onto their addresses.
@@ -195,7 +209,7 @@ const MOVES: [Move; 18] = [
 #[test]
 fn each_single_move_keeps_the_properties() {
     let scenarios =
-        MOVES.chunks(1).flat_map(|moves| [AllPeers, FirstPeer].map(|it| (it, &[3, 3][..], moves)));
+        MOVES.chunks(1).flat_map(|moves| [AllPeers, FirstPeer, Unasked].map(|it| (it, &[3, 3][..], moves)));
     search_all(scenarios);
 }
 

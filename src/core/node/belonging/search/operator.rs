@@ -8,7 +8,7 @@ use super::super::settings::Settings;
 use super::Violation;
 use super::protocol::Action;
 use super::world::{Disk, History, Host, Meaning, Shared, World};
-use crate::node::Addresses;
+use crate::node::{Addresses, Founded};
 use crate::raft::{Change, Configuration, DiskId, Member, MemberChange, NodeId};
 
 /// The kinds of settings that all nodes of a deployment have.
@@ -20,6 +20,8 @@ pub(super) enum Style {
     FirstPeer,
     /// Like `AllPeers`, but both clusters have the same name, as a restored cluster and its predecessor have.
     OneName,
+    /// Like `AllPeers`, but beyond loopback, so that a cluster is founded only by a call.
+    Unasked,
 }
 
 /// The hosts are numbered through both clusters. Each begins at the address with its number, and 9 is a free address.
@@ -30,6 +32,10 @@ pub(super) enum Move {
     Start(usize),
     Wipe(usize),
     Damage(usize),
+    /// All nodes of the first cluster start without their volumes.
+    WipeAll,
+    /// The call that founds a cluster, at a time at which the host accepts it.
+    Init(usize),
     /// The node loses its disk, and dies once the leader has removed that disk.
     DieInRepair(usize),
     /// The node starts at an address, with a fresh list of peers. Any other node there ends.
@@ -54,8 +60,13 @@ const FREE: usize = 9;
 impl World {
     /// Returns a world in which clusters with the given `sizes` serve.
     pub(super) fn new(style: Style, sizes: &[usize]) -> Self {
-        let mut world =
-            Self { hosts: Vec::new(), histories: BTreeMap::new(), links: BTreeSet::new(), made: 0 };
+        let mut world = Self {
+            hosts: Vec::new(),
+            histories: BTreeMap::new(),
+            links: BTreeSet::new(),
+            made: 0,
+            is_asked: false,
+        };
         for (meaning, &size) in sizes.iter().enumerate() {
             for id in 1..=size {
                 world.add_host(meaning, NodeId(id as u64), world.hosts.len());
@@ -66,12 +77,16 @@ impl World {
             world.restart(host);
         }
         for _ in 0..12 {
+            for host in (0..world.hosts.len()).filter(|_| style == Style::Unasked) {
+                world.init(host);
+            }
             for action in world.actions() {
                 let is_possible = world.actions().contains(&action);
                 assert!(!is_possible || world.take(&action).is_ok());
             }
         }
         assert!(world.histories.len() == sizes.len() && world.actions().is_empty(), "{:?}", world.actions());
+        world.is_asked = false;
         // The clusters are older than their probation.
         world.hosts.iter_mut().for_each(|it| it.edit().standing().elapse(u64::MAX));
         world
@@ -94,7 +109,12 @@ impl World {
             founders.retain(|id, _| [NodeId(1), it.id()].contains(id));
         }
         let name = if it.meaning == 0 || style == Style::OneName { "shop" } else { "test" }.into();
-        let settings = Settings { name, repairs: true, ..Settings::of(it.id(), founders) };
+        let settings = Settings {
+            name,
+            repairs: true,
+            may_found: style != Style::Unasked,
+            ..Settings::of(it.id(), founders)
+        };
         self.hosts[host].edit().settings = Rc::new(settings);
     }
 
@@ -108,6 +128,32 @@ impl World {
         self.end(host);
         self.hosts[host].edit().start();
         self.follow(host);
+        if self.hosts[host].disk.is_restored {
+            let (it, standing) = (&self.hosts[host], self.standing(host));
+            let peers = standing.settings().listed().filter_map(|(_, address)| self.reach(host, address));
+            let is_rival = |at: &usize| {
+                self.hosts[*at].settings.name == it.settings.name && self.history_of(*at).is_some()
+            };
+            let rivals = peers.filter(is_rival).collect();
+            self.hosts[host].edit().process.as_mut().expect("it runs").rivals = rivals;
+        }
+    }
+
+    /// Asks `host` to found its cluster. Returns whether it begins to.
+    fn init(&mut self, host: usize) -> bool {
+        let it = &self.hosts[host];
+        let Some(mut standing) =
+            it.process.as_ref().filter(|_| it.disk.cluster.is_none()).map(|it| it.standing.clone())
+        else {
+            return false;
+        };
+        let unmet = standing.founding.missing();
+        let is_connected =
+            |id| !unmet.contains(&id) && self.reach(host, &it.settings.founders[&id].peer).is_some();
+        let has_begun = standing.found(is_connected) == Founded::Begun;
+        *self.hosts[host].edit().standing() = standing;
+        self.is_asked |= has_begun;
+        has_begun
     }
 
     fn wipe(&mut self, host: usize) {
@@ -136,6 +182,13 @@ impl World {
                 }
                 self.restart(host);
             }
+            Move::WipeAll => {
+                self.give_up(0);
+                let hosts = Vec::from_iter((0..self.hosts.len()).filter(|at| self.hosts[*at].meaning == 0));
+                hosts.iter().for_each(|host| self.wipe(*host));
+                hosts.iter().for_each(|host| self.restart(*host));
+            }
+            Move::Init(host) => return Ok(self.init(host)),
             Move::DieInRepair(host) => {
                 self.wipe(host);
                 self.restart(host);
@@ -190,7 +243,7 @@ impl World {
             }
         }
         self.replicate();
-        Ok(true)
+        self.check_histories().map(|()| true)
     }
 
     fn remove(&mut self, host: usize) -> Result<bool, Violation> {
@@ -216,13 +269,22 @@ impl World {
         let member =
             Member { disk: it.disk.id, peer_address: it.address.clone(), client_address: String::new() };
         let members = Configuration::of_voters([(it.id(), member)].into());
+        let cluster = Some(it.disk.id.0);
         it.disk =
-            Disk { cluster: Some(it.disk.id.0), members: members.clone(), commit: 1, ..empty(it.disk.id) };
+            Disk { cluster, members: members.clone(), commit: 1, is_restored: true, ..empty(it.disk.id) };
         self.histories.insert(it.disk.id.0, Shared::new(History::new(it.meaning, members, true)));
         self.restart(host);
     }
 }
 
 fn empty(id: DiskId) -> Disk {
-    Disk { id, cluster: None, members: Configuration::default(), commit: 0, home: None, earlier: 0 }
+    Disk {
+        id,
+        cluster: None,
+        members: Configuration::default(),
+        commit: 0,
+        home: None,
+        earlier: 0,
+        is_restored: false,
+    }
 }

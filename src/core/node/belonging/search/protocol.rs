@@ -70,6 +70,9 @@ impl World {
                     self.commit(cluster, step, false)?;
                 }
             }
+            Action::Found(host) if !self.hosts[host].settings.may_found && !self.is_asked => {
+                return Err("a cluster is founded unasked");
+            }
             Action::Found(host) => self.found(host),
             Action::Wait(host) => self.hosts[host].edit().standing().elapse(LISTENING),
             Action::StepDown(cluster) => {
@@ -125,7 +128,8 @@ impl World {
         card: &Card,
         dialled: Option<&str>,
     ) -> Result<(), Violation> {
-        if self.hosts[host].disk.cluster.is_none() {
+        // A node that serves only warns of what it hears.
+        if self.hosts[host].disk.cluster.is_none() || self.hosts[host].disk.is_restored {
             self.hosts[host].edit().standing().hear(card, dialled, 0);
         }
         if !self.standing(host).is_claimed(card, &self.hosts[host].disk.members) {
@@ -366,8 +370,16 @@ impl World {
         self.histories.iter().all(|(&cluster, history)| {
             let is_intact = is_majority(&history.members, |id| self.member_at(cluster, id).is_some());
             let mut hosts = self.running().filter(|at| self.hosts[*at].meaning == history.meaning);
-            // A founding that has not ended yet has made no cluster.
-            !(is_intact && history.has_had_leader)
+            // A founding that has not ended yet has made no cluster, and can end only while all founders stay with it.
+            let stays = |id: &NodeId| {
+                self.member_at(cluster, *id).is_some_and(|at| {
+                    self.standing(at).choice().is_none() && !self.hosts[at].disk.is_restored
+                })
+            };
+            if !history.has_had_leader {
+                return history.is_given_up || !history.members.voters.iter().all(stays);
+            }
+            !is_intact
                 || history.is_given_up
                 || hosts.all(|it| self.is_ready(it, cluster) || self.needs_a_person(it, cluster))
         })

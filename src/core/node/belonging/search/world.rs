@@ -74,6 +74,8 @@ pub(super) struct Disk {
     pub(super) home: Option<u64>,
     /// The id of the disk from which those files come.
     pub(super) earlier: u64,
+    /// Whether the disk is restored, and has not served yet.
+    pub(super) is_restored: bool,
 }
 
 #[derive(Clone, Hash)]
@@ -81,6 +83,8 @@ pub(super) struct Process {
     pub(super) standing: Standing,
     /// The hash of the settings with which the process has met each member.
     pub(super) met: BTreeMap<NodeId, u128>,
+    /// For a restored node, the hosts of other clusters that it could have reached at any time since its start.
+    pub(super) rivals: BTreeSet<usize>,
 }
 
 #[derive(Clone, Hash)]
@@ -104,7 +108,7 @@ pub(super) struct History {
     pub(super) has_had_leader: bool,
     /// Whether the operator has given this history up for a new or a restored one.
     pub(super) is_given_up: bool,
-    /// Whether all its founders' listed peers were empty, or an operator has restored it.
+    /// Whether all its founders' listed peers were empty, or an operator has restored it out of reach of other clusters.
     pub(super) is_excused: bool,
     pub(super) removed: BTreeSet<DiskId>,
 }
@@ -135,6 +139,8 @@ pub(super) struct World {
     pub(super) links: BTreeSet<(usize, usize)>,
     /// A bit for each of the operator's moves that has been made.
     pub(super) made: u32,
+    /// Whether an operator has asked for a founding.
+    pub(super) is_asked: bool,
 }
 
 impl Host {
@@ -160,7 +166,10 @@ impl Host {
             Some(cluster) => standing.begin_formed(self.disk.id, cluster),
             None => standing.begin_empty(self.disk.id, 0),
         }
-        self.process = Some(Process { standing, met: BTreeMap::new() });
+        if self.disk.is_restored {
+            standing.begin_restored(0);
+        }
+        self.process = Some(Process { standing, met: BTreeMap::new(), rivals: BTreeSet::new() });
     }
 }
 
@@ -189,6 +198,10 @@ impl World {
 
     pub(super) fn hang_up(&mut self, host: usize) {
         self.links.retain(|it| it.0 != host && it.1 != host);
+        for at in Vec::from_iter(self.running().filter(|at| self.hosts[*at].disk.is_restored)) {
+            let process = self.hosts[at].edit().process.as_mut().expect("it runs");
+            process.rivals.retain(|rival| *rival != host && at != host);
+        }
     }
 
     pub(super) fn end(&mut self, host: usize) {
@@ -282,12 +295,19 @@ impl World {
                 && it.is_in(&history.members)
                 && history.members.is_voter(it.id())
                 && self.has_majority(*at, &history.members)
+                && !self.standing(*at).rivals.holds_node()
         };
         // A leader that has lost its majority stays until it notices, or until another is elected.
         let Some(leader) = self.running().find(may_lead) else { return };
         let history = self.histories.get_mut(&cluster).expect("it exists").edit();
         history.leader = Some(leader);
         history.has_had_leader = true;
+        if self.hosts[leader].disk.is_restored {
+            let host = self.hosts[leader].edit();
+            host.disk.is_restored = false;
+            history.is_excused =
+                std::mem::take(&mut host.process.as_mut().expect("it runs").rivals).is_empty();
+        }
     }
 
     /// Shows the node's side of `host` its log.

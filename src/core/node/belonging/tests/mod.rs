@@ -51,7 +51,9 @@ fn empty(settings: Settings) -> Standing {
 }
 
 fn seeking(settings: Settings) -> Standing {
-    empty(Settings { may_found: false, ..settings })
+    let mut standing = empty(settings);
+    standing.give_up_founding();
+    standing
 }
 
 fn formed(settings: Settings) -> Standing {

@@ -62,7 +62,7 @@ fn founder_tells_a_peer_that_has_given_up_from_a_peer_with_other_settings() {
     let mut peer = seeking(settings(3));
     // Giving up for a second time must not restore the hash.
     for _ in 0..2 {
-        assert_says(&check(peer.founding.hash()), "one of them waits to be added");
+        assert_says(&check(peer.founding.hash()), "one of them waits to join");
         peer.give_up_founding();
     }
     assert_says(&check(OTHER_SETTINGS), "different lists of peers");

@@ -75,7 +75,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 | Content::Readable { .. }
                 | Content::Compare(_)
                 | Content::Fingerprint { .. }
-                | Content::Aligned(_) => {}
+                | Content::Aligned(_)
+                | Content::Amended(_) => {}
             }
         }
         for (id, address, answer) in self.ended_probes() {

@@ -291,6 +291,7 @@ fn answer_of_another_program_counts_as_silence() {
     hosts.run_for(0);
     card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
     let node = &mut hosts[2].node;
+    node.give_up_founding(&mut node::Actions::new());
     node.meet(&card, Some(&address(1)), &mut node::Actions::new());
     assert_ne!(node.card(NodeId(1)).program, crate::replica::Outline::default());
     assert!(node.obstacle().starts_with("no member has answered"), "{}", node.obstacle());

@@ -91,9 +91,18 @@ impl<S: StateMachine> Hosts<S> {
         Self::started((1..=size).map(|id| founder(id, size)))
     }
 
-    pub(super) fn started(configs: impl Iterator<Item = Config>) -> Self {
+    pub(super) fn none() -> Self {
         let (nodes, wires, muted, unreachable, stalled, changes, done, ended) = Default::default();
-        let mut hosts = Self { now: 0, nodes, wires, muted, unreachable, stalled, changes, done, ended };
+        Self { now: 0, nodes, wires, muted, unreachable, stalled, changes, done, ended }
+    }
+
+    /// Lets all links die, and tells no node.
+    pub(super) fn drop_wires(&mut self) {
+        self.wires.clear();
+    }
+
+    pub(super) fn started(configs: impl Iterator<Item = Config>) -> Self {
+        let mut hosts = Self::none();
         configs.for_each(|config| hosts.start(config, MemoryDisk::default()));
         hosts.run_until(Self::are_ready);
         hosts.run_for(100_000);

@@ -226,7 +226,7 @@ fn empty_node_lacks_the_catalog_unless_it_can_only_be_a_founder() {
     }
     hosts.run_for(0);
     assert_eq!([1, 2, 3, 4].map(|id| hosts[id].node.lacks_catalog()), [false, true, false, true]);
-    assert!(hosts[2].health().to_string().starts_with("not ready: it joins its cluster"));
+    assert!(hosts[2].health().to_string().starts_with("not ready: its directory is empty"));
     hosts.crash(3);
     hosts.crash(4);
     hosts.muted.clear();

@@ -6,6 +6,7 @@
 //! | `diagnosis.rs` | the reports that nodes exchange, and what follows from them |
 //! | `divergence.rs` | the comparisons of states, replies and digests |
 //! | `files.rs` | damaged and lost files |
+//! | `founding.rs` | the call that founds a cluster, the inquiry of a restored node, and plain connections |
 //! | `health.rs` | readiness, warnings, and whether a node can stop |
 //! | `hosts.rs` | no tests: a driver in memory, which leaves every method of its nodes to the test |
 //! | `life.rs` | settings, the clock, visits, snapshots on request, and the end of a node |
@@ -22,6 +23,7 @@ mod builds;
 mod diagnosis;
 mod divergence;
 mod files;
+mod founding;
 mod health;
 mod hosts;
 mod life;

@@ -1,7 +1,7 @@
 //! Makes an empty data directory part of a cluster.
 //!
-//! An empty directory waits until all founders have connected (`advance_formation`), or until a cluster has added
-//! this node (`form_as_added_member`). A job then initializes the directory (`formed`). The formation is complete
+//! An empty directory waits until all founders have connected and one was asked to found (`advance_formation`), or until a
+//! cluster has added this node (`form_as_added_member`). A job then initializes the directory (`formed`). The formation is complete
 //! once every founder is known to have done the same (`check_formation`).
 
 use alloc::format;
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::State;
 use crate::codec::peer::PeerMessage;
 use crate::node::files::job::Work;
-use crate::node::{Action, Actions, Fault, Job, Node, Note, Phase};
+use crate::node::{Action, Actions, Fault, Founded, Job, Node, Note, Phase};
 use crate::raft::{HardState, NodeId, Recovered};
 use crate::replica::StateMachine;
 use crate::storage::{ClusterId, DiskError, Formation, Identity, LogWriter};
@@ -19,17 +19,12 @@ impl<S: StateMachine> Node<S> {
     /// Starts to look for peers, with an `identity` that belongs to no cluster yet.
     pub(in crate::node) fn begin_forming(&mut self, identity: Identity, out: &mut Actions<S>) {
         self.identity = Some(identity);
-        let was_founder = self.is_founder();
         self.belonging.standing.begin_empty(identity.disk, self.now.mono);
-        self.enter(Phase::Forming);
-        if was_founder && !self.is_founder() {
-            out.warn(format!(
-                "the directory is empty, so this node waits until a cluster adds or replaces it; only for the first \
-                 start of a new cluster, use {}",
-                self.options.advice.may_found(true)
-            ));
+        self.enter_forming();
+        if let Some(why) = self.belonging.standing.why_unfounded() {
+            out.warn(format!("this node waits: {why}"));
         }
-        if !self.explain_wait(out) && self.options.may_found {
+        if !self.explain_wait(out) {
             self.notices.log_missing_founders(&self.belonging.standing.founding, out);
         }
         self.review_belonging();
@@ -42,8 +37,39 @@ impl<S: StateMachine> Node<S> {
         self.advance_formation(out);
     }
 
+    /// Enters `Phase::Forming`. That can last for days, so a link that has died silently must be noticed there too.
+    pub(super) fn enter_forming(&mut self) {
+        self.enter(Phase::Forming);
+        if self.options.closes_silent_links {
+            self.timers.housekeep_from(self.now.mono);
+        }
+    }
+
+    /// Founds a cluster of [the founders](crate::node::Config::founders), if all of them are connected and have empty
+    /// directories. One call at any founder is enough, and a call at a member of a cluster changes nothing.
+    ///
+    /// Step the node afterwards, and repeat the call while the answer is [`NotYet`](Founded::NotYet) or
+    /// [`Begun`](Founded::Begun). **Let a person decide on this call.** A program that makes it at each start founds an
+    /// empty cluster whenever all volumes are missing, as [`Options::may_found`](crate::node::Options::may_found) does.
+    pub fn found(&mut self) -> Founded {
+        if self.is_recovering() {
+            return Founded::NotYet("this node still reads its directory. Wait for that".into());
+        } else if self.startup.is_forming() && self.is_founder() {
+            return Founded::Begun;
+        }
+        self.belonging.applying.due_at = Some(0);
+        let links = &self.links;
+        self.belonging.standing.found(|peer| links.link_of(peer).is_some())
+    }
+
+    /// Turns [`Options::may_found`](crate::node::Options::may_found) off, also after the start.
+    pub(in crate::node) fn await_founding_call(&mut self) {
+        self.options.may_found = false;
+        self.belonging.standing.await_founding_call();
+    }
+
     /// Starts to write the new cluster's id and first configuration to this founder's empty directory, as soon
-    /// as the disk ids of all founders are known, and the node has listened for an old cluster for long enough.
+    /// as that was asked for, the disk ids of all founders are known, and the node has listened for an old cluster.
     pub(in crate::node) fn advance_formation(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
         if self.startup.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
@@ -114,10 +140,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Completes the formation if every founder is known to have stored this cluster's first configuration.
+    /// Completes the formation if every founder is known to have stored this cluster's first configuration. A restored
+    /// node has no other founders.
     pub(in crate::node) fn check_formation(&mut self, out: &mut Actions<S>) {
         let cluster = self.identity.and_then(|identity| identity.cluster);
-        if cluster.is_some_and(|cluster| self.founding().all_formed(cluster)) {
+        if cluster.is_some_and(|cluster| self.startup.is_restored || self.founding().all_formed(cluster)) {
             self.complete_formation(out);
         }
     }
@@ -125,7 +152,8 @@ impl<S: StateMachine> Node<S> {
     /// Marks the formation as complete and enters `Phase::Running`. This starts the housekeeping and the timers
     /// of the Raft core, which may campaign from here on.
     pub(in crate::node) fn complete_formation(&mut self, out: &mut Actions<S>) {
-        if self.founding().is_complete || self.member.is_none() {
+        if self.founding().is_complete || self.member.is_none() || self.belonging.standing.rivals.holds_node()
+        {
             return;
         }
         self.belonging.standing.founding.is_complete = true;

@@ -5,10 +5,10 @@ use alloc::string::ToString;
 
 use super::State;
 use crate::node::files::database::home;
-use crate::node::{Actions, Fault, Member, Node, Phase};
+use crate::node::{Actions, Fault, Member, Node};
 use crate::raft::{Configuration, EntryKind, Recovered};
 use crate::replica::{Range, Replica, StateMachine};
-use crate::storage::{Identity, LogWriter};
+use crate::storage::{Identity, LogWriter, is_successor};
 
 impl<S: StateMachine> Node<S> {
     /// Creates the replica from the recovered state, and starts to connect to the peers. Halts instead if the
@@ -90,7 +90,7 @@ impl<S: StateMachine> Node<S> {
         self.check_reach();
         self.open_promises();
         self.timers.is_replica_due = true;
-        self.enter(Phase::Forming);
+        self.enter_forming();
         if self.stopping.is_some() {
             self.inbox.push(crate::replica::Event::Stop);
         }
@@ -106,10 +106,20 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Tells the node's side that the directory belongs to a cluster. A founder is on probation if `recovered` is the
-    /// log of a new cluster that has no command yet. A restored or recovered cluster starts from a snapshot.
+    /// log of a new cluster that has no command yet. A restored or recovered cluster starts from a snapshot,
+    /// and its only member has not served until it has voted for itself.
     fn begin_membership(&mut self, recovered: &Recovered) {
         let Some(Identity { node, disk, cluster: Some(cluster), .. }) = self.identity else { return };
         self.belonging.standing.begin_formed(disk, cluster);
+        let is_alone =
+            recovered.snapshot.as_ref().is_some_and(|it| it.configuration.members.keys().eq([&node]));
+        self.startup.is_restored = is_successor(cluster)
+            && is_alone
+            && recovered.vote.vote.is_none()
+            && recovered.entries.is_empty();
+        if self.startup.is_restored {
+            self.belonging.standing.begin_restored(self.now.mono);
+        }
         let count = |kind| recovered.entries.iter().filter(|entry| entry.kind == kind).count();
         if let Some(first) = recovered.entries.iter().next().filter(|it| it.id.index == 1)
             && recovered.snapshot.is_none()

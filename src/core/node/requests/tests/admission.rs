@@ -214,8 +214,8 @@ fn halting_node_refuses_the_requests_for_chunks() {
 #[test]
 fn node_that_waits_to_be_added_refuses_requests_at_once() {
     let mut lone = Lone::starting(3, Default::default());
-    lone.node.options.may_found = false;
     lone.settle();
+    lone.call(|node, out| node.give_up_founding(out));
     assert_eq!(lone.ask(1, write("a")).replies, [(1, refused(Refused::NoLeader))]);
 }
 

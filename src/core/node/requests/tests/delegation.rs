@@ -38,6 +38,37 @@ fn other_follower(leader: &Lone) -> NodeId {
 }
 
 #[test]
+fn leader_refuses_a_follower_until_that_has_applied_the_newest_amendment() {
+    use crate::codec::letter::{Content, Letter};
+    let mut leader = Lone::leader();
+    let amendment = leader.node.replica().unwrap().applied();
+    leader.node.await_amendment(Some(amendment));
+    assert_eq!(leader.forward(7, write("a")).answers, [(7, refused(Refused::Busy))]);
+    assert_eq!(leader.forward(8, read()).answers, [(8, refused(Refused::Busy))]);
+    leader.receive(&PeerMessage::Letter(Letter(Content::Amended(amendment)).into()));
+    assert_eq!(leader.forward(9, read()).answers, []);
+}
+
+#[test]
+fn follower_sends_no_write_of_a_revoked_connection_again() {
+    for is_revoked in [false, true] {
+        let mut follower = Lone::follower();
+        follower.step(piped(1, write("a")));
+        let tag = follower.node.requests.tags_used();
+        follower.answer(tag, refused(Refused::Busy));
+        if is_revoked {
+            follower
+                .step(Event::Observe { connection: 1, interest: crate::redis::pubsub::Interest::Revoked });
+        }
+        let output = follower.after(HEARTBEAT);
+        assert_eq!(
+            (output.forwarded().len(), output.replies.len()),
+            (usize::from(!is_revoked), is_revoked.into())
+        );
+    }
+}
+
+#[test]
 fn write_that_arrives_twice_enters_the_log_once() {
     let mut leader = Lone::leader();
     let before = leader.node.counters.log_entries;

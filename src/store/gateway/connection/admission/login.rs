@@ -15,10 +15,11 @@ use crate::command::{CommandInfo, Flag, Group};
 use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::connection::batching::assembly::split_reply;
 use crate::gateway::connection::step::Held;
-use crate::gateway::connection::{Connection, Step};
+use crate::gateway::connection::{Action, Connection, Step};
 use crate::gateway::reply::{self, Reply};
 use crate::gateway::server::kills_sessions_of_others;
 use crate::gateway::table::CommandSpec;
+use crate::redis::pubsub::Interest;
 use crate::redis::resp::{RequestLimits, Value};
 use crate::replica::Owner;
 use crate::time::Micros;
@@ -95,6 +96,25 @@ impl Login {
 }
 
 impl Connection {
+    /// Ends the connection if its user has lost permissions while it has requests at a follower.
+    ///
+    /// A follower may have admitted those requests after the change was acknowledged elsewhere, and before it has applied
+    /// that. Call this before any reply is taken, because a read that waited for the change sees later data. A blocked
+    /// command is checked again by `review_wait` instead.
+    #[cold]
+    pub(in crate::gateway::connection) fn revoke_requests(&mut self, step: &mut Step<'_>) {
+        let (process, pending) = (step.context.process, self.queue.pending());
+        let Some(old) = self.login.user.as_ref().filter(|_| !process.node.leads && !self.is_blocked) else {
+            return;
+        };
+        let new = process.access.user(&old.name);
+        if pending.is_empty() || new.is_some_and(|new| new.identity == old.identity && new.covers(old)) {
+            return;
+        }
+        step.out.push(Action::Observe(Interest::Revoked));
+        if pending.reads > 0 { self.close(step) } else { self.close_after_replies() }
+    }
+
     /// Reloads the node's options and the connection's user after either has changed.
     ///
     /// As in Redis, a connection stays logged in if its user gets a new password or is switched `off`. The
@@ -241,10 +261,11 @@ impl Connection {
             None => return Err("NOAUTH Authentication required.".into()),
             // The user's permissions may be outdated while the node is loading, so reply `LOADING` to an admin
             // command without checking or auditing it. Data commands are refused later, when they are
-            // submitted.
+            // submitted. FOUND is meant for empty nodes, and acts only where no cluster and so no user exists.
             Some(user)
                 if process.may_miss_users()
                     && spec.has(Flag::Admin)
+                    && spec.name != "found"
                     && !process.access.is_in_file(&user.name) =>
             {
                 return Err(reply::LOADING.into());

@@ -375,6 +375,19 @@ impl Connection {
         }
     }
 
+    /// Closes a subscriber that may have missed a message of another group. Shard channels never cross groups.
+    pub(in crate::gateway) fn close_after_gap(&mut self, step: &mut Step<'_>) {
+        let (Some(subscriber), gap) = (&self.subscriber, step.context.process.sharding.last_gap) else {
+            return;
+        };
+        let mut since = [Scope::Channel, Scope::Pattern]
+            .into_iter()
+            .flat_map(|it| subscriber.topics[it as usize].values());
+        if gap > 0 && since.any(|index| *index < gap) {
+            self.close_after_replies();
+        }
+    }
+
     /// Sends an additional request for the current command, without counting the command again in the
     /// statistics.
     pub(in crate::gateway::connection) fn next_round(&mut self, request: NodeRequest, step: &mut Step<'_>) {

@@ -2,7 +2,7 @@
 //!
 //! BGSAVE and BGREWRITEAOF save a snapshot on this node's disk. SAVE and LASTSAVE have nothing to save, because
 //! acknowledged writes are already durable. SNAPSHOT downloads a backup, REPLCONF and SYNC download an RDB
-//! file, SCRUB verifies the files on disk, and SHUTDOWN stops the node.
+//! file, SCRUB verifies the files on disk, FOUND founds a cluster, and SHUTDOWN stops the node.
 
 use bytes::Bytes;
 
@@ -105,6 +105,16 @@ pub(in crate::gateway::server) const SNAPSHOT: ServerCommand = container("snapsh
 pub(in crate::gateway::server) const SCRUB: ServerCommand = describe("scrub", 1, ADMIN, "", "")
     .docs(Group::Server, "0.1.7", "Begins to verify this node's files, and returns the number of that scrub.")
     .runs(|_, _, _| Ok(Response::Order(DriverRequest::Scrub)))
+    .not_in_multi()
+    .unreserved();
+
+pub(in crate::gateway::server) const FOUND: ServerCommand = describe("found", 1, ADMIN, "", "")
+    .docs(
+        Group::Server,
+        "0.2.0",
+        "Founds a cluster of empty nodes. Returns 0 once that has begun, and 1 once a cluster exists.",
+    )
+    .runs(|_, _, _| Ok(Response::Order(DriverRequest::Found)))
     .not_in_multi()
     .unreserved();
 

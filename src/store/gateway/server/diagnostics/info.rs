@@ -359,6 +359,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "log_held_bytes:{}\r\n", raft.log_bytes)?;
     }
     write!(to, "digest:{:032x}\r\nmembers:{}\r\n", node.digest, node.members.len())?;
+    if let Some(digest) = process.counters.digest_of_keys {
+        write!(to, "digest_of_keys:{digest:032x}\r\n")?;
+    }
     write!(to, "mode:{}\r\n", process.guards.options.mode())?;
     let addresses: Vec<_> = node
         .members

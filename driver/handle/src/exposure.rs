@@ -1,0 +1,90 @@
+//! Applies [the rule for ports beyond loopback](quorate_tls::exposure) to the ports of an embedded node.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use quorate_core::node;
+use quorate_tls::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
+
+use crate::Storage;
+
+/// What a driver knows about a port.
+#[derive(Debug, Clone, Copy)]
+pub enum Exposure {
+    /// The port exists only within this process.
+    None,
+    /// A TCP port.
+    Tcp {
+        /// The address that the port is bound to.
+        address: SocketAddr,
+        /// Whether its connections have TLS.
+        has_tls: bool,
+    },
+    /// A transport of the user's, which is responsible for its own security.
+    Unknown,
+}
+
+impl Exposure {
+    /// Returns the same port with TLS around it.
+    pub const fn with_tls(self) -> Self {
+        match self {
+            Self::Tcp { address, .. } => Self::Tcp { address, has_tls: true },
+            Self::None | Self::Unknown => self,
+        }
+    }
+}
+
+/// What a node's settings and its storage allow its ports.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    is_insecure: bool,
+    /// A directory of the node that is in memory, unless the program allows that.
+    tmpfs: Option<PathBuf>,
+}
+
+impl Permit {
+    /// `directories` are those of the log and of a state on disk.
+    pub(crate) fn new(
+        is_insecure: bool,
+        mut directories: impl Iterator<Item = PathBuf>,
+        may_lose_data: bool,
+    ) -> Self {
+        Self { is_insecure, tmpfs: directories.find(|it| !may_lose_data && quorate_files::is_in_memory(it)) }
+    }
+
+    /// Checks the port for other nodes. Returns whether the whole cluster is on this machine.
+    pub(crate) fn check_peers(
+        &self,
+        port: Exposure,
+        node: &node::Config,
+        storage: &Storage,
+    ) -> Result<bool, String> {
+        let are_peers_local = node.founders.values().all(|it| names_loopback(&it.peer));
+        match port {
+            Exposure::None => Ok(true),
+            Exposure::Tcp { address, has_tls } => {
+                let cure = "every node the same Config::secret, or Config::tls, or Config::insecure";
+                check_plain_text(address, has_tls || self.is_insecure, "nodes", cure)?;
+                self.check_disk(is_loopback(address)).map(|is_local| is_local && are_peers_local)
+            }
+            // A disk in memory and a transport of the user's make a simulation, such as turmoil.
+            Exposure::Unknown => self.check_disk(are_peers_local || matches!(storage, Storage::Memory(_))),
+        }
+    }
+
+    /// Checks a port for clients. Returns whether it is known to reach beyond this machine.
+    pub(crate) fn check_door(&self, port: Exposure, takes_tokens: bool) -> Result<bool, String> {
+        let Exposure::Tcp { address, has_tls } = port else { return Ok(false) };
+        let cure = "that port a certificate with Tcp::with_tls, or the node Config::insecure";
+        check_plain_text(address, has_tls || self.is_insecure || !takes_tokens, "clients with tokens", cure)?;
+        self.check_disk(is_loopback(address)).map(|is_local| !is_local)
+    }
+
+    /// Fails if a port that is not local needs a disk. Otherwise returns `is_local`.
+    fn check_disk(&self, is_local: bool) -> Result<bool, String> {
+        match &self.tmpfs {
+            Some(directory) if !is_local => Err(explain_tmpfs(directory, "Config::may_lose_data")),
+            _ => Ok(is_local),
+        }
+    }
+}
