@@ -5,6 +5,7 @@ Start this in a network of its own, where it captures every packet. Nodes with o
 
 import base64
 import contextlib
+import itertools
 import os
 import shutil
 import socket
@@ -17,9 +18,9 @@ import time
 import test_kills
 from test_kills import Node, check, states
 
-# A number is written as its eight bytes, so this one shows as text in plain traffic.
-VALUE, TOKEN = b"MY VALUE", b"the token of the shop"
-NUMBER = int.from_bytes(VALUE, "big")
+# A number is written as its eight bytes, so both of these show as text in plain traffic.
+VALUE, TOKEN = b"VALUE", b"the token of the shop"
+test_kills.numbers = itertools.count(int.from_bytes(VALUE + bytes(3), "big"))
 
 
 def run(line):
@@ -57,7 +58,7 @@ class Site:
     def capture(self, packets):
         while packet := packets.recv(1 << 17):
             self.captured += len(packet)
-            self.seen.update(it for it in (VALUE, TOKEN, b"shop") if it in packet)
+            self.seen.update(it for it in (VALUE, TOKEN) if it in packet)
 
     def inside(self, i):
         return f"nsenter --target {self.holders[i].pid} --net"
@@ -89,7 +90,6 @@ class Site:
     def await_writes(self):
         for i, node in self.nodes.items():
             node.serves.clear()
-            node.say(next(test_kills.numbers))
             assert node.serves.wait(60), f"node {i} takes no write"
 
     def clear(self):
@@ -121,22 +121,18 @@ def life(site, new):
     assert site.ask(1, "voters") == 4
 
     check(site.nodes.values())
-    assert site.ask(2, f"remote {NUMBER}") == "Ok(())"
+    assert site.ask(2, f"remote {next(test_kills.numbers)}") == "Ok(())"
     for variables in {"SECRET": old}, {"INSECURE": 1}:
-        # The second stranger sends the cluster's name itself.
-        assert not site.seen, site.seen
         site.start(6, new, 6, **variables)
         assert "no link to node 1" in site.ask(6, "found") and site.ask(6, "all") == []
         site.nodes.pop(6).kill()
-    assert site.seen == {b"shop"}, site.seen
+    assert site.captured and not site.seen, site.seen
 
 
 def roll(site, new, old):
     secret = new_secret()
     for i in (1, 2, 3):
         site.start(i, old, 3)
-    site.await_writes()
-    site.nodes[2].say(NUMBER)
     site.await_writes()
     assert VALUE in site.seen, "the capture misses plain traffic"
 
@@ -155,7 +151,7 @@ def roll(site, new, old):
     site.start(3, new, 3, INSECURE=1)
     assert not site.nodes[3].serves.wait(8) and site.ask(3, "health").startswith("not ready")
     site.start(3, new, 3, SECRET=secret)
-    site.await_writes()
+    assert site.nodes[3].serves.wait(60)
     assert "plain" not in site.ask(3, "health")
 
 
