@@ -81,6 +81,9 @@ class Islands(Cluster):
     def start(self, i, *more, **named):
         super().start(i, "--insecure", *more, **named)
 
+    def found(self):
+        run(self.binary, "init", "--connect", f"{SUBNET}.1:{self.client[1]}")
+
     def settled(self):
         """The leader, once all follow it and have what it has committed; its term as well."""
         def find():

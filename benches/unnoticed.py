@@ -87,6 +87,9 @@ class Quorate(failover.Islands):
 
 
 class Etcd(Quorate):
+    def found(self) -> None:
+        """etcd needs no such step."""
+
     def url(self, node: int, ports: dict[int, int]) -> str:
         return f"http://{self.host(node)[0]}:{ports[node]}"
 

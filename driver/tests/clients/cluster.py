@@ -43,6 +43,7 @@ class Cluster:
                 self.start(i, wait=False)
             for i in self.ids:
                 self.await_ready(i)
+            self.found()
             self.leader()
         except BaseException:
             self.__exit__()
@@ -60,6 +61,9 @@ class Cluster:
                 p.kill()
                 p.wait()
         shutil.rmtree(self.dir, ignore_errors=True)
+
+    def found(self):
+        """Nodes on loopback found their cluster by themselves."""
 
     def data_dir(self, i):
         return os.path.join(self.dir, f"n{i}")

@@ -87,6 +87,8 @@ def network(directory: str) -> None:
         ip(inside, "link set wire up", "link set lo up")
         move("10.0.1.5")
         with group([*serve, "--insecure"], directory) as log:
+            init = [BINARY, "init", "--connect=10.0.0.1:7101", f"--tls-ca-cert-file={directory}/server-ca.crt"]
+            run("ip", "netns", "exec", outside, *init, check=True)
             wait(20, "a client without a certificate", lambda: "running" in status(outside, "10.0.0.1:7101"))
             assert "whoever reaches 0.0.0.0:7101 can connect as a client\n" in log.read_text()
         stack.enter_context(group(serve, directory))

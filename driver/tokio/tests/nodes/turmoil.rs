@@ -117,8 +117,6 @@ fn run(seed: u64) -> Rc<Shared> {
         let (disk, shared) = (memory::Disk::default(), Rc::clone(&shared));
         sim.host(name, move || host(id, disk.clone(), Rc::clone(&shared), seed));
     }
-    // The founders listen for 2.5 s first. The core's simulation has faults during a founding.
-    run_for(&mut sim, 3_500);
 
     let mut rng = Rng::new(seed);
     for _ in 0..FAULTS {
