@@ -1,4 +1,5 @@
 # Three nodes for development, without TLS or passwords: docker compose -f dist/compose.yaml up
+# After the first start, found the cluster: docker compose -f dist/compose.yaml run --rm init
 # Clients connect to 127.0.0.1:7101, 7102 or 7103, and browsers to http://127.0.0.1:7301/.
 # The Sentinels are at ports 7401 to 7403. They name the mapped addresses, so other containers use q1:7101 instead.
 name: quorate
@@ -39,8 +40,9 @@ services:
     command: [serve, --id=3, --announce-sentinel=7403]
     ports: ["127.0.0.1:7103:7101", "127.0.0.1:7303:7301", "127.0.0.1:7403:7401"]
     volumes: ["q3:/data"]
-  # This runs at each start, so lost volumes give an empty cluster. In production, run `quorate init` by hand, once.
+  # `up` leaves this out, so that lost volumes give no empty cluster.
   init:
+    profiles: [init]
     build: {context: .., dockerfile: dist/Dockerfile}
     command: [init, "--connect=q1:7101"]
     depends_on: [q1, q2, q3]

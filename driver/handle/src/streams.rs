@@ -57,7 +57,13 @@ pub fn connected(machine: &mut impl Endpoint, link: LinkId, lacks_credential: bo
 
 /// Reports that `link` has ended with `error`.
 pub fn fail(machine: &mut impl Endpoint, link: LinkId, error: &io::Error) {
-    if is_lasting(error) { machine.refused(link, error) } else { machine.closed(link, error) }
+    if is_lasting(error) {
+        // A transport with its own TLS tells only now that somebody listens there.
+        machine.reached(link);
+        machine.refused(link, error);
+    } else {
+        machine.closed(link, error);
+    }
 }
 
 /// Reads from a socket for as long as the machine takes its bytes. Returns whether the socket may have more.

@@ -58,6 +58,9 @@ impl Socket {
     /// Returns whether the socket may have more.
     fn read(&mut self, link: LinkId, machine: &mut impl Endpoint, refusals: &mut Refusals) -> bool {
         if !self.is_connected {
+            if self.connection.socket().0.peer_addr().is_ok() {
+                machine.reached(link);
+            }
             match self.connection.handshake() {
                 Ok(()) => streams::connected(machine, link, self.connection.lacks_credential()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,

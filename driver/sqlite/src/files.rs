@@ -56,8 +56,12 @@ pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
     for path in
         [Ok(directory.into())].into_iter().chain(directory.read_dir()?.map(|it| it.map(|it| it.path())))
     {
+        use std::os::unix::fs::PermissionsExt;
         let path: std::path::PathBuf = path?;
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(if path.is_dir() { 0o700 } else { 0o600 });
+        if path.is_symlink() && path != directory {
+            continue;
+        }
+        let mode = PermissionsExt::from_mode(path.metadata()?.permissions().mode() & 0o700);
         match std::fs::set_permissions(path, mode) {
             Err(error) if error.kind() != ErrorKind::PermissionDenied => return Err(error),
             Ok(()) | Err(_) => {}

@@ -181,6 +181,9 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
         ));
     }
     let has_data = |info: &&NodeInfo| info.cluster().is_some();
+    if let Some(why) = infos.iter().copied().filter(has_data).find_map(|info| info.text("waits")) {
+        return Some(format!("a node does not serve: {}", super::printable(why)));
+    }
     let (formed, empty): (Vec<&NodeInfo>, Vec<&NodeInfo>) = infos.iter().copied().partition(has_data);
     let members = formed.iter().filter_map(|info| info.number("members")).max().unwrap_or(0);
     if !formed.is_empty() && 2 * empty.len() as u64 >= members && !empty.is_empty() {
@@ -207,11 +210,13 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
 }
 
 /// Returns a hint if `quorate upgrade` can enable a newer cluster version, or if a node with an old build
-/// prevents that. Returns `None` if any node is unreachable.
+/// prevents that. Returns `None` if any node is unreachable or forming.
 fn upgrade(answers: &[Answer]) -> Option<String> {
     let infos: Vec<&NodeInfo> = answers
         .iter()
-        .map(|(_, answer)| answer.as_ref().ok().filter(|it| it.text(ERROR).is_none()))
+        .map(|(_, answer)| {
+            answer.as_ref().ok().filter(|it| it.text(ERROR).is_none() && it.text("phase") != Some("forming"))
+        })
         .collect::<Option<_>>()?;
     let number = |info: &NodeInfo, name| info.number(name).unwrap_or(1);
     let current = infos.iter().map(|info| number(info, VERSION)).max()?;

@@ -348,6 +348,7 @@ where
             }
         }
         self.peers.read(now.mono, &mut self.events);
+        self.peers.reached.drain(..).for_each(|address| self.node.reach(&address));
         self.clients.read(&mut self.events, || self.clock.mono() >= now.mono.saturating_add(READ_TIME));
         self.take_from_threads();
     }

@@ -80,6 +80,7 @@ impl Peers {
     pub(super) fn secure<S: StateMachine>(&mut self, key: LinkId, events: &mut Vec<Event<S>>) {
         let Some(Link { mut stream, dialled: Some(peer), .. }) = self.links.remove(key) else { return };
         prepare(&stream.socket);
+        self.reached.extend(self.addresses.get(&peer).cloned());
         let host = self.addresses.get(&peer).map_or("", |address| crate::address::host(address));
         let left = self.registry.deregister(&mut stream.socket);
         if let Err(why) = left.and_then(|()| self.handshakes.dial(stream, peer, host)) {

@@ -82,6 +82,8 @@ pub(crate) struct Peers {
     handshakes: Handshakes,
     /// The address at which each peer was last dialled. The peer's TLS certificate must be valid for that host.
     addresses: BTreeMap<NodeId, String>,
+    /// The addresses that have accepted a dial whose TLS handshake has begun. The event loop takes them.
+    pub(crate) reached: Vec<String>,
     /// The time at which the next plaintext link is closed. Set only while TLS is required and plaintext links
     /// may remain.
     retire_at: Option<Micros>,
@@ -110,6 +112,7 @@ impl Peers {
             resolver: Resolver::new(wakeup),
             handshakes,
             addresses: BTreeMap::new(),
+            reached: Vec::new(),
             retire_at: None,
             ready: WorkList::default(),
             dirty: WorkList::default(),

@@ -53,8 +53,8 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "cluster",
         "LIST",
         |to, flag, value| set(&mut to.cluster, flags::text(flag, value).map(Some)),
-        "all members: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach it. If all \
-         of them have empty directories, they found a cluster. Otherwise an empty node joins theirs. If a node \
+        "all members: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach it. An empty \
+         node joins their cluster. If there is none, it waits for 'quorate init', unless all is on loopback. If a node \
          starts with another address of its own than last time, the cluster adopts the new one",
     ),
     setting(

@@ -49,7 +49,7 @@ fn list(key: &str, len: usize) -> String {
 #[test]
 fn import_and_export_round_trip_all_types_and_databases() {
     let cluster = Cluster::start(1, &[]);
-    let flush = || ask(&mut cluster.connection(1), &["FLUSHALL"]);
+    let flush = || [&["FLUSHALL"][..], &["FUNCTION", "FLUSH"]].map(|it| ask(&mut cluster.connection(1), it));
     let with_arrays = DUMP.replace("valkey-9.1", "redis-8.8");
     assert!(said(cluster.run(&["import", &with_arrays]), 2).contains("arrays (2, such as "));
     assert!(keys(&cluster).is_empty());
@@ -77,7 +77,7 @@ fn import_and_export_round_trip_all_types_and_databases() {
     assert!(said(cluster.run(&["import", DUMP, "--strings-only"]), 0).contains("lists (2"));
     assert_eq!(keys(&cluster), [r#"{"key":"string","value":"-300","expires_at_ms":4102444800123}"#]);
     assert!(said(cluster.run(&["import", DUMP, "--db=1"]), 2).contains("keys in database 15 (2"));
-    done(&cluster, &["import", DUMP, "--db=1", "--partial"]);
+    done(&cluster, &["import", DUMP, "--db=1", "--partial", "--existing=keep"]);
     assert_eq!(ask(&mut cluster.connection(1), &["DBSIZE"]), Value::Integer(4));
 }
 
@@ -96,7 +96,7 @@ fn import_keeps_or_replaces_an_existing_key_and_never_merges_it() {
         "imported 1 keys, and kept 2 that existed"
     );
     assert_eq!(keys(&cluster), [&new[..1], &own].concat());
-    assert!(said(cluster.run(&["import", &file]), 2).contains("would replace 3 keys"));
+    assert!(said(cluster.run(&["import", &file]), 2).contains("the cluster is not empty"));
     assert_eq!(keys(&cluster), [&new[..1], &own].concat());
     for _ in 0..2 {
         done(&cluster, &["import", &file, "--existing=replace"]);

@@ -9,8 +9,9 @@ import tempfile
 import time
 from pathlib import Path
 
+import pytest
 from cluster import BINARY, ROOT, redis_server
-from nodes import Client, Nodes, quorate
+from nodes import Client, Nodes, quorate, until
 
 
 class Exposed(Nodes):
@@ -76,14 +77,33 @@ def test_an_import_does_not_undo_later_writes(tmp_path):
         source, client, url = Client(port), nodes.connect(), f"redis://127.0.0.1:{port}"
         for balance in 100, 200:
             source(f"SET balance {balance}")
+            source("SET session a PX 1000")
             nodes.run("import", url)
-        nodes.run("export", tmp_path / "dump.json")
+            until(lambda: client("DBSIZE") == 1)
+        client("FUNCTION LOAD", "#!lua name=new\nredis.register_function('new', function() end)")
+        assert "programs have written there" in nodes.run("import", url, code=2)
+        client("FUNCTION DELETE new")
+        nodes.run("import", url)
+        (tmp_path / "dump.json").write_text('{"key":"balance","value":"200"}')
         client("INCRBY balance 50")
         assert "programs have written there" in nodes.run("import", url, code=2)
-        assert "would replace 1 keys" in nodes.run("import", tmp_path / "dump.json", code=2)
+        assert "is not empty" in nodes.run("import", tmp_path / "dump.json", code=2)
         assert nodes.run("get", "balance") == "250\n"
         nodes.run("import", tmp_path / "dump.json", "--existing=replace")
         assert nodes.run("get", "balance") == "200\n"
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_import_that_has_not_seen_all_writes_is_not_repeated(is_killed):
+    with redis_server() as (port, _), Nodes(1) as nodes:
+        client, url = nodes.connect(), f"redis://127.0.0.1:{port}"
+        Client(port)("EVAL", "for n = 1, 200000 do redis.call('set', n, n) end", 0)
+        with subprocess.Popen([BINARY, "import", url, f"--connect=127.0.0.1:{nodes.client[1]}"]) as running:
+            until(lambda: client("DBSIZE") > 0)
+            running.send_signal(signal.SIGSTOP)
+            client("SET order 1")
+            running.send_signal(signal.SIGKILL if is_killed else signal.SIGCONT)
+        assert "programs" in nodes.run("import", url, code=2) and client("GET order") == b"1"
 
 
 def test_a_follower_that_lags_goes_by_the_newest_permissions():

@@ -81,7 +81,7 @@ def test_strings_go_in_and_out_with_their_deadlines(count, nodes, tmp_path):
         assert_equal(source, nodes, tmp_path)
         quorate("export", tmp_path / "backup", "--format=json", tmp_path / "json")
         for name in "json", "backup":
-            send(nodes.connect(), "FLUSHALL")
+            send(nodes.connect(), "FLUSHALL; FUNCTION FLUSH")
             nodes.run("import", tmp_path / name)
             assert_equal(source, nodes, tmp_path)
 
@@ -102,7 +102,7 @@ def test_what_cannot_come_in_is_named_before_anything_is_written(nodes, tmp_path
         assert client("DBSIZE") == 0
         send(client, "CONFIG SET maxmemory 0; SET a own")
         assert "imported 1 keys, and kept 1" in nodes.run("import", dump, "--strings-only", "--existing=keep")
-        nodes.run("import", dump, "--strings-only", "--db=3")
+        nodes.run("import", dump, "--strings-only", "--db=3", "--existing=keep")
         assert (client("MGET a b third"), client("DBSIZE")) == ([b"own", b"2", b"v"], 3)
 
 
@@ -126,7 +126,7 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
         assert "name its directory" in nodes.run("import", increment, code=2)
         whole = base.read_bytes() + increment.read_bytes()
         for name in directory, "-":
-            send(nodes.connect(), "FLUSHALL")
+            send(nodes.connect(), "FLUSHALL; FUNCTION FLUSH")
             nodes.run("import", name, "--strings-only", stdin=whole)
             assert_equal(source, nodes, tmp_path)
         for end, why in (
@@ -136,7 +136,7 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
         ):
             assert why in nodes.run("import", "-", "--strings-only", stdin=whole + end, code=2)
         send(source, "PFADD n a")
-        nodes.run("import", directory, "--strings-only")
+        nodes.run("import", directory, "--strings-only", "--existing=replace")
         assert nodes.connect()("PFCOUNT n") == 1
 
 

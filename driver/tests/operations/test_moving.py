@@ -194,7 +194,7 @@ def test_evictions_and_wrong_libraries_fail_an_import(tmp_path):
         source("EVAL", "for n = 1, 9000 do redis.call('set', n, ('x'):rep(100)) end", 0)
         nodes.connect()("CONFIG SET maxmemory 500kb maxmemory-policy allkeys-lru")
         assert "the cluster evicts keys" in nodes.run("import", url(source), code=3)
-        assert "warning: the cluster evicts" in nodes.run("import", url(source), "--partial")
+        assert "warning: the cluster evicts" in nodes.run("import", url(source), "--partial", "--overwrite")
         wrong = b'{"library":"#!lua name=m\\nnot lua"}'
         assert "do not load" in nodes.run("import", "-", "--dry-run", stdin=wrong, code=2)
 
@@ -233,7 +233,7 @@ def test_verify_names_each_difference_and_a_second_scan_carries_over_only_those(
             said = nodes.run("verify", origin, code=1)
             assert [it for it, text in DAMAGE.items() if f'"{it.split()[1]}" in database 0 {text}' not in said] == []
             assert f": {len(DAMAGE)} differences" in said
-        assert f"imported {len(DAMAGE) - 1} keys, deleted 1" in nodes.run("import", url(source))
+        assert f"imported {len(DAMAGE) - 1} keys, deleted 1" in nodes.run("import", url(source), "--overwrite")
         assert (nodes.connect()("DEL seen"), nodes.connect()("PFADD seen 1 2")) == (1, 1)
         nodes.run("verify", tmp_path / "dump.rdb")
         nodes.connect()("FUNCTION FLUSH")

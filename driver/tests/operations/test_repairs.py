@@ -65,8 +65,13 @@ def test_old_nodes_that_return_after_recover_are_another_cluster(tmp_path):
         shutil.move(nodes.data_dir(3), tmp_path / "old")
         said = quorate("recover", "--data-dir", tmp_path / "old", "--into", nodes.data_dir(3), "--yes")
         new = re.search(r"done: cluster (\w+)", said)[1]
-        for i in nodes.ids:
-            nodes.start(i)
+        nodes.start(1)
+        nodes.start(3)
+        until(lambda: "waits because node 1" in quorate("status", "--connect", at(nodes, 3), code=3))
+        nodes.stop(1)
+        nodes.ready(3)
+        nodes.start(1)
+        nodes.start(2)
         nodes.ready(*nodes.ids)
         for command in "status", "health":
             for asked in at(nodes, 1, 2, 3), at(nodes, 1):
@@ -131,7 +136,7 @@ def test_the_dry_run_of_a_dump_counts_the_keys_that_it_would_replace():
         assert nodes.connect()("MSET a old c old") == "+OK"
         assert "would replace 1 keys" in nodes.run("import", "-", "--dry-run", stdin=dump)
         assert nodes.connect()("GET a") == b"old"
-        assert "the cluster has 2 keys" in nodes.run("import", "-", stdin=dump)
+        assert "the cluster has 2 keys" in nodes.run("import", "-", "--existing=replace", stdin=dump)
 
 
 def test_a_restored_or_recovered_group_is_told_to_repair(tmp_path):
@@ -157,7 +162,7 @@ def test_a_harmful_maxmemory_gets_a_warning():
         assert "above maxmemory" in nodes.run("config", "maxmemory=1mb")
         assert "warning" not in nodes.run("config", "maxmemory=8mb")
         assert "may run out of memory" in nodes.run("config", "maxmemory=100000gb")
-        until(lambda: "the machine of node 1 has" in nodes.run("status") and "may be killed" in nodes.whole_log(1))
+        until(lambda: "the machine of node 1 has" in nodes.run("status") and "writes may get OOM" in nodes.whole_log(1))
 
 
 class SmallDisks(Nodes):

@@ -32,7 +32,7 @@ until quorate member list | grep -c voter | grep -qx 3; do sleep 0.1; done
 # Old nodes return: node 1 is recovered while nodes 2 and 3 keep their directories.
 kill $one $two $three; wait
 mv d1 old1; quorate recover --data-dir old1 --into d1 --yes
-start1; start2; start3; ready 127.0.0.1:7301; ready 127.0.0.1:7302
+start1; ready 127.0.0.1:7301; start2; start3; ready 127.0.0.1:7302
 quorate put stray yes --connect 127.0.0.1:7102
 quorate status --connect $all || test $? = 3
 kill $two $three; wait $two $three

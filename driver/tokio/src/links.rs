@@ -37,6 +37,8 @@ pub(crate) struct Links<T: Transport> {
     open: BTreeMap<LinkId, Link<Secured<T::Stream>>>,
     agenda: Agenda,
     woken: Arc<Woken>,
+    /// The dials whose streams are open, and whose TLS handshakes have begun.
+    reached: Arc<Woken>,
     refusals: Refusals,
     /// What to tell the user if the other side uses TLS, and this side does not.
     lacks_tls: &'static str,
@@ -89,9 +91,10 @@ impl<T: AsyncWrite + Unpin + 'static> Link<T> {
 impl<T: Transport> Links<T> {
     pub(crate) fn new(transport: T, security: Security, lacks_tls: &'static str, task: Waker) -> Self {
         let (accepting, connecting, attempts, open, agenda, refusals) = Default::default();
-        let (transport, woken) = (Arc::new(transport), Arc::new(Woken { links: Mutex::default(), task }));
+        let [woken, reached] =
+            [task.clone(), task].map(|task| Arc::new(Woken { links: Mutex::default(), task }));
         Self {
-            transport,
+            transport: Arc::new(transport),
             security,
             accepting,
             connecting,
@@ -99,6 +102,7 @@ impl<T: Transport> Links<T> {
             open,
             agenda,
             woken,
+            reached,
             refusals,
             lacks_tls,
         }
@@ -123,6 +127,9 @@ impl<T: Transport> Links<T> {
                     Secured::open(transport.handshake(incoming).await?, &security, None).await
                 });
             }
+        }
+        if !self.connecting.is_empty() {
+            self.reached.links().drain(..).for_each(|link| machine.reached(link));
         }
         while !self.connecting.is_empty()
             && let Poll::Ready(Some(joined)) = self.connecting.poll_join_next(cx)
@@ -189,8 +196,11 @@ impl<T: Transport> Sockets for Links<T> {
 
     fn connect(&mut self, link: LinkId, peer: NodeId, address: String) {
         let (transport, security) = (Arc::clone(&self.transport), self.security.clone());
+        let reached = Waker::from(Arc::new(LinkWaker(link, Arc::clone(&self.reached))));
         self.begin(link, async move {
-            Secured::open(transport.dial(peer, &address).await?, &security, Some(&address)).await
+            let stream = transport.dial(peer, &address).await?;
+            reached.wake();
+            Secured::open(stream, &security, Some(&address)).await
         });
     }
 

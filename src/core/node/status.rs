@@ -18,6 +18,8 @@ pub struct Status {
     pub id: NodeId,
     /// The node's current lifecycle phase.
     pub phase: Phase,
+    /// Why the node stays in [`Phase::Forming`], if it waits to be founded or for another cluster to stop.
+    pub why_waiting: Option<String>,
     /// The cluster id, or `None` until the data directory belongs to a cluster.
     pub cluster: Option<u128>,
     /// The status of the Raft core, or `None` until it has started.
@@ -152,6 +154,7 @@ impl<S: StateMachine> Node<S> {
         Status {
             id: own,
             phase: self.phase,
+            why_waiting: self.why_waiting(),
             cluster: self.identity.and_then(|identity| identity.cluster),
             raft: self.member.as_ref().map(|member| member.replica.status()),
             matched: gather(raft.into_iter().flat_map(crate::raft::Raft::matched)),
@@ -165,6 +168,10 @@ impl<S: StateMachine> Node<S> {
             saves,
             counters,
         }
+    }
+
+    pub(super) fn why_waiting(&self) -> Option<String> {
+        (self.phase == Phase::Forming).then(|| self.belonging.standing.why_waiting())?
     }
 
     /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or

@@ -105,6 +105,11 @@ pub trait Endpoint {
     /// Returns the id for an incoming connection, or `None` if the driver must drop it.
     fn accept(&mut self) -> Option<LinkId>;
 
+    /// Reports that the other side has accepted a connection, whose TLS handshake is still to come.
+    fn reached(&mut self, link: LinkId) {
+        let _ = link;
+    }
+
     /// Reports that a connection is ready for bytes.
     fn connected(&mut self, link: LinkId);
 
@@ -135,6 +140,10 @@ pub trait Endpoint {
 }
 
 impl<S: StateMachine, T> Endpoint for Embedded<S, T> {
+    fn reached(&mut self, link: LinkId) {
+        Self::reached(self, link);
+    }
+
     fn connected_in_plain(&mut self, link: LinkId) {
         Self::connected_in_plain(self, link);
     }

@@ -189,6 +189,7 @@ fn leader_of_three() -> Status {
     Status {
         id,
         phase: Phase::Running,
+        why_waiting: None,
         cluster: Some(1),
         raft: Some(raft::Status {
             id,

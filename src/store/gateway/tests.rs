@@ -84,6 +84,7 @@ pub(super) fn status() -> Status {
     let mut counters = Counters::default();
     counters.log_batches = 9;
     Status {
+        why_waiting: None,
         roster: alloc::sync::Arc::default(),
         id: NodeId(1),
         phase: Phase::Running,

@@ -31,10 +31,14 @@ pub(in crate::cli) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<Str
 
 /// Returns the shell commands that start the recovered node and add the former members to its cluster.
 pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
+    let others = || old.members.iter().filter(|(id, _)| **id != node);
+    // The restored node asks the nodes in this list whether they still run the old cluster.
+    let mut all = format!("{node}={}/{}", at.peer, at.client);
+    for (id, member) in others() {
+        let _ = write!(all, ",{id}={}/{}", member.peer_address, member.client_address);
+    }
     // Quote the addresses: they come from a disk or a backup, and the operator pastes these lines into a shell.
-    let word = |text: &str| quoted(&printable(text));
-    let place = format!("{node}={}/{}", at.peer, at.client);
-    let own = word(&place);
+    let all = quoted(&printable(&all));
     let directory = quoted(&into.to_string_lossy());
     let mut text = String::new();
     if let Some((user, group)) = other_owner(into) {
@@ -43,15 +47,13 @@ pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old:
     }
     let _ = writeln!(
         text,
-        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own} \
-         --may-found no"
+        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {all}"
     );
-    for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
-        let both = word(&format!("{place},{id}={}/{}", member.peer_address, member.client_address));
+    for (id, _) in others() {
         let _ = write!(
             text,
             "\nstart node {id} with an empty directory, and with its other flags as before; it joins by itself:\n  \
-             quorate serve --id {id} --data-dir EMPTY --cluster {both} --may-found no\n"
+             quorate serve --id {id} --data-dir EMPTY --cluster {all}\n"
         );
     }
     text.truncate(text.trim_end().len());
@@ -90,9 +92,9 @@ mod tests {
         assert_eq!(
             text,
             "start it, with its other flags as before:\n  \
-             quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2 --may-found no\n\n\
+             quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2,1=h1:1/h1:2\n\n\
              start node 1 with an empty directory, and with its other flags as before; it joins by itself:\n  \
-             quorate serve --id 1 --data-dir EMPTY --cluster 3=p:1/p:2,1=h1:1/h1:2 --may-found no"
+             quorate serve --id 1 --data-dir EMPTY --cluster 3=p:1/p:2,1=h1:1/h1:2"
         );
         assert_eq!(quoted("/data/new-1"), "/data/new-1");
         assert_eq!(quoted("it's"), r"'it'\''s'");
@@ -105,6 +107,6 @@ mod tests {
         let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };
         let text =
             next_steps(NodeId(1), Path::new("d"), &at, &Configuration::of_voters([(NodeId(2), odd)].into()));
-        assert!(text.contains("--cluster '1=[::1]:1/p:2,2=h:1?reboot/$(id):2' --may-found"), "{text}");
+        assert!(text.contains("--cluster '1=[::1]:1/p:2,2=h:1?reboot/$(id):2'"), "{text}");
     }
 }

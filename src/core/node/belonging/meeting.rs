@@ -35,6 +35,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(text) = self.other_program(card) {
             if let Some(address) = dialled {
                 self.builds.other_program = Some(text);
+                self.belonging.standing.rivals.acquit(address);
                 self.miss(address, out);
             }
             return;
@@ -73,6 +74,12 @@ impl<S: StateMachine> Node<S> {
         {
             self.links.announce(*leader, address, now);
         }
+    }
+
+    /// Reports that the peer at `address` has accepted a dial, whose TLS handshake is still to come.
+    #[doc(hidden)]
+    pub fn reach(&mut self, address: &str) {
+        self.belonging.standing.reach(address, self.now.mono);
     }
 
     /// Handles a dial that has ended without an answer from `address`.

@@ -36,7 +36,7 @@
 //! | is a member | that the log has another address or role than its settings | applies |
 //! | is a member | from its cluster that it was removed or replaced | halts, or repairs itself if the newer disk had its address |
 //! | is a member | from another cluster at most listed addresses, and from nobody else | halts |
-//! | was restored, and has not served yet | from another cluster with its name | waits |
+//! | was restored, and has not served yet | from another cluster with its name, or nothing from a listed peer that is up | waits |
 //! | has founded within ten minutes | that an older cluster counts it as a member | halts for good (`guards/verdict.rs`) |
 //!
 //! The table of the leader's side is in `admission.rs`.

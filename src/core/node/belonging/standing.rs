@@ -213,6 +213,18 @@ impl Standing {
         }
     }
 
+    /// Records that something has accepted a connection at `address`.
+    pub(in crate::node) fn reach(&mut self, address: &str, now: Micros) {
+        if self.rivals.holds_node() && self.settings.listed().any(|it| it.1 == address) {
+            self.rivals.suspect(address, now);
+        }
+    }
+
+    /// Says why this node is still forming, if it waits for a call or for a rival.
+    pub(in crate::node) fn why_waiting(&self) -> Option<String> {
+        self.why_unfounded().or_else(|| self.rivals.why_held())
+    }
+
     /// Records that nobody has answered at `address`.
     pub(in crate::node) fn miss(&mut self, address: &str, now: Micros) {
         if self.cluster.is_none() {
@@ -268,7 +280,9 @@ impl Standing {
         let is_waiting = self.cluster.is_none() && !self.founding.is_joining() && !self.is_asked;
         (is_waiting && !self.settings.may_found).then(|| {
             format!(
-                "its directory is empty, and no peer has answered with a cluster. If the cluster exists, check that                  the volumes are mounted, and start the other nodes. Only for a new cluster, start all listed peers, and                  {} once",
+                "its directory is empty, and no peer has answered with a cluster. If the cluster exists, check that \
+                 the volumes are mounted, and start the other nodes. Only for a new cluster, start all listed peers, and \
+                 {} once",
                 self.settings.advice.founding()
             )
         })

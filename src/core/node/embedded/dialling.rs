@@ -109,6 +109,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
         Action::Connect { link, peer, address }
     }
 
+    /// Reports that the other side has accepted the connection of an [`Action::Connect`], whose TLS handshake is still to
+    /// come. A restored node then waits for that peer even if the handshake fails. Without TLS, this call is not needed.
+    pub fn reached(&mut self, link: LinkId) {
+        if let Some(attempt) = self.dials.attempts.iter().find(|it| it.link == link) {
+            self.node.reach(&attempt.address);
+        }
+    }
+
     pub(super) fn attempt_succeeded(&mut self, link: LinkId) {
         let Some(attempt) = self.dials.attempts.iter_mut().find(|it| it.link == link) else {
             return self.early.push(Action::Close(link));

@@ -198,7 +198,10 @@ impl<'a> Diagnosis<'a> {
                 Phase::Forming if self.reports.vitals.get(&own).is_some_and(|it| it.repair.is_some()) => {
                     format!("node {own} has lost its data, and waits for a leader to replace it")
                 }
-                Phase::Forming => format!("node {own} waits for the other founders, or to be added"),
+                Phase::Forming => match &node.why_waiting {
+                    Some(why) => format!("node {own} does not serve: {why}"),
+                    None => format!("node {own} waits for the other founders, or to be added"),
+                },
                 _ if is_stranded => format!("node {own} cannot reach the leader; use another node"),
                 _ if 2 * heard <= all => {
                     format!("no majority: node {own} reaches {heard} of {all} voters; start the others")

@@ -146,10 +146,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(why) = self.why_no_full_member() {
             return Some(why);
         }
-        let standing = &self.belonging.standing;
-        if self.phase == Phase::Forming
-            && let Some(why) = standing.why_unfounded().or_else(|| standing.rivals.why_held())
-        {
+        if let Some(why) = self.why_waiting() {
             return Some(why);
         }
         Some(String::from(match self.phase {

@@ -41,7 +41,10 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         if let Some((facts, peer)) = facts.zip(dialled) {
-            let dialled = self.links.dialled_address(link).map(|address| (peer, address.into()));
+            let dialled = self.links.dialled_address(link).map(|address| (peer, String::from(address)));
+            if let Some((_, address)) = &dialled {
+                self.reach(address);
+            }
             self.send_greeting(
                 link,
                 &PeerMessage::Hello(facts),

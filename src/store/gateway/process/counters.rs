@@ -13,8 +13,8 @@ pub(in crate::gateway) struct Counters {
     pub(crate) watching: Arc<()>,
     /// The number of hash fields that have expired.
     pub(crate) expired_fields: u64,
-    /// The digest of the store's keys alone, or `None` for another service.
-    pub(crate) digest_of_keys: Option<u128>,
+    /// The digest of the store's keys alone, and what expiry has subtracted from it. `None` for another service.
+    pub(crate) digest_of_keys: Option<(u128, u128)>,
     /// The number of clients, other than subscribers, that were closed because they read too slowly.
     pub(crate) slow_readers: Cell<u64>,
     /// The last time at which a write was refused because other replies had taken the memory for its own.

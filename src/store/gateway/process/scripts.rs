@@ -40,7 +40,7 @@ impl Process {
     #[inline]
     pub fn follow_store(&mut self, store: &KvStore) {
         self.counters.expired_fields = store.expired_fields;
-        self.counters.digest_of_keys = Some(store.digest_of_keys());
+        self.counters.digest_of_keys = Some((store.digest_of_keys(), store.digest_of_expired));
         if self.scripts.sources.as_ref().is_none_or(|known| known.digest() != store.sources.digest()) {
             self.scripts.sources = Some(store.sources.clone());
         }

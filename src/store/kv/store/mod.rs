@@ -132,6 +132,8 @@ pub struct KvStore {
     pub(super) idle: local::idle::IdleTimes,
     /// The number of hash fields that were removed because they had expired.
     pub(crate) expired_fields: u64,
+    /// What expiry has subtracted from the digest of the keys since this value was made or loaded.
+    pub(crate) digest_of_expired: u128,
     /// The first key of the running pipeline command, with the hash that the prefetch has already computed for
     /// it.
     pub(super) placed: Placed,
@@ -169,6 +171,7 @@ impl KvStore {
             memo: local::memo::Memo::default(),
             idle: local::idle::IdleTimes::default(),
             expired_fields: 0,
+            digest_of_expired: 0,
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),
             expired: 0,

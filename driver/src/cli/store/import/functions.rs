@@ -5,9 +5,10 @@
 //! a function library, because a key would be visible in the user's data.
 //!
 //! Programs may use the cluster once an import by SCAN has ended, and a second run would undo their writes. So that import
-//! *seals* its mark with the digest of the keys, and a later run accepts the mark only while that digest holds.
+//! *seals* its mark with digests of the data, and a later run accepts the mark only while one of them holds.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use quorate::redis::resp::Value;
@@ -26,9 +27,8 @@ pub(super) const REPEATABLE: &str = "quorate_repeatable_import";
 /// and the others have the replication ids.
 const FROM: &str = "-- from ";
 
-/// The prefix of the line with a mark's seal, and the seal of an import that is under way.
-const SEAL: &str = "-- keys ";
-const OPEN: &str = "changing";
+/// The prefix of the line with one of a mark's seals. An import that is under way has none.
+const SEAL: &str = "-- data ";
 
 /// The source code of function libraries, by library name.
 pub(super) type Libraries = BTreeMap<Bytes, Bytes>;
@@ -89,25 +89,19 @@ impl Mark {
         let found = libraries.get(self.name.as_bytes()).map(|it| String::from_utf8_lossy(it));
         let origin = match found {
             Some(text) if self.has_written(&text) => {
-                let seal = text.lines().find_map(|line| line.strip_prefix(SEAL));
-                if self.name == UNFINISHED
-                    || seal == Some(OPEN)
-                    || seal.is_some() && seal == digest(cluster)?.as_deref()
-                {
+                let seals = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix(SEAL)));
+                if self.name == UNFINISHED || digests(cluster)?.iter().any(|it| seals.contains(&&**it)) {
                     return Ok(None);
+                } else if seals.is_empty() {
+                    ", which programs may have written: the last import was killed, or others wrote while it ran"
+                } else {
+                    ", which have changed since the last import: programs have written there, or keys were evicted"
                 }
-                ", which have changed since the last import: programs have written there, or keys have expired"
             }
             Some(_) => " from an import of another server, or of this one before a restart",
             None => "",
         };
-        let mut keys = 0_i64;
-        for db in 0..DATABASES {
-            let Value::Integer(size) = cluster.ask(db, &[b"DBSIZE"])? else {
-                return Err(unlike_redis(cluster));
-            };
-            keys = keys.saturating_add(size);
-        }
+        let keys = count_keys(cluster)?;
         libraries.retain(|name, _| !is_mark(name));
         Ok(match keys {
             0 if libraries.is_empty() => None,
@@ -130,34 +124,52 @@ impl Mark {
     /// Replaces all function libraries of the cluster with `libraries` and this mark.
     pub(super) fn set(&self, libraries: &Libraries, sender: &mut Sender<'_>) -> Done {
         let mut batch = Batch::of(&[b"FUNCTION", b"FLUSH"]);
-        batch.add(&[b"FUNCTION", b"LOAD", self.library(OPEN).as_bytes()]);
+        batch.add(&[b"FUNCTION", b"LOAD", self.library(&[]).as_bytes()]);
         sender.run(0, batch)?;
         libraries.values().try_for_each(|text| sender.admit(Entry::library(text)))
     }
 
-    /// Records the present keys of the cluster in this mark.
-    pub(super) fn seal(&self, sender: &mut Sender<'_>) -> Done {
+    /// Records the present data of the cluster in this mark, unless it has more than `most` keys. Others have then written
+    /// during the import.
+    pub(super) fn seal(&self, sender: &mut Sender<'_>, most: u64) -> Done {
         sender.flush()?;
-        let library = self.library(digest(sender.cluster())?.as_deref().unwrap_or("unknown"));
+        if count_keys(sender.cluster())? > most {
+            return Ok(());
+        }
+        let library = self.library(&digests(sender.cluster())?);
         sender.run(0, Batch::of(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()])).map(drop)
     }
 
-    fn library(&self, seal: &str) -> String {
+    fn library(&self, seals: &[String]) -> String {
         let (name, lines) = (self.name, self.lines());
-        format!("#!lua name={name}\n{lines}{SEAL}{seal}\nredis.register_function('{name}', function() end)")
+        let seals = String::from_iter(seals.iter().map(|it| format!("{SEAL}{it}\n")));
+        format!("#!lua name={name}\n{lines}{seals}redis.register_function('{name}', function() end)")
     }
 }
 
-/// Returns the digests of the keys of all groups, or `None` if a node is too old to tell.
-fn digest(cluster: &mut dyn Server) -> Done<Option<String>> {
+pub(super) fn count_keys(cluster: &mut dyn Server) -> Done<u64> {
+    (0..DATABASES).try_fold(0_u64, |sum, db| match cluster.ask(db, &[b"DBSIZE"])? {
+        Value::Integer(size) => Ok(sum.saturating_add(size.unsigned_abs())),
+        _ => Err(unlike_redis(cluster)),
+    })
+}
+
+/// Returns two digests of the functions and keys of all groups, or none if a node is too old to tell. The first is equal at
+/// all nodes. The second does not change when keys expire, but may differ after a restart.
+fn digests(cluster: &mut dyn Server) -> Done<Vec<String>> {
+    let mut functions = DefaultHasher::new();
+    of(cluster)?.iter().filter(|(name, _)| !is_mark(name)).for_each(|it| it.hash(&mut functions));
     // INFO shows the node's own state, so a read must first bring that up to date.
-    let (read, info, mut digests) = (Batch::of(&[b"DBSIZE"]), Batch::of(&[b"INFO"]), Vec::new());
+    let (read, info, mut infos) = (Batch::of(&[b"DBSIZE"]), Batch::of(&[b"INFO"]), Vec::new());
     for group in 0..cluster.groups() {
         cluster.exchange_with(group, &read)?.iter().try_for_each(|reply| cluster.accept(reply))?;
-        let info = cluster.exchange_with(group, &info)?.first().map(info_of);
-        digests.push(info.and_then(|it| it.text("digest_of_keys").map(String::from)));
+        infos.push(cluster.exchange_with(group, &info)?.first().map(info_of));
     }
-    Ok(digests.into_iter().collect::<Option<Vec<_>>>().map(|all| all.join(",")))
+    let joined = |name| {
+        let all: Vec<_> = infos.iter().map(|it| it.as_ref()?.text(name)).collect::<Option<_>>()?;
+        Some(format!("{:x},{}", functions.finish(), all.join(",")))
+    };
+    Ok(["digest_of_keys", "digest_of_writes"].into_iter().filter_map(joined).collect())
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tl
 --source-tls-cert-file, --source-tls-key-file and --source-tls-server-name.
 
   --existing replace|keep  what happens to keys of the dump that the cluster has. Without this flag,
-                           the import is refused if there are any
+                           the cluster must be empty
   --overwrite              take a cluster that is not empty, and delete what the running source lacks
   --partial                leave out what cannot come in, such as values of modules, and allow evictions
   --strings-only           take only the strings of one database, and leave out all else
@@ -254,6 +254,7 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
     let bar = bar(sizes.values().sum(), "keys");
     let mark = source.mark(REPEATABLE, masters)?;
     let libraries = functions::of_all(masters)?;
+    let before = functions::count_keys(sender.cluster())?;
     let mut copy = || {
         mark.set(&libraries, &mut sender)?;
         scan::delete_surplus(masters, &mut sender, &mut tally)?;
@@ -263,7 +264,9 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
         masters.iter_mut().try_for_each(Server::check)
     };
     // Also after a failure, because programs may use the cluster before the next attempt.
-    let done = copy().and(mark.seal(&mut sender));
+    let done = copy().and(sender.flush());
+    let most = before.saturating_sub(tally.deleted).saturating_add(sender.sent);
+    let done = done.and(mark.seal(&mut sender, most));
     bar.finish_and_clear();
     sender.end(done).map_err(|failure| {
         let ((code, text), deleted, sent) = (failure.into_parts(), tally.deleted, sender.sent);
@@ -274,9 +277,7 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
     if torn > 0 {
         say(format_args!("left out: {torn} keys that were replaced while they were read"));
     }
-    say(
-        "another run carries over what differs, deletions too, until anything else changes the cluster's keys",
-    );
+    say("another run carries over what differs, deletions too, until programs write to the cluster");
     line.advise(&[&source.shown]);
     say(format_args!("imported {} keys, deleted {deleted}, and found {equal} equal", sender.sent));
     Ok(())
@@ -352,21 +353,23 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
         link.links[0].compare_modes(it.or(census.has_other_databases.then_some(false)))
     })?;
     let was_empty = link.databases().is_ok_and(|all| all.values().all(|keys| *keys == 0));
-    if !was_empty && existing == Existing::Replace {
-        if !line.has("existing") {
-            let keys = loss::replaced_by(&mut dump, &census, &mut link)?;
-            if keys.total() > 0 {
-                return Err(Usage(format!(
-                    "the dump would replace {keys} of the cluster; nothing was written. --existing keep leaves those \
-                     keys as they are, and --existing replace accepts that loss"
-                ))
-                .into());
-            }
-        } else if let keys = loss::Keys::of(&mut link)?
-            && keys.total() > 0
-        {
-            complain(format_args!("the cluster has {keys}: the import replaces those that the dump has too"));
-        }
+    // Even a dump that replaces nothing would bring back what programs have deleted since an earlier import.
+    let has_functions =
+        |link: &mut Groups| Done::Ok(functions::of(link)?.keys().any(|it| !functions::is_mark(it)));
+    if !line.has("existing") && (!was_empty || (census.libraries > 0 && has_functions(&mut link)?)) {
+        return Err(Usage(
+            "the cluster is not empty, so the dump could undo what programs have written or deleted; nothing was \
+             written. --existing keep adds only what the cluster lacks, and --existing replace also replaces what it has"
+                .into(),
+        )
+        .into());
+    }
+    if !was_empty
+        && existing == Existing::Replace
+        && let keys = loss::Keys::of(&mut link)?
+        && keys.total() > 0
+    {
+        complain(format_args!("the cluster has {keys}: the import replaces those that the dump has too"));
     }
     let (mut sender, mut done, bar) = (line.sender(&mut link, None)?, Ok(()), bar(census.keys, "keys"));
     sender.existing = existing;

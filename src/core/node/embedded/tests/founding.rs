@@ -167,6 +167,19 @@ fn restored_node_waits_until_the_old_nodes_have_stopped() {
 }
 
 #[test]
+fn restored_node_waits_for_a_listed_peer_that_is_up_and_silent() {
+    let mut hosts = Hosts::of(3);
+    hosts.crash(1);
+    hosts.crash(3);
+    hosts.muted.insert(2);
+    restore(&mut hosts, 1);
+    hosts.run_for(60 * SECOND);
+    assert_health(&hosts, 1, "not ready: it was restored, and waits because its peer at \"node:2\" accepts");
+    hosts.crash(2);
+    hosts.run_until(Hosts::are_ready);
+}
+
+#[test]
 fn nodes_that_restore_one_backup_at_once_all_wait() {
     let mut hosts = Hosts::none();
     (1..=3).for_each(|id| restore(&mut hosts, id));

@@ -359,8 +359,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "log_held_bytes:{}\r\n", raft.log_bytes)?;
     }
     write!(to, "digest:{:032x}\r\nmembers:{}\r\n", node.digest, node.members.len())?;
-    if let Some(digest) = process.counters.digest_of_keys {
-        write!(to, "digest_of_keys:{digest:032x}\r\n")?;
+    if let Some((digest, expired)) = process.counters.digest_of_keys {
+        let unexpired = digest.wrapping_add(expired);
+        write!(to, "digest_of_keys:{digest:032x}\r\ndigest_of_writes:{unexpired:032x}\r\n")?;
     }
     write!(to, "mode:{}\r\n", process.guards.options.mode())?;
     let addresses: Vec<_> = node
@@ -391,6 +392,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
     let absent: Vec<_> =
         node.members.keys().filter(|id| !node.connected.contains(id)).map(ToString::to_string).collect();
     write!(to, "absent_members:{}\r\n", absent.join(","))?;
+    if let Some(why) = &node.why_waiting {
+        write!(to, "waits:{why}\r\n")?;
+    }
     write!(to, "sessions:{}\r\nrequests_pending:{}\r\n", node.sessions, node.pending)?;
     if let Some(bytes) = process.usage.bytes {
         write!(to, "data_bytes:{bytes}\r\ndata_limit:{}\r\n", process.access.catalog().memory_limit().bytes)?;

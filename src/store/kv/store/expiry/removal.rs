@@ -63,6 +63,7 @@ impl KvStore {
         if !self.databases.iter().any(|it| is_due(&it.deadlines) || is_due(&it.field_deadlines)) {
             return;
         }
+        let whole = self.digest_of_keys().wrapping_add(self.digest_of_expired);
         while most > 0 && self.remove_soonest(false) {
             most -= 1;
         }
@@ -71,6 +72,7 @@ impl KvStore {
         {
             most = most.saturating_sub(self.remove_fields(due, most).max(1));
         }
+        self.digest_of_expired = whole.wrapping_sub(self.digest_of_keys());
     }
 
     fn due_field(&self) -> Option<Due> {
