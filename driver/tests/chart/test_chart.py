@@ -2,6 +2,7 @@
 
 import os
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import redis
 import yaml
@@ -144,7 +145,13 @@ def test_users_change_without_a_restart_and_another_secret_is_rolled_out(kuberne
 def test_a_release_of_the_last_chart_is_upgraded_with_its_old_values(kubernetes, tmp_path):
     it = Release(kubernetes, "older")
     sh(f"git -C {ROOT} archive 51bd09d dist/chart | tar -x -C {tmp_path}")
-    sh(f"helm -n older install q {tmp_path}/dist/chart --set {it.values}")
+    with ThreadPoolExecutor() as pool:
+        installed = pool.submit(sh, f"helm -n older install q {tmp_path}/dist/chart --set {it.values}")
+        # That chart runs the image of this build here, whose nodes found no cluster by themselves.
+        until(lambda: sum(pod.space == "older" and pod.name[2:].isdigit() for pod in list(kubernetes.pods.values())) == 3, 120)
+        until(lambda: "'quorate init'" in it.pod("q-0").log.read_text(), 120)
+        it.quorate("init --timeout-ms=60000")
+        installed.result()
     client = it.client()
     assert client.set("k", "v")
     with workers(client), it.logs_on_failure():

@@ -14,7 +14,7 @@ from tls import group
     "page, expected",
     [
         ("users", "no permissions to run the 'flushall'"),
-        ("backup", "imported 1 keys"),
+        ("backup", "compared 1 keys: no difference"),
         ("operations", "ok caught-up"),
         ("recovery", "imported 2 keys"),
         ("shards", "added group 4"),

@@ -22,6 +22,7 @@ pub fn open_direct(_: &Path) -> Option<File> {
     None
 }
 
+/// Returns `false`, because only Linux is asked whether a file system is in memory.
 pub const fn is_in_memory(_: &Path) -> bool {
     false
 }
