@@ -93,9 +93,12 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether `peer` may have admitted its requests by outdated permissions. An embedded node has no users.
     #[inline]
     pub(in crate::node) fn has_old_catalog(&self, peer: NodeId) -> bool {
-        let Some(newest) = self.newest_amendment().filter(|_| !self.is_embedded) else { return false };
+        let Some(replica) = self.replica().filter(|_| !self.is_embedded) else { return false };
+        // A change that this node has awaited may never have been committed, and then no peer reports it.
+        let newest =
+            self.awaited_amendment.filter(|_| self.awaits_catalog()).unwrap_or(replica.catalog().changed());
         let theirs = self.links.incarnation(peer).and_then(|it| it.announcement.amendment);
-        theirs.is_none_or(|it| rank(&it) < rank(&newest)) && self.reports_amendments(peer)
+        rank(&theirs.unwrap_or(LogId::ZERO)) < rank(&newest) && self.reports_amendments(peer)
     }
 
     /// Returns the log position of the newest catalog change that this node knows of in its own cluster,

@@ -238,6 +238,8 @@ impl<S: StateMachine> Node<S> {
             return self.close_link(link, out);
         }
         self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
+        // This node may have applied a change since its own greeting.
+        self.reported_amendment = crate::raft::LogId::ZERO;
         let is_unknown = self.links.incarnation(peer).is_none();
         let has_restarted = self.links.set_incarnation(peer, incarnation);
         if has_restarted && self.member.is_some() {

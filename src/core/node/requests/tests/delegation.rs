@@ -41,7 +41,11 @@ fn other_follower(leader: &Lone) -> NodeId {
 fn leader_refuses_a_follower_until_that_has_applied_the_newest_amendment() {
     use crate::codec::letter::{Content, Letter};
     let mut leader = Lone::leader();
-    let amendment = leader.node.replica().unwrap().applied();
+    // The log has passed this position without such a change.
+    let applied = leader.node.replica().unwrap().applied();
+    leader.node.await_amendment(Some(applied));
+    assert_eq!(leader.forward(6, read()).answers, []);
+    let amendment = crate::raft::LogId::new(applied.term, applied.index + 9);
     leader.node.await_amendment(Some(amendment));
     assert_eq!(leader.forward(7, write("a")).answers, [(7, refused(Refused::Busy))]);
     assert_eq!(leader.forward(8, read()).answers, [(8, refused(Refused::Busy))]);
