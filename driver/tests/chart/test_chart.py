@@ -148,7 +148,8 @@ def test_a_release_of_the_last_chart_is_upgraded_with_its_old_values(kubernetes,
     with ThreadPoolExecutor() as pool:
         installed = pool.submit(sh, f"helm -n older install q {tmp_path}/dist/chart --set {it.values}")
         # That chart runs the image of this build here, whose nodes found no cluster by themselves.
-        until(lambda: sum(pod.space == "older" and pod.name[2:].isdigit() for pod in list(kubernetes.pods.values())) == 3, 120)
+        pods = kubernetes.pods.values()
+        until(lambda: sum(pod.space == "older" and pod.name[2:].isdigit() for pod in list(pods)) == 3, 120)
         until(lambda: "'quorate init'" in it.pod("q-0").log.read_text(), 120)
         it.quorate("init --timeout-ms=60000")
         installed.result()

@@ -59,7 +59,8 @@ def test_the_backup_unit_removes_only_the_backups_of_its_own_cluster(tmp_path):
 
     def back_up_days_ago(nodes, name):
         flags = f"--connect 127.0.0.1:{nodes.client[1]}"
-        subprocess.run(line.replace("--config /etc/quorate/backup.toml", flags).replace("%%", "%"), shell=True, check=True)
+        command = line.replace("--config /etc/quorate/backup.toml", flags).replace("%%", "%")
+        subprocess.run(command, shell=True, check=True)
         [new] = tmp_path.glob("2*.qs")
         old = new.rename(tmp_path / f"{name}-{new.name}")
         os.utime(old, (time.time() - 80 * 3600,) * 2)

@@ -1,6 +1,7 @@
 """Runs clusters with a secret between network namespaces, under writes: test_secret.py NEW_NODE RELEASED_NODE
 
-Start this in a network of its own, where it captures every packet. Nodes with odd ids run on mio, and the others on tokio.
+Start this in a network of its own, where it captures every packet. Nodes with odd ids run on mio, and the
+others on tokio.
 """
 
 import base64
@@ -46,7 +47,8 @@ class Site:
             run(f"{self.inside(i)} ip address add 10.9.0.{i}/24 dev wire")
             run(f"{self.inside(i)} ip link set wire up")
         stack.callback(self.clear)
-        new = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 1 -subj /CN=x -keyout {self.root}"
+        new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -days 1 -subj /CN=x"
+        new += f" -keyout {self.root}"
         run(f"{new}/ca.key -out {self.root}/ca.crt")
         signed = f"-CA {self.root}/ca.crt -CAkey {self.root}/ca.key -addext basicConstraints=critical,CA:FALSE"
         run(f"{new}/door.key -out {self.root}/door.crt {signed} -addext subjectAltName=IP:10.9.0.1")
@@ -137,7 +139,8 @@ def roll(site, new, old):
     assert VALUE in site.seen, "the capture misses plain traffic"
 
     site.nodes.pop(3).kill()
-    forgetful = subprocess.run(site.line(3, new, 3), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+    line = site.line(3, new, 3)
+    forgetful = subprocess.run(line, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
     assert forgetful.returncode and "Config::secret" in forgetful.stderr, forgetful
     site.await_writes()
     for i, build in (3, new), (1, new), (3, old), (2, new), (3, new):
