@@ -89,7 +89,8 @@ fn recover_builds_a_new_cluster_from_one_surviving_disk() {
     let places = cluster.fleet.places().to_vec();
     let start = format!("quorate serve --id 3 --data-dir {} --cluster {}", new.display(), at(&places[2]));
     assert!(said.contains(&start), "{said}");
-    assert!(said.contains(&format!("--cluster {},{}", at(&places[2]), at(&places[1]))), "{said}");
+    let all = [2, 0, 1].map(|it| at(&places[it])).join(",");
+    assert_eq!(said.matches(&format!("--cluster {all}\n")).count(), 3, "{said}");
 
     // The recovered node serves at its old addresses, and clients of the old cluster continue with their
     // existing sessions. All nodes keep their original flags.
