@@ -199,6 +199,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.view_to_compare()
     }
 
+    fn is_slow_to_compare(&self) -> bool {
+        self.state.is_slow_to_compare()
+    }
+
     fn feature_level() -> u64 {
         S::feature_level()
     }

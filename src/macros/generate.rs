@@ -56,10 +56,14 @@ impl Service {
             [true, false].map(|it| Vec::from_iter(self.calls(it).map(|call| self.arm(call))));
         let (patterns, levels): (Vec<_>, Vec<_>) =
             self.calls.iter().filter_map(|call| Some((self.request(call), call.level.as_ref()?))).unzip();
+        let least = self.level.as_ref().map_or(quote!(0), |it| quote!(#it));
         let hooks = self.hooks.iter().map(|hook| match hook.to_string().as_str() {
             "expire" => {
                 quote!(fn expire(&mut self, #context: #core::Context) { Self::#hook(self, #context) })
             }
+            "after_load" => quote! {
+                const AFTER_LOAD: ::core::option::Option<fn(&mut Self)> = ::core::option::Option::Some(Self::#hook);
+            },
             "digest" => quote!(fn digest(&self) -> u128 { Self::#hook(self) }),
             _ => quote!(fn next_deadline(&self) -> ::core::option::Option<u64> { Self::#hook(self) }),
         });
@@ -72,7 +76,7 @@ impl Service {
                 type Reply = #reply;
 
                 const LEVEL: u64 = {
-                    let highest: u64 = 0;
+                    let highest: u64 = #least;
                     #(let highest = if highest < #levels { #levels } else { highest };)*
                     highest
                 };

@@ -17,10 +17,11 @@ pub(crate) const TAKEN: &str = "add_learner align_states as_async backup backup_
     write_once write_until_known";
 
 /// The methods that belong to `Model`, each with its number of arguments and its signature.
-const HOOKS: [(&str, usize, &str); 3] = [
+const HOOKS: [(&str, usize, &str); 4] = [
     ("next_deadline", 1, "fn next_deadline(&self) -> Option<u64>"),
     ("expire", 2, "fn expire(&mut self, context: Context)"),
     ("digest", 1, "fn digest(&self) -> u128"),
+    ("after_load", 1, "fn after_load(&mut self)"),
 ];
 
 pub(crate) struct Service {
@@ -29,6 +30,8 @@ pub(crate) struct Service {
     pub(crate) state: Type,
     /// The last part of the state's path, with which the generated names begin.
     pub(crate) name: Ident,
+    /// The feature level of the build, if it is to be higher than those of its commands.
+    pub(crate) level: Option<syn::Expr>,
     pub(crate) calls: Vec<Call>,
     pub(crate) hooks: Vec<Ident>,
 }
@@ -88,7 +91,7 @@ pub(crate) fn service(
             }
         }
     }
-    let timers = service.iter().flat_map(|it| &it.hooks).filter(|it| *it != "digest");
+    let timers = service.iter().flat_map(|it| &it.hooks).filter(|it| *it == HOOKS[0].0 || *it == HOOKS[1].0);
     if let [alone] = timers.collect::<Vec<_>>()[..] {
         let message = format!("expiry needs both `{}` and `{}` in this block", HOOKS[0].2, HOOKS[1].2);
         errors.push(Error::new_spanned(alone, message));
@@ -98,11 +101,15 @@ pub(crate) fn service(
 
 impl Service {
     fn new(mut core: TokenStream, options: TokenStream, block: &ItemImpl) -> Result<Self> {
+        let mut level = None;
         let option = syn::meta::parser(|option| {
-            if !option.path.is_ident("crate") {
-                return Err(option.error("the only option of #[calls] is `crate = path`"));
+            if option.path.is_ident("crate") {
+                core = option.value()?.parse::<syn::Path>()?.into_token_stream();
+            } else if option.path.is_ident("level") {
+                level = Some(option.value()?.parse()?);
+            } else {
+                return Err(option.error("the options of #[calls] are `level = number` and `crate = path`"));
             }
-            core = option.value()?.parse::<syn::Path>()?.into_token_stream();
             Ok(())
         });
         option.parse2(options)?;
@@ -118,6 +125,7 @@ impl Service {
             core,
             state: (*block.self_ty).clone(),
             name: name.unraw(),
+            level,
             calls: Vec::new(),
             hooks: Vec::new(),
         })

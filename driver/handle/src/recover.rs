@@ -190,6 +190,7 @@ impl<S: StateMachine> Recovery<S> {
     ///
     /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
     /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
+    /// * Their states differ, and none is that of most voters. [`History::trust`](crate::History::trust) then chooses.
     /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
     ///   such a command.
     /// * `S` is a state on disk, which needs [`read_on_disk`](Self::read_on_disk). The kind of this error is `Unsupported`.
@@ -197,6 +198,7 @@ impl<S: StateMachine> Recovery<S> {
         let directories = Directories::open::<S>(directories)?;
         let last = Until::Index(directories.salvage.plan.reach());
         let replay = directories.salvage.at(last)?.ok_or_else(|| directories.no_state())?;
+        let replay = directories.salvage.of_majority(replay)?;
         Ok(Self::of(directories, replay))
     }
 

@@ -76,7 +76,7 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, ClientConfig, Config, Failure, History, HistoryError, Loss, MemoryDisk,
+    Applied, ClientConfig, Config, Failure, History, HistoryError, Loss, MemoryDisk, Panicked,
     QueryWatch as AsyncQueryWatch, Recovery, RecoveryReport, Retention, StartError, Storage, Until,
     Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };

@@ -288,6 +288,10 @@ impl<A: App> Database for Sqlite<A> {
         A::level(command)
     }
 
+    fn reply_to_panic(message: &str) -> Option<Outcome<A>> {
+        Some(Err(crate::Error::of_panic(message).into()))
+    }
+
     fn raised(&mut self, level: u64) -> Result<(), StateError> {
         self.write(|writer| {
             writer.level = level;
@@ -338,6 +342,10 @@ impl<A: App> Durable for Sqlite<A> {
         open.bound_wal(|| fs4::available_space(&self.directory).or(Ok(u64::MAX / 2)))?;
         lock(&self.shared.warnings).has_long_wal = open.has_long_wal();
         Ok(())
+    }
+
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        self.write(Writer::roll_back)
     }
 
     fn sync(&mut self) -> Result<(), StateError> {

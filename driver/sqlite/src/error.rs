@@ -83,6 +83,10 @@ impl Error {
         Self { kind, message: message.into(), code: None }
     }
 
+    pub(crate) fn of_panic(message: &str) -> Self {
+        Self::new(ErrorKind::Panicked, format!("the code has panicked, and nothing was changed: {message}"))
+    }
+
     pub(crate) fn refused(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Refused, message)
     }

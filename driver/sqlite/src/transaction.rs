@@ -5,6 +5,7 @@
 
 mod controls;
 
+use std::any::Any;
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
@@ -21,7 +22,7 @@ use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::rules::Rules;
-use crate::{Error, ErrorKind, words};
+use crate::{Error, words};
 
 pub(crate) const LAST_ROWID: &str =
     "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
@@ -82,6 +83,8 @@ pub struct Transaction<'a> {
     pub(crate) keeps_rows: Cell<bool>,
     pub(crate) drops: RefCell<Drops>,
     pub(crate) controls: Controls,
+    /// The panic that has ended the command.
+    pub(crate) panic: Cell<Option<Box<dyn Any + Send>>>,
 }
 
 type Visit<'a> = &'a mut dyn FnMut(&Row<'_>) -> rusqlite::Result<bool>;
@@ -123,7 +126,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Returns what `read` makes of the first row. Fails with [`ErrorKind::NoRows`] if there is none.
+    /// Returns what `read` makes of the first row. Fails with [`ErrorKind::NoRows`](crate::ErrorKind::NoRows) if there is none.
     pub fn query_row<T>(
         &self,
         sql: &str,
@@ -197,6 +200,7 @@ impl<'a> Transaction<'a> {
             keeps_rows,
             drops,
             controls,
+            panic: Cell::new(None),
         }
     }
 
@@ -211,9 +215,9 @@ impl<'a> Transaction<'a> {
         let result = result.unwrap_or_else(|payload| {
             let text =
                 payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
-            let text =
-                format!("the code has panicked, and nothing was changed: {}", text.unwrap_or_default());
-            Err(Error::new(ErrorKind::Panicked, text).into())
+            let error = Error::of_panic(text.unwrap_or_default());
+            self.panic.set(Some(payload));
+            Err(error.into())
         });
         self.doom.get().map_or(result, |doom| Err(doom.clone().into()))
     }

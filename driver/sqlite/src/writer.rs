@@ -168,6 +168,17 @@ impl<A: App> Writer<A> {
         self.guarded.run("COMMIT TRANSACTION quorate_records")
     }
 
+    /// Undoes the open batch. An upgrade of the cluster ends its batch, so only the feature level may have changed.
+    pub(crate) fn roll_back(&mut self) -> rusqlite::Result<()> {
+        if !self.guarded.db.is_autocommit() {
+            self.guarded.run("ROLLBACK TRANSACTION quorate_records")?;
+        }
+        self.batch.clear();
+        self.level = self.stored_level;
+        self.is_vacuum_due.set(false);
+        self.guarded.reload_schema()
+    }
+
     pub(crate) fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
         let (outcome, is_kept) = self.attempt(context, self.level, command.clone())?;
         if is_kept {
@@ -215,6 +226,11 @@ impl<A: App> Writer<A> {
             guarded.reload_schema()?;
         }
         self.is_vacuum_due.set(self.is_vacuum_due.get() || (is_kept && tx.controls.wants_vacuum.get()));
+        // Before cluster version 11, each node makes an error of a panic by itself, and such logs must replay alike.
+        let is_taken_back = self.version.is_some_and(|it| it >= 11) && !self.is_on_its_own.get();
+        if let Some(panic) = tx.panic.take().filter(|_| is_taken_back) {
+            std::panic::resume_unwind(panic);
+        }
         Ok((outcome, is_kept))
     }
 

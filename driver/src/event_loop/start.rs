@@ -134,13 +134,7 @@ where
         node.set_options(if is_set { options.entry_cost(None) } else { options });
         // An `App` gives no estimates of its work, unlike the store.
         if S::PROGRAM.is_some() {
-            node.supervise(quorate_files::SUPERVISOR.reply_to_panic(|message, out| {
-                let text = format!(
-                    "ERR the command has panicked, and has changed nothing: {}",
-                    message.escape_debug()
-                );
-                quorate::redis::resp::write::error(out, &text);
-            }));
+            node.supervise(quorate_files::SUPERVISOR);
         }
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);

@@ -105,7 +105,7 @@ fn heavy_command_that_runs_for_five_seconds_causes_no_election() {
 }
 
 #[test]
-fn a_panic_of_the_state_machine_is_reported_with_its_message() {
+fn write_of_an_app_that_panics_fails_alone_and_is_logged() {
     let Some(directory) = Alone::enter() else { return };
     let places = places(directory.path(), 1);
     let (sender, lines) = std::sync::mpsc::channel();
@@ -113,9 +113,12 @@ fn a_panic_of_the_state_machine_is_reported_with_its_message() {
         .set(crate::server::named)
         .log(move |line| drop(sender.send(line.0.clone())));
     let node = server.set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE)).start().unwrap();
-    assert_eq!(node.handle().call(&["CRASH"]).wait(), Err(quorate_driver::CallError::NotKnown));
-    assert_eq!(node.wait().unwrap_err().to_string(), "the node has panicked: the app has a bug");
-    assert!(lines.try_iter().any(|it| it.contains("the app has a bug, in the log entry at index")));
+    for _ in 0..2 {
+        let reply = format!("{:?}", node.handle().call(&["CRASH"]).wait());
+        assert!(reply.contains("has panicked, and has changed nothing: the app has a bug"), "{reply}");
+    }
+    node.stop(PATIENCE).unwrap();
+    assert!(lines.try_iter().any(|it| it.contains("the command `CRASH` at index")));
 }
 
 /// An app that notes the threads on which it is cloned.

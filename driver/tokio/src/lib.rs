@@ -110,8 +110,9 @@ pub use quorate_files::Files;
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, Client, ClientConfig, Config, Failure, History, HistoryError, Loss, QueryWatch, Recovery,
-    RecoveryReport, Retention, StartError, Storage, Until, Watch, WatchError, found_from, recover, restore,
+    Applied, Client, ClientConfig, Config, Failure, History, HistoryError, Loss, Panicked, QueryWatch,
+    Recovery, RecoveryReport, Retention, StartError, Storage, Until, Watch, WatchError, found_from, recover,
+    restore,
 };
 #[doc(inline)]
 pub use quorate_macros::calls_in_tokio as calls;

@@ -115,7 +115,7 @@ pub enum CallError {
     /// The call has run, but its reply cannot be deserialized into the type that this build expects. Holds
     /// serde's error message.
     UnreadableReply(String),
-    /// The query has panicked. The node goes on. Holds the panic's message.
+    /// The command or the query has panicked, and has changed nothing. The cluster goes on. Holds the panic's message.
     Panicked(String),
     /// The snapshot that was asked for has failed. The node keeps its log, and goes on. Holds the reason.
     NotSaved(String),
@@ -171,7 +171,7 @@ impl fmt::Display for CallError {
             Self::Refused(Refused::Busy) => {
                 f.write_str("not done: too many requests are in progress; call again after a pause")
             }
-            Self::Panicked(message) => write!(f, "not done: the query has panicked: {message}"),
+            Self::Panicked(message) => write!(f, "not done: the call has panicked: {message}"),
             Self::NotFounded(why) => write!(f, "no cluster was founded: {why}"),
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::UnreadableCommand(why) => write!(

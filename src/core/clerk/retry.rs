@@ -127,7 +127,7 @@ impl<T> Clerk<T> {
                 self.target = position.unwrap_or(self.target);
                 position.is_some()
             }
-            Refused::NoLeader | Refused::Stopping | Refused::TimedOut => {
+            Refused::NoLeader | Refused::Stopping | Refused::TimedOut | Refused::Doubted => {
                 self.avoid(node);
                 true
             }
@@ -138,6 +138,7 @@ impl<T> Clerk<T> {
             | Refused::Transfer(_)
             | Refused::Raise(_)
             | Refused::NotRaised
+            | Refused::Split
             | Refused::TooManyBlocked => false,
         }
     }

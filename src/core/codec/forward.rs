@@ -261,7 +261,8 @@ pub(crate) const fn session_error(code: u64) -> Option<SessionError> {
 pub(crate) const fn refused_code(refused: Refused) -> u64 {
     match refused {
         // `NotLeader` never gets here: `Answered::pack` encodes it as kind 5, together with the leader's id.
-        Refused::NotLeader(_) | Refused::NoLeader => 0,
+        // A remote client tries another node after either of the other two.
+        Refused::NotLeader(_) | Refused::NoLeader | Refused::Doubted => 0,
         Refused::Busy => 1,
         Refused::TooLarge => 2,
         Refused::DiskFull => 3,
@@ -273,6 +274,8 @@ pub(crate) const fn refused_code(refused: Refused) -> u64 {
         Refused::NotRaised => 8,
         // Only blocking commands get this refusal, and every build that forwards them knows code 9.
         Refused::TooManyBlocked => 9,
+        // This occurs from cluster version 11 on.
+        Refused::Split => 10,
         // Unreachable in practice: `Answered::pack` encodes these three refusals as kind 7.
         Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_) => u64::MAX,
     }
@@ -290,6 +293,7 @@ pub(crate) const fn refused(code: u64) -> Option<Refused> {
         7 => Refused::Transferring,
         8 => Refused::NotRaised,
         9 => Refused::TooManyBlocked,
+        10 => Refused::Split,
         _ => return None,
     })
 }

@@ -170,7 +170,13 @@ fn letters_of_members() -> impl Iterator<Item = Content> {
         Content::Readable { id: 1, problem: None },
         Content::Readable { id: 1, problem: Some("why".into()) },
         Content::Compare(4096),
-        Content::Fingerprint { index: 4096, fingerprint, has_changed: true },
+        Content::Fingerprint {
+            index: 4096,
+            fingerprint,
+            has_changed: true,
+            is_doubted: false,
+            was_repaired: false,
+        },
         Content::Aligned(4096),
     ])
 }

@@ -3,6 +3,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,12 +33,38 @@ pub(crate) enum Content {
     Readable { id: u64, problem: Option<String> },
     /// A leader asks for the fingerprint of the state at this index.
     Compare(LogIndex),
-    /// The fingerprint of the sender's state, and whether its replay has given other results than before.
-    Fingerprint { index: LogIndex, fingerprint: Fingerprint, has_changed: bool },
+    /// The sender's [`Claim`] about its state at this index.
+    Fingerprint {
+        index: LogIndex,
+        fingerprint: Fingerprint,
+        has_changed: bool,
+        #[serde(default, skip_serializing_if = "Not::not")]
+        is_doubted: bool,
+        #[serde(default, skip_serializing_if = "Not::not")]
+        was_repaired: bool,
+    },
     /// All members have taken the leader's state, so the differences up to this index are gone.
     Aligned(LogIndex),
     /// The sender judges its clients by the catalog as of this change. This goes only to builds of cluster version 11.
     Amended(crate::raft::LogId),
+}
+
+/// What a node says about its state in a comparison.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub(crate) fingerprint: Fingerprint,
+    /// Whether the node's replay has given other results than before.
+    pub(crate) has_changed: bool,
+    /// Whether an earlier comparison has found the state wrong.
+    pub(crate) is_doubted: bool,
+    /// Whether a leader has replaced a wrong state of this process.
+    pub(crate) was_repaired: bool,
+}
+
+impl Claim {
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        self.fingerprint.agrees_with(&other.fingerprint)
+    }
 }
 
 /// A call that only the leader can carry out.

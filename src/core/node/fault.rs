@@ -13,7 +13,7 @@ pub enum Fault {
     Raft(raft::Fault),
     /// A disk operation failed. Nothing that depended on the operation has been acknowledged.
     Disk(DiskError),
-    /// The data directory cannot be used as it is. The text says why, and how to repair it.
+    /// The data directory cannot be used as it is, or the state's type cannot be stored there. The text says why, and how to repair it.
     Directory(alloc::string::String),
     /// The other members reject this node, for example because it was removed. The text says why, and what to
     /// do.

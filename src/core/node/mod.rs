@@ -299,8 +299,11 @@ impl<S: StateMachine> Node<S> {
     /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.validate()?;
-        let node = Self::blank(config, now);
-        node.open_directory(out);
+        let mut node = Self::blank(config, now);
+        match S::PROGRAM.map_or(Ok(()), |it| (it.check_state)()) {
+            Ok(()) => node.open_directory(out),
+            Err(why) => node.halt(Fault::Directory(why), out),
+        }
         Ok(node)
     }
 

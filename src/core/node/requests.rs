@@ -380,6 +380,7 @@ impl<S: StateMachine> Node<S> {
         let long = self.is_long(request);
         match request {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
+            _ if self.is_doubted() && Self::needs_state(request) => Some(Refused::Doubted),
             Request::ReadLocal(_) => self.floor.is_below().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Part { .. } => Some(Refused::TooLarge),
@@ -404,9 +405,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns where to send requests now. Returns `None` if no leader is reachable, if this node is
-    /// transferring its leadership, or if it expects the upgrade to the floor.
+    /// transferring its leadership, has not checked its replay yet, or expects the upgrade to the floor.
     fn destination(&self) -> Option<Destination> {
-        let replica = self.replica()?;
+        let replica = self.replica().filter(|_| !self.is_unchecked())?;
         if self.floor.is_below() {
             return self
                 .leader

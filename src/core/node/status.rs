@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::{Addresses, Member, Node};
 use crate::gather::gather;
-use crate::raft::{Configuration, DiskId, LogIndex, NodeId};
+use crate::raft::{Configuration, DiskId, LogIndex, NodeId, Version};
 use crate::replica::{Saves, StateMachine, StateSize};
 
 /// A point-in-time report of a node's state, used for status output and for redirecting clients.
@@ -20,6 +20,10 @@ pub struct Status {
     pub phase: Phase,
     /// Why the node stays in [`Phase::Forming`], if it waits to be founded or for another cluster to stop.
     pub why_waiting: Option<String>,
+    /// The cluster version and the feature level that this node has applied.
+    pub version: Version,
+    /// The highest cluster version and feature level that this node's build supports.
+    pub build_version: Version,
     /// The cluster id, or `None` until the data directory belongs to a cluster.
     pub cluster: Option<u128>,
     /// The status of the Raft core, or `None` until it has started.
@@ -130,6 +134,8 @@ pub struct Counters {
     pub repairs: u64,
     /// The number of comparisons in which a peer's digest or replies differed from this node's.
     pub disagreements: u64,
+    /// The number of commands that have panicked while this node led, and that it has taken back.
+    pub panics: u64,
 }
 
 impl<S: StateMachine> Node<S> {
@@ -155,6 +161,8 @@ impl<S: StateMachine> Node<S> {
             id: own,
             phase: self.phase,
             why_waiting: self.why_waiting(),
+            version: self.version(),
+            build_version: self.can_do(),
             cluster: self.identity.and_then(|identity| identity.cluster),
             raft: self.member.as_ref().map(|member| member.replica.status()),
             matched: gather(raft.into_iter().flat_map(crate::raft::Raft::matched)),

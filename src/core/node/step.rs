@@ -116,6 +116,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.report_reads(out);
         self.report_amendment(out);
+        self.tend_overwriting(out);
         loop {
             self.tend_floor(out);
             self.tend_read_gate();
@@ -265,6 +266,9 @@ impl<S: StateMachine> Node<S> {
             }
         }
         self.outbox = Some(outbox);
+        if S::PROGRAM.is_some() && self.fault.is_none() {
+            self.tend_panics(out);
+        }
         if let Some(told) = told {
             self.invalidate(told, out);
         }
@@ -285,6 +289,9 @@ impl<S: StateMachine> Node<S> {
             replica::Action::LongReply { tag, view } => self.begin_chunks(tag, view, out),
             replica::Action::RunScript(script) => self.start_background_task(Action::RunScript(script), out),
             replica::Action::RunTask(task) => self.start_background_task(Action::RunTask(task), out),
+            replica::Action::SaveSnapshot { point, view } if self.is_doubted() => {
+                self.keep_doubted(&point, *view, out)
+            }
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
                 // In an upgraded cluster, mark the directory before saving the snapshot. The snapshot lets the

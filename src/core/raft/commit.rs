@@ -28,11 +28,15 @@ impl Raft {
         // can still be overwritten even if a majority has it (figure 8, trap 9).
         let mut is_of_this_term = self.log.term(index) == Some(self.hard.term);
         planted!("earlier-term-is-counted" => is_of_this_term = true);
-        if is_of_this_term && index > self.commit {
+        if is_of_this_term && index > self.agreed() {
             if self.is_thrifty {
                 self.note_majority(index);
             }
-            self.commit_to(index);
+            if let State::Leader(lead) = &mut self.state {
+                lead.agreed = index;
+            }
+            planted!("commit-precedes-the-trial" => self.commit_to(index));
+            self.commit_to(index.min(self.first_on_trial() - 1));
         }
     }
 
@@ -50,20 +54,21 @@ impl Raft {
             lead.uncommitted = lead.uncommitted.saturating_sub(committed);
             let awaited = lead.first.max(lead.reads.floor);
             if index >= awaited && self.commit < awaited {
-                lead.reads.open(index);
+                lead.reads.open(index.max(lead.agreed));
             }
         }
         self.membership.committed(self.commit, index);
         self.commit = index;
     }
 
-    /// Emits `Apply` actions for the entries that are committed but not yet applied.
+    /// Emits `Apply` actions for the entries that are committed or on trial, but not yet applied.
     #[inline]
     pub(super) fn apply(&mut self, out: &mut Actions) {
-        while self.applied < self.commit {
+        let last = self.agreed();
+        while self.applied < last {
             let from = self.applied + 1;
             out.add(|| {
-                let entries = self.log.fitting_run(from, self.commit, APPLY_BYTES);
+                let entries = self.log.fitting_run(from, last, APPLY_BYTES);
                 self.applied = entries.last_id().map_or(from, |last| last.index);
                 Action::Apply(entries)
             });

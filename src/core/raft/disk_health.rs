@@ -29,6 +29,10 @@ pub enum DiskTrouble {
     StateStalls,
     /// The state on disk has a damaged page, so the node can make no copy for a follower.
     DatabaseDamaged,
+    /// The state differs from the cluster's, or its replay has given other results.
+    StateDoubted,
+    /// A command has panicked, and the node is loading its state again.
+    StateLost,
 }
 
 /// The condition of the state, as `replica/stalls.rs` judges it.
@@ -49,6 +53,8 @@ impl core::fmt::Display for DiskTrouble {
             Self::DatabaseStalls => "the database of this node has stalled",
             Self::StateStalls => "the state of this node has stalled",
             Self::DatabaseDamaged => "the database of this node is damaged",
+            Self::StateDoubted => "the state of this node may be wrong",
+            Self::StateLost => "this node loads its state again",
         })
     }
 }
@@ -145,7 +151,11 @@ impl Raft {
             DiskTrouble::Hangs => others > self.writes.persisted(),
             DiskTrouble::Full => others == self.log.last().index,
             // Acknowledgements say nothing about a state, so the successor judges its own.
-            DiskTrouble::DatabaseStalls | DiskTrouble::StateStalls | DiskTrouble::DatabaseDamaged => true,
+            DiskTrouble::DatabaseStalls
+            | DiskTrouble::StateStalls
+            | DiskTrouble::DatabaseDamaged
+            | DiskTrouble::StateDoubted
+            | DiskTrouble::StateLost => true,
         };
         let is_fit = |id: &NodeId| matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

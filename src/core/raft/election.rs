@@ -263,7 +263,10 @@ impl Raft {
     /// are durable, including this node's own vote.
     fn become_leader(&mut self, out: &mut Actions) {
         let Some(votes) = self.take_campaign() else { return };
+        let void = self.cut_failed_entry();
         let (me, now, last) = (self.config.id, self.now, self.log.last());
+        let mut passed = last.index + 1 + u64::from(void.is_some());
+        planted!("inherited-entry-is-on-trial" => passed = self.commit);
         let peer = |id: NodeId| {
             let mut peer = Progress::new(last.index + 1, now.mono);
             peer.clock = votes.clocks.get(&id).copied();
@@ -292,6 +295,8 @@ impl Raft {
             timed_at: 0,
             round_trip: 0,
             first: last.index + 1,
+            agreed: 0,
+            passed,
             settled: None,
             handover: None,
             lease: Lease::default(),
@@ -301,6 +306,9 @@ impl Raft {
         self.leader = Some(me);
         self.resume_time(&votes);
         self.forget_incoming(out);
+        if let Some(void) = void {
+            self.append(EntryKind::Command, void);
+        }
         // Append a no-op, because entries of earlier terms can only be committed together with an entry of the
         // current term (§5.4.2, §8).
         self.append(EntryKind::NoOp, bytes::Bytes::new());
@@ -313,6 +321,7 @@ impl Raft {
             self.adopt(HardState { term, vote: None });
         }
         self.leader = leader;
+        self.commit_to(self.agreed());
         if let State::Leader(mut lead) = mem::replace(&mut self.state, State::Follower) {
             for read in lead.reads.drain() {
                 let mut answer = Action::ReadAborted { read, reason: Refusal::NotLeader(leader) };

@@ -69,6 +69,7 @@ impl Raft {
             is_retired: _,
             commit,
             applied,
+            trials,
             life,
             was_member,
             is_dismissed,
@@ -108,6 +109,7 @@ impl Raft {
             (last, bytes, self.age(*since, patience)).hash(hasher);
         }
         (is_full, stored).hash(hasher);
+        trials.hash(hasher);
         (leader.map(names), now.mono < *sticky_until, *mode == super::Mode::Halted, was_member, is_dismissed)
             .hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
@@ -183,6 +185,8 @@ impl Raft {
                     uncommitted,
                     reads,
                     first,
+                    agreed,
+                    passed,
                     settled,
                     handover,
                     lease: Lease { departed, granted, until, revoked },
@@ -194,6 +198,9 @@ impl Raft {
                 (round, left(*beat_at), tell_at.map(left), uncommitted, reads.named(names), first, settled)
                     .hash(hasher);
                 widen_at.map(left).hash(hasher);
+                if self.trials.are_on {
+                    (agreed, passed).hash(hasher);
+                }
                 if self.is_thrifty {
                     let Thrift { last, is_committed, majority, until, held, leaves_at, rests_until } = thrift;
                     let mut majority: Vec<_> = majority.iter().copied().map(names).collect();

@@ -186,11 +186,15 @@ impl Raft {
         if is_committed {
             return Err(self.conflict(leader, theirs));
         }
-        self.log.truncate(theirs.index);
-        self.membership.truncate(theirs.index);
-        self.offsets.truncate(theirs.index);
-        self.writes.clamp(theirs.index - 1);
+        self.truncate(theirs.index);
         Ok(())
+    }
+
+    pub(super) fn truncate(&mut self, from: LogIndex) {
+        self.log.truncate(from);
+        self.membership.truncate(from);
+        self.offsets.truncate(from);
+        self.writes.clamp(from - 1);
     }
 
     fn conflict(&self, leader: NodeId, theirs: LogId) -> Fault {

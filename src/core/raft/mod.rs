@@ -111,6 +111,7 @@
 //! | `slow_link.rs` | avoids elections while a large message is in transit |
 //! | `sleep/` | lets an idle group stop its heartbeats and timers |
 //! | `thrift.rs` | sends sequential writes to the fastest majority first |
+//! | `trial.rs` | lets a leader take back a command that it cannot run |
 //!
 //! | checks | contents |
 //! | --- | --- |
@@ -168,6 +169,7 @@ pub mod testing;
 mod tests;
 mod thrift;
 mod transfer;
+mod trial;
 mod version;
 mod writes;
 
@@ -289,7 +291,9 @@ pub struct Raft {
     is_retired: bool,
 
     commit: LogIndex,
+    /// The last index that was handed to the embedder. At a leader, it may be on trial and not committed.
     applied: LogIndex,
+    trials: trial::Trials,
 
     /// The id of this node's disk.
     disk: DiskId,
@@ -449,6 +453,7 @@ impl Raft {
             writes: Writes::new(log.last().index),
             commit,
             applied: base.index,
+            trials: trial::Trials::default(),
             started: (log.last(), now.mono),
             log,
             membership,
@@ -535,6 +540,9 @@ impl Raft {
         out: &mut Actions,
     ) {
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
+        if self.trials.has_news {
+            self.follow_trials(out);
+        }
         for mut event in events {
             let event = event.borrow_mut();
             if self.mode != Mode::Ordinary && !self.admit(event, out) {
@@ -546,15 +554,19 @@ impl Raft {
                 self.armed = None;
             }
             match self.dispatch(event, out) {
-                Ok(()) => {
-                    self.forget_overtaken(out);
-                    self.tend_membership(out);
-                    self.settle_reads_alone(out);
-                    self.announce(out);
-                }
+                Ok(()) => self.follow_event(out),
                 Err(fault) => self.halt(fault, out),
             }
         }
+    }
+
+    /// Does what must not wait for the end of the batch, because the next event may depend on it.
+    #[inline(always)]
+    fn follow_event(&mut self, out: &mut Actions) {
+        self.forget_overtaken(out);
+        self.tend_membership(out);
+        self.settle_reads_alone(out);
+        self.announce(out);
     }
 
     /// Declares the highest feature level that the embedder's state machine supports. The node halts instead of

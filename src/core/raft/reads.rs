@@ -91,18 +91,22 @@ impl PendingReads {
                 // Update the index together with the time. A command that extends a TTL may have committed
                 // since the read arrived. Combining the old index with the new time would show that key as
                 // expired.
-                (pending.index, pending.time) = (Some(index), Some(time));
+                (pending.index, pending.time) = (pending.index.max(Some(index)), Some(time));
                 planted!("read-time-without-its-index" => pending.index = Some(0));
             }
             self.without_round -= 1;
         }
     }
 
-    /// Removes the oldest read if its round is at most `confirmed`, and returns the read's origin, index and
-    /// timestamp.
-    pub(super) fn pop_confirmed(&mut self, confirmed: Round) -> Option<(Asker, LogIndex, Option<Millis>)> {
+    /// Removes the oldest read if its round is at most `confirmed` and its index at most `commit`, and returns the
+    /// read's origin, index and timestamp.
+    pub(super) fn pop_confirmed(
+        &mut self,
+        confirmed: Round,
+        commit: LogIndex,
+    ) -> Option<(Asker, LogIndex, Option<Millis>)> {
         let front = self.queue.front()?;
-        let index = front.index?;
+        let index = front.index.filter(|it| *it <= commit)?;
         let round = front.round?;
         let mut is_confirmed = round <= confirmed;
         planted!("older-round-confirms-read" => is_confirmed = round <= confirmed.saturating_add(1));
@@ -159,16 +163,17 @@ impl Raft {
             }
             return;
         }
-        let (commit, now) = (self.commit, self.now.mono);
+        // A read waits for the entries on trial too, because a database may show them before their result is reported.
+        let (commit, agreed, now) = (self.commit, self.agreed(), self.now.mono);
         let State::Leader(lead) = &self.state else { return };
         let mut is_known = commit >= lead.first.max(lead.reads.floor) && !lead.reads.is_paused;
         planted!("read-before-the-no-op" => is_known = true);
-        if is_known && lead.lease.holds(now) && self.is_timely() {
+        if is_known && agreed == commit && lead.lease.holds(now) && self.is_timely() {
             let time = self.offsets.are_kept().then_some(self.read_time.time);
             return self.answer_read(asker, commit, time, out);
         }
         if let State::Leader(lead) = &mut self.state {
-            lead.reads.push(asker, is_known.then_some(commit));
+            lead.reads.push(asker, is_known.then_some(agreed));
         }
     }
 
@@ -188,7 +193,7 @@ impl Raft {
         let State::Leader(lead) = &mut self.state else { return false };
         let has_changed = core::mem::replace(&mut lead.reads.is_paused, is_paused) != is_paused;
         if has_changed && self.commit >= lead.first.max(lead.reads.floor) {
-            lead.reads.open(self.commit);
+            lead.reads.open(self.commit.max(lead.agreed));
         }
         has_changed
     }
@@ -319,7 +324,7 @@ impl Raft {
         }
         let mut answered = false;
         while let State::Leader(lead) = &mut self.state
-            && let Some((asker, index, time)) = lead.reads.pop_confirmed(confirmed)
+            && let Some((asker, index, time)) = lead.reads.pop_confirmed(confirmed, self.commit)
         {
             self.answer_read(asker, index, time, out);
             answered = true;
@@ -343,12 +348,12 @@ mod tests {
         reads.push(Asker::Own(1), Some(5));
         reads.depart(1, None);
         reads.push(Asker::Own(2), Some(6));
-        assert_eq!(reads.pop_confirmed(1), Some((Asker::Own(1), 5, None)));
-        assert_eq!(reads.pop_confirmed(1), None);
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), Some((Asker::Own(1), 5, None)));
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), None);
         assert!(reads.wants_round());
         reads.depart(2, None);
-        assert_eq!(reads.pop_confirmed(1), None);
-        assert_eq!(reads.pop_confirmed(2), Some((Asker::Own(2), 6, None)));
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), None);
+        assert_eq!(reads.pop_confirmed(2, LogIndex::MAX), Some((Asker::Own(2), 6, None)));
     }
 
     #[test]
@@ -357,12 +362,12 @@ mod tests {
         reads.push(Asker::Own(1), None);
         assert!(!reads.wants_round());
         reads.depart(1, None);
-        assert_eq!(reads.pop_confirmed(9), None);
+        assert_eq!(reads.pop_confirmed(9, LogIndex::MAX), None);
         reads.open(7);
         assert!(reads.wants_round());
         reads.depart(2, None);
-        assert_eq!(reads.pop_confirmed(1), None);
-        assert_eq!(reads.pop_confirmed(2), Some((Asker::Own(1), 7, None)));
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), None);
+        assert_eq!(reads.pop_confirmed(2, LogIndex::MAX), Some((Asker::Own(1), 7, None)));
         assert_eq!(reads.len(), 0);
     }
 
@@ -371,7 +376,7 @@ mod tests {
         let mut reads = PendingReads::default();
         reads.push(Asker::Own(1), Some(5));
         reads.depart(1, Some(ReadTime { index: 8, time: 100 }));
-        assert_eq!(reads.pop_confirmed(1), Some((Asker::Own(1), 8, Some(100))));
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), Some((Asker::Own(1), 8, Some(100))));
     }
 
     #[test]
@@ -384,7 +389,7 @@ mod tests {
         assert!(!reads.wants_round());
         reads.push(Asker::Own(3), Some(1));
         reads.depart(2, None);
-        assert_eq!(reads.pop_confirmed(2), Some((Asker::Own(3), 1, None)));
+        assert_eq!(reads.pop_confirmed(2, LogIndex::MAX), Some((Asker::Own(3), 1, None)));
     }
 
     #[test]
@@ -393,6 +398,6 @@ mod tests {
         reads.push(Asker::Own(1), Some(5));
         reads.open(7);
         reads.depart(1, None);
-        assert_eq!(reads.pop_confirmed(1), Some((Asker::Own(1), 5, None)));
+        assert_eq!(reads.pop_confirmed(1, LogIndex::MAX), Some((Asker::Own(1), 5, None)));
     }
 }

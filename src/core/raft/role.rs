@@ -121,9 +121,13 @@ pub(super) struct Leading {
     /// before.
     pub(super) timed_at: Micros,
     pub(super) round_trip: Micros,
-    /// The index of the no-op entry that starts this term. Until that entry is committed, the leader's commit
+    /// The index of the entry that starts this term. Until that entry is committed, the leader's commit
     /// index may be out of date (§8).
     pub(super) first: LogIndex,
+    /// The last index of this term that a majority has stored.
+    pub(super) agreed: LogIndex,
+    /// The last index that needs no trial any more (`trial.rs`).
+    pub(super) passed: LogIndex,
     /// The index of the last committed configuration that `tend_membership` has already processed.
     pub(super) settled: Option<LogIndex>,
     /// A leadership transfer in progress.

@@ -126,7 +126,7 @@ impl Raft {
             first_index: self.log.base().index + 1,
             last: self.log.last(),
             commit: self.commit,
-            applied: self.applied,
+            applied: self.applied.min(self.commit),
             persisted: self.writes.persisted(),
             snapshot: self.snapshot.as_ref().map(|s| s.id),
             log_bytes: self.log.bytes(),
@@ -195,6 +195,10 @@ impl Raft {
     pub(crate) fn leader_contact(&self, now: Micros) -> Option<Micros> {
         let heard = self.leader.map(|_| self.sticky_until.saturating_sub(self.config.election_timeout));
         if matches!(self.state, State::Leader(_)) { Some(now) } else { heard }
+    }
+
+    pub(crate) const fn snapshot(&self) -> Option<&super::SnapshotMeta> {
+        self.snapshot.as_ref()
     }
 
     /// Returns the length of the latest snapshot's file in bytes, or 0.

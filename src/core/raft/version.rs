@@ -66,6 +66,21 @@ impl Version {
         self.cluster >= 11
     }
 
+    /// Whether a node stops serving from a state that differs from the cluster's, and gets it replaced.
+    pub(crate) const fn doubts_states(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Whether the log may have voids, which stand for commands that have panicked.
+    pub(crate) const fn has_voids(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Whether the snapshot of a typed state may have the tags that keep a `Some(None)`.
+    pub(crate) const fn has_tagged_states(self) -> bool {
+        self.cluster >= 11
+    }
+
     /// Encodes this version as CBOR, for the data of an upgrade entry.
     pub(crate) fn to_cbor(self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -101,7 +116,7 @@ impl fmt::Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.machine {
             0 => write!(f, "{}", self.cluster),
-            machine => write!(f, "{}, state machine {machine}", self.cluster),
+            machine => write!(f, "{}, feature level {machine}", self.cluster),
         }
     }
 }

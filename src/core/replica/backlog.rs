@@ -88,6 +88,13 @@ impl Backlog {
         true
     }
 
+    /// Drops the entries from `index` on, because the leader has taken them back.
+    pub(super) fn truncate(&mut self, index: LogIndex) {
+        let kept = self.iter().take_while(|it| it.id.index < index).cloned().collect();
+        self.clear();
+        self.push(kept);
+    }
+
     /// Drops all entries, because a newer snapshot has replaced them.
     pub(super) fn clear(&mut self) {
         *self = Self::default();

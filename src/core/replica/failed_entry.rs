@@ -15,6 +15,8 @@ use crate::raft::{LogIndex, Version};
 pub(super) enum Progress {
     Finished,
     Begun,
+    /// The expiry before the entry has ended, and its command runs.
+    Running,
     /// This build cannot read the entry, for the given reason.
     Refused(Box<str>),
 }
@@ -35,7 +37,7 @@ impl Progress {
 impl<S> Machine<S> {
     /// Returns the index of the entry that a panic or an error of the database has interrupted.
     pub(super) fn interrupted_entry(&self) -> Option<LogIndex> {
-        matches!(self.progress, Progress::Begun).then_some(self.applied.index)
+        matches!(self.progress, Progress::Begun | Progress::Running).then_some(self.applied.index)
     }
 
     /// Describes the entry that this build has refused.

@@ -338,8 +338,13 @@ impl<S: StateMachine> Replica<S> {
         let Some(Loan { work, kind, since, done: Some(done), .. }) = loan.map(|it| *it) else {
             return Ok(());
         };
-        let TaskDone { task: Task { machine, input, .. }, effect, nanos } = *done;
+        let TaskDone { task: Task { machine, input, .. }, effect, panic, nanos } = *done;
         let stand_in = self.regain(machine);
+        if let Some(panic) = panic {
+            self.machine.listening = stand_in.listening;
+            self.lose_state(*panic, out);
+            return Ok(());
+        }
         self.read_until = Micros::MAX;
         kind.into_iter().for_each(|kind| self.note_cost(kind, nanos));
         match input {

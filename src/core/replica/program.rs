@@ -15,6 +15,8 @@ const MAX_NAMES: usize = 128;
 /// Functions that examine the commands of one build. None of them needs the state.
 #[derive(Debug, Clone, Copy)]
 pub struct Program {
+    /// Fails with the reason if a snapshot would lose a part of the state.
+    pub check_state: fn() -> Result<(), String>,
     /// Returns the names by which this program is told from another.
     pub outline: fn() -> Outline,
     /// Fails with the reason if this build cannot read a command in a cluster of the given version.
@@ -25,6 +27,8 @@ pub struct Program {
     pub name: fn(&[u8]) -> Option<&[u8]>,
     /// Returns a hash of a command without its data, much faster than `demands`.
     pub skeleton: fn(&[u8]) -> Option<u64>,
+    /// Appends the reply to a command or a query that has panicked with the given message.
+    pub reply_to_panic: fn(&str, &mut Vec<u8>),
 }
 
 /// What a build must know to read one command.

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::apply::{Effect, Machine};
+use super::envelope::Envelope;
 use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
 use super::{Journaled, Recheck, StateMachine};
@@ -98,6 +99,16 @@ impl<S: StateMachine> Replay<S> {
         (entry.kind == EntryKind::Command).then(|| self.machine.command_of(entry)).filter(|it| !it.is_empty())
     }
 
+    /// If `entry` stands for a command that has panicked, returns that command and the message. The command is empty if
+    /// it was too long to keep.
+    #[doc(hidden)]
+    pub fn panic_of(entry: &Entry) -> Option<(Bytes, String)> {
+        let envelope = Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command)?;
+        let Envelope::Void { message, request, .. } = envelope else { return None };
+        let command = Envelope::decode(request)?.command()?;
+        Some((Bytes::copy_from_slice(command), String::from_utf8_lossy(message).into_owned()))
+    }
+
     /// Describes the entry that this build has refused.
     #[doc(hidden)]
     pub fn refused_entry(&self) -> Option<String> {
@@ -172,7 +183,6 @@ impl<S: StateMachine> From<Restored<S>> for Replay<S> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::envelope::Envelope;
     use super::super::session::Limits;
     use super::super::testing::Tape;
     use super::super::{ReplicaRestorer, Restorer, View};

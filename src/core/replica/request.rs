@@ -363,6 +363,10 @@ pub enum Refused {
     NotRaised,
     /// The blocked commands at the leader have used up their memory budget, which is at most 64 MiB.
     TooManyBlocked,
+    /// The state of this node differs from the cluster's, or its replay has given other results. Use another node.
+    Doubted,
+    /// The states of the nodes keep differing, so the cluster takes no writes. Reads are still served.
+    Split,
 }
 
 impl core::fmt::Display for Refused {
@@ -386,6 +390,12 @@ impl core::fmt::Display for Refused {
             Self::NotRaised => "the cluster was not upgraded to a version that supports this",
             Self::Transferring => "the leader is handing over",
             Self::TooManyBlocked => "too many commands are blocked, or they wait for too many keys",
+            Self::Doubted => "the state of this node may be wrong, as its health explains; use another node",
+            Self::Split => {
+                "the states of the nodes differ again after a repair, so the program is not deterministic. The usual \
+                 causes are the order of a HashMap or HashSet, a clock, and random numbers. Correct the program, and \
+                 restart the nodes"
+            }
         })
     }
 }
@@ -400,6 +410,8 @@ pub enum RaiseRefused {
     Outdated(NodeId, Version),
     /// The given member is not connected, so the versions that it supports are unknown.
     Absent(NodeId),
+    /// The state of the given member differs from the leader's.
+    Diverged(NodeId),
 }
 
 impl core::fmt::Display for RaiseRefused {
@@ -411,11 +423,16 @@ impl core::fmt::Display for RaiseRefused {
             Self::Outdated(node, version) => {
                 write!(
                     f,
-                    "node {node} supports only version {version}; start it with a newer build, \
-                     then try again"
+                    "node {node} supports only version {} and feature level {}; start it with a newer build, \
+                     then try again",
+                    version.cluster, version.machine
                 )
             }
             Self::Absent(node) => write!(f, "node {node} is not connected: start it, then try again"),
+            Self::Diverged(node) => write!(
+                f,
+                "the state of node {node} differs from the leader's: follow the warning in their health, then try again"
+            ),
         }
     }
 }

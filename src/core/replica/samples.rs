@@ -74,11 +74,18 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn set_recheck(&mut self, recheck: Recheck) {
         self.samples.due_at = recheck.awaited_state();
         self.recheck = recheck;
+        self.follow_doubt();
     }
 
     /// Takes the current state as right, whatever its replay has changed.
     pub(crate) fn accept_state(&mut self) {
         self.recheck.start_at(self.machine.applied.index);
+        self.follow_doubt();
+    }
+
+    /// Returns whether a sample is known to hold up no write for long.
+    pub(crate) fn is_quick_to_compare(&self) -> bool {
+        self.on_disk.is_some() || !(self.is_state_lent() || self.machine.state.is_slow_to_compare())
     }
 
     /// Asks for a sample at `index`. The request is dropped if that index has passed, or if an earlier request is open.
@@ -132,6 +139,7 @@ impl<S: StateMachine> Replica<S> {
         // A database replays nothing that it has committed.
         if self.on_disk.is_none() {
             self.recheck.add_state(sample.index, sample.fingerprint.unwrap_or_default());
+            self.follow_doubt();
         }
     }
 }

@@ -72,6 +72,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(sharing) = &mut self.sharing
             && !sharing.is_open
             && !is_lent
+            && !self.replies.are_withheld
             && sharing.claimed_at != Some(context.index)
         {
             sharing.gate.open(&mut self.machine.state, context);

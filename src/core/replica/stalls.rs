@@ -5,7 +5,8 @@
 //!
 //! A leader cannot tell such a stall from a command that is slow on every node. Its successor can: a node declines the
 //! leadership while its own state is slow, and for a while afterwards. A state counts as slow in half of the time in
-//! which it counts as stalled, so nodes of similar speed do not pass the leadership around.
+//! which it counts as stalled, so nodes of similar speed do not pass the leadership around. The exception is an entry on
+//! trial (`raft/trial.rs`), which no follower has begun: it moves the leadership once.
 
 use super::{Replica, StateMachine};
 use crate::raft::{DiskTrouble, PATIENCE, StateHealth};
@@ -95,7 +96,11 @@ impl<S: StateMachine> Replica<S> {
             // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
             self.stalls.slow_until = self.mono.saturating_add(patience.max(time / 2));
         }
-        let health = if self.stalls.is_damaged && !planted!("damaged-database-leads") {
+        let health = if self.is_doubted() {
+            StateHealth::Unfit(DiskTrouble::StateDoubted)
+        } else if self.is_state_lost() {
+            StateHealth::Unfit(DiskTrouble::StateLost)
+        } else if self.stalls.is_damaged && !planted!("damaged-database-leads") {
             StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
         } else if time >= patience && holds_up_writes && !planted!("stalled-database-leads") {
             let is_database = self.on_disk.is_some();

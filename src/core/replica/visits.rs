@@ -73,6 +73,10 @@ impl<S: StateMachine> Visits<S> {
         self.waiting.front().map(|(_, visit)| visit.kind())
     }
 
+    pub(super) fn refuse_all(&mut self, why: Refused) {
+        self.waiting.drain(..).for_each(|(_, visit)| visit.refuse(why));
+    }
+
     pub(super) fn note_look(&mut self, nanos: u64) {
         self.look_cost = if self.is_empty() { 0 } else { self.look_cost - self.look_cost / 8 + nanos / 8 };
     }
@@ -87,6 +91,9 @@ impl<S: StateMachine> fmt::Debug for Visits<S> {
 impl<S: StateMachine> Replica<S> {
     /// Queues `visit`. It is refused at once if it would wait for half of its time, and else at its `deadline`.
     pub(crate) fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
+        if self.is_doubted() {
+            return visit.refuse(Refused::Doubted);
+        }
         let Visits { waiting, look_cost } = &mut self.visits;
         let wait = look_cost.saturating_mul(waiting.len() as u64) / 1_000;
         if waiting.len() < self.config.max_pending && wait <= deadline.saturating_sub(self.mono) / 2 {

@@ -304,6 +304,11 @@ impl Durable for Journal {
         entered
     }
 
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        *self = Self::open(self.files.clone());
+        Ok(())
+    }
+
     fn sync(&mut self) -> Result<(), StateError> {
         let mut storage = self.files.lock();
         storage.enter(Call::Sync).map(|()| storage.sync())

@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | `identity` | node id, disk id, cluster id and boot counter: two copies, written and synced one after the other |
 //! | `vote` | term and vote: two copies of each version, in slots that are used in rotation |
+//! | `doubted` | a backup of the last state that has differed from the cluster's |
 //! | `promises` | the term, vote and committed index that each member's disk is known to have acknowledged |
 //! | `results` | hashes of what a user's program has computed, and the peers that differ |
 //! | `segment-…` | the log: a header, then records |
@@ -159,12 +160,14 @@
 //! | disk operations, jobs and errors | `op.rs`, `steps.rs`, `error.rs` |
 //! | formats | `block.rs`, `record.rs`, `snapshot_format.rs` |
 //! | the small files | `identity.rs`, `vote.rs`, `promises.rs`, `results.rs`, `verdict.rs` |
+//! | the backup of a doubted state | `doubted.rs` |
 //! | locking out older builds after an upgrade | `raise.rs` |
 //! | writing the log | `writer.rs`, `writer/`, `segments.rs`, `upkeep.rs` |
 //! | reading old entries for a follower | `spans.rs` |
 //! | finding damage in a running node; giving up a directory | `scrub.rs`, `set_aside.rs` |
 //! | initializing a directory | `formation.rs`, `refounding.rs` |
 //! | reading and repairing a directory at startup | `recovery.rs`, `log_reader.rs`, `replay.rs`, `reapply.rs`, `repair.rs` |
+//! | rebuilding the state of a running node | `rebuild.rs` |
 //! | saving, loading and verifying snapshots | `snapshot_save.rs`, `snapshot_load.rs`, `early_load.rs`, `snapshot_check.rs` |
 //! | sending snapshots between nodes | `chunk.rs` |
 //! | backups and point-in-time recovery | `backup.rs`, `export.rs`, `history.rs` |
@@ -177,6 +180,7 @@ mod block;
 mod chunk;
 #[cfg(test)]
 mod crash_tests;
+mod doubted;
 mod early_load;
 mod error;
 mod export;
@@ -193,6 +197,7 @@ mod op;
 mod promises;
 mod raise;
 mod reapply;
+mod rebuild;
 mod record;
 mod recovery;
 mod refounding;
@@ -223,6 +228,7 @@ mod writer;
 pub use backup::{Backup, BackupError, BackupMeta, BackupReader};
 #[doc(hidden)]
 pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
+pub(crate) use doubted::KeepDoubted;
 #[doc(hidden)]
 pub use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
@@ -240,6 +246,7 @@ pub use promises::{FoundPromises, ReadPromises, WritePromises};
 #[doc(hidden)]
 pub use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
+pub(crate) use rebuild::{Rebuild, RebuildError};
 #[doc(hidden)]
 pub use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains, successor_id};

@@ -77,6 +77,8 @@ pub enum FileName {
     },
     /// The file `results`, which has hashes of the state and the replies, so that a replay can be checked.
     Results,
+    /// The file `doubted`, which is a backup of the last state that has differed from the cluster's.
+    Doubted,
 }
 
 impl fmt::Display for FileName {
@@ -86,6 +88,7 @@ impl fmt::Display for FileName {
             Self::Vote => f.write_str("vote"),
             Self::Promises => f.write_str("promises"),
             Self::Results => f.write_str("results"),
+            Self::Doubted => f.write_str("doubted"),
             Self::Segment(n) => write!(f, "segment-{n:016x}"),
             Self::Spare(n) => write!(f, "spare-{n:016x}"),
             Self::Snapshot { index, term } => write!(f, "snapshot-{index:016x}-{term:016x}"),
@@ -119,6 +122,7 @@ impl FileName {
             None if name == "vote" => Self::Vote,
             None if name == "promises" => Self::Promises,
             None if name == "results" => Self::Results,
+            None if name == "doubted" => Self::Doubted,
             None => return None,
             Some(_) if name == SPARE_SNAPSHOT => Self::SpareSnapshot,
             Some(("segment", n)) => Self::Segment(hex(n)?),

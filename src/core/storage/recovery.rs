@@ -211,6 +211,7 @@ impl Recovery {
             | FileName::Incoming { .. }
             | FileName::Diverged { .. }
             | FileName::Claimed { .. }
+            | FileName::Doubted
             | FileName::Cut { .. } => true,
             FileName::Identity
             | FileName::Vote

@@ -167,6 +167,7 @@ impl Repair {
                 | FileName::Vote
                 | FileName::Promises
                 | FileName::Results
+                | FileName::Doubted
                 | FileName::Segment(_)
                 | FileName::SpareSnapshot
                 | FileName::Diverged { .. }

@@ -41,6 +41,7 @@ pub(super) const fn is_snapshot(file: FileName) -> bool {
         | FileName::Vote
         | FileName::Promises
         | FileName::Results
+        | FileName::Doubted
         | FileName::Segment(_)
         | FileName::Spare(_)
         | FileName::Cut { .. }

@@ -153,6 +153,11 @@ impl ReadEntries {
         (self.entries.into(), self.unreadable)
     }
 
+    /// Removes the entries that were read so far.
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = Entry> {
+        self.entries.drain(..)
+    }
+
     /// Takes the wanted entries out of the `bytes` of `span`. Returns `None` if a record is not intact.
     fn parse(&mut self, span: &Span, bytes: &Bytes) -> Option<()> {
         let (seed, last, mut at) = (self.owner.seed(span.segment), self.last.min(span.last), 0);

@@ -14,7 +14,7 @@ use super::{Decoded, TypedMachine, builds, cbor, read_query, write_reply};
 use crate::raft::Version;
 use crate::replica::{
     CLOSURE, Context, Durable, Export, Import, NoRestorer, Program, RawReader, SharedDatabase, StateError,
-    StateMachine,
+    StateMachine, write_panic,
 };
 use crate::time::Millis;
 
@@ -97,6 +97,13 @@ pub trait Database: Durable + Send + 'static {
     fn cluster_raised(&mut self, cluster: u16, secret: u128) -> Result<(), StateError> {
         let _ = (cluster, secret);
         Ok(())
+    }
+
+    /// Returns the reply to a command that has panicked, for a database whose replies have errors of their own.
+    #[doc(hidden)]
+    fn reply_to_panic(message: &str) -> Option<Self::Reply> {
+        let _ = message;
+        None
     }
 
     /// Returns the next time at which the state must change without a command, in Unix milliseconds. Keep this
@@ -210,7 +217,13 @@ impl<D: Database> StateMachine for OnDisk<D> {
 
     const LEVEL: u64 = D::LEVEL;
     const WRITES_EVERY_REPLY: bool = true;
-    const PROGRAM: Option<Program> = Some(builds::program::<D::Command, ()>());
+    const PROGRAM: Option<Program> = Some(Program {
+        reply_to_panic: |message, out| match D::reply_to_panic(message) {
+            Some(reply) => write_reply(&reply, out),
+            None => write_panic(message, out),
+        },
+        ..builds::program::<D::Command, ()>()
+    });
 
     fn empty(_seed: u128) -> Self {
         Self::new(None)
@@ -288,6 +301,10 @@ impl<D: Database> Durable for OnDisk<D> {
 
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         self.database_mut().commit(records).map(|()| self.note())
+    }
+
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        self.database_mut().roll_back().map(|()| self.note())
     }
 
     fn sync(&mut self) -> Result<(), StateError> {

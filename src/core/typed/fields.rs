@@ -104,6 +104,10 @@ fn members(bytes: &[u8], mut at: usize, depth: usize) -> impl Iterator<Item = Me
 
 /// Adds the encoded `key` to the front of the path of `problem`.
 pub(super) fn under_key(problem: Problem, key: &[u8]) -> Problem {
+    under(problem, key).as_key()
+}
+
+fn under(problem: Problem, key: &[u8]) -> Problem {
     let hex = |bytes: &[u8]| bytes.iter().take(32).map(|it| format!("{it:02x}")).collect::<String>();
     match head(key, 0) {
         Some(Head { major: TEXT, end, .. }) => problem.in_field(&String::from_utf8_lossy(&key[end..])),
@@ -114,9 +118,10 @@ pub(super) fn under_key(problem: Problem, key: &[u8]) -> Problem {
     }
 }
 
-/// Gives `problem` the first `depth` steps of the path to the byte before the offset `end`.
+/// Gives `problem` the first `depth` steps of the path to the byte before the offset `end`. `named` has a bit for
+/// each step that is known to be a field or a variant, with the lowest for the innermost step.
 #[cold]
-pub(super) fn locate(problem: Problem, bytes: &[u8], end: usize, depth: usize) -> Problem {
+pub(super) fn locate(problem: Problem, bytes: &[u8], end: usize, depth: usize, named: u64) -> Problem {
     let (mut path, mut at) = (Vec::new(), 0);
     while path.len() < depth
         && at < end
@@ -126,8 +131,10 @@ pub(super) fn locate(problem: Problem, bytes: &[u8], end: usize, depth: usize) -
         at = member.key.end;
         path.push((position, member.key));
     }
-    path.into_iter().rfold(problem, |problem, (position, key)| match &bytes[key] {
+    let is_named = |step: usize| named.checked_shr((depth - 1 - step) as u32).is_some_and(|it| it & 1 == 1);
+    path.into_iter().enumerate().rfold(problem, |problem, (step, (position, key))| match &bytes[key] {
         [] => problem.in_element(position),
+        key if is_named(step) => under(problem, key),
         key => under_key(problem, key),
     })
 }
@@ -135,7 +142,7 @@ pub(super) fn locate(problem: Problem, bytes: &[u8], end: usize, depth: usize) -
 impl Member {
     /// Gives `problem` the path to this member of `bytes`.
     pub(super) fn locate(&self, problem: Problem, bytes: &[u8]) -> Problem {
-        locate(problem, bytes, self.key.end, self.depth)
+        locate(problem, bytes, self.key.end, self.depth, 1)
     }
 }
 
@@ -248,7 +255,7 @@ impl Member {
     pub(super) fn as_unknown_variant(&self, bytes: &[u8]) -> Problem {
         let name = head(bytes, self.key.end).and_then(|it| bytes.get(it.end..self.end)).unwrap_or_default();
         let problem = Problem::new(format!("unknown variant `{}`", String::from_utf8_lossy(name)));
-        locate(problem, bytes, self.end, self.depth)
+        locate(problem, bytes, self.end, self.depth, 0)
     }
 
     /// Returns whether the value is one byte long, as null, false, 0 and empty strings, lists and maps are.

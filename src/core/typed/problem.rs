@@ -26,11 +26,17 @@ struct Details {
     why: String,
     /// The steps of the path, such as `.backends` and `[2]`. The innermost step comes first.
     steps: Vec<String>,
+    /// The positions of the steps that may be keys of a map.
+    keys: Vec<usize>,
 }
 
 impl Problem {
     pub(super) fn new(why: impl fmt::Display) -> Self {
-        Self(Box::new(Details { why: one_line(&why.to_string(), SHOWN_REASON), steps: Vec::new() }))
+        Self(Box::new(Details {
+            why: one_line(&why.to_string(), SHOWN_REASON),
+            steps: Vec::new(),
+            keys: Vec::new(),
+        }))
     }
 
     /// Adds the field or the key `name` to the front of the path.
@@ -44,6 +50,27 @@ impl Problem {
     #[cold]
     pub(super) fn in_element(mut self, position: impl fmt::Display) -> Self {
         self.0.steps.push(format!("[{}]", one_line(&position.to_string(), SHOWN_KEY)));
+        self
+    }
+
+    /// Marks the front of the path as the key of a map.
+    pub(super) fn as_key(mut self) -> Self {
+        self.0.keys.extend(self.0.steps.len().checked_sub(1));
+        self
+    }
+
+    /// Leaves out the keys in the path, and the text that serde quotes. The problem of a state goes to logs and to
+    /// readiness probes, whose readers must not learn a key such as a session's token.
+    pub(super) fn without_data(mut self) -> Self {
+        let Details { why, steps, keys } = &mut *self.0;
+        for at in keys.drain(..) {
+            if let Some(step) = steps.get_mut(at) {
+                *step = "[…]".into();
+            }
+        }
+        if let Some((before, quoted)) = why.split_once('"') {
+            *why = format!("{before}\"…\"{}", quoted.rsplit_once('"').map_or("", |it| it.1));
+        }
         self
     }
 

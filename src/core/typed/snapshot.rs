@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::problem::Problem;
 use super::quick::{self, Written};
 use super::{builds, cbor, shape};
+use crate::raft::Version;
 use crate::replica::{Fingerprint, RestoreError, StateError, View};
 
 /// Selects whether saving and restoring a state may silently lose information.
@@ -24,7 +25,7 @@ pub enum Rules {
     /// Like `Strict`, but `flatten`, `tag` and `untagged` hide unknown fields. A snapshot from before cluster
     /// version 9 is loaded this way, as the build that wrote it did.
     Plain,
-    /// Unknown fields are skipped, and `Some(None)` becomes `None`. Released builds handle the state of an
+    /// Unknown fields are skipped, and so is a `Some` around a null that cannot be stored. Released builds handle the state of an
     /// `App` this way.
     Lenient,
 }
@@ -53,8 +54,12 @@ impl Rules {
 pub struct Writer<T> {
     value: Option<T>,
     rules: Rules,
+    /// Whether all nodes can read the tagged form.
+    may_tag: bool,
     /// Whether even a plain value is decoded as a check.
     is_checked: bool,
+    /// Whether an error may show keys of the state.
+    is_in_test: bool,
     bytes: Vec<u8>,
     /// The number of bytes that `read` has already returned.
     offset: usize,
@@ -64,11 +69,30 @@ pub struct Writer<T> {
 impl<T: Serialize + DeserializeOwned> Writer<T> {
     /// Creates a writer for `value`, without serializing it yet.
     pub const fn new(value: T, rules: Rules) -> Self {
-        Self { value: Some(value), rules, is_checked: true, bytes: Vec::new(), offset: 0, error: None }
+        Self {
+            value: Some(value),
+            rules,
+            may_tag: true,
+            is_checked: true,
+            is_in_test: false,
+            bytes: Vec::new(),
+            offset: 0,
+            error: None,
+        }
     }
 
-    /// Unless `is_checked`, the writer decodes its bytes only if the value may have a `Some(None)`.
-    pub(super) const fn checked(mut self, is_checked: bool) -> Self {
+    /// Limits the writer to what every build can read that supports the cluster version `cluster`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_cluster(mut self, cluster: u16) -> Self {
+        self.may_tag = Version::new(cluster, 0).has_tagged_states();
+        self
+    }
+
+    /// Makes this a writer for the test kit. Unless `is_checked`, it decodes its bytes only if the value may have a
+    /// `Some(None)`.
+    pub(super) const fn in_test(mut self, is_checked: bool) -> Self {
+        self.is_in_test = true;
         self.is_checked = is_checked;
         self
     }
@@ -76,21 +100,35 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
     /// Returns a writer that yields no bytes, because the state has this `problem`.
     pub(super) fn failed(problem: &Problem) -> Self {
         let error = Some(format!("the state does not survive serialization: {problem}"));
-        Self { value: None, rules: Rules::Strict, is_checked: true, bytes: Vec::new(), offset: 0, error }
+        Self {
+            value: None,
+            rules: Rules::Strict,
+            may_tag: true,
+            is_checked: true,
+            is_in_test: false,
+            bytes: Vec::new(),
+            offset: 0,
+            error,
+        }
     }
 
     fn encode(&mut self, value: T) -> Result<(), Problem> {
-        if !self.is_checked {
-            match quick::append(&value, &mut self.bytes) {
-                Written::Plainly => return Ok(()),
-                Written::Declined if shape::of(&value)?.nulls_in_some == 0 => {
-                    return cbor::write(&value, &mut self.bytes);
-                }
-                Written::Declined | Written::Ambiguously => self.bytes.clear(),
+        let is_plain = quick::append(&value, &mut self.bytes) == Written::Plainly;
+        if is_plain && !self.is_checked {
+            return Ok(());
+        }
+        self.bytes.clear();
+        if !is_plain {
+            let shape = shape::of(&value)?;
+            if self.may_tag && cbor::write_tagged(&value, &shape, self.rules.reader(), &mut self.bytes) {
+                return Ok(());
+            }
+            if !self.is_checked && shape.nulls_in_some == 0 {
+                return cbor::write(&value, &mut self.bytes);
             }
         }
         if self.rules == Rules::Lenient {
-            shape::of(&value).and_then(|_| cbor::write(&value, &mut self.bytes))?;
+            cbor::write(&value, &mut self.bytes)?;
             drop(value);
             return cbor::read_leniently::<T>(&self.bytes).map(drop);
         }
@@ -106,7 +144,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> View for Writer<T> {
                 let checksum = xxh3_128(&self.bytes);
                 self.bytes.extend_from_slice(&checksum.to_le_bytes());
             }
-            Some(Err(problem)) => *self = Self::failed(&problem.unwrapped()),
+            Some(Err(problem)) if self.is_in_test => *self = Self::failed(&problem.unwrapped()),
+            Some(Err(problem)) => *self = Self::failed(&problem.unwrapped().without_data()),
         }
         let rest = &self.bytes[self.offset..];
         let chunk = &rest[..target.max(1).min(rest.len())];
@@ -153,5 +192,5 @@ pub(super) fn verified(bytes: &[u8]) -> Result<&[u8], RestoreError> {
 }
 
 pub(super) fn incompatible(problem: Problem) -> RestoreError {
-    RestoreError::Incompatible(problem.unwrapped().into_reason())
+    RestoreError::Incompatible(problem.unwrapped().without_data().into_reason())
 }

@@ -213,7 +213,7 @@ impl Model for Baskets {
 
 #[test]
 #[should_panic(
-    expected = "does not survive serialization: missing field `items`, at `[7]`. No snapshot was saved"
+    expected = "does not survive serialization: missing field `items`, at `[…]`. No snapshot was saved"
 )]
 fn view_whose_error_is_not_taken_panics_instead_of_passing_for_a_snapshot() {
     snapshot_of(Baskets([(7, Basket { items: Vec::new() })].into()), 100);

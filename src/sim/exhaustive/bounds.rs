@@ -25,12 +25,23 @@ pub struct Budget {
     /// The maximum number of times that a node snapshots its applied state and compacts its log up to that
     /// point.
     pub snapshots: u8,
+    /// The maximum number of times that a command panics at its leader. If this is not 0, a leader runs each command
+    /// before it commits it, and that takes a step.
+    pub panics: u8,
 }
 
 impl Budget {
     /// A budget that allows none of the events.
-    pub const NONE: Self =
-        Self { timeouts: 0, beats: 0, proposals: 0, reads: 0, crashes: 0, repeats: 0, snapshots: 0 };
+    pub const NONE: Self = Self {
+        timeouts: 0,
+        beats: 0,
+        proposals: 0,
+        reads: 0,
+        crashes: 0,
+        repeats: 0,
+        snapshots: 0,
+        panics: 0,
+    };
 }
 
 /// The initial state of an exploration. The steps that lead to it do not count against the budget or the depth
@@ -50,8 +61,10 @@ pub enum Start {
 /// The cluster settings and the limits of an exploration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// The number of nodes, all of them voters: 1 to [`MOST_NODES`].
+    /// The number of nodes: 1 to [`MOST_NODES`].
     pub nodes: usize,
+    /// How many of the nodes, counted from the last, have no vote. Learners turn the symmetry reduction off.
+    pub learners: usize,
     /// The value of [`Config::pre_vote`](crate::raft::Config::pre_vote) on every node.
     pub pre_vote: bool,
     /// The value of [`Config::check_quorum`](crate::raft::Config::check_quorum) on every node.
@@ -78,6 +91,7 @@ impl Bounds {
     pub const fn new(nodes: usize) -> Self {
         Self {
             nodes,
+            learners: 0,
             pre_vote: true,
             check_quorum: true,
             start: Start::Founded,

@@ -34,6 +34,8 @@ pub(super) enum Stimulus {
     Propose,
     Read(u8),
     Save,
+    /// The leader runs its next command, which panics if the value is `true`.
+    Try(bool),
     /// The node crashes and restarts. The value is the number of pending atomic writes that reach the disk
     /// first.
     Crash(u8),
@@ -59,6 +61,7 @@ pub(super) struct View {
     /// candidates.
     pub(super) sticky: bool,
     pub(super) can_save: bool,
+    pub(super) has_trial: bool,
 }
 
 /// The memoized result of applying a stimulus to a node state: the next state and the node's outputs.
@@ -106,12 +109,17 @@ pub(super) struct Cast {
     flight_ids: BTreeMap<u128, FlightId>,
     entry_ids: BTreeMap<u128, EntryId>,
     pub(super) reached: BTreeMap<&'static str, u64>,
+    pub(super) voters: usize,
 }
 
 impl Cast {
     pub(super) fn new(bounds: &Bounds) -> Self {
         let nodes = bounds.nodes as u64;
-        let permutations = if bounds.symmetry { permutations(nodes) } else { [(1..=nodes).collect()].into() };
+        let permutations = if bounds.symmetry && bounds.learners == 0 {
+            permutations(nodes)
+        } else {
+            [(1..=nodes).collect()].into()
+        };
         let names = (0..bounds.nodes).flat_map(|node| permutations.iter().map(move |names| names[node]));
         let name_prints = names.map(|name| xxh3_128(&name.to_le_bytes())).collect();
         Self {
@@ -127,6 +135,7 @@ impl Cast {
             flight_ids: BTreeMap::new(),
             entry_ids: BTreeMap::new(),
             reached: BTreeMap::new(),
+            voters: bounds.nodes - bounds.learners,
         }
     }
 
@@ -138,10 +147,10 @@ impl Cast {
             client_address: String::new(),
         };
         let ids = 1..=bounds.nodes as u64;
-        let configuration = Configuration::of_voters(ids.map(|id| (NodeId(id), address(id))).collect());
+        let mut configuration = Configuration::of_voters(ids.map(|id| (NodeId(id), address(id))).collect());
+        configuration.voters.truncate(self.voters);
         let recovered = |member: &raft::Member| Recovered::formed(member.disk, &configuration);
-        let founding =
-            |(&id, member)| Member::founded(id, recovered(member), bounds.pre_vote, bounds.check_quorum);
+        let founding = |(&id, member)| Member::founded(id, recovered(member), bounds);
         let entry = self.entry_id(&Recovered::formed(DiskId(1), &configuration).entries[0]);
         (configuration.members.iter().map(founding).collect(), entry)
     }
@@ -174,6 +183,7 @@ impl Cast {
             Stimulus::Propose => member.propose(),
             Stimulus::Read(read) => member.read(read.into()),
             Stimulus::Save => member.save(),
+            Stimulus::Try(panics) => member.try_command(panics),
             Stimulus::Crash(surviving) => member.restart(surviving.into()),
         }
     }
@@ -266,6 +276,7 @@ impl Cast {
             jobs: member.jobs.len(),
             sticky: status.role != Role::Leader && member.raft.is_sticky(),
             can_save: member.can_save(),
+            has_trial: member.has_trial(),
         }
     }
 

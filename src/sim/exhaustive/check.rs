@@ -81,13 +81,11 @@ fn majority_holds(world: &World, cast: &Cast) -> Result<(), String> {
     for (&entry, index) in world.committed.iter().zip(1..) {
         let holds =
             |view: &View| index <= view.disk_base || at(view.disk_base, &view.disk, index) == Some(entry);
-        let disks = world.members.iter().filter(|&&member| holds(cast.view_of(member))).count();
-        if disks <= world.members.len() / 2 {
+        let disks =
+            world.members[..cast.voters].iter().filter(|&&member| holds(cast.view_of(member))).count();
+        if disks <= cast.voters / 2 {
             let id = cast.entry(entry).id;
-            return Err(format!(
-                "durability: {id:?} is committed, and on {disks} of {} disks",
-                world.members.len()
-            ));
+            return Err(format!("durability: {id:?} is committed, and on {disks} of {} disks", cast.voters));
         }
     }
     Ok(())

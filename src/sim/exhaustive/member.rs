@@ -10,10 +10,11 @@ use std::hash::{Hash, Hasher};
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::bounds::Bounds;
 use super::disk::Disk;
 use crate::raft::{
-    Action, Actions, Config, Entry, Event, HardState, LogIndex, Message, NodeId, Raft, ReadId, Recovered,
-    Role, SnapshotId, SnapshotMeta, SnapshotProgress, Stamp, Status,
+    Action, Actions, Config, Entry, EntryKind, Event, HardState, LogIndex, Message, NodeId, Raft, ReadId,
+    Recovered, Role, SnapshotId, SnapshotMeta, SnapshotProgress, Stamp, Status,
 };
 use crate::sim::own_alarms_count;
 use crate::time::{Micros, Now};
@@ -38,6 +39,10 @@ pub(super) const BEAT: Micros = HEARTBEAT;
 
 /// The length of a snapshot file in bytes. A snapshot fits in one chunk.
 const SNAPSHOT_LEN: u64 = 1;
+
+/// The bit of a state's hash that stands for its session. Each proposal is an attempt of the same command, and the bit is
+/// set once that command or its void is applied. As a part of the hash, it travels in snapshots.
+const HAS_OUTCOME: u64 = 1;
 
 /// A message in flight between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +71,9 @@ pub(super) struct Member {
     may_sleep: bool,
     /// The state machine, modelled as its applied index and a hash of all entries applied so far.
     state: (LogIndex, u64),
+    holds_trials: bool,
+    /// The entries that wait to be applied. The first is a command on trial.
+    backlog: VecDeque<Entry>,
     #[cfg(test)]
     pub(super) flaw: Option<super::tests::Flaw>,
 }
@@ -102,10 +110,10 @@ impl Effects {
 
 impl Member {
     /// Creates a founding member of a new cluster and runs its first step.
-    pub(super) fn founded(id: NodeId, recovered: Recovered, pre_vote: bool, check_quorum: bool) -> Self {
+    pub(super) fn founded(id: NodeId, recovered: Recovered, bounds: &Bounds) -> Self {
         let config = Config {
-            pre_vote,
-            check_quorum,
+            pre_vote: bounds.pre_vote,
+            check_quorum: bounds.check_quorum,
             election_timeout: ELECTION_TIMEOUT,
             heartbeat_interval: HEARTBEAT,
             snapshot_chunk_bytes: SNAPSHOT_LEN,
@@ -123,6 +131,8 @@ impl Member {
             clock: 0,
             may_sleep: false,
             state: (0, 0),
+            holds_trials: bounds.budget.panics > 0,
+            backlog: VecDeque::new(),
             #[cfg(test)]
             flaw: None,
         };
@@ -215,6 +225,7 @@ impl Member {
             self.disk.vote.vote = None;
         }
         self.jobs.clear();
+        self.backlog.clear();
         self.state = self.disk.snapshot.as_ref().map_or((0, 0), |s| (s.id.last.index, s.id.checksum));
         match Raft::new(self.config.clone(), self.disk.recover(), Now::new(self.clock, 0)) {
             Ok(raft) => self.raft = raft,
@@ -231,6 +242,27 @@ impl Member {
     /// Proposes a client command to the core.
     pub(super) fn propose(&mut self) -> Effects {
         self.step([Event::Propose { proposal: 1, data: Bytes::from_static(b"x") }])
+    }
+
+    pub(super) fn has_trial(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Runs the command on trial. A retry does not run, and so cannot panic.
+    pub(super) fn try_command(&mut self, panics: bool) -> Effects {
+        let (entry, mut tried) = (self.backlog.pop_front().expect("a trial"), Effects::default());
+        if panics && self.state.1 & HAS_OUTCOME == 0 {
+            assert!(self.raft.fail_trial(entry.id.index, Bytes::from_static(b"void")));
+            self.backlog.clear();
+            tried.reached.push("command panics");
+        } else {
+            self.apply(&entry, &mut tried);
+            self.apply_backlog(&mut tried);
+        }
+        let mut effects = self.step(None);
+        effects.applied.splice(..0, tried.applied);
+        effects.reached.extend(tried.reached);
+        Effects { broken: tried.broken.or(effects.broken), ..effects }
     }
 
     /// Requests a linearizable read from the core.
@@ -262,17 +294,16 @@ impl Member {
     pub(super) fn fingerprint(&self, names: &dyn Fn(NodeId) -> NodeId, hasher: &mut Xxh3) {
         self.raft.fingerprint(names, hasher);
         self.disk.fingerprint(names, hasher);
-        (&self.jobs, self.state).hash(hasher);
+        (&self.jobs, self.state, &self.backlog).hash(hasher);
     }
 
     pub(super) fn step(&mut self, events: impl IntoIterator<Item = Event>) -> Effects {
         let (before, was_asleep) = (self.raft.status(), self.raft.is_asleep());
-        let mut out = Actions::new();
-        self.raft.step_into(Now::new(self.clock, 0), events, &mut out);
-        let mut effects = Effects::default();
-        for action in out {
-            self.perform(action, &mut effects);
+        if self.holds_trials {
+            self.raft.hold_trials();
         }
+        let mut effects = Effects::default();
+        self.step_core(events, &mut effects);
         let after = self.raft.status();
         self.judge(&before, &after, &mut effects);
         note(&before, &after, &mut effects);
@@ -284,6 +315,23 @@ impl Member {
         effects
     }
 
+    fn step_core(&mut self, events: impl IntoIterator<Item = Event>, effects: &mut Effects) {
+        let mut out = Actions::new();
+        self.raft.step_into(Now::new(self.clock, 0), events, &mut out);
+        for action in out {
+            self.perform(action, effects);
+        }
+        self.apply_backlog(effects);
+    }
+
+    /// Applies the waiting entries up to the next command on trial.
+    fn apply_backlog(&mut self, effects: &mut Effects) {
+        let is_free = |it: &mut Entry| it.kind != EntryKind::Command || !self.raft.is_on_trial(it.id.index);
+        let free = Vec::from_iter(core::iter::from_fn(|| self.backlog.pop_front_if(is_free)));
+        free.iter().for_each(|entry| self.apply(entry, effects));
+        self.raft.pass_trials(self.state.0);
+    }
+
     #[deny(clippy::wildcard_enum_match_arm)]
     fn perform(&mut self, action: Action, effects: &mut Effects) {
         match action {
@@ -293,7 +341,10 @@ impl Member {
                 let data = Bytes::from(vec![0; usize::try_from(len).unwrap_or(0)]);
                 self.send(to, Message::SnapshotChunk { term, snapshot, offset, data }, effects);
             }
-            Action::Apply(entries) => entries.iter().for_each(|entry| self.apply(entry, effects)),
+            Action::Apply(entries) => {
+                self.backlog.extend(entries.iter().cloned());
+                self.apply_backlog(effects);
+            }
             Action::WriteSnapshotChunk { snapshot, offset, data } => {
                 self.jobs.push_back(Job::Written(snapshot.id, offset + data.len() as u64));
             }
@@ -347,7 +398,11 @@ impl Member {
         }
         let mut hasher = Xxh3::new();
         (self.state.1, entry).hash(&mut hasher);
-        self.state = (entry.id.index, hasher.finish());
+        let (is_command, had_outcome) = (entry.kind == EntryKind::Command, self.state.1 & HAS_OUTCOME);
+        self.state = (entry.id.index, hasher.finish() & !HAS_OUTCOME | had_outcome | u64::from(is_command));
+        if entry.data == "void" {
+            effects.reached.push("void applied");
+        }
         effects.applied.push(Applied::Entry(entry.clone()));
     }
 

@@ -212,8 +212,16 @@ fn model_checker_finds_planted_bugs_with_the_expected_counterexamples() {
     assert_eq!(found, bugs.map(|(name, _, broken, steps)| (name, String::from(broken), steps)));
 }
 
-const PLENTY: Budget =
-    Budget { timeouts: 20, beats: 20, proposals: 20, reads: 20, crashes: 3, repeats: 20, snapshots: 9 };
+const PLENTY: Budget = Budget {
+    timeouts: 20,
+    beats: 20,
+    proposals: 20,
+    reads: 20,
+    crashes: 3,
+    repeats: 20,
+    snapshots: 9,
+    ..NONE
+};
 
 /// The model checker relies on replacing a node's state with another state that has the same fingerprint. This
 /// test checks on random paths that the replacement makes no observable difference.
@@ -289,6 +297,58 @@ fn model_checker_detects_a_snapshot_install_that_drops_later_entries() {
     let (found, _) = planted::with(bug, || explore(&SNAPSHOT_COMES, None));
     let example = found.violation.expect("it is found");
     assert!(example.broken.starts_with("durability"), "{}", example.broken);
+}
+
+/// Returns bounds around commands that may panic, for `nodes` nodes of which the last `learners` have no vote.
+fn trials(nodes: usize, learners: usize, budget: Budget) -> Bounds {
+    let budget = Budget { proposals: budget.proposals.max(1), panics: 1, ..budget };
+    Bounds { start: Start::Established, learners, ..bounds(nodes, PLAIN, budget) }
+}
+
+/// State machine safety implies that no node runs a command whose void another node has applied.
+fn explore_trials(states: usize) {
+    for (nodes, learners, budget) in [
+        (1, 0, Budget { proposals: 2, crashes: 1, snapshots: 1, timeouts: 1, reads: 1, ..NONE }),
+        (2, 0, Budget { proposals: 2, timeouts: 1, crashes: 1, ..NONE }),
+        (2, 0, Budget { timeouts: 2, reads: 1, ..NONE }),
+        (3, 1, Budget { snapshots: 1, ..NONE }),
+        (3, 0, Budget { proposals: 2, ..NONE }),
+        (3, 0, Budget { timeouts: 1, ..NONE }),
+        (3, 0, Budget { snapshots: 1, crashes: 1, ..NONE }),
+    ] {
+        let found = explore(&Bounds { states, ..trials(nodes, learners, budget) }, None);
+        let Exploration { states, depth, complete, .. } = found;
+        println!(
+            "{nodes} nodes, {learners} learners, {budget:?}: {states} states, depth {depth}, complete: {complete}"
+        );
+        assert_eq!(found.violation, None);
+        assert!(found.reached.contains_key("command panics"));
+        assert!(found.reached.contains_key("void applied") || !complete);
+    }
+}
+
+#[test]
+fn panics_break_no_invariant_in_the_first_states() {
+    explore_trials(30_000);
+}
+
+#[test]
+#[ignore = "slow; see .ci/release rules"]
+fn panics_break_no_invariant_in_five_million_states() {
+    explore_trials(5_000_000);
+}
+
+#[test]
+fn model_checker_finds_a_violation_without_each_rule_of_trials() {
+    for (name, bounds) in [
+        ("commit-precedes-the-trial", trials(2, 0, NONE)),
+        ("inherited-entry-is-on-trial", trials(2, 0, Budget { timeouts: 1, ..NONE })),
+        ("verdict-outlives-its-log", trials(2, 0, Budget { timeouts: 2, ..NONE })),
+    ] {
+        let bug = crate::sim::planted::find(name).expect("the catalogue has it");
+        let (found, _) = crate::sim::planted::with(bug, || explore(&bounds, None));
+        println!("{name}: {:#?}", found.violation.unwrap_or_else(|| panic!("{name} is not found")));
+    }
 }
 
 /// Explores three nodes whose leader orders sleep once, around one timeout and one further event.

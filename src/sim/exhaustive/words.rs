@@ -35,6 +35,8 @@ fn cause(member: MemberId, step: Move, cast: &Cast) -> String {
         Stimulus::Propose => format!("{name} is proposed a command"),
         Stimulus::Read(read) => format!("{name} is asked for read {read}"),
         Stimulus::Save => format!("{name} saves a snapshot"),
+        Stimulus::Try(false) => format!("{name} runs a command on trial"),
+        Stimulus::Try(true) => format!("{name} runs a command on trial, which panics"),
         Stimulus::Crash(surviving) => {
             format!(
                 "{name} crashes, {surviving} of {} unfinished chunks are on disk, and restarts",
@@ -110,7 +112,7 @@ fn message(message: &Message) -> String {
 fn run(entries: &[Entry]) -> String {
     let word = |entry: &Entry| match entry.kind {
         EntryKind::NoOp => format!("{:?}", entry.id),
-        EntryKind::Command => format!("{:?}:x", entry.id),
+        EntryKind::Command => format!("{:?}:{}", entry.id, entry.data.escape_ascii()),
         EntryKind::Configuration => format!("{:?}:configuration", entry.id),
         EntryKind::Version => format!("{:?}:version", entry.id),
         EntryKind::Clock => format!("{:?}:clock", entry.id),

@@ -100,6 +100,8 @@ impl World {
             (leads && left.proposals > 0, Stimulus::Propose),
             (leads && left.reads > 0, read),
             (view.can_save && left.snapshots > 0, Stimulus::Save),
+            (view.has_trial, Stimulus::Try(false)),
+            (view.has_trial && left.panics > 0, Stimulus::Try(true)),
         ];
         let crashes = if left.crashes > 0 { view.chunks + 1 } else { 0 };
         let offered = offers.into_iter().filter(|(may, _)| *may).map(|(_, stimulus)| stimulus);
@@ -133,7 +135,8 @@ impl World {
     }
 
     fn spend(&mut self, step: Move) {
-        let Budget { timeouts, beats, proposals, reads, crashes, repeats, snapshots } = &mut self.left;
+        let Budget { timeouts, beats, proposals, reads, crashes, repeats, snapshots, panics } =
+            &mut self.left;
         match step.stimulus {
             Stimulus::Hear(_) if step.repeats => *repeats -= 1,
             Stimulus::Hear(flight) => {
@@ -151,6 +154,7 @@ impl World {
                 self.reads.push(OpenRead { node: step.node, read, committed });
             }
             Stimulus::Save => *snapshots -= 1,
+            Stimulus::Try(does_panic) => *panics -= u8::from(does_panic),
             Stimulus::Crash(_) => {
                 *crashes -= 1;
                 self.reads.retain(|open| open.node != step.node);
@@ -182,8 +186,8 @@ impl World {
     /// Returns this state's fingerprint under each permutation of node ids. A fingerprint is the sum of its
     /// components' hashes, so the order of the messages in flight does not matter.
     pub(super) fn fingerprints(&self, cast: &Cast) -> SmallVec<[u128; 6]> {
-        let Budget { timeouts, beats, proposals, reads, crashes, repeats, snapshots } = self.left;
-        let left = xxh3_128(&[timeouts, beats, proposals, reads, crashes, repeats, snapshots]);
+        let Budget { timeouts, beats, proposals, reads, crashes, repeats, snapshots, panics } = self.left;
+        let left = xxh3_128(&[timeouts, beats, proposals, reads, crashes, repeats, snapshots, panics]);
         let committed = self.committed.iter().map(|&entry| cast.entry_print(entry));
         let common = committed.fold(left, u128::wrapping_add);
         let mut sums = SmallVec::from_elem(common, cast.permutations());

@@ -190,6 +190,8 @@ fn leader_of_three() -> Status {
         id,
         phase: Phase::Running,
         why_waiting: None,
+        version: Default::default(),
+        build_version: Default::default(),
         cluster: Some(1),
         raft: Some(raft::Status {
             id,

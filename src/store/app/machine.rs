@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
+use quorate_core::raft::{CLUSTER_VERSION, Version};
 use quorate_core::typed::snapshot::{self, Rules};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
@@ -29,6 +30,8 @@ const VERSION: u32 = 1;
 pub struct AppState<A> {
     app: A,
     digest: u128,
+    /// The cluster version, which decides what a snapshot may contain.
+    cluster: u16,
 }
 
 impl<A: App> AppState<A> {
@@ -92,15 +95,27 @@ impl<A: App> StateMachine for AppState<A> {
 
     const LEVEL: u64 = Table::<A>::LEVEL;
     const PROGRAM: Option<Program> = Some(Program {
+        check_state: || match A::AFTER_LOAD {
+            Some(_) => Ok(()),
+            None => crate::typed::refuse_skipped_fields::<A>("`App::AFTER_LOAD`"),
+        },
         outline: outline::<A>,
         check: |command, _| demands::<A>(command).map(drop),
         demands: |command, _| demands::<A>(command),
         name: |command| Words::first(command).map(|(name, _)| name),
         skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
+        reply_to_panic: |message, out| {
+            let message = message.escape_debug();
+            write::error(out, &format!("ERR the command has panicked, and has changed nothing: {message}"));
+        },
     });
 
     fn empty(seed: u128) -> Self {
-        Self { app: A::default(), digest: seed }
+        Self { app: A::default(), digest: seed, cluster: CLUSTER_VERSION }
+    }
+
+    fn cluster_raised(&mut self, cluster: u16, _: u128) {
+        self.cluster = cluster;
     }
 
     fn understands(&self, command: &[u8]) -> bool {
@@ -152,14 +167,12 @@ impl<A: App> StateMachine for AppState<A> {
 
     fn view(&self) -> AppView<A> {
         let digest = ((self.digest >> 64) as u64, self.digest as u64);
-        AppView(snapshot::Writer::new(
-            Snapshot { version: VERSION, digest, app: self.app.clone() },
-            Rules::Lenient,
-        ))
+        let snapshot = Snapshot { version: VERSION, digest, app: self.app.clone() };
+        AppView(snapshot::Writer::new(snapshot, Rules::Lenient).for_cluster(self.cluster))
     }
 
     fn restorer() -> AppRestorer<A> {
-        AppRestorer { bytes: Vec::new(), app: core::marker::PhantomData }
+        AppRestorer { bytes: Vec::new(), cluster: CLUSTER_VERSION, app: core::marker::PhantomData }
     }
 
     fn digest(&self) -> u128 {
@@ -213,11 +226,16 @@ impl<A> fmt::Debug for AppView<A> {
 /// Collects the chunks of a snapshot, and deserializes them into an [`AppState`].
 pub struct AppRestorer<A> {
     bytes: Vec<u8>,
+    cluster: u16,
     app: core::marker::PhantomData<fn() -> A>,
 }
 
 impl<A: App> Restorer for AppRestorer<A> {
     type State = AppState<A>;
+
+    fn note_version(&mut self, version: Version) {
+        self.cluster = version.cluster;
+    }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.bytes.extend_from_slice(chunk);
@@ -225,11 +243,15 @@ impl<A: App> Restorer for AppRestorer<A> {
     }
 
     fn finish(self) -> Result<AppState<A>, RestoreError> {
-        let Snapshot { version, digest: (high, low), app } = snapshot::restore(&self.bytes, Rules::Lenient)?;
+        let Snapshot { version, digest: (high, low), mut app } =
+            snapshot::restore(&self.bytes, Rules::Lenient)?;
         if version != VERSION {
             return Err(RestoreError::Version(version));
         }
-        Ok(AppState { app, digest: u128::from(high) << 64 | u128::from(low) })
+        if let Some(rebuild) = A::AFTER_LOAD {
+            rebuild(&mut app);
+        }
+        Ok(AppState { app, digest: u128::from(high) << 64 | u128::from(low), cluster: self.cluster })
     }
 }
 

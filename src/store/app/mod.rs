@@ -36,7 +36,7 @@
 //! Every node runs the same writes in the same order, and must reach the same state. A handler must therefore
 //! be deterministic: it must not read a clock, generate random numbers, or depend on the iteration order of a
 //! `HashMap`. The time is in [`Call::at`]. The changes of a handler that returns an error are not rolled back,
-//! so validate first and change the state afterwards. A read that panics fails alone.
+//! so validate first and change the state afterwards. A command that panics fails alone, and changes nothing.
 //!
 //! The server measures each handler, and runs the slow ones on another thread. Mark a handler that is only sometimes
 //! slow as [`heavy`](Command::heavy).
@@ -90,6 +90,10 @@ pub trait App: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
     /// An optional timer, for a state that must change at a certain time without a client command, for example
     /// to expire a lock.
     const TIMER: Option<Timer<Self>> = None;
+
+    /// A function that rebuilds the fields with `#[serde(skip)]` after each load. See
+    /// [`Model::AFTER_LOAD`](crate::typed::Model::AFTER_LOAD).
+    const AFTER_LOAD: Option<fn(&mut Self)> = None;
 }
 
 /// A command of an app: its name, its number of arguments and its handler function.

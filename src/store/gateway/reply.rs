@@ -247,6 +247,13 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::TooManyBlocked => {
             "TRYAGAIN too many commands are blocked, or they wait for too many keys; nothing was done"
         }
+        Refused::Doubted => {
+            "CLUSTERDOWN the state of this node may be wrong; nothing was done, so use another node"
+        }
+        Refused::Split => {
+            "ERR the states of the nodes keep differing, so the service is not deterministic; nothing was done. The \
+             usual causes are the order of a HashMap, a clock, and random numbers"
+        }
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",

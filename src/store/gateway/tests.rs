@@ -85,6 +85,8 @@ pub(super) fn status() -> Status {
     counters.log_batches = 9;
     Status {
         why_waiting: None,
+        version: Default::default(),
+        build_version: Default::default(),
         roster: alloc::sync::Arc::default(),
         id: NodeId(1),
         phase: Phase::Running,

@@ -68,6 +68,11 @@ impl<S: StateMachine> Cursor<S> {
         self.replay.command_of(self.entries.front()?)
     }
 
+    /// Returns the command and the message of the panic for which the entry that `peek` has found stands, if any.
+    pub fn panic(&self) -> Option<(Bytes, String)> {
+        Replay::<S>::panic_of(self.entries.front()?)
+    }
+
     /// Applies the next entry, and returns its changes if it `is_watched`. Returns `None` at the end. After a bad entry,
     /// the state may be half changed.
     pub fn step(

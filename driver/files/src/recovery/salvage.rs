@@ -109,6 +109,42 @@ impl Salvage {
         Ok(None)
     }
 
+    /// Returns the state that the directories of most voters lead to, at the index of `replay`. That is `replay` itself unless
+    /// their states differ.
+    ///
+    /// # Errors
+    ///
+    /// The states differ, and none has a majority. Or a state cannot be rebuilt.
+    pub fn of_majority<S: StateMachine>(&self, replay: Replay<S>) -> Result<Replay<S>, RecoveryError> {
+        let (index, dissenters) = (replay.applied().index, self.dissenters(&replay));
+        let voters = self.plan.configuration(index).map_or(&[][..], |it| &it.voters);
+        let has_majority = |dissenters: &[&Path]| {
+            let all = self.inputs.iter().zip(&self.plan.directories).filter(|(it, _)| !it.is_set_aside());
+            let agreeing = all.filter(|(it, found)| {
+                voters.contains(&found.identity.node) && !dissenters.contains(&&*it.path)
+            });
+            2 * agreeing.count() > voters.len()
+        };
+        if dissenters.is_empty() || has_majority(&dissenters) {
+            return Ok(replay);
+        }
+        drop(replay);
+        for (position, _) in self.inputs.iter().enumerate().filter(|(_, it)| dissenters.contains(&&*it.path))
+        {
+            if let Some(own) = self.cursor_at::<S>(&self.plan.bases_of(position), Until::Index(index))?
+                && has_majority(&self.dissenters(&own.replay))
+            {
+                return Ok(own.replay);
+            }
+        }
+        Err(RecoveryError::Directory(
+            "the nodes' states differ, and no state is that of most voters; nothing was written. Add the directories of \
+             the other nodes, or name only the directory whose state counts. History::trust chooses a state, and still \
+             uses all logs"
+                .into(),
+        ))
+    }
+
     /// Returns the directories whose own snapshots lead to another state than `result`, as after a wrong build of a
     /// program. The logs cannot show which state is right. A directory that is too far behind is judged by its node's last warning.
     pub(super) fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_core::node::testing::difference_of_states;
 use quorate_core::raft::LogIndex;
-use quorate_core::replica::{Journaled, StateMachine};
+use quorate_core::replica::{Context, Journaled, StateMachine};
 use quorate_core::storage::salvage::Base;
 use quorate_core::typed::{self, TypedMachine};
 use quorate_files::recovery::{Cursor, RecoveryError, Until};
@@ -36,6 +36,19 @@ impl Retention {
     pub const fn new(time: Duration, bytes: u64) -> Self {
         Self { time, bytes }
     }
+}
+
+/// A command that has panicked, and was taken back. See [`History::panics`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Panicked<C> {
+    /// The index that the command had, and the time at which it was taken back. The command has met the state at the
+    /// index before.
+    pub context: Context,
+    /// The command, unless it had more than 16 KiB, or this build cannot read it.
+    pub command: Option<C>,
+    /// The first KiB of the panic's message.
+    pub message: String,
 }
 
 type Change<S> = Applied<<S as TypedMachine>::Command, <S as TypedMachine>::Reply>;
@@ -240,6 +253,24 @@ impl<S: TypedMachine> History<S> {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Returns the commands within the [`range`](Self::range) that have panicked, and were taken back. They have changed
+    /// nothing, so [`next_change`](Self::next_change) does not show them. The cursor does not move.
+    ///
+    /// # Errors
+    ///
+    /// An entry cannot be applied.
+    pub fn panics(&self) -> Result<Vec<Panicked<S::Command>>, HistoryError> {
+        let salvage = &self.directories.salvage;
+        let (mut cursor, mut found) = (Cursor::<S>::open(salvage, &self.first)?, Vec::new());
+        while let Some(context) = cursor.peek(salvage)? {
+            if let Some((command, message)) = cursor.panic() {
+                found.push(Panicked { context, command: typed::decode(&command).ok(), message });
+            }
+            cursor.step(salvage, false)?;
+        }
+        Ok(found)
     }
 
     /// Returns the command of the entry after [`index`](Self::index) without applying it, for example the command that has

@@ -79,6 +79,26 @@ fn warns_of(node: &Member, text: &str) -> bool {
 }
 
 #[test]
+fn command_that_panics_is_taken_back_and_the_others_of_its_batch_run_once() {
+    let site = Site::of(3);
+    let nodes = Vec::from_iter((0..3).map(|at| site.start::<Plain>(at)));
+    write(&nodes[0], "CREATE TABLE t (a)");
+    thread::scope(|scope| {
+        for node in &nodes {
+            scope.spawn(|| (0..50).for_each(|_| write(node, "INSERT INTO t VALUES (1)")));
+            scope.spawn(|| {
+                let result =
+                    node.write(Command::Sql("INSERT INTO t VALUES (1000) | CREATE TABLE u (a) | !".into()));
+                assert_eq!(result.unwrap().unwrap_err().kind(), quorate_sqlite::ErrorKind::Panicked);
+            });
+        }
+    });
+    write(&nodes[0], "CREATE TABLE u (a)");
+    assert!(nodes.iter().all(|it| it.read("SELECT sum(a) FROM t".into()) == Ok(Ok("150".into()))));
+    assert_eq!(nodes.iter().map(|it| it.status().unwrap().counters.panics).sum::<u64>(), 3);
+}
+
+#[test]
 fn closure_reads_with_a_plain_connection() {
     let site = Site::of(3);
     let nodes = site.filled();

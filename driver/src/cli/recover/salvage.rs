@@ -32,6 +32,7 @@ pub(super) fn read<S: StateMachine>(
         .at::<S>(until.unwrap_or(Until::Index(plan.last.index)))
         .map_err(|error| failure("data-dir", error))?
         .ok_or_else(|| refusal("until", &format!("that moment cannot be rebuilt, only {}", reach(plan))))?;
+    let replay = salvage.of_majority(replay).map_err(|error| failure("data-dir", error))?;
 
     let last = replay.applied();
     let mut text = format!("{found}the result, for node {}\n", plan.directories[0].identity.node);

@@ -157,14 +157,15 @@ async fn panic_of_a_query_or_an_inspection_fails_only_that_call() {
 }
 
 #[tokio::test]
-async fn panic_of_a_command_ends_the_node_and_its_leadership() {
+async fn panic_of_an_expiry_ends_the_node_and_its_leadership() {
     let site = Site::of(1);
     let (node, mut role) = (site.start(1), RoleChange { role: Role::Follower, term: 0, leader: None });
     while role.role != Role::Leader {
         role = node.next_role(role).await.unwrap();
     }
-    assert_eq!(node.write(Command::Panic).await, Err(CallError::Undetermined));
-    assert_eq!(node.ended().await, Err(Failure::Panicked("the model has a bug".into())));
+    assert_eq!(node.write(Command::Panic).await, Err(CallError::Panicked("the model has a bug".into())));
+    _ = node.write(Command::Doom).await;
+    assert_eq!(node.ended().await, Err(Failure::Panicked("the expiry has a bug".into())));
     let last = node.next_role(role).await.unwrap();
     assert_eq!((last.role, last.leader, node.next_role(last).await), (Role::Follower, None, None));
 }
@@ -297,7 +298,7 @@ async fn write_waits_for_a_reader_that_blocks_while_the_node_goes_on() {
     });
     begun.await.unwrap();
     let meanwhile = async {
-        while node.status().await.unwrap().raft.is_some_and(|it| it.commit == it.applied) {}
+        while node.status().await.unwrap().raft.is_some_and(|it| it.persisted == it.applied) {}
         release.send(()).unwrap();
     };
     assert_eq!(tokio::join!(node.write(append("b")), meanwhile).0, Ok(Reply::Length(2)));

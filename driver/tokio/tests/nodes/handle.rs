@@ -206,11 +206,20 @@ async fn new_command_is_refused_until_the_whole_cluster_is_upgraded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_apply_is_reported_with_its_message() {
-    let (_site, nodes) = Site::of(1);
-    assert_eq!(nodes[0].write(Command::Panic).await, Err(CallError::Undetermined));
-    let failure = Err(Failure::Panicked("the model has a bug".into()));
-    assert_eq!((nodes[0].ended().await, nodes[0].shutdown().await), (failure.clone(), failure));
+async fn command_that_panics_fails_alone_at_each_node() {
+    let (_site, nodes) = Site::of(3);
+    for (node, length) in nodes.iter().zip(1..) {
+        let results =
+            tokio::join!(node.write(Command::Panic), node.write(append("a")), node.write(Command::Panic));
+        let panicked = || Err(CallError::Panicked("the model has a bug".into()));
+        assert_eq!(results, (panicked(), Ok(Reply::Length(length)), panicked()));
+    }
+    let mut count = 0;
+    for node in &nodes {
+        count += node.status().await.unwrap().counters.panics;
+        assert_eq!(value(node).await, "aaa");
+    }
+    assert_eq!(count, 6);
 }
 
 #[tokio::test(start_paused = true)]

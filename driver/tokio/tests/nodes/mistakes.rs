@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::node::Fault;
-use quorate_core::replica::StateMachine;
+use quorate_core::replica::{Refused, StateMachine};
 use quorate_tokio::{
-    CallError, Config, Context, Failure, Files, Handle, History, Loss, Model, Recovery, Typed, Until, memory,
-    spawn,
+    CallError, Config, Context, Files, Handle, History, Loss, Model, Recovery, Typed, memory, recover, spawn,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -68,8 +66,15 @@ async fn halted<S: StateMachine>(node: &Handle<S>) -> String {
 /// Profiles by their keys. `BUILD` selects a variant of the program.
 #[derive(Default, Clone, Serialize, Deserialize)]
 struct Profiles<const BUILD: u8 = PLAIN> {
-    nicknames: BTreeMap<(u8, u8), Option<Option<String>>>,
+    nicknames: BTreeMap<(u8, u8), Nickname>,
     total: u64,
+}
+
+/// Without a text, this cannot be loaded again.
+#[derive(Clone, Serialize, Deserialize)]
+struct Nickname {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    text: String,
 }
 
 const PLAIN: u8 = 0;
@@ -84,13 +89,13 @@ impl<const BUILD: u8> Model for Profiles<BUILD> {
     type Reply = Result<u64, Option<Option<String>>>;
 
     fn apply(&mut self, _: Context, (key, nickname): Self::Command) -> Self::Reply {
-        self.nicknames.insert((key, 0), Some(nickname));
+        self.nicknames.insert((key, 0), Nickname { text: nickname.unwrap_or_default() });
         self.total += 1 + u64::from(BUILD & ODD);
         Ok(self.total)
     }
 
     fn query(&self, _: Context, key: u8) -> Self::Reply {
-        Err(self.nicknames[&(key, 0)].clone())
+        Err(self.nicknames.get(&(key, 0)).map(|it| Some(it.text.clone()).filter(|it| !it.is_empty())))
     }
 
     fn digest(&self) -> u128 {
@@ -122,7 +127,7 @@ async fn state_that_cannot_be_saved_fails_only_its_snapshots_until_a_command_rem
         for node in &nodes {
             let warnings = node.warnings().await.unwrap().concat();
             assert!(
-                warnings.contains("cannot save a snapshot") && warnings.contains("`nicknames[CBOR 820700]`"),
+                warnings.contains("cannot save a snapshot") && warnings.contains("`nicknames[…]"),
                 "{warnings}"
             );
         }
@@ -167,69 +172,92 @@ async fn build_that_cannot_load_a_snapshot_names_the_field_and_changes_nothing()
     assert_eq!(node.write((0, Some("x".into()))).await, Ok(Ok(21)));
 }
 
-#[tokio::test(start_paused = true)]
-async fn replies_that_differ_warn_at_every_node_until_the_states_are_aligned() {
+/// Lets node 3 of three run `BUILD`, which counts wrongly, beside two nodes with the build `RIGHT`.
+async fn odd_node_is_repaired_once<const RIGHT: u8, const BUILD: u8>() {
     let site = Site::default();
-    let (nodes, odd): ([Of<PLAIN>; 2], Of<ODD>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
+    let (nodes, odd): ([Of<RIGHT>; 2], Of<BUILD>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
-    sleep(A_WHILE).await;
-    for node in &nodes {
-        let warnings = node.warnings().await.unwrap();
-        assert!(
-            matches!(&warnings[..], [replies, state] if replies.contains("differs from node 3 in its replies")
-                && state.contains("differs from node 3 in its state")),
-            "{warnings:?}"
-        );
-    }
-    assert_eq!(odd.warnings().await.unwrap().len(), 4);
-    assert!(odd.status().await.unwrap().counters.disagreements >= 4);
+    sleep(2 * A_WHILE).await;
+    assert_eq!(odd.inspect(|it| it.total).await, Ok(1));
+    assert_eq!(nodes[0].warnings().await.unwrap(), [""; 0]);
+
+    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    sleep(2 * A_WHILE).await;
+    let doubted = Err(CallError::Refused(Refused::Doubted));
+    assert_eq!(odd.inspect(|it| it.total).await, doubted);
+    assert_eq!(odd.write((0, Some("x".into()))).await.map(|_| 0), doubted);
+    assert!(odd.backup_local(Vec::new()).await.is_err() && odd.snapshot().await.is_err());
+    assert!(!odd.health().await.unwrap().is_ready());
 
     odd.shutdown().await.unwrap();
-    let fixed: Of<PLAIN> = site.start(3, 3);
-    fill(&fixed).await;
-    let warnings = fixed.warnings().await.unwrap();
-    assert!(warnings.concat().contains("align_states"), "the stop has saved the odd state: {warnings:?}");
-    if nodes[0].role().borrow().leader != Some(nodes[0].id()) {
-        nodes[0].transfer_leadership(Some(nodes[0].id())).await.unwrap();
-    }
-    nodes[0].align_states().await.unwrap();
-    fill(&fixed).await;
+    let fixed: Of<RIGHT> = site.start(3, 3);
+    fill(&nodes[0]).await;
+    assert_eq!(fixed.inspect(|it| it.total).await, Ok(22));
     for node in nodes.iter().chain([&fixed]) {
         assert_eq!(node.warnings().await.unwrap(), [""; 0]);
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn node_with_another_state_is_repaired_once_and_then_refuses_until_its_restart() {
+    odd_node_is_repaired_once::<PLAIN, ODD>().await;
+    odd_node_is_repaired_once::<WITH_DIGEST, ODD_WITH_DIGEST>().await;
+}
+
 #[tokio::test]
-async fn recovery_reports_states_that_differ_and_lets_the_user_choose() {
+async fn recovery_takes_the_state_of_most_voters() {
+    let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
+    let path = |id: u64| root.path().join(id.to_string());
+    let (settings, files) =
+        (|id| config(id, (1..=3).map(|id| (id, id))), |id| Files::open(&path(id)).unwrap());
+    let right: [Of<PLAIN>; 2] = [1, 2].map(|id| spawn(settings(id), files(id), network.bind(id)).unwrap());
+    let odd: Of<ODD> = spawn(settings(3), files(3), network.bind(3)).unwrap();
+    right[0].write((0, Some("x".into()))).await.unwrap().unwrap();
+    // The odd node stops last, so that its snapshot is the newest, unless it is doubted by then.
+    for node in &right {
+        node.shutdown().await.unwrap();
+    }
+    odd.shutdown().await.unwrap();
+    recover::<Typed<Profiles>>([3, 2, 1].map(path), path(4), 1, "new").unwrap();
+    let node: Of<PLAIN> = spawn(config(1, [(1, "new")]), files(4), network.bind("new")).unwrap();
+    assert_eq!(node.inspect(|it| it.total).await, Ok(1));
+}
+
+#[tokio::test]
+async fn recovery_refuses_states_without_a_majority_and_lets_the_user_choose() {
     let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
     let path = |id: u64| root.path().join(id.to_string());
     let (settings, files) = (|id| config(id, [(1, 1), (2, 2)]), |id| Files::open(&path(id)).unwrap());
-    let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
-    let odd: Of<ODD> = spawn(settings(2), files(2), network.bind(2)).unwrap();
-    right.write((0, Some("x".into()))).await.unwrap().unwrap();
-    odd.write((1, Some("y".into()))).await.unwrap().unwrap();
+    // The odd node leads, so it is not doubted, and saves its state.
+    let odd: Of<ODD> = spawn(settings(1), files(1), network.bind(1)).unwrap();
+    let right: Of<PLAIN> = spawn(settings(2), files(2), network.bind(2)).unwrap();
+    odd.transfer_leadership(Some(odd.id())).await.unwrap();
+    odd.write((0, Some("x".into()))).await.unwrap().unwrap();
+    odd.snapshot().await.unwrap();
     assert_eq!((odd.shutdown().await, right.shutdown().await), (Ok(()), Ok(())));
-    let report = Recovery::<Typed<Profiles>>::read([1, 2].map(path)).unwrap().report().clone();
-    assert!(report.loss == Loss::Possible && report.to_string().contains("History::trust"), "{report}");
+    let error = Recovery::<Typed<Profiles>>::read([1, 2].map(path)).unwrap_err().to_string();
+    assert!(error.contains("no state is that of most voters") && error.contains("History::trust"), "{error}");
 
     let open = || History::<Typed<Profiles>>::open([1, 2].map(path)).unwrap();
     for (trusted, other) in [(1, 2), (2, 1)] {
         let mut history = open().trust(path(trusted)).unwrap();
-        history.seek(Until::Index(report.last_index)).unwrap();
-        let text = history.into_recovery().report().to_string();
-        assert!(text.contains(&format!("not that of {}. ", path(other).display())), "{text}");
+        history.seek(quorate_tokio::Until::Index(*history.range().end())).unwrap();
+        let report = history.into_recovery().report().clone();
+        let names_other = report.to_string().contains(&format!("not that of {}. ", path(other).display()));
+        assert!(names_other && report.loss == Loss::Possible, "{report}");
     }
     assert!(open().trust(path(3)).is_err());
 }
 
 #[tokio::test]
-async fn recovery_repeats_the_warning_of_a_node_that_no_log_can_bring_up_to_date() {
+async fn recovery_heeds_the_warning_of_a_node_that_no_log_can_bring_up_to_date() {
     let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
     let path = |id: u64| root.path().join(id.to_string());
     let (settings, files) = (|id| config(id, [(1, 1), (2, 2)]), |id| Files::open(&path(id)).unwrap());
     let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
     let odd: Of<ODD> = spawn(settings(2), files(2), network.bind(2)).unwrap();
-    right.write((0, Some("x".into()))).await.unwrap().unwrap();
+    odd.transfer_leadership(Some(odd.id())).await.unwrap();
+    odd.write((0, Some("x".into()))).await.unwrap().unwrap();
     let warning = async {
         while !right.warnings().await.unwrap().concat().contains("in its state") {
             sleep(Duration::from_millis(20)).await;
@@ -247,44 +275,22 @@ async fn recovery_repeats_the_warning_of_a_node_that_no_log_can_bring_up_to_date
     }
     assert_eq!((odd.shutdown().await, right.shutdown().await), (Ok(()), Ok(())));
 
-    let recovery = Recovery::<Typed<Profiles>>::read([copy.path(), &path(2)]).unwrap();
-    let text = recovery.report().to_string();
-    assert!(text.contains(&format!("not that of {}. ", copy.path().display())), "{text}");
+    let error = Recovery::<Typed<Profiles>>::read([copy.path(), &path(2)]).unwrap_err().to_string();
+    assert!(error.contains("the nodes' states differ"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_that_a_restarted_node_replays_are_compared() {
+async fn node_whose_replay_has_changed_gets_the_state_of_the_others() {
     let site = Site::default();
     let nodes: [Of<PLAIN>; 3] = [1, 2, 3].map(|id| site.start_replaying(id));
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
     sleep(A_WHILE).await;
     nodes[2].shutdown().await.unwrap();
-    // The second restart must not end the warning.
-    for _ in 0..2 {
-        let odd: Of<ODD> = site.start_replaying(3);
-        sleep(A_WHILE).await;
-        let warnings = odd.warnings().await.unwrap().concat();
-        assert_eq!(["other results", "in its replies"].map(|it| warnings.matches(it).count()), [1, 2]);
-        for node in &nodes[..2] {
-            assert!(node.warnings().await.unwrap().concat().contains("differs from node 3"));
-        }
-        odd.shutdown().await.unwrap();
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn node_that_has_halted_does_not_help_to_halt_another() {
-    let site = Site::default();
-    let nodes: [Of<WITH_DIGEST>; 3] = [1, 2, 3].map(|id| site.start_replaying(id));
-    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
-    sleep(A_WHILE).await;
-    nodes[2].shutdown().await.unwrap();
-    halted::<Typed<Profiles<ODD_WITH_DIGEST>>>(&site.start_replaying(3)).await;
-    nodes[1].shutdown().await.unwrap();
-    let _odd: Of<ODD_WITH_DIGEST> = site.start_replaying(2);
-    sleep(A_WHILE).await;
-    let warnings = nodes[0].warnings().await.expect("node 1 has halted");
-    assert!(warnings.concat().contains("differs from node 2"), "{warnings:?}");
+    let odd: Of<ODD> = site.start_replaying(3);
+    let first = odd.inspect(|it| it.total).await;
+    assert!(matches!(first, Ok(1) | Err(_)), "{first:?}");
+    sleep(2 * A_WHILE).await;
+    assert_eq!((odd.inspect(|it| it.total).await, odd.warnings().await), (Ok(1), Ok(Vec::new())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -301,21 +307,6 @@ async fn rolling_upgrade_that_adds_a_digest_halts_nobody() {
     for node in &new {
         assert_eq!(node.warnings().await.unwrap(), [""; 0]);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn node_that_has_diverged_stays_halted() {
-    let site = Site::default();
-    let nodes: [Of<WITH_DIGEST>; 2] = [1, 2].map(|id| site.start(id, 3));
-    let odd: Of<ODD_WITH_DIGEST> = site.start(3, 3);
-    nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
-    halted(&odd).await;
-    for node in &nodes {
-        node.shutdown().await.unwrap();
-    }
-    let odd: Of<ODD_WITH_DIGEST> = site.start(3, 3);
-    halted(&odd).await;
-    assert!(matches!(odd.ended().await, Err(Failure::Halted(Fault::Diverged { .. }))));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,11 +3,12 @@
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_tokio::{
-    Applied, Context, Files, Handle, History, HistoryError, Loss, Model, Recovery, Retention, Typed, Until,
-    memory, spawn,
+    Applied, CallError, Context, Files, Handle, History, HistoryError, Loss, Model, Recovery, Retention,
+    Typed, Until, memory, spawn,
 };
 use serde::{Deserialize, Serialize};
 use tempfile::tempdir;
@@ -27,7 +28,11 @@ enum Order {
     Deposit(u64),
     Split(u64),
     Freeze,
+    /// Panics from its second run on, as if by chance.
+    Gamble,
 }
+
+static HAS_GAMBLED: AtomicBool = AtomicBool::new(false);
 
 impl<const FEE: u64> Model for Bank<FEE> {
     type Command = Order;
@@ -42,6 +47,7 @@ impl<const FEE: u64> Model for Bank<FEE> {
             }
             Order::Split(ways) => self.coins = std::mem::take(&mut self.coins) / ways,
             Order::Freeze => self.frozen_until = Some(context.unix_ms),
+            Order::Gamble => assert!(!HAS_GAMBLED.swap(true, Ordering::Relaxed), "bad luck"),
         }
         self.coins
     }
@@ -133,14 +139,35 @@ async fn directory_of_a_clean_stop_reveals_a_changed_command_without_any_retenti
 }
 
 #[tokio::test]
-async fn command_that_panics_is_named_and_a_cluster_from_just_before_it_has_every_write() {
+async fn command_that_was_taken_back_is_shown_and_its_session_keeps_the_error() {
+    let dir = tempdir().unwrap();
+    let node = start(dir.path(), None);
+    let session = node.open_session().await.unwrap();
+    node.write(Order::Deposit(100)).await.unwrap();
+    for _ in 0..2 {
+        assert!(matches!(node.write_once(session, 1, Order::Split(0)).await, Err(CallError::Panicked(_))));
+    }
+    assert_eq!((node.read(()).await, node.status().await.unwrap().counters.panics), (Ok(100), 1));
+    node.shutdown().await.unwrap();
+    let mut history = Past::open([dir.path()]).unwrap();
+    let [panic] = &history.panics().unwrap()[..] else { panic!("one command has panicked") };
+    assert!(panic.command == Some(Order::Split(0)) && panic.message.contains("divide by zero"), "{panic:?}");
+    history.verify().unwrap();
+    assert_eq!(changes(&mut history).len(), 1);
+}
+
+#[tokio::test]
+async fn committed_command_that_panics_is_named_and_a_cluster_from_just_before_it_has_every_write() {
     let root = tempdir().unwrap();
     let [old, new]: [PathBuf; 2] = ["old", "new"].map(|it| root.path().join(it));
     let node = start(&old, None);
     let session = node.open_session().await.unwrap();
     assert_eq!(node.write_once(session, 1, Order::Deposit(100)).await, Ok(100));
+    node.write(Order::Gamble).await.unwrap();
+    // The node runs the committed command again when it rebuilds its state.
     assert!(node.write(Order::Split(0)).await.is_err());
-    let failure = node.shutdown().await.unwrap_err();
+    let failure = node.ended().await.unwrap_err();
+    node.shutdown().await.unwrap_err();
     let restarted = start(&old, None);
     assert_eq!(restarted.ended().await.unwrap_err().to_string(), failure.to_string());
     restarted.shutdown().await.unwrap_err();
@@ -152,13 +179,13 @@ async fn command_that_panics_is_named_and_a_cluster_from_just_before_it_has_ever
     let HistoryError::Panicked { context, .. } = &error else { panic!("{error}") };
     for text in [failure.to_string(), refusal.to_string(), error.to_string()] {
         assert!(
-            text.contains("divide by zero") && text.contains(&format!("entry at index {}", context.index)),
+            text.contains("bad luck") && text.contains(&format!("entry at index {}", context.index)),
             "{text}"
         );
     }
-    assert!(error.to_string().contains("Split") && !failure.to_string().contains("Split"));
+    assert!(error.to_string().contains("Gamble") && !failure.to_string().contains("Gamble"));
     assert_eq!((history.index() + 1, history.state().coins), (context.index, 100));
-    assert_eq!(history.next_command().unwrap(), Some(Order::Split(0)));
+    assert_eq!(history.next_command().unwrap(), Some(Order::Gamble));
     assert_eq!(history.into_recovery().found(&new, 1, 1).unwrap().loss, Loss::Known);
 
     assert!(matches!(Past::open([&new]).unwrap().verify(), Err(HistoryError::NothingCompared)));

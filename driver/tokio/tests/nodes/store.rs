@@ -13,6 +13,8 @@ pub struct Store<const LEVEL: u64 = 0> {
     pub values: BTreeMap<String, String>,
     #[serde(serialize_with = "fail_if_set")]
     is_spoiled: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    doomed_at: Option<u64>,
     #[serde(skip)]
     last_index: u64,
 }
@@ -29,6 +31,8 @@ pub enum Command {
     Panic,
     /// Makes serialization of the store panic, on the thread of every later snapshot.
     Spoil,
+    /// Makes the next expiry panic.
+    Doom,
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -38,6 +42,8 @@ pub enum Reply {
 }
 
 impl<const LEVEL: u64> Model for Store<LEVEL> {
+    const AFTER_LOAD: Option<fn(&mut Self)> = Some(|_| {});
+
     type Command = Command;
     type Query = String;
     type Reply = Reply;
@@ -58,6 +64,7 @@ impl<const LEVEL: u64> Model for Store<LEVEL> {
             Command::Clear => self.values.clear(),
             Command::Panic => panic!("the model has a bug"),
             Command::Spoil => self.is_spoiled = true,
+            Command::Doom => self.doomed_at = Some(context.unix_ms),
         }
         Reply::Length(0)
     }
@@ -65,6 +72,14 @@ impl<const LEVEL: u64> Model for Store<LEVEL> {
     fn query(&self, _: Context, key: String) -> Reply {
         assert!(key != "panic", "the query has a bug");
         Reply::Value(self.values.get(&key).cloned())
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.doomed_at
+    }
+
+    fn expire(&mut self, _: Context) {
+        panic!("the expiry has a bug");
     }
 
     fn level(command: &Command) -> u64 {

@@ -191,6 +191,7 @@ impl Model for Changed {
     type Reply = Reply;
 
     const LEVEL: u64 = Ledger::LEVEL;
+    const AFTER_LOAD: Option<fn(&mut Self)> = Some(|_| {});
 
     fn apply(&mut self, context: Context, command: Command) -> Reply {
         self.0.apply(context, command)

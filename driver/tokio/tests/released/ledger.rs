@@ -1,7 +1,8 @@
 //! The `Model` of the golden files. Its commands, replies and state use every type of serde's data model, and
 //! every representation of an enum.
 //!
-//! These types stand for a user's program that was written against a release, so do not change them.
+//! These types stand for a user's program that was written against a release, so change them only as
+//! `CHANGELOG.md` tells that user to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
@@ -161,6 +162,8 @@ impl Ledger {
 }
 
 impl Model for Ledger {
+    const AFTER_LOAD: Option<fn(&mut Self)> = Some(|_| {});
+
     type Command = Command;
     type Query = ();
     type Reply = Reply;

@@ -59,7 +59,7 @@ pub struct Health {
     pub last_contact: Option<Duration>,
     /// The number of snapshots that could not be saved or installed since the start.
     pub failed_snapshots: u64,
-    /// Whether a peer's state or replies differ from this node's, or its replay has given other results than before.
+    /// Whether a peer's state differs from this node's, or its replay has given other results than before.
     pub has_diverged: bool,
     /// A sentence for each lasting problem that needs an operator, such as a member that is down or has a full disk.
     /// Warnings do not make a node unready.
@@ -101,7 +101,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
     pub fn standing(&self) -> Standing {
         Standing {
             cluster: self.node.identity.and_then(|it| it.cluster),
-            has_leader: self.node.leader().is_some(),
+            // The door then sends its clients to other nodes.
+            has_leader: self.node.leader().is_some() && !self.node.is_doubted(),
             version: self.node.version(),
             applied: self.applied(),
         }
@@ -114,6 +115,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
                  Handle::change_members with MemberChange::Readdress"));
         let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         let plain = self.plain_warning().map(String::from);
+        let upgrade = node.due_upgrade().map(|it| {
+            format!("all members support version {it}; once you need no way back to the earlier build, call Handle::upgrade")
+        });
         let status = node.status_without_state();
         let diagnosis = Diagnosis::new(&status, node.reports(), node.looks_full());
         let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
@@ -133,7 +137,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 .into_iter()
                 .chain(moved)
                 .chain(repair)
-                .chain(plain)
+                .chain(plain.or(upgrade))
                 .chain(of_cluster)
                 .collect(),
         }

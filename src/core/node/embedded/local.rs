@@ -150,6 +150,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn begin_local(&mut self, tag: T, purpose: Purpose, freshness: Freshness) {
         if self.stage != Stage::Serving {
             return self.early.push(refusal(tag, Refused::Stopping));
+        } else if self.node.is_doubted() {
+            return self.early.push(refusal(tag, Refused::Doubted));
         }
         self.local.arrived.push((tag, purpose, freshness));
         self.is_stirred = true;

@@ -45,6 +45,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
             return;
         }
         let Some(replica) = self.node.replica() else { return };
+        if replica.is_doubted() {
+            return out.extend(self.saving.calls.drain(..).map(|it| refusal(it.0, Refused::Doubted)));
+        }
         let (saved, calls) =
             (replica.status().snapshot.map_or(0, |it| it.last.index), &mut self.saving.calls);
         for (tag, index, _) in

@@ -135,9 +135,13 @@ impl<S: StateMachine> Node<S> {
         let Some((point, export)) = self.member.as_mut().and_then(|it| it.replica.take_export()) else {
             return;
         };
-        let free = self.free_bytes();
+        let (free, is_doubted) = (self.free_bytes(), self.is_doubted());
         let (Some(identity), Some(copies)) = (&self.identity, &mut self.disk.copies) else { return };
         match export {
+            Ok(view) if is_doubted => {
+                let view = super::reserve::Guarded::new(view, self.backup_guard());
+                self.keep_doubted(&point, view, out);
+            }
             Ok(view) => {
                 let text = format!(
                     "copying the database at {:?} for a follower that lags behind the log",

@@ -221,6 +221,7 @@ impl<S: StateMachine> Node<S> {
             Work::Measure => {}
             Work::ReadResults(read) => self.builds.stored.found = read,
             Work::WriteResults(write) => self.results_written(write.take(), out),
+            Work::KeepDoubted(job) => self.doubted_kept(job.take(), out),
             Work::Fingerprint(sample) => self.sample_hashed(&sample, out),
             Work::LoadEarly(early) => self.loaded_early(early, out),
             Work::ReadPromises(read) => self.promises_read(read.take(), out),
@@ -228,6 +229,7 @@ impl<S: StateMachine> Node<S> {
             Work::Form(formation) => self.formed(formation.take(), out),
             Work::Load(load) => self.loaded(load.take(), out),
             Work::Reapply(job) => self.reapplied(job, out),
+            Work::Rebuild(job) => self.rebuilt(job, out),
             Work::Mend(mend) => self.repaired(mend.take(), out),
             Work::LoadWritten { reception, load } => self.written_loaded(reception, load, out),
             Work::Install { snapshot, load, raise, .. } => match raise.take() {

@@ -14,10 +14,10 @@ use crate::replica::{
     StateMachine,
 };
 use crate::storage::{
-    CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
-    RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, ReadResults, Reapply, Recovery, RemoveFile,
-    RewriteIdentity, SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk, WritePromises,
-    WriteResults,
+    CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, KeepDoubted, LoadSnapshot,
+    Mend, RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, ReadResults, Reapply, Rebuild, Recovery,
+    RemoveFile, RewriteIdentity, SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk,
+    WritePromises, WriteResults,
 };
 
 /// A sequence of disk operations that the driver runs on a disk thread.
@@ -61,6 +61,8 @@ pub(in crate::node) enum Work<S: StateMachine> {
     Load(LoadSnapshot<ReplicaRestorer<S>>),
     /// Reads and applies the beginning of a long log, which recovery verified but did not keep in memory.
     Reapply(Reapply<S>),
+    /// Loads the state of a running node again.
+    Rebuild(Box<Rebuild<S>>),
     /// Repairs what a crash left in the data directory, after recovery has accepted the directory.
     Mend(Mend),
     /// Loads the chunks of an incoming snapshot that are already on disk, while the leader is still sending the
@@ -123,6 +125,8 @@ pub(in crate::node) enum Work<S: StateMachine> {
     ReadResults(ReadResults),
     /// Writes those hashes.
     WriteResults(WriteResults),
+    /// Writes a backup of a doubted state.
+    KeepDoubted(KeepDoubted),
     /// Hashes a view of the state.
     Fingerprint(Sample),
 }
@@ -146,6 +150,7 @@ impl<S: StateMachine> Job<S> {
     pub fn interrupted_entry(&self) -> Option<LogIndex> {
         match &*self.work {
             Work::Reapply(job) => job.replay().interrupted_entry(),
+            Work::Rebuild(job) => job.interrupted_entry(),
             Work::Batch(batch) => batch.interrupted_entry(),
             _ => None,
         }
@@ -161,6 +166,7 @@ impl<S: StateMachine> Job<S> {
             Work::Form(_) => "formation",
             Work::Load(_) => "load snapshot",
             Work::Reapply(_) => "apply log",
+            Work::Rebuild(_) => "rebuild state",
             Work::Mend(_) => "mending",
             Work::LoadWritten { .. } => "load on",
             Work::Install { .. } => "install snapshot",
@@ -188,6 +194,7 @@ impl<S: StateMachine> Job<S> {
             Work::Measure => "measure space",
             Work::ReadResults(_) => "read results",
             Work::WriteResults(_) => "write results",
+            Work::KeepDoubted(_) => "keep doubted state",
             Work::Fingerprint(_) => "fingerprint",
         }
     }
@@ -212,6 +219,7 @@ impl<S: StateMachine> Job<S> {
             Work::Recover(_)
             | Work::Form(_)
             | Work::Load(_)
+            | Work::Rebuild(_)
             | Work::Mend(_)
             | Work::LoadWritten { .. }
             | Work::Install { .. }
@@ -228,7 +236,7 @@ impl<S: StateMachine> Job<S> {
             Work::Measure | Work::WriteResults(_) => Pace::Short,
             // In the class of the recovery, this job ends before any entry is applied.
             Work::ReadResults(_) => Pace::Long,
-            Work::Fingerprint(_) | Work::ScrubDatabase(_) => Pace::Leisure,
+            Work::Fingerprint(_) | Work::ScrubDatabase(_) | Work::KeepDoubted(_) => Pace::Leisure,
             Work::Marker(pace) => *pace,
             // As a short job, this would make the driver hurry with each spare segment.
             Work::CheckNames(_) | Work::Checkup(_) => Pace::Ahead,
@@ -343,6 +351,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::WritePromises(job) => job.next(last),
             Self::Form(job) => job.next(last),
             Self::Reapply(job) => job.next(last),
+            Self::Rebuild(job) => job.next(last),
             Self::Load(job) => job.next(last),
             Self::Install { old, load, raise, .. } => {
                 drop(old.take());
@@ -370,6 +379,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::RewriteIdentity(job) => job.next(last),
             Self::SetAside(job) => job.next(last),
             Self::StoreVerdict(job) => job.next(last),
+            Self::KeepDoubted(job) => job.next(last),
             Self::ReadResults(job) => job.next(last),
             Self::WriteResults(job) => job.next(last),
             Self::Fingerprint(sample) => {

@@ -143,7 +143,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(ailment) = self.ailment() {
             return Some(ailment.words().0.into());
         }
-        if let Some(why) = self.why_no_full_member() {
+        if let Some(why) = self.why_doubted().or_else(|| self.why_no_full_member()) {
             return Some(why);
         }
         if let Some(why) = self.why_waiting() {
@@ -165,7 +165,10 @@ impl<S: StateMachine> Node<S> {
             Phase::Running if self.floor.is_below() => {
                 "it has not applied the upgrade of the cluster version yet"
             }
-            Phase::Running if self.replica().is_some_and(|it| it.recheck.awaited_state().is_some()) => {
+            Phase::Running if self.replica().is_some_and(|it| it.is_state_lost()) => {
+                "it loads its state again, because a command has panicked"
+            }
+            Phase::Running if self.is_unchecked() => {
                 "it compares its state with that from before its restart"
             }
             Phase::Running if self.has_seat(self.config.raft.id) => "it waits for its vote",

@@ -46,11 +46,24 @@ impl<S: StateMachine> Node<S> {
             }
             next = common;
         }
+        // From then on the cluster would stop serving from some of these states, and overwrite them.
+        let begins_doubts = next.doubts_states() && !current.doubts_states() && !self.floor.is_below();
+        if let Some(&(peer, _)) = self.divergence.lasting().first().filter(|_| begins_doubts) {
+            return Err(RaiseRefused::Diverged(peer));
+        }
         match least {
             _ if next != current && next.covers(&current) => Ok(next),
             Some((id, version)) => Err(RaiseRefused::Outdated(id, version)),
             None => Err(RaiseRefused::Newest(current)),
         }
+    }
+
+    /// Returns the version that all members support, if that is above the cluster's.
+    pub(in crate::node) fn due_upgrade(&self) -> Option<Version> {
+        // A node that lags may not have applied an upgrade yet.
+        let is_current =
+            self.replica().is_some_and(|it| it.applied().term == self.term) && self.leader.is_some();
+        self.next_version(self.can_do()).ok().filter(|_| is_current && !self.floor.is_below())
     }
 
     /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`

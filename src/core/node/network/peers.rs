@@ -132,8 +132,10 @@ impl<S: StateMachine> Node<S> {
             Content::CallMe(_) => {}
             Content::Readable { id, problem } => self.builds.readers.take_answer(peer, id, problem),
             Content::Compare(index) => self.fingerprint_at(index, out),
-            Content::Fingerprint { index, fingerprint, has_changed } => {
-                self.fingerprint_claimed(peer, index, (fingerprint, has_changed), out);
+            Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired } => {
+                let claim =
+                    crate::codec::letter::Claim { fingerprint, has_changed, is_doubted, was_repaired };
+                self.fingerprint_claimed(peer, index, claim, out);
             }
             Content::Aligned(index) => self.forget_differences(index, out),
             Content::Amended(id) => self.links.note_amendment(peer, id),

@@ -54,8 +54,7 @@ impl Advice {
     pub(in crate::node) fn aligning(self) -> &'static str {
         self.choose(
             "replace the nodes whose data is wrong",
-            "call Handle::backup_local at each node, make a node with the right state the leader, and call \
-             Handle::align_states there, which overwrites the other states",
+            "call Handle::align_states at the leader, which overwrites the other states with its own",
         )
     }
 

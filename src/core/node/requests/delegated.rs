@@ -182,6 +182,10 @@ impl<S: StateMachine> Node<S> {
         };
         let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0, fallback };
         let mut refused = if may_run { self.check_request(&request) } else { Some(Refused::Busy) };
+        if (self.is_doubted() || self.is_unchecked()) && Self::needs_state(&request) {
+            // The sender tries again, here or at the next leader.
+            refused = Some(Refused::Transferring);
+        }
         if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
         {

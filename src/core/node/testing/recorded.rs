@@ -155,6 +155,7 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         work(command: &[u8]) -> u64;
         view() -> S::View;
         view_to_compare() -> Box<dyn crate::replica::View>;
+        is_slow_to_compare() -> bool;
         digest() -> u128;
         size() -> StateSize;
         usage() -> Usage;

@@ -217,6 +217,8 @@ enum Mistake {
 }
 
 impl Model for Careless {
+    const AFTER_LOAD: Option<fn(&mut Self)> = Some(|_| {});
+
     type Command = Mistake;
     type Query = ();
     type Reply = u64;

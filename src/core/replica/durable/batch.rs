@@ -13,6 +13,7 @@ use crate::raft::{Entry, Fault, LogIndex};
 use crate::replica::Kind;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::failed_entry::Progress;
+use crate::replica::panics::Panic;
 use crate::replica::visits::PreparedVisit;
 use crate::replica::{Outcome, StateMachine, Supervisor, Tag, View};
 use crate::time::Millis;
@@ -64,6 +65,8 @@ pub(crate) struct Batch<S> {
     /// The length in bytes below which an export fits on the disk.
     pub(super) room: u64,
     pub(super) entries: Vec<Entry>,
+    /// The index from which the entries are on trial.
+    pub(super) first_on_trial: LogIndex,
     pub(super) ending: Ending,
     /// The index at which a view for a fingerprint is due. The entries end there at the latest.
     pub(super) sample_at: Option<LogIndex>,
@@ -81,6 +84,8 @@ pub(super) struct Results {
     /// The export, or its estimated length if it does not fit.
     pub(super) exported: Option<Result<Exported, u64>>,
     pub(super) sample: Option<Box<dyn View>>,
+    /// The panic that has ended the batch, and the result of rolling back. No entry of the batch is applied then.
+    pub(super) panic: Option<(Box<Panic>, Result<(), StateError>)>,
     failure: Option<Failure>,
     /// Whether the database has failed in a way that no import cures.
     is_broken: bool,
@@ -101,6 +106,7 @@ impl<S: StateMachine> Batch<S> {
             readers: 0,
             room: 0,
             entries,
+            first_on_trial: LogIndex::MAX,
             ending: Ending::Nothing,
             sample_at: None,
             results: Results::default(),
@@ -117,7 +123,7 @@ impl<S: StateMachine> Batch<S> {
         self.results.is_broken = match &self.results.failure {
             Some(Failure::State(error)) => !error.is::<Damaged>(),
             Some(Failure::Entry(_)) => true,
-            None => false,
+            None => matches!(self.results.panic, Some((_, Err(_)))),
         };
     }
 
@@ -176,7 +182,11 @@ impl<S: StateMachine> Batch<S> {
         while let Some(entry) = self.entries.get(self.results.effects.len())
             && replies.total < REPLY_BYTES
         {
-            let effect = self.machine.apply_for(entry, true, &mut replies.buffer).map_err(Failure::Entry)?;
+            let judge = self.supervisor.filter(|_| entry.id.index >= self.first_on_trial);
+            let effect = match self.machine.try_entry(judge, entry, true, &mut replies.buffer) {
+                Ok(effect) => effect.map_err(Failure::Entry)?,
+                Err(panic) => return self.roll_back(panic),
+            };
             self.results.effects.push(replies.detach(effect));
             if let Some(error) =
                 self.database().take_error().filter(|_| !planted!("failed-command-is-skipped"))
@@ -202,7 +212,19 @@ impl<S: StateMachine> Batch<S> {
         Ok(committed?)
     }
 
+    #[cold]
+    fn roll_back(&mut self, panic: Box<Panic>) -> Result<(), Failure> {
+        // The failure of this node's database must not count against the command.
+        self.database().take_error().map_or(Ok(()), Err)?;
+        self.results.effects.clear();
+        self.results.panic = Some((panic, self.database().roll_back()));
+        Ok(())
+    }
+
     fn end(&mut self) -> Result<(), Failure> {
+        if self.results.panic.is_some() {
+            return Ok(());
+        }
         if self.ending >= Ending::Sync && !planted!("log-is-cut-before-the-state-syncs") {
             self.database().sync()?;
         }

@@ -6,6 +6,7 @@
 //! driver can look at the state or take a backup however busy the node is.
 
 use alloc::boxed::Box;
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
@@ -158,6 +159,7 @@ impl<S: StateMachine> Replica<S> {
             wall,
             in_chunks,
             supervisor,
+            first_on_trial: self.raft.first_on_trial(),
             visits,
             readers,
             room: room.unwrap_or(0),
@@ -191,7 +193,8 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         is_durable: impl FnOnce(&SnapshotMeta) -> bool,
     ) -> Option<(SnapshotMeta, Importer<S>)> {
-        let on_disk = self.on_disk.as_mut().filter(|_| self.phase == Phase::Running)?;
+        let is_possible = self.phase == Phase::Running && !self.is_state_lost();
+        let on_disk = self.on_disk.as_mut().filter(|_| is_possible)?;
         let snapshot = on_disk.import.as_ref().filter(|_| matches!(on_disk.place, Place::Outdated(_)))?;
         if !is_durable(snapshot) && !planted!("import-precedes-the-switch") {
             return None;
@@ -213,6 +216,7 @@ impl<S: StateMachine> Replica<S> {
     /// calls [`export_saved`](Self::export_saved). An error is the estimated length of an export that does not fit.
     pub(crate) fn take_export(&mut self) -> Option<(SnapshotPoint, Result<Exported, u64>)> {
         let export = &mut self.on_disk.as_mut().filter(|it| matches!(it.export, Exporting::Ready(_)))?.export;
+        self.doubt.needs_view = false;
         if let Exporting::Ready(ready) = mem::replace(export, Exporting::Saving) {
             if ready.1.is_err() {
                 *export = Exporting::No;
@@ -315,7 +319,8 @@ impl<S: StateMachine> Replica<S> {
             may_export && matches!(on_disk.export, Exporting::No) && !self.policy.pauses_at(self.mono);
         let interval = self.config.snapshot_log_bytes.map_or(u64::MAX, |it| (it / CHECKPOINTS).max(1));
         let is_due = on_disk.grown.saturating_add(bytes as u64) >= interval;
-        let mut is_awaited = self.raft.is_snapshot_awaited();
+        let mut is_awaited =
+            if self.is_doubted() { self.doubt.needs_view } else { self.raft.is_snapshot_awaited() };
         planted!("checkpoint-copies-the-database" => is_awaited |= is_due);
         match () {
             () if is_free && is_awaited => Ending::Export,
@@ -371,6 +376,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
+        if batch.results.panic.is_some() {
+            return self.undo_batch(batch);
+        }
         let Batch { machine, queries, entries, ending, readers, sample_at, results, .. } = batch;
         let stand_in = self.regain(machine);
         results.visit_costs.into_iter().for_each(|(kind, nanos)| self.note_cost(kind, nanos));
@@ -393,6 +401,7 @@ impl<S: StateMachine> Replica<S> {
             self.backlog.take_one();
             self.conclude(entry, self.forwarded_for(entry), self.replies.mark(), effect, out);
         }
+        self.raft.pass_trials(self.machine.applied.index);
         self.repeat_settings(&stand_in);
         if sample_at == Some(self.machine.applied.index) {
             self.samples.keep_frozen(self.machine.applied.index, results.sample);
@@ -410,6 +419,33 @@ impl<S: StateMachine> Replica<S> {
         }
         if ending >= Ending::Checkpoint {
             self.report_checkpoint();
+        }
+    }
+
+    /// Goes back to the state before a `batch` in which a command has panicked. The next batch repeats its other work.
+    #[cold]
+    fn undo_batch(&mut self, batch: Batch<S>) {
+        let Batch { mut machine, ending, results, .. } = batch;
+        let Some((panic, rollback)) = results.panic else { return };
+        machine.journal = None;
+        let (index, digest) = (panic.index, self.digest());
+        // The stand-in has the position and the sessions from before the batch.
+        let mut before = self.regain(machine);
+        self.take_back(*panic);
+        mem::swap(&mut before.state, &mut self.machine.state);
+        self.machine = before;
+        self.collect_journal();
+        self.snapshot_asked |= ending == Ending::Checkpoint;
+        self.on_disk.iter_mut().for_each(|it| it.queries_since = None);
+        if let Err(error) = rollback {
+            // The database is of no further use, and keeps its transaction open until the node ends.
+            let database = mem::replace(&mut self.machine.state, S::empty(0));
+            self.shelve_database();
+            if let Some(on_disk) = &mut self.on_disk {
+                on_disk.place = Place::Outdated(database);
+            }
+            self.heavy.loan.iter_mut().for_each(|loan| loan.digest = digest);
+            self.note_loss(index, Some(error.to_string()));
         }
     }
 

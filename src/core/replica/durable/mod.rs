@@ -146,6 +146,14 @@ pub trait Durable {
     /// [`sync`](Self::sync), as long as each is lost whole and no later commit survives it.
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError>;
 
+    /// Ends the open transaction without any of its changes, because a command has panicked in it. Also restore whatever
+    /// the batch has changed in memory, such as a digest. The commands before the panic then run again.
+    ///
+    /// The default returns an error. The command then still fails alone, but the node that has tried it halts.
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        Err("the database does not implement Durable::roll_back".into())
+    }
+
     /// Makes all commits and imports so far durable, including those of an earlier process. No transaction is
     /// open. The node deletes log entries after this has returned.
     fn sync(&mut self) -> Result<(), StateError>;

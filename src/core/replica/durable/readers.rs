@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::batch::REPLY_BYTES;
 use super::{RawReader, StateError};
 use crate::raft::LogIndex;
-use crate::replica::supervised::panic_in;
+use crate::replica::supervised::{panic_in, write_panic};
 use crate::replica::{
     Action, Actions, Answer, Context, Garbage, Outcome, Replica, StateMachine, Supervisor, Tag,
 };
@@ -58,7 +58,7 @@ impl Queries {
                 Answer::Appended
             };
             match self.supervisor {
-                Some(supervisor) => _ = supervisor.guard(&mut reply, run),
+                Some(supervisor) => _ = supervisor.guard(write_panic, &mut reply, run),
                 None => _ = run(&mut reply),
             }
             if panic_in(&reply).is_some() {

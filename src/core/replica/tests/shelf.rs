@@ -105,10 +105,12 @@ impl StateMachine for Shelf {
     const LOG_TIME: bool = true;
     const WRITES_EVERY_REPLY: bool = true;
     const PROGRAM: Option<Program> = Some(Program {
+        check_state: || Ok(()),
         outline: Outline::default,
         check: |_, _| Err("it is alien".into()),
         demands: |_, _| Ok(Demands::default()),
         name: |name| Some(name),
+        reply_to_panic: crate::replica::write_panic,
         skeleton: |_| None,
     });
 

@@ -264,11 +264,12 @@ impl Ledger {
 
     /// Records as committed the entries that a node committed, applied and dropped from memory within a single
     /// step. The node's in-memory log lacks them, so they are taken from the previous inspection. They must
-    /// still be in the log on the node's disk.
+    /// still be in the log on the node's disk, or within a checkpoint that ends at an entry of that inspection.
     pub(super) fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
         let dropped = status.first_index.saturating_sub(1).min(status.applied).min(status.persisted);
+        let is_own = |last: LogId| last.index <= log.last.index && log.position(last.index) == last;
         for index in self.last_committed() + 1..=dropped.min(status.commit) {
-            let is_in_log = status.snapshot.is_none_or(|it| it.last.index < index);
+            let is_in_log = status.snapshot.is_none_or(|it| it.last.index < index || is_own(it.last));
             let entry = self.uncommitted.get(&(index, log.position(index).term)).filter(|_| is_in_log);
             let (Some(entry), Some(chain)) = (entry.cloned(), log.chain(self, index)) else { return };
             self.push_committed(&entry, chain, now);

@@ -57,7 +57,7 @@ fn order_of_a_hash_map() {
 #[test]
 fn field_that_serde_skips() {
     macro_rules! users {
-        ($name:ident, $attribute:meta) => {
+        ($name:ident, $attribute:meta, $hook:expr) => {
             #[derive(Debug, Default, Clone, Serialize, Deserialize)]
             struct $name {
                 names: Vec<char>,
@@ -65,14 +65,18 @@ fn field_that_serde_skips() {
                 taken: HashSet<char>,
             }
             model! { [] $name, char => (),
+                const AFTER_LOAD: Option<fn(&mut Self)> = $hook;
+
                 fn apply(&mut self, _: Context, name: char) {
                     self.names.extend(self.taken.insert(name).then_some(name));
                 }
             }
         };
     }
-    users!(Wrong, serde(skip));
-    users!(Right, serde(default));
+    users!(Wrong, serde(skip), Some(|_| {}));
+    users!(Rebuilt, serde(skip), Some(|it| it.taken.extend(&it.names)));
+    users!(Right, serde(default), None);
+    passes(with::<Rebuilt>('a'..'f'));
     finds(with::<Wrong>('a'..'f'), "determinism", "does not bring back `state.taken`");
     passes(with::<Right>('a'..'f'));
 }
@@ -278,16 +282,15 @@ fn panic_on_a_stale_index() {
 }
 
 #[test]
-fn nested_option_in_the_state() {
+fn nested_option_in_the_state_is_no_mistake() {
     #[derive(Debug, Default, Clone, Serialize, Deserialize)]
-    struct Profile<const BUG: bool> {
+    struct Profile {
         age: Option<Option<u8>>,
     }
-    model! { [const BUG: bool] Profile<BUG>, Option<u8> => (),
+    model! { [] Profile, Option<u8> => (),
         fn apply(&mut self, _: Context, age: Option<u8>) {
-            self.age = if BUG { Some(age) } else { age.map(Some) };
+            self.age = Some(age);
         }
     }
-    finds(with::<Profile<true>>([Some(7), None]), "snapshot", "`age`");
-    passes(with::<Profile<false>>([Some(7), None]));
+    passes(with::<Profile>([Some(7), None]));
 }

@@ -40,6 +40,8 @@ struct Shop<const MISTAKE: u8> {
 }
 
 model! { [const MISTAKE: u8] Shop<MISTAKE>, Command => u64,
+    const AFTER_LOAD: Option<fn(&mut Self)> = Some(|_| {});
+
     fn apply(&mut self, _: Context, command: Command) -> u64 {
         self.age += 1;
         self.since_sweep += 1;
@@ -121,14 +123,14 @@ fn correct_state_passes_the_long_runs() {
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Banner<const SALE: u32> {
     sales: u32,
-    #[expect(clippy::option_option, reason = "this is the mistake")]
-    text: Option<Option<u8>>,
+    #[serde(skip_serializing_if = "Clone::clone")]
+    is_shown: bool,
 }
 
 model! { [const SALE: u32] Banner<SALE>, bool => (),
     fn apply(&mut self, _: Context, is_sale: bool) {
         self.sales += u32::from(is_sale);
-        self.text = (is_sale && self.sales == SALE).then_some(None);
+        self.is_shown = is_sale && self.sales == SALE;
     }
 }
 

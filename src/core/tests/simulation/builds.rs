@@ -1,7 +1,8 @@
 //! Rolling upgrades and rollbacks between two builds of a program, of which the second may have a mistake.
 
-use quorate_core::clerk::CallError;
+use quorate_core::clerk::{Call, CallError};
 use quorate_core::node;
+use quorate_core::replica::{Refused, Request};
 
 use crate::SECOND;
 use crate::calls::Op;
@@ -20,8 +21,24 @@ impl World {
     }
 
     fn fees(&mut self) -> [u64; 3] {
-        self.run_until(|it| (0..3).all(|host| it.is_ready(host) && it.node(host).fees().is_some()));
+        self.run_until(|it| {
+            (0..3).all(|host| it.hosts[host].process.is_some() && it.node(host).fees().is_some())
+        });
         [0, 1, 2].map(|host| self.node(host).fees().expect("the node is idle"))
+    }
+
+    fn try_call(&mut self, host: usize, op: Op) -> Result<(), CallError> {
+        let call = self.call(host, op);
+        self.finish_calls();
+        self.calls.all[call].result.clone().expect("it has ended").map(drop)
+    }
+
+    fn await_readiness(&mut self) {
+        self.run_until(|it| (0..3).all(|host| it.is_ready(host)));
+    }
+
+    fn installed(&self) -> u64 {
+        self.processes().map(|it| it.status().counters.snapshots_installed).sum()
     }
 
     fn warns(&self, host: usize, text: &str) -> bool {
@@ -43,7 +60,7 @@ impl World {
         self.run_at_random(2, &Fault::ALL);
     }
 
-    fn leader(&mut self) -> usize {
+    pub fn leader(&mut self) -> usize {
         self.run_until(|it| (0..3).any(|host| it.leads(host)));
         (0..3).find(|host| self.leads(*host)).expect("a leader")
     }
@@ -58,14 +75,15 @@ impl World {
     }
 }
 
-/// Returns a world in which the last of the three hosts has charged a fee, and runs the right build again.
-fn split() -> (World, [usize; 3]) {
+/// Returns a world in which the last of the three hosts charges fees, and has had its one repair.
+fn repaired() -> (World, [usize; 3]) {
     let (mut world, hosts @ [leader, _, odd]) = ready(100);
     world.may_differ = true;
     deploy(&mut world, odd, Build::WrongModel);
     world.write_some(leader, 1);
-    deploy(&mut world, odd, Build::Model);
-    assert!(world.fees()[odd] > 0);
+    world.run_for(3 * SECOND);
+    assert_eq!((world.fees(), world.installed()), ([0; 3], 1));
+    assert!(hosts.iter().all(|host| world.node(*host).health().to_string() == "ready"));
     (world, hosts)
 }
 
@@ -76,6 +94,7 @@ fn new_build_resumes_from_the_state_of_a_clean_stop() {
         world.write_some(0, 10);
         for host in hosts {
             deploy(&mut world, host, Build::WrongModel);
+            world.await_readiness();
             assert_eq!(world.fees(), [0; 3]);
         }
         world.judge();
@@ -83,7 +102,7 @@ fn new_build_resumes_from_the_state_of_a_clean_stop() {
 }
 
 #[test]
-fn replay_with_other_results_is_named_until_the_old_build_is_back() {
+fn replay_with_other_results_is_not_served_until_the_old_build_is_back() {
     check(&["replay-is-not-checked"], || {
         // With small files, a job applies the beginning of the log before the replica exists.
         for has_small_files in [false, true] {
@@ -95,11 +114,13 @@ fn replay_with_other_results_is_named_until_the_old_build_is_back() {
                 world.finish_calls();
             }
             (0..3).for_each(|host| world.crash_into(host, Build::WrongModel));
+            assert_eq!(world.try_call(0, Op::Read(0)), Err(CallError::Refused(Refused::Doubted)));
             assert_ne!(world.fees(), [0; 3]);
             assert!((0..3).all(|host| world.warns(host, "other results from the log entries 1 to")));
             world.run_for(3 * SECOND);
             assert!((0..3).all(|host| world.warns(host, "other results")), "the equal states are all wrong");
             (0..3).for_each(|host| deploy(&mut world, host, Build::Model));
+            world.await_readiness();
             assert_eq!(world.fees(), [0; 3]);
             world.judge();
         }
@@ -107,44 +128,97 @@ fn replay_with_other_results_is_named_until_the_old_build_is_back() {
 }
 
 #[test]
-fn difference_outlives_restarts_and_ends_when_the_followers_take_the_leaders_state() {
-    check(
-        &["states-are-not-compared", "restart-forgets-a-difference", "overwritten-follower-gets-entries"],
-        || {
-            let (mut world, [_, _, odd]) = split();
-            (0..3).for_each(|host| world.crash(host));
-            world.start(odd);
-            world.run_for(SECOND);
-            assert!(world.warns(odd, "in its state at index"));
-            world.form();
-            let leader = world.leader();
-            let (fees, first) = (world.fees()[leader], world.calls.all.len());
-            let order = world.order(leader, Ask::AlignStates);
-            while world.calls.orders[order].is_none() {
-                (0..3).for_each(|host| _ = world.call(host, Op::Write(0)));
-                world.run_for(5_000);
-            }
-            assert_eq!(world.fees(), [fees; 3]);
-            world.judge();
-            assert!(world.calls.all[first..].iter().all(is_done));
-        },
-    );
+fn wrong_node_is_repaired_once_and_then_answers_nothing_until_it_restarts() {
+    let bugs = [
+        "states-are-not-compared",
+        "doubted-state-answers",
+        "differing-state-is-not-repaired",
+        "overwritten-follower-gets-entries",
+        "restart-forgets-a-difference",
+    ];
+    check(&bugs, || {
+        let (mut world, [leader, other, odd]) = repaired();
+        world.write_some(leader, 1);
+        for op in [Op::Read(0), Op::Write(0), Op::Recent(0)] {
+            assert_eq!(world.try_call(odd, op), Err(CallError::Refused(Refused::Doubted)));
+            assert_eq!(world.try_call(other, op), Ok(()));
+        }
+        assert!(world.warns(odd, "not ready: its state differs") && !world.node(other).health().can_stop());
+        assert_eq!(world.installed(), 1);
+
+        // The doubted node still stores entries for the majority.
+        world.crash(other);
+        assert_eq!(world.try_call(leader, Op::Write(0)), Ok(()));
+        world.crash(leader);
+        world.crash_into(odd, Build::WrongModel);
+        world.run_for(SECOND);
+        assert!(
+            world.warns(odd, "not ready: its state differs") && world.warns(odd, "in its state at index")
+        );
+        world.crash_into(odd, Build::Model);
+        world.form();
+        world.judge();
+        assert_eq!(world.fees(), [0; 3]);
+    });
 }
 
 #[test]
-fn warning_ends_when_the_odd_node_gets_a_snapshot_anyway() {
-    let (mut world, [leader, _, odd]) = split();
-    world.has_small_files = true;
-    (0..3).for_each(|host| deploy(&mut world, host, Build::Model));
-    world.kill(odd);
-    (0..3).for_each(|_| world.write_some(leader, 400));
-    assert!(world.warns(leader, "in its state at index"));
+fn leader_that_a_majority_contradicts_hands_over_and_is_repaired() {
+    let (mut world, [_, other, odd]) = ready(100);
+    world.may_differ = true;
+    deploy(&mut world, odd, Build::WrongModel);
+    world.await_readiness();
+    let transfer = Request::Transfer(Some(world.node(odd).status().id));
+    world.finish_order(odd, Ask::Call(Call::Other(transfer))).expect("it leads");
+    world.write_some(other, 1);
+    world.run_for(5 * SECOND);
+    assert_eq!((world.fees(), world.leads(odd)), ([0; 3], false));
+}
+
+#[test]
+fn operator_accepts_a_changed_replay_by_an_alignment() {
+    let mut world = ready(100).0;
+    world.may_differ = true;
+    world.write_some(0, 5);
+    (0..3).for_each(|host| world.crash_into(host, Build::WrongModel));
+    world.run_for(5 * SECOND);
+    let leader = world.leader();
+    world.finish_order(leader, Ask::AlignStates).expect("all run");
     world.judge();
+}
+
+/// Returns the number of snapshots that the nodes have installed before their writes stop.
+fn write_until_split(world: &mut World) -> u64 {
+    let is_split = |world: &mut World| {
+        world.run_for(SECOND / 4);
+        (0..3).any(|host| world.try_call(host, Op::Write(0)) == Err(CallError::Refused(Refused::Split)))
+    };
+    assert!((0..200).any(|_| is_split(world)), "writes go on{}", world.report());
+    world.run_for(40 * SECOND);
+    world.installed()
+}
+
+#[test]
+fn program_that_is_not_deterministic_gets_no_writes_and_one_state_for_reads() {
+    check(&["split-cluster-takes-writes"], || {
+        let mut world = ready(100).0;
+        world.may_differ = true;
+        (0..3).for_each(|host| deploy(&mut world, host, Build::RandomModel));
+        assert_eq!(write_until_split(&mut world), 4);
+        let fees = world.fees();
+        assert_eq!(fees, [fees[0]; 3]);
+        for host in 0..3 {
+            assert_eq!(world.try_call(host, Op::Read(0)), Ok(()));
+            assert!(world.warns(host, "the order of a HashMap") && world.node(host).health().is_ready());
+        }
+        (0..3).for_each(|host| deploy(&mut world, host, Build::Model));
+        world.judge();
+    });
 }
 
 #[test]
 fn alignment_needs_the_leader_and_all_members_and_gives_way_to_writes() {
-    let (mut world, [leader, one, other]) = split();
+    let (mut world, [leader, one, other]) = ready(100);
     let refusal =
         |world: &mut World, host| world.finish_order(host, Ask::AlignStates).unwrap_err().to_string();
     assert!(refusal(&mut world, one).contains("no state was changed: node"));
@@ -179,12 +253,12 @@ fn hash_set_raises_no_alarm() {
 /// Starts the next build on all hosts, and then the first build on both followers. Returns the leader.
 fn only_the_leader_is_new(world: &mut World, meanwhile: impl FnOnce(&mut World, usize)) -> usize {
     (0..3).for_each(|host| deploy(world, host, Build::NextModel));
-    world.fees();
+    world.await_readiness();
     let leader = world.leader();
     meanwhile(world, leader);
     for host in (0..3).filter(|host| *host != leader) {
         deploy(world, host, Build::Model);
-        world.fees();
+        world.await_readiness();
     }
     assert!(world.leads(leader));
     leader
@@ -208,6 +282,22 @@ fn command_of_one_new_node_is_refused_whether_it_follows_or_leads() {
 }
 
 #[test]
+fn last_old_node_of_a_rollout_has_a_veto() {
+    let (mut world, [one, other, old]) = ready(100);
+    for host in [one, other] {
+        deploy(&mut world, host, Build::NextModel);
+        world.await_readiness();
+    }
+    let transfer = Request::Transfer(Some(world.node(one).status().id));
+    world.finish_order(one, Ask::Call(Call::Other(transfer))).expect("it leads");
+    assert!(world.unreadable(other).starts_with(&format!("not done: node {} cannot read", old + 1)));
+    deploy(&mut world, old, Build::NextModel);
+    world.await_readiness();
+    assert!(world.warns(one, "all members support version 11, feature level 1"));
+    assert_eq!(world.try_call(other, Op::AddedWrite), Ok(()));
+}
+
+#[test]
 fn leader_asks_again_after_a_rollback() {
     check(&["restarted-voter-is-not-asked"], || {
         let mut world = ready(100).0;
@@ -220,54 +310,62 @@ fn leader_asks_again_after_a_rollback() {
     });
 }
 
-/// Moves random hosts back and forth between the first build and `next`.
-fn deploy_back_and_forth(seed: u64, next: Build) -> World {
-    let mut world = World::random(seed);
-    world.may_differ = next == Build::WrongModel;
-    world.add_cluster(3, Build::Model);
-    world.form();
-    for _ in 0..8 {
-        let host = world.any_host();
-        let is_old = world.hosts[host].settings.build == Build::Model;
-        world.deploy_at_random(host, if is_old { next } else { Build::Model });
-        if world.rng.chance(1, 4) {
-            (0..3).for_each(|host| _ = world.order(host, Ask::AlignStates));
-        }
-    }
-    world
-}
-
 #[test]
 fn correct_change_raises_no_warning_under_random_faults() {
-    seeds(3).for_each(|seed| _ = deploy_back_and_forth(seed, Build::NextModel).judge());
+    for seed in seeds(3) {
+        let mut world = World::random(seed);
+        world.add_cluster(3, Build::Model);
+        world.form();
+        for _ in 0..8 {
+            let host = world.any_host();
+            let is_old = world.hosts[host].settings.build == Build::Model;
+            world.deploy_at_random(host, if is_old { Build::NextModel } else { Build::Model });
+            if world.rng.chance(1, 4) {
+                (0..3).for_each(|host| _ = world.order(host, Ask::AlignStates));
+            }
+        }
+        world.judge();
+    }
 }
 
 #[test]
-fn wrong_change_is_reported_by_all_nodes_under_random_faults() {
-    let mut splits = 0;
+fn cluster_with_a_wrong_node_ends_equal_by_itself_under_random_faults() {
     for seed in seeds(3) {
-        let mut world = deploy_back_and_forth(seed, Build::WrongModel);
+        let mut world = World::random(seed);
+        world.may_differ = true;
+        world.add_cluster(3, Build::Model);
+        world.form();
+        let odd = world.any_host();
+        for build in [Build::WrongModel, Build::Model].repeat(3) {
+            world.deploy_at_random(odd, build);
+        }
         world.heal();
-        world.finish_calls();
-        world.run_until(|it| it.calls.orders.iter().all(Option::is_some));
-        world.run_for(10 * SECOND);
-        let fees = world.fees();
-        let is_split = fees != [fees[0]; 3];
-        splits += usize::from(is_split);
-        let is_truthful = |host| world.warns(host, "in its state") == is_split;
-        assert!((0..3).all(is_truthful), "{fees:?}{}", world.report());
-
-        (0..3).for_each(|host| deploy(&mut world, host, Build::Model));
-        world.run_for(10 * SECOND);
-        let leader = world.leader();
-        let kept = world.fees()[leader];
-        world.finish_order(leader, Ask::AlignStates).expect("all run");
-        world.may_differ = false;
+        world.run_for(45 * SECOND);
         world.judge();
-        assert_eq!(world.fees(), [kept; 3]);
+        let fees = world.fees();
+        assert_eq!(fees, [fees[0]; 3]);
     }
-    println!("the states differed in {splits} runs");
-    assert!(splits > 0 || seeds(3).count() < 3);
+}
+
+#[test]
+fn writes_of_a_random_program_stop_and_repairs_do_not_loop_after_random_faults() {
+    for seed in seeds(3) {
+        let mut world = World::random(seed);
+        world.may_differ = true;
+        world.add_cluster(3, Build::RandomModel);
+        world.form();
+        world.run_at_random(4, &Fault::ALL);
+        world.heal();
+        let mut round = |count| {
+            let is_done = |_: &u32| {
+                world.run_for(SECOND);
+                (0..3).any(|host| world.try_call(host, Op::Write(0)).is_ok())
+            };
+            ((0..count).filter(is_done).count(), world.installed())
+        };
+        let (_, installed) = round(60);
+        assert_eq!(round(10), (0, installed), "{}", world.report());
+    }
 }
 
 #[test]
@@ -288,7 +386,7 @@ fn unreadable_command_halts_no_majority_under_random_faults() {
             world.deploy_at_random(host, Build::Model);
         }
         assert!(!world.calls.all.iter().any(|it| it.op == Op::AddedWrite && is_done(it)));
-        // Only the last node of a whole rollout may halt, and only until it has the new build.
+        // The last node of a rollout halts only if it was away when the leader asked, and only until it has the new build.
         try_out(&mut world, 0);
         world.hosts[2].may_halt = true;
         try_out(&mut world, 1);

@@ -12,7 +12,7 @@ use quorate_core::time::Micros;
 use quorate_core::typed::{decode_reply, encode_checked};
 
 use crate::SECOND;
-use crate::program::{Command, NextCommand, Query, spend};
+use crate::program::{Bug, Command, NextCommand, Query, spend};
 use crate::world::{Ask, FIRST_CLIENT, Input, World};
 
 /// A call, with the time that its code takes.
@@ -22,6 +22,7 @@ pub enum Op {
     WriteUntilKnown,
     /// A write that only `Build::NextModel` knows.
     AddedWrite,
+    RiskyWrite(Bug),
     Read(Micros),
     /// A read that must show the final outcome of the write with this id.
     Find(usize),
@@ -32,12 +33,13 @@ pub enum Op {
 
 impl Op {
     const fn is_write(self) -> bool {
-        matches!(self, Self::Write(_) | Self::WriteUntilKnown | Self::AddedWrite)
+        matches!(self, Self::Write(_) | Self::WriteUntilKnown | Self::AddedWrite | Self::RiskyWrite(_))
     }
 }
 
 #[derive(Debug)]
 pub struct Record {
+    host: usize,
     cluster: usize,
     pub op: Op,
     pub began: Micros,
@@ -110,6 +112,7 @@ impl World {
             Op::Write(cost) => encode_checked(&Command::Costly(id, cost)).map(Call::Write),
             Op::WriteUntilKnown => encode_checked(&Command::Quick(id)).map(Call::WriteUntilKnown),
             Op::AddedWrite => encode_checked(&NextCommand::Added(id)).map(Call::Write),
+            Op::RiskyWrite(bug) => encode_checked(&Command::Risky(id, bug)).map(Call::Write),
             Op::Read(cost) => encode_checked(&Query::Count(cost)).map(Call::Read),
             Op::Find(write) => encode_checked(&Query::Find(write)).map(Call::Read),
             Op::Recent(_) => encode_checked(&Query::Count(0)).map(Call::Read),
@@ -127,7 +130,7 @@ impl World {
         let cluster = self.hosts[if host < FIRST_CLIENT { host } else { 0 }].settings.cluster;
         let oldest = self.now.saturating_sub(age * 1_000_000 / (1_000_000 - self.calls.lag));
         let floor = self.calls.seen_at(cluster, oldest);
-        self.calls.all.push(Record { cluster, op, began: self.now, took: 0, floor, result: None });
+        self.calls.all.push(Record { host, cluster, op, began: self.now, took: 0, floor, result: None });
         self.calls.open += 1;
         self.ask(host, id, ask);
         id
@@ -161,15 +164,24 @@ impl World {
                 let cluster = record.cluster;
                 self.calls.seen.insert((cluster, self.now), self.calls.seen_at(cluster, self.now).max(count));
             }
-            Err(CallError::Panicked(_)) => assert_eq!(record.op, Op::Panic),
+            Err(CallError::Panicked(_)) => assert!(matches!(record.op, Op::Panic | Op::RiskyWrite(_))),
             Err(error) if error.may_have_run() && !is_ending => {
                 assert!(
-                    matches!(record.op, Op::Write(_) | Op::AddedWrite),
+                    matches!(record.op, Op::Write(_) | Op::AddedWrite | Op::RiskyWrite(_)),
                     "its outcome must be known: {record:?}"
                 );
                 self.call(host, Op::Find(id));
             }
             Err(_) => {}
+        }
+    }
+
+    /// Ends the calls of `host` whose results were lost within a step that has panicked.
+    pub fn end_lost_calls(&mut self, host: usize) {
+        for id in 0..self.calls.all.len() {
+            if self.calls.all[id].host == host && self.calls.all[id].result.is_none() {
+                self.end_call(host, id, Err(CallError::Undetermined), true);
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use crate::SECOND;
 use quorate_core::planted::assert_fails;
 
 use crate::calls::Op;
-use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::cases::{check, is_done, ready};
 use crate::effort::is_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
@@ -113,8 +113,13 @@ fn leader_with_a_blocked_closure_hands_over() {
 }
 
 #[test]
-fn command_that_is_slow_everywhere_moves_no_leadership() {
-    keeps_its_leader(|world, leader| _ = world.call(leader, Op::Write(8 * SECOND)));
+fn command_that_is_slow_everywhere_moves_the_leadership_only_once() {
+    // The followers begin the command only when the leader hands over, and then decline any further transfer.
+    let (mut world, [leader, ..]) = ready(100);
+    let before = world.node(leader).role().term;
+    world.call(leader, Op::Write(8 * SECOND));
+    world.judge();
+    assert!(world.processes().all(|it| it.role().term == before + 1) && world.calls.all.iter().all(is_done));
 }
 
 fn delete_files(world: &mut World) {

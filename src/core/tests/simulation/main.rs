@@ -34,6 +34,7 @@
 //! | `neighbours.rs` | named clusters that move, grow and lose disks on shared addresses |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 //! | `builds.rs` | second builds that change a command, or add one without a feature level |
+//! | `panics.rs` | commands that panic |
 
 mod batches;
 mod builds;
@@ -48,6 +49,7 @@ mod faults;
 mod health;
 mod members;
 mod neighbours;
+mod panics;
 mod program;
 mod random;
 mod readers;

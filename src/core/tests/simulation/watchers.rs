@@ -43,7 +43,7 @@ impl Watcher {
         while feed.refill(&mut self.cursor) {
             while let Some(change) = self.cursor.pop() {
                 let Journaled::Command(_, command, reply) = &change else { return false };
-                let (Command::Quick(id) | Command::Costly(id, _)) =
+                let (Command::Quick(id) | Command::Costly(id, _) | Command::Risky(id, _)) =
                     decode::<NextCommand>(command).expect("a command").into();
                 assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
                 assert_eq!(decode(reply).ok(), Some((copy.len(), false)), "a watcher has missed a write");

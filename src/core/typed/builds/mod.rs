@@ -22,16 +22,18 @@ use serde::de::DeserializeOwned;
 
 pub(super) use self::fingerprint::{fingerprint, fingerprint_of_pair};
 use super::cbor::decode_at;
-use crate::replica::{Outline, Program};
+use crate::replica::{Outline, Program, write_panic};
 
 /// Describes a program with the commands `C` and the state `M`.
 pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
     Program {
+        check_state: || Ok(()),
         name: |_| None,
         outline: || Outline::new(names::of::<C>(), names::of::<M>()),
         check: |command, version| decode_at::<C>(command, version).map(drop),
         demands: |command, version| demands::of(&decode_at::<C>(command, version)?, command),
         skeleton: skeleton::of,
+        reply_to_panic: write_panic,
     }
 }
 

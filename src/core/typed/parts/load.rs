@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::probe::{self, Form};
+use super::save::paths_of;
 use super::skeleton::Skeleton;
 use super::{LONG, PREFIX, is_worthwhile};
 use crate::replica::RestoreError;
@@ -17,13 +18,18 @@ use crate::typed::fields::{self, Head};
 use crate::typed::snapshot::{self, Rules};
 
 /// Verifies and decodes a snapshot. Returns its format and its model.
-pub(in crate::typed) fn load<M: Serialize + DeserializeOwned>(
+pub(in crate::typed) fn load<M: Default + Serialize + DeserializeOwned>(
     mut bytes: Vec<u8>,
     rules: Rules,
 ) -> Result<(u32, M), RestoreError> {
     let (body, read) = (snapshot::verified(&bytes)?, rules.reader::<(u32, M)>());
-    let is_checked = Layout::of(body, |path| Some(probe::find::<M>(path)?.0))
-        .is_some_and(|layout| layout.parts().all(|part| read(&part).is_ok()));
+    let is_checked = body.len() as u64 >= LONG && {
+        // The default value shows which types `split.rs` would leave alone.
+        let may_have_hole = paths_of(&M::default());
+        let find = |path: &[&str]| Some(may_have_hole(path).then(|| probe::find::<M>(path))??.0);
+        Layout::of(body, &find)
+            .is_some_and(|layout| layout.parts().all(|part| read(&part).is_ok_and(|it| !it.is_tagged)))
+    };
     // After a failed check, the whole state has the last word, and gives the exact place.
     let decoded = if is_checked {
         bytes.truncate(body.len());
@@ -37,7 +43,7 @@ pub(in crate::typed) fn load<M: Serialize + DeserializeOwned>(
 /// Where the holes are in the encoding of a model.
 struct Layout<'a> {
     body: &'a [u8],
-    find: fn(&[&str]) -> Option<Form>,
+    find: &'a dyn Fn(&[&str]) -> Option<Form>,
     skeleton: Skeleton,
     /// The number and the offsets of each hole's elements.
     contents: Vec<(u64, Range<usize>)>,
@@ -45,8 +51,8 @@ struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     /// Returns `None` if the model is not worth taking apart, or if `body` is not its encoding.
-    fn of(body: &'a [u8], find: fn(&[&str]) -> Option<Form>) -> Option<Self> {
-        if (body.len() as u64) < LONG || !body.starts_with(&PREFIX) {
+    fn of(body: &'a [u8], find: &'a dyn Fn(&[&str]) -> Option<Form>) -> Option<Self> {
+        if !body.starts_with(&PREFIX) {
             return None;
         }
         let mut layout = Self { body, find, skeleton: Skeleton::new(), contents: Vec::new() };

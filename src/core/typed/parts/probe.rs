@@ -1,8 +1,8 @@
 //! Finds out what a type's `Deserialize` expects at a path of fields, without building any value.
 //!
 //! The probe offers each struct only the next field of the path, and ends with an error that carries its finding. It goes
-//! on only while the visitor builds exactly the type that was asked for. That rules out `from`, `try_from`,
-//! `deserialize_with` and hand-written code, none of which gets further than its first call.
+//! on only while the visitor builds exactly the type that was asked for. That rules out `from`, `try_from`
+//! and hand-written code, none of which gets further than its first call. A `deserialize_with` is never called.
 
 use core::any::type_name;
 use core::fmt;
@@ -28,6 +28,11 @@ struct Finding(Option<(Form, Name)>);
 pub(super) fn find<M: DeserializeOwned>(path: &[&str]) -> Option<(Form, Name)> {
     let root = type_name::<M>();
     M::deserialize(Probe { path, declared: root, expected: root }).err()?.0
+}
+
+/// Returns whether only derived code builds the struct at `path`, and the structs around it.
+pub(in crate::typed) fn is_derived_struct<M: DeserializeOwned>(path: &[&str]) -> bool {
+    matches!(find::<M>(path), Some((Form::Struct, _)))
 }
 
 impl fmt::Display for Finding {
@@ -57,6 +62,14 @@ struct Probe<'a> {
 impl Probe<'_> {
     fn is_derived<'de, V: Visitor<'de>>(&self) -> bool {
         type_name::<V::Value>() == self.expected && types::is_derived(type_name::<V>())
+    }
+
+    /// Probes a field, unless a function of the user reads it. Such a function may unwrap the probe's error.
+    fn enter<'de, S: DeserializeSeed<'de>, T>(self, seed: S) -> Result<T, Finding> {
+        if !types::is_adapter(self.expected) {
+            seed.deserialize(self)?;
+        }
+        Err(Finding(None))
     }
 }
 
@@ -110,7 +123,7 @@ impl<'de> SeqAccess<'de> for Probe<'_> {
     type Error = Finding;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Finding> {
-        seed.deserialize(Self { expected: type_name::<S::Value>(), ..*self }).and(Err(Finding(None)))
+        Self { expected: type_name::<S::Value>(), ..*self }.enter(seed)
     }
 }
 
@@ -124,6 +137,6 @@ impl<'de> MapAccess<'de> for Probe<'_> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Finding> {
         let declared = type_name::<S::Value>();
-        seed.deserialize(Self { path: self.path, declared, expected: declared }).and(Err(Finding(None)))
+        Self { path: self.path, declared, expected: declared }.enter(seed)
     }
 }

@@ -28,7 +28,10 @@ use crate::typed::{SNAPSHOT_FORMAT, builds, cbor, fields};
 const MERGED: &str = "two keys would come back as one; check what their `Deserialize` changes or skips";
 
 /// Produces the same bytes as a [`snapshot::Writer`] of the format's number and the model.
-pub(in crate::typed) struct Writer<M>(Stage<M>);
+pub(in crate::typed) struct Writer<M> {
+    stage: Stage<M>,
+    cluster: u16,
+}
 
 enum Stage<M> {
     /// The first `read` chooses among the other two.
@@ -38,28 +41,31 @@ enum Stage<M> {
 }
 
 impl<M: Clone + Serialize + DeserializeOwned> Writer<M> {
-    /// Takes the smaller copy of `model`: its clone or its encoding.
-    pub(in crate::typed) fn new(model: &M) -> Self {
+    /// Takes the smaller copy of `model`: its clone or its encoding. `cluster` is the cluster version.
+    pub(in crate::typed) fn new(model: &M, cluster: u16) -> Self {
         let encoded =
             costly_clone(model).and_then(|cloned| InParts::encoded(model, cloned.saturating_mul(2)));
-        Self(encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts))
+        Self { stage: encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts), cluster }
     }
 }
 
 impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         loop {
-            self.0 = match &mut self.0 {
+            self.stage = match &mut self.stage {
                 Stage::Cloned(model) => {
                     let Some(model) = model.take() else { return false };
-                    match Survey::total(&model).and_then(|_| InParts::planned(&model)) {
+                    match Survey::total(&model).and_then(|_| InParts::of_clone(&model)) {
                         Some(parts) => Stage::InParts(Box::new(InParts { model: Some(model), ..parts })),
-                        None => Stage::Whole(snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict)),
+                        None => {
+                            let whole = snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict);
+                            Stage::Whole(whole.for_cluster(self.cluster))
+                        }
                     }
                 }
                 Stage::InParts(parts) => match parts.read(target, out) {
                     Ok(is_more) => return is_more,
-                    Err(problem) => Stage::Whole(snapshot::Writer::failed(&problem)),
+                    Err(problem) => Stage::Whole(snapshot::Writer::failed(&problem.without_data())),
                 },
                 Stage::Whole(writer) => return writer.read(target, out),
             };
@@ -67,11 +73,11 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
     }
 
     fn take_error(&mut self) -> Option<StateError> {
-        if let Stage::Whole(writer) = &mut self.0 { writer.take_error() } else { None }
+        if let Stage::Whole(writer) = &mut self.stage { writer.take_error() } else { None }
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {
-        let Stage::Cloned(Some(model)) = &self.0 else { return None };
+        let Stage::Cloned(Some(model)) = &self.stage else { return None };
         Some(builds::fingerprint_of_pair(&SNAPSHOT_FORMAT, model))
     }
 }
@@ -145,6 +151,15 @@ impl Sink for Plan {
         self.holes.push((collection.path.into(), collection.len));
         self.has_keys.push(collection.major == fields::MAP || types::is_set(collection.type_name));
         false
+    }
+}
+
+/// Returns a test for whether a path may lead to a hole in any value of the type of `model`.
+pub(super) fn paths_of<M: Serialize + DeserializeOwned>(model: &M) -> impl Fn(&[&str]) -> bool + use<M> {
+    let (holes, skipped) = Plan::of(model).map(|it| (it.holes, it.skipped)).unwrap_or_default();
+    move |path| {
+        holes.iter().any(|it| it.0.starts_with(path))
+            || skipped.iter().any(|it| it.starts_with(path) || path.starts_with(it))
     }
 }
 
@@ -259,13 +274,28 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
     /// Encodes all batches at once. Gives up after `budget` bytes, because the first elements may have been the smallest.
     fn encoded(model: &M, mut budget: u64) -> Option<Box<Self>> {
         let mut parts = Box::new(Self::planned(model)?);
-        for (path, len) in &parts.plan.holes {
+        for (hole, (path, len)) in parts.plan.holes.clone().iter().enumerate() {
             let batches = Encoder::new(path, 0, parts.plan.skeleton.batch_len(), budget).run(model).ok()?;
             budget = budget.checked_sub(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
             (batches.iter().map(|it| it.marks.len() as u64).sum::<u64>() == *len).then_some(())?;
+            // Only a whole state has the tagged form, and the choice must be made before the first byte leaves.
+            parts.hole = hole;
+            batches
+                .iter()
+                .filter(|it| it.shape.nulls_in_some > 0)
+                .try_for_each(|it| parts.check(it, 0))
+                .ok()?;
             parts.batches.extend(batches);
         }
+        parts.hole = 0;
+        parts.keys.clear();
         Some(parts)
+    }
+
+    /// Plans the parts of a clone. If it has a null within a `Some`, they are all encoded and checked at once.
+    fn of_clone(model: &M) -> Option<Self> {
+        let has_null_in_some = shape::of(model).is_ok_and(|it| it.nulls_in_some > 0);
+        if has_null_in_some { Self::encoded(model, u64::MAX).map(|it| *it) } else { Self::planned(model) }
     }
 
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> Result<bool, Problem> {

@@ -2,10 +2,15 @@
 //!
 //! A hole must lie within the memory of the model. A collection that `Serialize` builds for the occasion could have another
 //! order at the next call, and a snapshot that goes on where the last call has stopped would then lose elements.
+//!
+//! Parts are values that the state has never had, and the probe is an input that it has never written. A user's own code
+//! must see neither. So each value is *scouted* first, by serializing it as it is. It is probed and taken apart only if derived
+//! code leads from it to a known collection.
 
 use alloc::vec::Vec;
 use core::any::type_name;
 use core::ops::Range;
+use core::panic::Location;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,10 +72,25 @@ pub(super) trait Sink {
 
 /// Passes `model` to `sink`. Returns `None` if its `Serialize` does not mirror its `Deserialize`.
 pub(super) fn split<M: Serialize + DeserializeOwned>(model: &M, sink: &mut dyn Sink) -> Option<()> {
-    let mut walk =
-        Walk { sink, find: probe::find::<M>, path: Vec::new(), has_left_hole: false, has_failed: false };
+    let mut walk = Walk::new(sink, probe::find::<M>);
     walk.value(model, 0..usize::MAX);
     (!walk.has_failed).then_some(())
+}
+
+/// The sink of a walk that scouts.
+struct Nobody;
+
+impl Sink for Nobody {
+    fn collection(&mut self, _: Collection<'_>) -> bool {
+        false
+    }
+}
+
+fn may_have_hole<T: Serialize + ?Sized>(value: &T) -> bool {
+    let mut nobody = Nobody;
+    let mut scout = Walk { has_met_hole: Some(false), ..Walk::new(&mut nobody, |_| None) };
+    scout.enter(value, Form::Struct, 0..usize::MAX);
+    scout.has_met_hole == Some(true) && !scout.has_failed
 }
 
 type Done = Result<(), core::fmt::Error>;
@@ -84,12 +104,22 @@ struct Walk<'a> {
     /// Whether the error that is on its way has only cut a hole short.
     has_left_hole: bool,
     has_failed: bool,
+    /// `None` unless this walk scouts.
+    has_met_hole: Option<bool>,
 }
 
-impl Walk<'_> {
+impl<'a> Walk<'a> {
+    fn new(sink: &'a mut dyn Sink, find: fn(&[&str]) -> Option<(Form, Name)>) -> Self {
+        Self { sink, find, path: Vec::new(), has_left_hole: false, has_failed: false, has_met_hole: None }
+    }
+
     /// Handles the value at the current path, whose parent has the memory `within`.
     fn value<T: Serialize + ?Sized>(&mut self, value: &T, within: Range<usize>) {
-        match (self.find)(&self.path) {
+        if let Some(has_met_hole) = &mut self.has_met_hole {
+            *has_met_hole = *has_met_hole || may_have_hole(value);
+            return;
+        }
+        match may_have_hole(value).then(|| (self.find)(&self.path)).flatten() {
             Some((form, declared)) if declared == type_name::<T>() => self.enter(value, form, within),
             _ => self.sink.other(&value),
         }
@@ -98,9 +128,12 @@ impl Walk<'_> {
     fn enter<T: Serialize + ?Sized>(&mut self, value: &T, form: Form, within: Range<usize>) {
         let start = core::ptr::from_ref(value).addr();
         self.has_failed |= !within.contains(&start);
-        if !self.has_failed {
+        if self.has_met_hole.is_some() && types::is_collection(types::pointee(type_name::<T>())) {
+            self.has_met_hole = Some(true);
+        } else if !self.has_failed && !types::is_adapter(type_name::<T>()) {
             let memory = start..start + size_of_val(value);
-            let result = value.serialize(At { walk: self, form, type_name: type_name::<T>(), memory });
+            let result =
+                value.serialize(At { walk: self, form, type_name: type_name::<T>(), memory, begun_at: None });
             self.has_failed |= result.is_err() && !core::mem::take(&mut self.has_left_hole);
         }
     }
@@ -128,6 +161,8 @@ struct At<'w, 'a> {
     form: Form,
     type_name: Name,
     memory: Range<usize>,
+    /// The code that has begun the struct.
+    begun_at: Option<&'static Location<'static>>,
 }
 
 impl At<'_, '_> {
@@ -194,7 +229,9 @@ impl Serializer for At<'_, '_> {
         Ok(())
     }
 
-    fn serialize_struct(self, _: Name, len: usize) -> Result<Self, Self::Error> {
+    #[track_caller]
+    fn serialize_struct(mut self, _: Name, len: usize) -> Result<Self, Self::Error> {
+        self.begun_at = Some(Location::caller());
         self.walk.sink.structure(len);
         self.walk.has_failed |= self.form != Form::Struct;
         Ok(self)
@@ -247,10 +284,14 @@ impl ser::SerializeStruct for At<'_, '_> {
 
     fn skip_field(&mut self, name: Name) -> Done {
         self.walk.sink.skipped_field(&self.walk.path, name);
+        self.walk.has_met_hole = self.walk.has_met_hole.and(Some(true));
         Ok(())
     }
 
+    /// All derived code has the position of its attribute, which tells it from a hand-written `Serialize`.
+    #[track_caller]
     fn end(self) -> Done {
+        self.walk.has_failed |= self.begun_at != Some(Location::caller());
         Ok(())
     }
 }

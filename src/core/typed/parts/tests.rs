@@ -39,7 +39,7 @@ fn drain(mut view: impl View, target: usize) -> Result<Vec<u8>, String> {
 }
 
 fn save<M: State>(model: &M) -> Result<Vec<u8>, String> {
-    drain(Writer::new(model), 50_000)
+    drain(Writer::new(model, crate::raft::CLUSTER_VERSION), 50_000)
 }
 
 /// Saves `model` as the released builds do.
@@ -48,7 +48,7 @@ fn save_whole<M: State>(model: &M) -> Result<Vec<u8>, String> {
 }
 
 #[track_caller]
-fn assert_round_trip<M: State + PartialEq>(model: &M) {
+fn assert_round_trip<M: State + Default + PartialEq>(model: &M) {
     let bytes = save(model).expect("it is saved");
     assert!(bytes.len() as u64 > LONG && Ok(&bytes) == save_whole(model).as_ref(), "the bytes differ");
     assert!(load::<M>(bytes, Rules::Strict).is_ok_and(|(format, loaded)| format == 1 && loaded == *model));
@@ -93,7 +93,7 @@ impl Serialize for Counted {
     }
 }
 
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
 struct Store<C> {
     next_id: u64,
     values: C,
@@ -116,7 +116,7 @@ fn both<V: Clone>(value: impl Fn(usize) -> V) -> (Plain<V>, Shared<V>) {
 
 #[test]
 fn saving_and_loading_hold_no_second_copy_of_the_values() {
-    fn check<M: State>(make: impl Fn() -> M) {
+    fn check<M: State + Default>(make: impl Fn() -> M) {
         COUNTS.set([0; 3]);
         let model = make();
         let bytes = save(&model).expect("it is saved");
@@ -131,12 +131,12 @@ fn saving_and_loading_hold_no_second_copy_of_the_values() {
 #[test]
 fn cheap_clone_is_encoded_later_and_only_as_far_as_it_is_read() {
     let model = store(Arc::new(Vec::from_iter((0..4 * MANY).map(|it| Counted::from(text(it))))));
-    let mut view = Writer::new(&model);
+    let mut view = Writer::new(&model, crate::raft::CLUSTER_VERSION);
     assert!(COUNTS.get()[2] < 50, "only samples are looked at");
     let mut bytes = Vec::new();
     while bytes.len() < 1_000 && view.read(1_000, &mut bytes) {}
-    // An element is serialized twice, for its shape and for its bytes.
-    assert!(COUNTS.get()[2] < 2 * MANY);
+    // One walk looks for a `Some(None)`. Then an element is serialized twice, for its shape and for its bytes.
+    assert!(COUNTS.get()[2] < 4 * MANY + 2 * MANY);
 }
 
 #[test]
@@ -159,16 +159,19 @@ fn encoding_is_given_up_if_the_later_values_are_far_larger() {
     let large: Arc<str> = text(0).repeat(10).into();
     let model = both(|it| (text(it), (it > 100).then(|| Arc::clone(&large)))).0;
     assert!(is_costly_to_clone(&model));
-    assert!(Writer::new(&model).fingerprint().is_some(), "only a clone has one");
+    assert!(
+        Writer::new(&model, crate::raft::CLUSTER_VERSION).fingerprint().is_some(),
+        "only a clone has one"
+    );
 }
 
 #[test]
 fn parts_give_the_bytes_of_the_whole_state() {
-    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
     struct Newtype(BTreeMap<String, String>);
-    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
     struct Marker {}
-    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
     #[serde(rename_all = "camelCase", deny_unknown_fields)]
     struct Several {
         first_part: Store<Newtype>,
@@ -198,12 +201,12 @@ fn parts_give_the_bytes_of_the_whole_state() {
 fn chunks_may_have_any_length() {
     let model = both(text).0;
     for target in [0, 7, usize::MAX] {
-        assert_eq!(drain(Writer::new(&model), target), save_whole(&model));
+        assert_eq!(drain(Writer::new(&model, crate::raft::CLUSTER_VERSION), target), save_whole(&model));
     }
 }
 
 /// A state whose own code would panic on a part.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Raw")]
 struct Indexed {
     order: Vec<String>,
@@ -270,7 +273,7 @@ fn only_collections_that_no_code_of_the_user_sees_are_holes() {
 
 #[test]
 fn collection_that_is_built_for_each_serialization_loses_no_element() {
-    #[derive(Clone, PartialEq, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Deserialize)]
     struct Rebuilt {
         values: Arc<HashMap<String, String>>,
     }
@@ -313,13 +316,12 @@ fn every_value_is_checked_and_named() {
     struct Deep(Vec<Deep>);
     let deep = (0..300).fold(Deep(Vec::new()), |inner, _| Deep(alloc::vec![inner]));
     let cases = [
-        ("Some(None)", errors(Some(Some(1)), Some(None))),
         ("would come back as another", errors(Guessed::Wide(1), Guessed::Narrow(1))),
         ("missing field `name`", errors(NoDefault { name: "a".into() }, NoDefault { name: String::new() })),
         ("256 levels", errors(Deep(Vec::new()), deep)),
     ];
     for (why, errors) in cases {
-        for (error, place) in errors.iter().zip(["`values.k1234", "`values.k1234", "`values[1234]"]) {
+        for (error, place) in errors.iter().zip(["`values[…]", "`values[…]", "`values[1234]"]) {
             assert!(error.contains(why) && error.contains(place), "{error}");
         }
     }
@@ -331,16 +333,85 @@ fn skeleton_is_checked_as_in_a_small_state() {
     struct Settings {
         #[serde(default = "u8::max_value", skip_serializing_if = "is_zero")]
         limit: u8,
-        nickname: Option<Option<u8>>,
         data: Plain<String>,
     }
     fn is_zero(number: &u8) -> bool {
         *number == 0
     }
-    for (limit, nickname) in [(0, None), (1, Some(None))] {
-        let model = Settings { limit, nickname, data: both(text).0 };
-        assert!(save(&model).is_err() && save(&model) == save_whole(&model));
+    let model = Settings { limit: 0, data: both(text).0 };
+    assert!(save(&model).is_err() && save(&model) == save_whole(&model));
+}
+
+#[test]
+fn null_within_a_some_is_stored_from_cluster_version_11_on() {
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
+    struct Profile {
+        deep: Option<Option<Option<()>>>,
+        #[serde(flatten)]
+        more: BTreeMap<String, Option<Option<u8>>>,
     }
+    let deep = [None, Some(None), Some(Some(None)), Some(Some(Some(())))];
+    let more = || BTreeMap::from([("a".into(), Some(None)), ("b".into(), Some(Some(1))), ("c".into(), None)]);
+    let (plain, shared) = both(|it| (text(it), Profile { deep: deep[it % 4], more: more() }));
+    assert_round_trip(&plain);
+    assert_round_trip(&shared);
+    assert_round_trip(&store((Some(None::<u8>), "x".repeat(2 << 20))));
+    let error = drain(Writer::new(&plain, 10), 50_000).expect_err("release 0.1.9 could not load it");
+    assert!(error.contains("Some(None)") && error.contains("`values[…]"), "{error}");
+}
+
+#[test]
+fn type_that_reads_a_null_as_some_none_keeps_its_plain_bytes() {
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    struct Patch {
+        #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+        age: Option<Option<u8>>,
+    }
+    fn present<'de, D: serde::Deserializer<'de>>(input: D) -> Result<Option<Option<u8>>, D::Error> {
+        Option::deserialize(input).map(Some)
+    }
+    let model = both(|it| (text(it), Patch { age: [None, Some(None)][it % 2] })).0;
+    assert_round_trip(&model);
+    assert!(save(&model) == drain(Writer::new(&model, 10), 50_000));
+}
+
+#[test]
+fn own_serde_code_sees_only_what_the_state_has_had() {
+    #[derive(Default, Clone, PartialEq, Serialize)]
+    struct Price(u64);
+    impl<'de> Deserialize<'de> for Price {
+        fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+            Ok(Self(u64::deserialize(input).expect("a price is a number")))
+        }
+    }
+    #[derive(Default, Clone, PartialEq, Deserialize)]
+    struct Ranking {
+        count: usize,
+        names: Vec<String>,
+    }
+    impl Serialize for Ranking {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            use serde::ser::SerializeStruct;
+            assert_eq!(self.count, self.names.len());
+            let mut fields = serializer.serialize_struct("Ranking", 2)?;
+            fields.serialize_field("count", &self.count)?;
+            fields.serialize_field("names", &self.names)?;
+            fields.end()
+        }
+    }
+    let ranking = |count| Ranking { count, names: (0..count).map(text).collect() };
+    assert_round_trip(&ranking(MANY));
+    assert_round_trip(&store(ranking(MANY)));
+
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
+    struct Shop {
+        price: Price,
+        ranking: Ranking,
+        values: BTreeMap<String, String>,
+    }
+    let shop = Shop { price: Price(5), ranking: ranking(3), values: map(text) };
+    assert!(is_costly_to_clone(&shop), "the map is still taken apart");
+    assert_round_trip(&shop);
 }
 
 #[test]
@@ -362,7 +433,7 @@ fn loading_refuses_what_the_check_of_the_whole_state_refuses() {
     let mut bytes =
         save(&both(|it| New::User { name: text(it), age: (it == 1_234).then_some(9) }).0).expect("saved");
     let error = load::<Plain<Old>>(bytes.clone(), Rules::Strict).err().expect("it is refused").to_string();
-    assert!(error.ends_with("unknown field, at `values.k1234.age`"), "{error}");
+    assert!(error.ends_with("unknown field, at `[…][…].age`"), "{error}");
     assert!(load::<Plain<Old>>(bytes.clone(), Rules::Plain).is_ok(), "as before cluster version 9");
     assert!(matches!(
         load::<Store<Vec<u8>>>(bytes.clone(), Rules::Strict),
@@ -385,7 +456,7 @@ fn struct_that_is_left_out_of_a_part_is_no_false_alarm() {
         status: BTreeMap<String, u8>,
         detail: BTreeMap<String, Detail>,
     }
-    #[derive(Clone, PartialEq, Serialize, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
     struct Shop {
         #[serde(default, skip_serializing_if = "has_no_status")]
         orders: Orders,
@@ -425,7 +496,7 @@ fn keys_that_become_equal_are_refused_across_batches() {
 
 #[test]
 fn serialize_of_the_user_never_sees_an_error() {
-    #[derive(Clone, PartialEq, Deserialize)]
+    #[derive(Default, Clone, PartialEq, Deserialize)]
     struct Wrapped<const IS_NEWTYPE: bool>(Vec<String>);
     impl<const IS_NEWTYPE: bool> Serialize for Wrapped<IS_NEWTYPE> {
         fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

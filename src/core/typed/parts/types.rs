@@ -64,5 +64,5 @@ pub(super) fn is_derived(visitor: &str) -> bool {
 
 /// Returns whether `name` is the wrapper that serde derives for `#[serde(with)]`.
 pub(super) fn is_adapter(name: &str) -> bool {
-    has(name, "::__SerializeWith")
+    has(name, "::__SerializeWith") || has(name, "::__DeserializeWith")
 }

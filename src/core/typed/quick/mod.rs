@@ -4,13 +4,17 @@
 //! unexpected type, and ciborium then does the whole value again. So all errors are ciborium's.
 //! `driver/tokio/tests/values` and the fuzz target `cbor` compare the two.
 //!
+//! CBOR has the same null for `None` and `Some(None)`. A state with such a value is therefore written in the *tagged* form,
+//! which has [`SOME`] before each `Some` whose content begins with a null or with that tag. Ciborium cannot read that form, so
+//! it does not decline long strings, or lists and maps of an unknown length.
+//!
 //! The other CBOR crates cannot serve here, because they write other bytes for floats or for `()`.
 
 mod read;
 mod write;
 
-pub(super) use self::read::parse;
-pub(super) use self::write::{Written, append, append_head};
+pub(super) use self::read::{parse, parse_tagged};
+pub(super) use self::write::{Written, append, append_head, append_tagged};
 
 type Name = &'static str;
 
@@ -25,6 +29,11 @@ const FALSE: u8 = 0xf4;
 const TRUE: u8 = 0xf5;
 const NULL: u8 = 0xf6;
 const UNDEFINED: u8 = 0xf7;
+const INDEFINITE: u8 = 31;
+const BREAK: u8 = 0xff;
+
+/// The CBOR tag with the number 0x534f4d45.
+const SOME: &[u8] = b"\xdaSOME";
 
 /// The deepest nesting that is handled here. A deeper value goes to ciborium, which takes 256 levels.
 const MAX_DEPTH: u8 = 64;

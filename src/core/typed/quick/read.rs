@@ -11,7 +11,8 @@ use serde::de::{
 };
 
 use super::{
-    ARRAY, BYTES, FALSE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, TAG, TEXT, TRUE, UNDEFINED,
+    ARRAY, BREAK, BYTES, FALSE, INDEFINITE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, SOME, TAG, TEXT,
+    TRUE, UNDEFINED,
 };
 
 /// Ciborium's error, because a type may keep the text of an error in its value. The box keeps results small.
@@ -42,7 +43,24 @@ impl de::Error for Error {
 /// declined, because ciborium treats those that exceed its buffer differently.
 #[inline(always)]
 pub(in crate::typed) fn parse<T: DeserializeOwned>(bytes: &[u8], max_len: usize) -> Option<T> {
-    let mut quick = Quick { rest: bytes, max_len, names: &[], depth: 0, has_declined: false };
+    run(Quick { rest: bytes, max_len, names: &[], depth: 0, has_declined: false, is_tagged: false })
+}
+
+/// Like [`parse`], but for the tagged form. Returns `None` if `bytes` have no tag.
+pub(in crate::typed) fn parse_tagged<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    bytes.windows(SOME.len()).find(|it| it[0] == SOME[0] && *it == SOME)?;
+    run(Quick {
+        rest: bytes,
+        max_len: usize::MAX,
+        names: &[],
+        depth: 0,
+        has_declined: false,
+        is_tagged: true,
+    })
+}
+
+#[inline(always)]
+fn run<T: DeserializeOwned>(mut quick: Quick<'_>) -> Option<T> {
     T::deserialize(&mut quick).ok().filter(|_| quick.rest.is_empty() && !quick.has_declined)
 }
 
@@ -54,6 +72,7 @@ struct Quick<'a> {
     depth: u8,
     /// An error would not be enough, because a type may swallow it.
     has_declined: bool,
+    is_tagged: bool,
 }
 
 impl<'a> Quick<'a> {
@@ -124,6 +143,18 @@ impl<'a> Quick<'a> {
         ciborium::de::from_reader_with_buffer(&mut self.rest, &mut []).ok()
     }
 
+    /// Lets `visit` read the items of a list or a map.
+    #[inline]
+    fn collection<T>(
+        &mut self,
+        major: u8,
+        visit: impl FnOnce(Items<'_, 'a>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let is_unbounded = self.is_tagged && self.skip(major << 5 | INDEFINITE);
+        let open = |it: &mut Self| if is_unbounded { Some(0) } else { it.head(major) };
+        self.within(open, |Items(quick, len, _)| visit(Items(quick, len, is_unbounded)))
+    }
+
     /// Reads the head of a container with `open`, and lets `visit` read the items. A length above the remaining bytes is
     /// declined, so that no type can go on for long by swallowing errors.
     #[inline]
@@ -135,7 +166,7 @@ impl<'a> Quick<'a> {
         let len = self
             .or_decline(|it| open(it).filter(|len| it.depth < MAX_DEPTH && *len <= it.rest.len() as u64))?;
         self.depth += 1;
-        let result = visit(Items(self, len as usize));
+        let result = visit(Items(self, len as usize, false));
         self.depth -= 1;
         result
     }
@@ -193,6 +224,7 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
             (Some(MAP), _) => self.deserialize_map(visitor),
             (_, [FALSE | TRUE, ..]) => self.deserialize_bool(visitor),
             (_, [NULL | UNDEFINED, ..]) => self.deserialize_option(visitor),
+            (_, rest) if self.is_tagged && rest.starts_with(SOME) => self.deserialize_option(visitor),
             (_, [0xf9..=0xfb, ..]) => self.deserialize_f64(visitor),
             _ => self.deserialize_u64(visitor),
         }
@@ -208,7 +240,17 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         // 0xf8 begins a longer form of the simple values.
         self.or_decline(|it| it.rest.first().copied().filter(|first| *first != 0xf8))?;
-        if self.skip(NULL) || self.skip(UNDEFINED) { visitor.visit_none() } else { visitor.visit_some(self) }
+        if self.skip(NULL) || self.skip(UNDEFINED) {
+            return visitor.visit_none();
+        }
+        if self.is_tagged
+            && let Some(content) = self.rest.strip_prefix(SOME)
+        {
+            self.rest = content;
+            // Each tag counts as a level, so that a run of tags cannot overflow the stack.
+            return self.within(|_| Some(0), |items| visitor.visit_some(items.0));
+        }
+        visitor.visit_some(self)
     }
 
     #[inline]
@@ -218,12 +260,12 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
 
     #[inline]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.within(|it| it.head(ARRAY), |items| visitor.visit_seq(items))
+        self.collection(ARRAY, |items| visitor.visit_seq(items))
     }
 
     #[inline]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.within(|it| it.head(MAP), |items| visitor.visit_map(items))
+        self.collection(MAP, |items| visitor.visit_map(items))
     }
 
     #[inline]
@@ -257,16 +299,20 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
     }
 }
 
-/// A container, and the number of its items or pairs that are left.
-struct Items<'q, 'a>(&'q mut Quick<'a>, usize);
+/// A container, the number of its items or pairs that are left, and whether it goes on until a break instead.
+struct Items<'q, 'a>(&'q mut Quick<'a>, usize, bool);
 
 impl<'de> SeqAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        let Some(left) = self.1.checked_sub(1) else { return Ok(None) };
-        self.1 = left;
+        if let Some(left) = self.1.checked_sub(1) {
+            self.1 = left;
+        } else if !self.2 || self.0.has_declined || self.0.skip(BREAK) {
+            self.2 = false;
+            return Ok(None);
+        }
         seed.deserialize(&mut *self.0).map(Some)
     }
 

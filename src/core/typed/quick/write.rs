@@ -6,7 +6,10 @@ use core::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::{ARRAY, BYTES, FALSE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, TAG, TEXT, TRUE};
+use super::{
+    ARRAY, BREAK, BYTES, FALSE, INDEFINITE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, SOME, TAG, TEXT,
+    TRUE,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::typed) enum Written {
@@ -20,18 +23,18 @@ pub(in crate::typed) enum Written {
 /// Appends `value` to `out`.
 #[inline]
 pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Written {
-    let (start, mut quick) = (out.len(), Quick { out, depth: 0, written: Written::Plainly });
-    let written = value.serialize(&mut quick).map_or(Written::Declined, |()| quick.written);
-    if written == Written::Declined {
-        out.truncate(start);
-    }
-    written
+    Quick::new(out).write(value)
+}
+
+/// Appends `value` to `out` in the tagged form.
+pub(in crate::typed) fn append_tagged<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Written {
+    Quick { is_tagged: true, ..Quick::new(out) }.write(value)
 }
 
 /// Appends the head of an item of the type `major` to `out`.
 pub(in crate::typed) fn append_head(major: u8, number: u64, out: &mut Vec<u8>) {
     // Writing to memory cannot fail.
-    let _ = Quick { out, depth: 0, written: Written::Plainly }.head(major, number);
+    let _ = Quick::new(out).head(major, number);
 }
 
 type Result<T = ()> = core::result::Result<T, fmt::Error>;
@@ -41,9 +44,27 @@ struct Quick<'a> {
     depth: u8,
     /// An error would not be enough, because a type may swallow it.
     written: Written,
+    is_tagged: bool,
+    /// A bit for each depth at which a container of an unknown length is open.
+    unbounded: u64,
 }
 
-impl Quick<'_> {
+impl<'a> Quick<'a> {
+    #[inline]
+    const fn new(out: &'a mut Vec<u8>) -> Self {
+        Self { out, depth: 0, written: Written::Plainly, is_tagged: false, unbounded: 0 }
+    }
+
+    #[inline]
+    fn write<T: Serialize>(mut self, value: &T) -> Written {
+        let start = self.out.len();
+        let written = value.serialize(&mut self).map_or(Written::Declined, |()| self.written);
+        if written == Written::Declined {
+            self.out.truncate(start);
+        }
+        written
+    }
+
     #[inline]
     fn require(&mut self, is_usual: bool) -> Result {
         is_usual.then_some(()).ok_or(fmt::Error).inspect_err(|_| self.written = Written::Declined)
@@ -90,8 +111,24 @@ impl Quick<'_> {
 
     #[inline]
     fn open(&mut self, major: u8, len: Option<usize>) -> Result<&mut Self> {
-        self.require(len.is_some())?;
-        self.head(major, len.unwrap_or(0) as u64).map(|()| self)
+        match len {
+            Some(len) => self.head(major, len as u64)?,
+            None => {
+                self.require(self.is_tagged && self.depth < MAX_DEPTH)?;
+                self.unbounded |= 1 << self.depth;
+                self.put(&[major << 5 | INDEFINITE])?;
+            }
+        }
+        Ok(self)
+    }
+
+    #[inline]
+    fn close(&mut self) -> Result {
+        if self.unbounded == 0 || self.unbounded.ilog2() != self.depth.into() {
+            return Ok(());
+        }
+        self.unbounded ^= 1 << self.depth;
+        self.put(&[BREAK])
     }
 
     #[inline]
@@ -160,7 +197,11 @@ impl Serializer for &mut Quick<'_> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
         let start = self.out.len();
         self.inner(value)?;
-        if self.out.get(start) == Some(&NULL) { self.note_ambiguity() } else { Ok(()) }
+        let is_null = self.out.get(start) == Some(&NULL);
+        if self.is_tagged && (is_null || self.out[start..].starts_with(SOME)) {
+            self.out.splice(start..start, SOME.iter().copied());
+        }
+        if is_null { self.note_ambiguity() } else { Ok(()) }
     }
 
     #[inline]
@@ -202,7 +243,7 @@ macro_rules! containers {
 
             #[inline]
             fn end(self) -> Result {
-                Ok(())
+                self.close()
             }
         }
     )*};

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::RUNNING;
 use super::*;
-use crate::replica::{Context, Eviction};
-use crate::storage::FileName;
+use crate::replica::{Context, Eviction, ReplicaRestorer, Restorer};
+use crate::storage::{BackupReader, DiskOp, DiskReply, FileName};
 use crate::typed::{Model, Typed, decode_reply, encode_checked};
 
 thread_local! {
@@ -58,8 +58,23 @@ pub(super) fn write(command: &Command) -> Call {
     Call::Write(encode_checked(command).unwrap())
 }
 
+fn try_sum(hosts: &mut Sums, id: u64) -> Result<u64, CallError> {
+    hosts.call(id, Call::Read(encode_checked(&()).unwrap())).and_then(decode_reply)
+}
+
 fn sum(hosts: &mut Sums, id: u64) -> u64 {
-    hosts.call(id, Call::Read(encode_checked(&()).unwrap())).and_then(decode_reply).unwrap()
+    try_sum(hosts, id).unwrap()
+}
+
+/// Returns the sum in the backup that node `id` has made of its doubted state.
+fn kept_sum(hosts: &mut Sums, id: u64) -> u64 {
+    let read = hosts.disk(id).perform(DiskOp::ReadAt { file: FileName::Doubted, offset: 0, len: 1 << 20 });
+    let Ok(DiskReply::Bytes(bytes)) = read else { panic!("{read:?}") };
+    let mut restorer = ReplicaRestorer::<Typed<Sum>>::new();
+    let mut reader = BackupReader::new(|bytes: &[u8]| restorer.push(bytes));
+    reader.push(&bytes).and_then(|()| reader.finish()).unwrap();
+    let Sum(sum) = *restorer.finish().unwrap().state;
+    sum
 }
 
 #[test]
@@ -112,33 +127,39 @@ fn diverged(hosts: &Sums) -> [bool; 3] {
 }
 
 #[test]
-fn different_state_causes_a_warning_that_outlasts_a_restart_and_ends_with_an_alignment() {
+fn different_state_is_kept_and_repaired_once_and_then_needs_an_alignment() {
     OTHERS.set(&[3]);
     let mut hosts = Sums::founded(3);
     hosts.run_for(1_000_000);
     assert_eq!(diverged(&hosts), [false; 3]);
     assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
+    hosts.run_for(5_000_000);
+    assert_eq!((diverged(&hosts), sum(&mut hosts, 3), kept_sum(&mut hosts, 3)), ([false; 3], 1, 2));
+
+    // The second difference gets no repair.
+    assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
     hosts.run_until(|hosts| diverged(hosts) == [true; 3]);
     hosts.run_for(2_000_000);
-    assert!(hosts[1].health().needed.is_some_and(|why| why.contains("differs from node 3")));
+    assert!(!hosts[1].health().can_stop() && hosts[1].health().to_string().contains("differs from node 3"));
+    assert_eq!(try_sum(&mut hosts, 3), Err(CallError::Refused(Refused::Doubted)));
     let disk = hosts.crash(2);
     hosts.muted.insert(2);
     hosts.start(founder(2, 3), disk);
     hosts.run_for(0);
     assert_eq!(diverged(&hosts), [true; 3]);
     hosts.muted.clear();
-    hosts.run_until(Sums::are_ready);
+    hosts.run_until(|hosts| hosts[2].health().is_ready());
     hosts[1].align_states(1);
     assert!(hosts.finish(1).is_ok());
     hosts.run_for(2_000_000);
-    assert_eq!((diverged(&hosts), sum(&mut hosts, 3)), ([false; 3], 1));
+    assert_eq!((diverged(&hosts), sum(&mut hosts, 3)), ([false; 3], 2));
     assert!(hosts[1].health().can_stop());
 }
 
 #[test]
 fn next_build_replays_nothing_after_a_stop_and_is_noticed_after_a_crash() {
     for (stops, others, expected) in
-        [(true, &[1][..], (1, false)), (false, &[1], (2, true)), (false, &[], (1, false))]
+        [(true, &[1][..], (Some(1), false)), (false, &[1], (None, true)), (false, &[], (Some(1), false))]
     {
         OTHERS.set(&[]);
         let mut hosts = Sums::founded(1);
@@ -151,7 +172,11 @@ fn next_build_replays_nothing_after_a_stop_and_is_noticed_after_a_crash() {
         OTHERS.set(others);
         hosts.start(founder(1, 1), disk);
         hosts.run_for(3_000_000);
-        assert_eq!((sum(&mut hosts, 1), hosts[1].health().has_diverged), expected, "{stops} {others:?}");
+        assert_eq!(
+            (try_sum(&mut hosts, 1).ok(), hosts[1].health().has_diverged),
+            expected,
+            "{stops} {others:?}"
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use super::builds::{Command, Sum, Sums, write};
 use super::health::Database;
 use super::*;
-use crate::codec::letter::Content;
+use crate::codec::letter::{Claim, Content};
 use crate::node::Actions;
 use crate::node::files::checkups::Checkups;
 use crate::node::files::job::Work;
@@ -23,7 +23,7 @@ fn written() -> (Sums, LogIndex) {
 }
 
 fn claim(node: &mut SumNode, id: u64, index: LogIndex, content: u64) {
-    let claim = (Fingerprint::of_content(content, 0), false);
+    let claim = Claim { fingerprint: Fingerprint::of_content(content, 0), ..Claim::default() };
     node.fingerprint_claimed(NodeId(id), index, claim, &mut Actions::new());
 }
 
@@ -87,6 +87,7 @@ fn leader_announces_an_alignment_and_forgets_what_it_has_not_hashed_since() {
 #[test]
 fn replies_count_only_for_entries_after_an_alignment() {
     let (mut hosts, index) = written();
+    hosts[1].node.divergence.give_up_fingerprints();
     let node = &mut hosts[1].node;
     node.forget_differences(index - 1, &mut Actions::new());
     contradict_reply(node, index);
@@ -96,6 +97,14 @@ fn replies_count_only_for_entries_after_an_alignment() {
     node.forget_differences(index, &mut Actions::new());
     contradict_reply(node, index);
     assert_eq!(differences(node), "");
+}
+
+#[test]
+fn other_replies_start_a_comparison_of_states_and_stop_nothing() {
+    let (mut hosts, index) = written();
+    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    node.replies_claimed(NodeId(2), (index - 1, index), 7, &mut out);
+    assert_eq!((letters(out), differences(node)), (vec![Content::Compare(index)], String::new()));
 }
 
 #[test]
@@ -228,6 +237,7 @@ fn follower_announces_replies_only_after_the_leader_has_had_a_second_for_them() 
 #[test]
 fn claims_about_the_next_entry_are_answered_as_soon_as_it_is_applied() {
     let (mut hosts, index) = written();
+    hosts[1].node.divergence.give_up_fingerprints();
     contradict_reply(&mut hosts[1].node, index + 1);
     hosts[1].node.digest_claimed(NodeId(2), index + 1, 7, &mut Actions::new());
     assert_eq!(hosts[1].node.counters.disagreements, 0);
@@ -271,7 +281,13 @@ fn only_the_leader_asks_for_fingerprints_and_only_while_it_lacks_any() {
     compare(node, index, true);
     assert_eq!(ask(node), []);
     node.divergence.peer_lost(NodeId(2));
-    let own = Content::Fingerprint { index, fingerprint: Fingerprint::of_content(1, 0), has_changed: false };
+    let own = Content::Fingerprint {
+        index,
+        fingerprint: Fingerprint::of_content(1, 0),
+        has_changed: false,
+        is_doubted: false,
+        was_repaired: false,
+    };
     assert_eq!(ask(node), [Content::Compare(index), own.clone()]);
     node.repeat_fingerprint(&mut out);
     assert_eq!(letters(out), [own]);
@@ -309,7 +325,12 @@ fn changed_replay_is_accepted_once_a_majority_of_unchanged_peers_has_the_same_la
         compare(node, index, true);
         assert!(node.changed_replay().is_some());
         let claim = (Fingerprint::of_content(content, 0), has_changed);
-        node.fingerprint_claimed(NodeId(3), index, claim, &mut Actions::new());
+        node.fingerprint_claimed(
+            NodeId(3),
+            index,
+            Claim { fingerprint: claim.0, has_changed: claim.1, ..Claim::default() },
+            &mut Actions::new(),
+        );
         assert_eq!(node.changed_replay().is_none(), is_accepted, "{index}");
     }
 }
@@ -405,6 +426,7 @@ fn results_get_ever_newer_generations_even_after_a_restart() {
 #[test]
 fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_replies() {
     let (mut hosts, index) = written();
+    hosts[1].node.divergence.give_up_fingerprints();
     let facts = hosts[2].node.facts().unwrap();
     let node = &mut hosts[1].node;
     claim(node, 1, index, 1);
@@ -442,13 +464,19 @@ fn replies_before_an_alignment_are_not_announced_again() {
 fn difference_of_states_is_stored_as_soon_as_it_is_found() {
     let (node, mut out) = (&mut Sums::founded(2)[1].node, Actions::new());
     claim(node, 1, 100, 1);
-    node.fingerprint_claimed(NodeId(2), 100, (Fingerprint::of_content(2, 0), false), &mut out);
+    node.fingerprint_claimed(
+        NodeId(2),
+        100,
+        Claim { fingerprint: Fingerprint::of_content(2, 0), ..Claim::default() },
+        &mut out,
+    );
     assert_eq!(jobs_and_warnings(&out).0, 1);
 }
 
 #[test]
 fn answer_to_an_announced_range_of_replies_is_compared() {
     let (mut hosts, _) = written();
+    hosts[1].node.divergence.give_up_fingerprints();
     let node = &mut hosts[1].node;
     let PeerMessage::Replies { after, last, hash } = housekeep(node)[0] else {
         panic!("no replies are announced")

@@ -163,7 +163,7 @@ fn restored_node_waits_until_the_old_nodes_have_stopped() {
         hosts.start(unasked(id, 3), MemoryDisk::default());
     }
     hosts.run_until(|hosts| hosts.are_ready() && hosts[1].node.status().members.len() == 3);
-    hosts.run_until(|hosts| hosts[1].health().to_string() == "ready");
+    hosts.run_until(|hosts| !hosts[1].health().to_string().contains("another cluster"));
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn restored_nodes_that_have_served_apart_go_on_and_warn() {
         assert!(hosts.call(id, Call::Write("a".into())).is_ok());
     }
     hosts.crash(2);
-    hosts.run_until(|hosts| hosts[1].health().to_string() == "ready");
+    hosts.run_until(|hosts| !hosts[1].health().to_string().contains("another cluster"));
 }
 
 #[test]

@@ -18,6 +18,7 @@ thread_local! {
 /// A program whose commands have their demands and their skeleton in their first two bytes. The variant 0
 /// has no skeleton.
 const PROGRAM: Program = Program {
+    check_state: || Ok(()),
     outline: Outline::default,
     check: |_, _| Ok(()),
     demands: |command, version| {
@@ -25,6 +26,7 @@ const PROGRAM: Program = Program {
         Ok(Demands { all: vec![variant(command)], follow_from_skeleton: true, sample_len: command.len() })
     },
     name: |_| None,
+    reply_to_panic: crate::replica::write_panic,
     skeleton: |command| Some(variant(command)).filter(|it| *it > 0),
 };
 

@@ -59,6 +59,9 @@ fn driver_may_sleep_for_more_writes_only_while_no_read_is_in_sight() {
 fn align(machine: &mut Embedded<Tape>, time: Micros) -> Option<String> {
     let mut out = Vec::new();
     machine.now.mono += time;
+    machine.node.now = machine.now;
+    machine.tend_aligning(&mut out);
+    machine.node.tend_overwriting(&mut machine.node_actions);
     machine.tend_aligning(&mut out);
     endings(out).pop().map(|it| it.1.unwrap_err().to_string())
 }

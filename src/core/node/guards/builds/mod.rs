@@ -11,8 +11,7 @@
 //! | adds a field or a variant | halt the old nodes | asks the voters before it appends the command | `readers.rs` |
 //! | is another program | join, and write | compares the names of commands and fields | this file |
 //!
-//! A difference only causes a warning, because a node cannot know which state is right. The user chooses one, and
-//! `embedded/aligning.rs` gives it to the other nodes.
+//! `../divergence/trust.rs` decides whose state counts after a difference.
 //!
 //! All this applies to a state machine that describes its [`Program`](crate::replica::Program).
 

@@ -5,7 +5,8 @@
 //! sends the command to the voters as a *question*, and holds all later writes until they have answered. That costs a
 //! round trip for each new variant or field, and again after a peer has restarted.
 //!
-//! A minority has no veto, because one node with a wrong build would then stop all writes.
+//! A minority has no veto, because one node with a wrong build would then stop all writes. The exception is a leader whose
+//! build has a higher feature level than the cluster. Older builds are expected then, so each connected member has a veto.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -64,6 +65,8 @@ enum Verdict {
     Readable,
     Undecided,
     Unreadable(String),
+    /// The cluster takes no writes (`../divergence/trust.rs`).
+    Split,
 }
 
 impl Readers {
@@ -128,6 +131,7 @@ impl<S: StateMachine> Node<S> {
             let outcome = match self.judge_write(program, *tag, request, holds, out) {
                 Verdict::Readable if !holds => return false,
                 Verdict::Unreadable(text) => Some(Outcome::Unreadable(text.into())),
+                Verdict::Split => Some(Outcome::Refused(Refused::Split)),
                 Verdict::Undecided if !self.is_running() => Some(Outcome::Refused(Refused::Stopping)),
                 Verdict::Readable | Verdict::Undecided => None,
             };
@@ -159,6 +163,12 @@ impl<S: StateMachine> Node<S> {
         is_early: bool,
         out: &mut Actions<S>,
     ) -> Verdict {
+        if self.divergence.trust.is_split()
+            && Self::needs_state(request)
+            && !planted!("split-cluster-takes-writes")
+        {
+            return Verdict::Split;
+        }
         if let Request::Batch(batch) = request {
             let mut verdict = Verdict::Readable;
             for member in &batch.members {
@@ -166,7 +176,7 @@ impl<S: StateMachine> Node<S> {
                 match self.judge_command(program, &member.payload, is_early, out) {
                     Verdict::Readable => {}
                     Verdict::Undecided => verdict = Verdict::Undecided,
-                    refusal @ Verdict::Unreadable(_) => return refusal,
+                    refusal @ (Verdict::Unreadable(_) | Verdict::Split) => return refusal,
                 }
             }
             return verdict;
@@ -227,22 +237,28 @@ impl<S: StateMachine> Node<S> {
             }
             None => self.ask_voters(id, &command[..demands.sample_len], out),
         };
+        // A voter that hangs must not keep the other writes waiting.
+        let is_over = question.awaited.is_empty() || question.seconds > 1;
+        let is_vetoed = self.is_ahead_of_cluster() && !(is_over && question.others.is_empty());
         let readers = &mut self.builds.readers;
-        if is_majority(&self.roster.configuration, |it| question.readers.contains(&it)) {
+        if !is_vetoed && is_majority(&self.roster.configuration, |it| question.readers.contains(&it)) {
             if readers.approved.len() >= MAX_DEMANDS {
                 readers.approved.clear();
             }
             readers.approved.extend(demands.all);
             return Verdict::Readable;
         }
-        // A voter that hangs must not keep the other writes waiting.
-        let is_over = question.awaited.is_empty() || question.seconds > 1;
         let verdict = match question.others.values().next() {
             Some(why) if is_over => unreadable(question.others.keys().copied(), why),
             Some(_) | None => Verdict::Undecided,
         };
         readers.questions.insert(id, question);
         verdict
+    }
+
+    /// Returns whether this build has a higher feature level than the cluster, as during a rolling upgrade.
+    fn is_ahead_of_cluster(&self) -> bool {
+        self.can_do().machine > self.version().machine
     }
 
     fn ask_voters(&mut self, id: u64, command: &[u8], out: &mut Actions<S>) -> Question {
@@ -253,7 +269,8 @@ impl<S: StateMachine> Node<S> {
         };
         let voters = self.links.open().map(|(peer, _)| peer);
         let awaited: Vec<_> = voters
-            .filter(|peer| self.roster.configuration.is_voter(*peer) && self.is_known_member(*peer))
+            .filter(|peer| self.roster.configuration.is_voter(*peer) || self.is_ahead_of_cluster())
+            .filter(|peer| self.is_known_member(*peer))
             .collect();
         for peer in &awaited {
             self.send(*peer, &message, out);

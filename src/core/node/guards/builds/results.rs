@@ -20,6 +20,8 @@ use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
 struct Content {
     results: Results,
     differences: Vec<(NodeId, LogIndex)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    doubted_at: Option<LogIndex>,
 }
 
 /// Returns the peers from which the node with `identity` has differed, according to the bytes of its `file` of results.
@@ -50,7 +52,11 @@ impl<S: StateMachine> Node<S> {
         stored.generation = generation;
         let content: &Content = stored.content.insert(ciborium::from_reader(bytes).unwrap_or_default());
         self.divergence.recall(&content.differences);
-        Recheck::new(content.results.clone(), log)
+        self.divergence.trust.recall(content.doubted_at);
+        let results = content.results.clone();
+        // The results are those of another database, if an operator has replaced that by an empty one.
+        let is_replaced = self.has_database() && log.after == 0;
+        Recheck::new(if is_replaced { Results::default() } else { results }, log)
     }
 
     pub(super) fn housekeep_results(&mut self, out: &mut Actions<S>) {
@@ -67,8 +73,11 @@ impl<S: StateMachine> Node<S> {
         let (Some(replica), Some(identity), Some(_)) = (self.replica(), self.identity, S::PROGRAM) else {
             return;
         };
-        let content =
-            Content { results: replica.recheck.results().clone(), differences: self.divergence.lasting() };
+        let content = Content {
+            results: replica.recheck.results().clone(),
+            differences: self.divergence.lasting(),
+            doubted_at: self.divergence.trust.doubted_at(),
+        };
         let warning = self.changed_replay();
         let stored = &mut self.builds.stored;
         if let Some(text) = warning.filter(|_| !mem::replace(&mut stored.has_warned, true)) {
@@ -111,7 +120,7 @@ impl<S: StateMachine> Node<S> {
         Some(format!(
             "has got other results from the log entries {} to {last} than before its restart: a new build has changed a \
              command or the initial state, or the program is not deterministic; restart no other node, and start the \
-             earlier build here before the next snapshot. If this warning stays, or the new results are right, {}",
+             earlier build here. If the new results are right, {}",
             after.saturating_add(1),
             self.options.advice.accepting_results()
         ))

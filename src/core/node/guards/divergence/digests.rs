@@ -136,8 +136,17 @@ impl<S: StateMachine> Node<S> {
     /// Notes which peers differ from this node's `sample`, and halts this node if a majority of the voters do.
     fn compare_digests(&mut self, sample: Sample, out: &mut Actions<S>) {
         let Sample { index, digest, blank } = sample;
+        let mut is_contradicted = false;
         for (peer, agrees) in self.divergence.digests.claims.compare(index, self.config.raft.id) {
             self.note_comparison(Kind::Digest, peer, index, agrees, out);
+            is_contradicted |= !agrees;
+        }
+        // A comparison of the states themselves can end in a repair.
+        if self.can_compare_states() && self.version().doubts_states() {
+            if is_contradicted {
+                self.suspect_states(out);
+            }
+            return;
         }
         let Some(theirs) = self.divergence.digests.of_majority(index, &self.roster.configuration.voters)
         else {

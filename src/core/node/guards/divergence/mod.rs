@@ -6,13 +6,18 @@
 //!
 //! | hash | if it differs from a peer's | if it differs from that of a majority |
 //! | --- | --- | --- |
-//! | the digest of the whole state (`digests.rs`) | a warning | the node halts for good (`verdict.rs`) |
-//! | the replies to a range of entries (`replies.rs`) | a warning | a warning, because a new build may reword a reply |
-//! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the same |
+//! | the digest of the whole state (`digests.rs`) | a warning, and a comparison of states | if there can be no such comparison, the node halts for good (`verdict.rs`) |
+//! | the replies to a range of entries (`replies.rs`) | a comparison of states, or a warning if there can be none | the same |
+//! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the node's state is doubted |
+//!
+//! `trust.rs` decides which states are doubted, `doubts.rs` acts on that, and `overwriting.rs` repairs them.
 
 mod digests;
+mod doubts;
+mod overwriting;
 mod replies;
 mod states;
+mod trust;
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -75,6 +80,13 @@ pub(in crate::node) struct Divergence {
     digests: digests::Digests,
     replies: replies::Ranges,
     states: states::States,
+    pub(in crate::node) trust: trust::Trust,
+    overwriting: overwriting::Overwriting,
+    /// The number of snapshots that have replaced the state, and the index of the last.
+    switches: u64,
+    replaced_at: LogIndex,
+    /// Whether the replay had given other results as of the last step.
+    had_changed: bool,
     /// The index at which all members had last taken the leader's state.
     aligned: LogIndex,
     /// The peers from which this node differs, each with the newest index at which that was seen.
@@ -91,6 +103,7 @@ impl Divergence {
         if is_new_process {
             self.differences.remove(&(Kind::Replies, peer));
             self.states.is_urgent = true;
+            self.trust.note_restart();
         }
     }
 
@@ -98,6 +111,12 @@ impl Divergence {
     pub(in crate::node) fn peer_lost(&mut self, peer: NodeId) {
         self.digests.forget(peer);
         self.states.forget(peer);
+    }
+
+    /// Makes the node behave like a database that has given up its fingerprints.
+    #[cfg(test)]
+    pub(in crate::node) const fn give_up_fingerprints(&mut self) {
+        self.states.retry_at = crate::time::Micros::MAX;
     }
 
     /// Returns the differences that a restart must not forget.
@@ -119,8 +138,8 @@ fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String
     match kind {
         Kind::State => format!(
             "differs from node {peer} in its state at index {index}: a new build has changed a command, or the program \
-             is not deterministic, if only in the order of a list that it serializes; run one correct build on all nodes, \
-             then {aligning}"
+             is not deterministic, if only in the order of a list that it serializes; run one correct build on all nodes. \
+             If this warning stays, {aligning}"
         ),
         Kind::Digest => format!(
             "differs from node {peer} in the digest of its state at index {index}: unless an upgrade is adding the \
@@ -139,9 +158,13 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn compare_after_step(&mut self, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
         let index = member.replica.context().index;
-        if index == self.divergence.digests.last_index() {
+        if index == self.divergence.digests.last_index() || member.replica.is_state_lost() {
             return;
         }
+        if S::PROGRAM.is_some() {
+            self.follow_replacement(out);
+        }
+        let Some(member) = &mut self.member else { return };
         let (digest, blank) = (member.replica.digest(), member.replica.blank_digest());
         member.replica.choose_reply_hashing(digest);
         // The replies go first, because a verdict on a digest can depend on them.
@@ -155,6 +178,7 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn housekeep_comparisons(&mut self, out: &mut Actions<S>) {
         self.forget_former_members();
         self.housekeep_replies(out);
+        self.begin_repairs(out);
         if self.role == Role::Leader {
             self.announce_newest_digest(out);
         }
@@ -183,7 +207,8 @@ impl<S: StateMachine> Node<S> {
             .differences
             .retain(|(kind, _), seen| *seen > index || (*seen == index && *kind == Kind::State && is_hashed));
         self.divergence.states.is_urgent = true;
-        self.store_results(out);
+        self.divergence.trust.start_at(index);
+        self.follow_trust(out);
     }
 
     /// Begins or ends the warning that the state of `peer` differs.
@@ -230,7 +255,7 @@ impl<S: StateMachine> Node<S> {
             .differences
             .iter()
             .map(|(&(kind, peer), &index)| self.describe_difference(kind, peer, index));
-        self.changed_replay().into_iter().chain(peers)
+        self.changed_replay().into_iter().chain(self.describe_split()).chain(peers)
     }
 }
 

@@ -3,6 +3,7 @@
 //! The leader chooses the ranges of entries, and the others answer. A node that has restarted or joined has replayed
 //! older entries too. So each node announces a range of its own for the entries that no answer has covered.
 
+use alloc::format;
 use alloc::vec::Vec;
 
 use super::{Claims, Kind};
@@ -78,16 +79,24 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn compare_replies(&mut self, range: Range, out: &mut Actions<S>) {
-        // A database without a digest shows its state in its replies, and keeps that state through a restart. Its
-        // fingerprints, if it has any, can end the warning.
+        // A database without a digest shows its state in its replies, and keeps that state through a restart.
         let is_lasting = S::PROGRAM.is_some()
             && self.has_database()
             && self.replica().is_some_and(|it| it.digest() == it.blank_digest());
         let (kind, (last, after)) = (if is_lasting { Kind::State } else { Kind::Replies }, range);
         for (peer, agrees) in self.divergence.replies.claims.compare(range, self.config.raft.id) {
-            if !agrees && after >= self.divergence.aligned {
-                self.note_difference(kind, peer, last, out);
+            if agrees || after < self.divergence.aligned {
+                continue;
             }
+            if !self.can_compare_states() {
+                self.note_difference(kind, peer, last, out);
+                continue;
+            }
+            // A new build may have reworded a reply, so only the states count.
+            self.suspect_states(out);
+            let text =
+                format!("this node has other replies than node {peer}, so the nodes compare their states");
+            self.notices.warn_once(text, out);
         }
     }
 }

@@ -3,13 +3,18 @@
 //! The leader names the last index of its log. That letter reaches a follower before any later entry does, so each node
 //! can take a view of its state at exactly that index (`replica/samples.rs`). A job hashes the view, and the node tells
 //! all its peers. Nothing enters the log, and an idle cluster hashes nothing twice.
+//!
+//! A large state in plain collections has no cheap view, and applies nothing while it is hashed. Followers go on storing
+//! entries meanwhile, but a leader would hold up all writes. So such a leader *sits out*, and lets the followers compare
+//! their states. It takes part if anything has differed, if the cluster is idle, and at least once an hour.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::trust::Comparison;
 use super::{Kind, POSITIONS};
-use crate::codec::letter::{Content, Letter};
+use crate::codec::letter::{Claim, Content, Letter};
 use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, Node};
 use crate::raft::{LogIndex, NodeId, is_majority};
@@ -26,16 +31,28 @@ const SHORT_REST: u64 = 20;
 /// One stall of the machine must not put the next comparison off for hours.
 const LONGEST_REST: Micros = 600_000_000;
 
+/// The time without a new entry from which a cluster counts as idle.
+const IDLE: Micros = 10_000_000;
+
+/// The longest time for which a leader sits out.
+const LONGEST_ABSENCE: Micros = 3_600_000_000;
+
 #[derive(Debug, Default)]
 pub(super) struct States {
-    /// For the newest indexes, each node's fingerprint, and whether its replay has given other results.
-    claims: BTreeMap<LogIndex, BTreeMap<NodeId, (Fingerprint, bool)>>,
-    /// When this node last finished a fingerprint, and how long that took.
-    hashed_at: Micros,
+    /// Each node's claim, for the newest indexes.
+    claims: BTreeMap<LogIndex, BTreeMap<NodeId, Claim>>,
+    /// When the last comparison ended, and how long a fingerprint has taken.
+    compared_at: Micros,
     cost: Micros,
+    /// When this node last finished a fingerprint.
+    hashed_at: Micros,
+    /// The last index of the log, and the time since which this leader has seen it.
+    last: (LogIndex, Micros),
     pub(super) is_urgent: bool,
+    /// Whether anything has differed since this node last hashed its state.
+    is_suspect: bool,
     /// The time before which a database is not hashed again, because it has given up its last fingerprint.
-    retry_at: Micros,
+    pub(super) retry_at: Micros,
 }
 
 impl States {
@@ -44,7 +61,21 @@ impl States {
     }
 
     pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<Fingerprint> {
-        Some(self.claims.get(&index)?.get(&node)?.0)
+        Some(self.claims.get(&index)?.get(&node)?.fingerprint)
+    }
+
+    /// Asks for a comparison soon, in which the leader takes part.
+    pub(super) const fn suspect(&mut self) {
+        self.is_urgent = true;
+        self.is_suspect = true;
+    }
+
+    /// Returns whether a leader whose log ends at `index` takes part even if that holds up writes.
+    fn needs_leader(&mut self, index: LogIndex, now: Micros) -> bool {
+        if self.last.0 != index {
+            self.last = (index, now);
+        }
+        self.is_suspect || now - self.last.1 >= IDLE || now - self.hashed_at >= LONGEST_ABSENCE
     }
 }
 
@@ -54,6 +85,20 @@ impl<S: StateMachine> Node<S> {
         S::PROGRAM.is_some() && (!self.has_database() || self.shared_database().is_some())
     }
 
+    /// Starts a comparison as soon as the leader has rested, because replies or digests have differed.
+    pub(super) fn suspect_states(&mut self, out: &mut Actions<S>) {
+        let is_new = !self.divergence.states.is_suspect;
+        self.divergence.states.suspect();
+        if is_new {
+            self.ask_for_fingerprints(out);
+        }
+    }
+
+    /// Returns whether a comparison of states can follow a difference of replies.
+    pub(super) fn can_compare_states(&self) -> bool {
+        self.has_fingerprints() && self.divergence.states.retry_at <= self.now.mono
+    }
+
     /// Starts the next comparison if this node leads, and has rested. Runs once a second.
     pub(in crate::node) fn ask_for_fingerprints(&mut self, out: &mut Actions<S>) {
         let may_ask = self.leads()
@@ -61,22 +106,23 @@ impl<S: StateMachine> Node<S> {
             && self.has_fingerprints()
             && !planted!("states-are-not-compared");
         let Some(replica) = self.replica().filter(|it| may_ask && !it.has_copy()) else { return };
-        let (index, own, states) =
-            (replica.status().last.index, self.config.raft.id, &self.divergence.states);
+        let (index, own, now) = (replica.status().last.index, self.config.raft.id, self.now.mono);
+        let is_quick = replica.is_quick_to_compare() || replica.is_doubted();
+        let takes_part = self.divergence.states.needs_leader(index, now) || is_quick;
+        let states = &self.divergence.states;
         let rest = states.cost.saturating_mul(if states.is_urgent { SHORT_REST } else { REST });
         // The cost of a database is an estimate, which no stall raises. It can be an hour.
         let longest = if self.has_database() { Micros::MAX } else { LONGEST_REST };
-        let has_rested = self.now.mono - states.hashed_at >= rest.min(longest);
-        let mut nodes = self.links.open().map(|(peer, _)| peer).chain([own]);
+        let has_rested = now - states.compared_at >= rest.min(longest);
+        let mut nodes = self.links.open().map(|(peer, _)| peer).chain(takes_part.then_some(own));
         let is_complete = nodes.all(|it| states.claim(index, it).is_some());
         drop(nodes);
-        if !is_complete
-            && states.retry_at <= self.now.mono
-            && (has_rested || states.claim(index, own).is_some())
-        {
+        if !is_complete && states.retry_at <= now && (has_rested || states.claim(index, own).is_some()) {
             self.divergence.states.is_urgent = false;
             self.tell_all(Content::Compare(index), out);
-            self.fingerprint_at(index, out);
+            if takes_part {
+                self.fingerprint_at(index, out);
+            }
         }
     }
 
@@ -86,8 +132,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Tells all peers the fingerprint of the state at `index`, now or when it is known.
     pub(in crate::node) fn fingerprint_at(&mut self, index: LogIndex, out: &mut Actions<S>) {
-        if let Some(fingerprint) = self.divergence.states.claim(index, self.config.raft.id) {
-            self.announce_fingerprint(index, fingerprint, out);
+        if let Some(&claim) =
+            self.divergence.states.claims.get(&index).and_then(|it| it.get(&self.config.raft.id))
+        {
+            self.announce_claim(index, claim, out);
         } else if self.has_fingerprints()
             && self.divergence.states.retry_at <= self.now.mono
             && let Some(member) = &mut self.member
@@ -101,10 +149,10 @@ impl<S: StateMachine> Node<S> {
     /// otherwise keep an old warning about each other.
     pub(in crate::node) fn repeat_fingerprint(&mut self, out: &mut Actions<S>) {
         let mut claims = self.divergence.states.claims.iter().rev();
-        if let Some((index, (fingerprint, _))) =
+        if let Some((index, claim)) =
             claims.find_map(|(at, all)| Some((*at, *all.get(&self.config.raft.id)?)))
         {
-            self.announce_fingerprint(index, fingerprint, out);
+            self.announce_claim(index, claim, out);
         }
     }
 
@@ -118,14 +166,24 @@ impl<S: StateMachine> Node<S> {
         }
         let (fingerprint, states) = (sample.fingerprint.unwrap_or_default(), &mut self.divergence.states);
         states.hashed_at = self.now.mono;
+        states.compared_at = self.now.mono;
         states.cost = sample.pause.max(fingerprint.work) / 1_000;
-        self.announce_fingerprint(sample.index, fingerprint, out);
+        states.is_suspect = false;
+        let trust = &self.divergence.trust;
+        // A repair says nothing about a view that was taken before it.
+        let was_repaired = trust.was_repaired() && sample.index >= self.divergence.replaced_at;
+        self.announce_claim(sample.index, Claim { fingerprint, was_repaired, ..Claim::default() }, out);
     }
 
-    fn announce_fingerprint(&mut self, index: LogIndex, fingerprint: Fingerprint, out: &mut Actions<S>) {
+    fn announce_claim(&mut self, index: LogIndex, claim: Claim, out: &mut Actions<S>) {
         let has_changed = self.replica().is_some_and(|it| it.recheck.changed().is_some());
-        self.tell_all(Content::Fingerprint { index, fingerprint, has_changed }, out);
-        self.fingerprint_claimed(self.config.raft.id, index, (fingerprint, has_changed), out);
+        let is_doubted = self.divergence.trust.doubted_at().is_some();
+        let Claim { fingerprint, was_repaired, .. } = claim;
+        self.tell_all(
+            Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired },
+            out,
+        );
+        self.fingerprint_claimed(self.config.raft.id, index, Claim { has_changed, is_doubted, ..claim }, out);
     }
 
     /// Records the `claim` of `node`, which may be this node, and compares this node's state at `index` with all others.
@@ -133,31 +191,51 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         node: NodeId,
         index: LogIndex,
-        claim: (Fingerprint, bool),
+        claim: Claim,
         out: &mut Actions<S>,
     ) {
-        let (own, states) = (self.config.raft.id, &mut self.divergence.states);
+        let (own, leads, states) = (self.config.raft.id, self.leads(), &mut self.divergence.states);
         let claims = states.claims.entry(index).or_default();
-        claims.insert(node, claim);
+        let is_new = claims.insert(node, claim).is_none();
         let claims = claims.clone();
         if states.claims.len() > POSITIONS {
             states.claims.pop_first();
         }
-        let Some((ours, _)) = claims.get(&own) else { return };
+        let Some(ours) = claims.get(&own) else {
+            if leads && is_new {
+                states.compared_at = self.now.mono;
+                states.cost = states.cost.max(claim.fingerprint.work / 1_000);
+                if claim.has_changed || claim.is_doubted || claims.values().any(|it| !it.agrees_with(&claim))
+                {
+                    states.suspect();
+                }
+            }
+            return;
+        };
         let mut witnesses = Vec::new();
-        for (&peer, (theirs, has_changed)) in &claims {
+        for (&peer, theirs) in &claims {
             self.note_comparison(Kind::State, peer, index, theirs.agrees_with(ours), out);
-            if theirs.agrees_with(ours) && !has_changed && peer != own {
+            if theirs.agrees_with(ours) && !theirs.has_changed && peer != own {
                 witnesses.push(peer);
             }
         }
         // Whatever the replay has changed is gone, or was only the wording of a reply.
+        let members = &self.roster.configuration;
+        let is_leader_witness =
+            self.leader.is_some_and(|it| witnesses.contains(&it) && !claims[&it].is_doubted);
         if let Some(member) = &mut self.member
             && member.replica.recheck.changed().is_some_and(|it| it.last <= index)
-            && is_majority(&self.roster.configuration, |it| witnesses.contains(&it))
+            && (is_leader_witness || is_majority(members, |it| witnesses.contains(&it)))
         {
             member.replica.accept_state();
         }
-        self.store_results(out);
+        if self.version().doubts_states() {
+            let is_complete =
+                self.links.open().all(|(id, _)| claims.contains_key(&id) || !members.is_voter(id));
+            let comparison =
+                Comparison { index, claims: &claims, members, own, leader: self.leader, is_complete };
+            self.divergence.trust.judge(&comparison);
+        }
+        self.follow_trust(out);
     }
 }

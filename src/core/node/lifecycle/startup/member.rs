@@ -75,6 +75,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(supervisor) = self.supervisor {
             replica.supervise(supervisor);
         }
+        replica.set_differing(self.divergence.trust.doubted_at().is_some());
         replica.session_base =
             self.identity.and_then(|it| it.cluster).map_or(0, crate::storage::session_base);
         replica.raft_mut().campaign_if_alone();

@@ -23,6 +23,7 @@ pub(super) trait State: Any + Send + Debug {
     fn run_expiry(&mut self, context: Context, most: usize);
     fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
     fn raise(&mut self, level: u64);
+    fn raise_cluster(&mut self, cluster: u16, secret: u128);
     fn deadline(&self) -> Option<Millis>;
     fn boxed_view(&self, saving: Saving) -> Box<dyn View>;
     fn observe(&self, observer: &Observer, context: Context, saving: Saving) -> Result<Observation, String>;
@@ -51,6 +52,10 @@ impl<S: TypedMachine + Debug> State for S {
 
     fn raise(&mut self, level: u64) {
         self.raised(level);
+    }
+
+    fn raise_cluster(&mut self, cluster: u16, secret: u128) {
+        self.cluster_raised(cluster, secret);
     }
 
     fn deadline(&self) -> Option<Millis> {

@@ -170,7 +170,7 @@ pub(super) fn lost_field(original: &str, copy: &str) -> Option<String> {
         lines_with_fields(original).find(|it| !kept.contains(it)).filter(|it| !it.0.is_empty())?;
     Some(format!(
         "\nThis happens after a snapshot was loaded, which does not bring back `state{path}`. If that field has \
-         #[serde(skip)], remove the attribute, or rebuild the field with #[serde(from = \"…\")]."
+         #[serde(skip)], remove the attribute, or rebuild the field in Model::AFTER_LOAD."
     ))
 }
 

@@ -55,6 +55,10 @@ impl StateMachine for Subject {
         self.state.raise(level);
     }
 
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        self.state.raise_cluster(cluster, secret);
+    }
+
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         let referee = referee();
         let context = referee.clock.borrow_mut().context(context);

@@ -7,7 +7,7 @@ use quorate_core::sim_parts::journal::{Call, Files, Journal, Readers};
 use quorate_core::time::Micros;
 use quorate_core::typed::{Database, OnDisk, Reader};
 
-use super::{Command, Progress, Query, Reply, State, Writes, spend};
+use super::{Command, Progress, Query, Reply, State, Writes, panic_as_asked, spend};
 
 const COMMIT_COST: Micros = 200;
 
@@ -35,11 +35,15 @@ impl Database for Table {
     type Reply = Reply;
 
     fn apply(&mut self, context: Context, command: Command) -> Result<Reply, StateError> {
-        let id = self.progress.run(context, command) as u64;
         let before = self.journal.ids();
+        let (panics, id) = (command.panics(before.len()), self.progress.run(context, command) as u64);
         assert!(!before.contains(&id), "exactly once: write {id} runs again");
         self.journal.apply(context, &id.to_le_bytes(), &mut Vec::new());
-        self.journal.take_error().map_or(Ok((before.len() + 1, false)), Err)
+        self.journal.take_error().map_or(Ok(()), Err)?;
+        if panics {
+            panic_as_asked();
+        }
+        Ok((before.len() + 1, false))
     }
 
     fn query(&self, _: Context, query: Query) -> Result<Reply, StateError> {
@@ -74,6 +78,11 @@ impl Durable for Table {
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         spend(COMMIT_COST);
         self.journal.commit(records)
+    }
+
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        self.progress = Progress::default();
+        self.journal.roll_back()
     }
 
     fn sync(&mut self) -> Result<(), StateError> {

@@ -24,6 +24,8 @@ pub enum Build {
     NextModel,
     /// The first model, but each write also charges a fee, which no reply shows.
     WrongModel,
+    /// The same with a fee that is another each time, as if it came from a clock.
+    RandomModel,
     Database,
 }
 
@@ -50,6 +52,43 @@ pub trait State: StateMachine {
 pub enum Command {
     Quick(usize),
     Costly(usize, Micros),
+    Risky(usize, Bug),
+}
+
+/// What decides whether a command panics, after it has changed the state. `Build::NextModel` has none of these bugs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Bug {
+    Command,
+    State,
+    Chance,
+}
+
+impl Command {
+    /// Returns whether the command panics in a state that has had `count` writes.
+    fn panics(&self, count: usize) -> bool {
+        let has_bugs = RUNNING.get() != Build::NextModel && !IS_FIXED.get();
+        match self {
+            Self::Risky(_, Bug::Command) => has_bugs,
+            Self::Risky(_, Bug::State) => has_bugs && count.is_multiple_of(2),
+            Self::Risky(_, Bug::Chance) => has_bugs && SETS.replace(SETS.get() + 1).is_multiple_of(3),
+            Self::Quick(_) | Self::Costly(..) => false,
+        }
+    }
+}
+
+fn panic_as_asked() -> ! {
+    panic::resume_unwind(Box::new(String::from(AS_ASKED)))
+}
+
+const AS_ASKED: &str = "as asked";
+
+/// Runs `work`, and returns `None` if the program has panicked on purpose. A failed assertion reaches the test.
+pub fn catch<T>(work: impl FnOnce() -> T) -> Option<T> {
+    match panic::catch_unwind(AssertUnwindSafe(work)) {
+        Ok(result) => Some(result),
+        Err(cause) if cause.downcast_ref::<String>().is_some_and(|it| it == AS_ASKED) => None,
+        Err(cause) => panic::resume_unwind(cause),
+    }
 }
 
 /// The commands of `Build::NextModel`.
@@ -57,6 +96,7 @@ pub enum Command {
 pub enum NextCommand {
     Quick(usize),
     Costly(usize, Micros),
+    Risky(usize, Bug),
     Added(usize),
 }
 
@@ -65,6 +105,7 @@ impl From<NextCommand> for Command {
         match command {
             NextCommand::Quick(id) | NextCommand::Added(id) => Self::Quick(id),
             NextCommand::Costly(id, cost) => Self::Costly(id, cost),
+            NextCommand::Risky(id, bug) => Self::Risky(id, bug),
         }
     }
 }
@@ -84,7 +125,7 @@ impl Query {
         match self {
             Self::Find(id) => return (count, has_run(id)),
             Self::Count(cost) => spend(cost),
-            Self::Panic => panic::resume_unwind(Box::new(())),
+            Self::Panic => panic_as_asked(),
         }
         (count, false)
     }
@@ -106,6 +147,7 @@ impl Progress {
         let (id, cost) = match command {
             Command::Quick(id) => (id, 1),
             Command::Costly(id, cost) => (id, cost),
+            Command::Risky(id, _) => (id, 1),
         };
         spend(cost);
         id
@@ -120,20 +162,22 @@ std::thread_local! {
     pub static EXPIRES: Cell<bool> = const { Cell::new(false) };
     /// The build whose code runs. A type for each build would compile the whole node again.
     pub static RUNNING: Cell<Build> = const { Cell::new(Build::Model) };
+    /// Whether all builds have lost their bugs.
+    pub static IS_FIXED: Cell<bool> = const { Cell::new(false) };
     /// The number of hash sets so far.
     static SETS: Cell<u64> = const { Cell::new(0) };
 }
 
-pub const SUPERVISOR: Supervisor =
-    Supervisor::new(|query| panic::catch_unwind(AssertUnwindSafe(query)).err().map(|_| "as asked".into()))
-        .stopwatch(|| SPENT.get() * 1_000)
-        .pulse(|| Some(SPENT.get() / 4_000));
+pub const SUPERVISOR: Supervisor = Supervisor::new(|work| catch(work).is_none().then(|| AS_ASKED.into()))
+    .stopwatch(|| SPENT.get() * 1_000)
+    .pulse(|| Some(SPENT.get() / 4_000));
 
 /// Forgets the earlier worlds of this thread, so that a seed runs alone as it does within a series.
 pub fn reset() {
     SPENT.set(0);
     CLONE_COST.set(0);
     EXPIRES.set(false);
+    IS_FIXED.set(false);
     SETS.set(0);
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Build, CLONE_COST, Command, EXPIRES, Progress, Query, RUNNING, Reply, SETS, SharedState, State, Writes,
-    spend,
+    panic_as_asked, spend,
 };
 
 /// Gives each hash set its own order, which is the same in each run of a seed.
@@ -79,14 +79,21 @@ where
     const LEVEL: u64 = LEVEL;
 
     fn apply(&mut self, context: Context, command: C) -> Reply {
-        let id = self.progress.run(context, command.into());
+        let command = command.into();
+        let (panics, id) = (command.panics(self.writes.len()), self.progress.run(context, command));
         self.fees += u64::from(RUNNING.get() == Build::WrongModel);
+        if RUNNING.get() == Build::RandomModel {
+            self.fees += Salt::default().0.pow(2);
+        }
         self.last_digits.insert(id % 10);
         assert_eq!(
             self.writes.insert(id, self.writes.len() + 1),
             None,
             "exactly once: write {id} runs again"
         );
+        if panics {
+            panic_as_asked();
+        }
         (self.writes.len(), false)
     }
 

@@ -50,6 +50,8 @@ pub struct World {
     pub has_small_files: bool,
     /// Whether nodes may warn that their states differ. Otherwise that fails the test.
     pub may_differ: bool,
+    /// The number of processes that a panic has ended. Without a number, that fails the test.
+    pub fatal_panics: Option<u64>,
     /// Whether each start of a node gets the same random number, which is a mistake of its driver.
     pub repeats_random: bool,
     pub max_sessions: Option<usize>,
@@ -74,6 +76,7 @@ impl World {
             remote: Remote::default(),
             has_small_files: false,
             may_differ: false,
+            fatal_panics: None,
             repeats_random: false,
             max_sessions: None,
             session_ttl_ms: None,
@@ -278,8 +281,10 @@ impl World {
                 if times[host][0] <= self.now {
                     let Host { process, drive, clock, .. } = &mut self.hosts[host];
                     let (process, reading) = (process.as_mut().expect("the node runs"), clock.read(self.now));
-                    if let Some(output) = process.work(self.now, reading, drive, &mut self.rng) {
-                        self.perform(host, output, false);
+                    match program::catch(|| process.work(self.now, reading, drive, &mut self.rng)) {
+                        Some(Some(output)) => self.perform(host, output, false),
+                        Some(None) => {}
+                        None => self.end_by_panic(host),
                     }
                 } else {
                     self.step(host);
@@ -291,7 +296,8 @@ impl World {
 
     fn step(&mut self, host: usize) {
         let Host { process: Some(process), clock, busy_until, .. } = &mut self.hosts[host] else { return };
-        let (end, outputs) = process.step(self.now, clock.read(self.now), &mut self.rng);
+        let stepped = program::catch(|| process.step(self.now, clock.read(self.now), &mut self.rng));
+        let Some((end, outputs)) = stepped else { return self.end_by_panic(host) };
         *busy_until = end;
         let has_failures = outputs.iter().any(|it| matches!(it, Output::Done(_, Err(_))));
         let is_ending = has_failures && matches!(process.status().phase, Phase::Stopping | Phase::Halted);
@@ -328,12 +334,20 @@ impl World {
             Output::Changed(changes) => self.hosts[host].publish(changes),
             Output::Log(text) => {
                 self.log(host, &text);
-                let is_alarm = text.contains("differs from node") || text.contains("other results");
+                let alarms = ["differs from", "other results", "other replies", "takes no writes"];
+                let is_alarm = alarms.iter().any(|it| text.contains(it));
                 assert!(self.may_differ || !is_alarm, "false alarm: {text}");
             }
             Output::Ended(Ok(())) => self.kill(host),
             Output::Ended(Err(fault)) => self.halt(host, fault),
         }
+    }
+
+    fn end_by_panic(&mut self, host: usize) {
+        self.log(host, "ends by a panic");
+        *self.fatal_panics.as_mut().expect("no panic may end a node") += 1;
+        self.kill(host);
+        self.end_lost_calls(host);
     }
 
     fn halt(&mut self, host: usize, fault: Fault) {

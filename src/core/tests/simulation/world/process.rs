@@ -94,7 +94,7 @@ pub trait Process {
 
 pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dyn Process> {
     match build {
-        Build::Model | Build::WrongModel => {
+        Build::Model | Build::WrongModel | Build::RandomModel => {
             running::<Typed<Ledger<Command, 0>>>(Embedded::new(config, SUPERVISOR, now))
         }
         Build::NextModel => running::<Typed<Ledger<NextCommand, 1>>>(Embedded::new(config, SUPERVISOR, now)),
