@@ -331,6 +331,10 @@ impl<S: Durable> Durable for Timed<S> {
         self.state.commit(records)
     }
 
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        self.state.roll_back()
+    }
+
     fn sync(&mut self) -> Result<(), StateError> {
         self.state.sync()
     }

@@ -191,13 +191,15 @@ impl<S: StateMachine> Recovery<S> {
     /// * A directory is in use, cannot be read, has no data, or belongs to a node whose state has diverged.
     /// * The directories are not different disks of one cluster, or no state can be rebuilt from them.
     /// * Their states differ, and none is that of most voters. [`History::trust`](crate::History::trust) then chooses.
+    /// * This build gets other results from the log than the nodes got.
     /// * `S` cannot load the snapshot, does not know a command, or panics. A [`History`](crate::History) can stop before
     ///   such a command.
     /// * `S` is a state on disk, which needs [`read_on_disk`](Self::read_on_disk). The kind of this error is `Unsupported`.
     pub fn read(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> io::Result<Self> {
         let directories = Directories::open::<S>(directories)?;
-        let last = Until::Index(directories.salvage.plan.reach());
-        let replay = directories.salvage.at(last)?.ok_or_else(|| directories.no_state())?;
+        let last = directories.salvage.plan.reach();
+        directories.salvage.refuse_changed_results::<S>(last)?;
+        let replay = directories.salvage.at(Until::Index(last))?.ok_or_else(|| directories.no_state())?;
         let replay = directories.salvage.of_majority(replay)?;
         Ok(Self::of(directories, replay))
     }

@@ -121,7 +121,7 @@ pub use fault::Fault;
 pub(crate) use files::job::Reports as JobReports;
 pub use files::job::{Job, Pace};
 #[doc(hidden)]
-pub use guards::builds::results::differing_peers;
+pub use guards::builds::results::{differing_peers, expect_results};
 pub use health::Reports;
 #[doc(hidden)]
 pub use health::{Diagnosis, Obstacle};
@@ -299,11 +299,8 @@ impl<S: StateMachine> Node<S> {
     /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.validate()?;
-        let mut node = Self::blank(config, now);
-        match S::PROGRAM.map_or(Ok(()), |it| (it.check_state)()) {
-            Ok(()) => node.open_directory(out),
-            Err(why) => node.halt(Fault::Directory(why), out),
-        }
+        let node = Self::blank(config, now);
+        node.open_directory(out);
         Ok(node)
     }
 

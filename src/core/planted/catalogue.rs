@@ -464,6 +464,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("commit-precedes-the-trial", Raft, "followers run a command that its leader then takes back", "state machine safety"),
     bug("inherited-entry-is-on-trial", Raft, "a leader takes back a command that its predecessor has run", "leader completeness"),
     bug("verdict-outlives-its-log", Raft, "a former leader cuts entries that its successor has committed", "leader completeness"),
+    bug("slow-trial-is-abandoned", Raft, "a stop or a transfer lets a slow command end all nodes", "embedded"),
     bug("transfer-overtakes-a-trial", Raft, "a planned change of the leader lets a command end all nodes", "embedded"),
     bug("half-changed-state-is-kept", Replica, "a command that has panicked leaves its changes at the leader", "embedded"),
     bug("split-cluster-takes-writes", Node, "a program that is not deterministic goes on splitting its cluster", "embedded"),

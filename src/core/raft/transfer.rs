@@ -5,7 +5,7 @@
 //! start an election immediately (`TimeoutNow`). Voters then vote for the successor even though they have
 //! recently heard from the leader. If the successor has not taken over within an election timeout, the leader
 //! gives up and accepts proposals again. A leader that stops or was removed tries the next voter instead
-//! (`departure.rs`).
+//! (`departure.rs`). That time does not run while the leader's state tries a command (`trial.rs`).
 
 use super::role::State;
 use super::{Action, Actions, LogIndex, Message, NodeId, Raft};
@@ -180,9 +180,13 @@ impl Raft {
     /// Aborts a transfer that has timed out, or else allows `TimeoutNow` to be sent again in case it was lost.
     /// Called on every heartbeat tick. Returns false if this node is not the leader afterwards.
     pub(super) fn tend_handover(&mut self, out: &mut Actions) -> bool {
+        let awaits_trial = self.awaits_trial();
         let State::Leader(lead) = &mut self.state else { return false };
         let Some(handover) = &mut lead.handover else { return true };
         handover.told = false;
+        if awaits_trial {
+            handover.deadline = self.now.mono.saturating_add(self.config.election_timeout);
+        }
         if self.now.mono < handover.deadline {
             return true;
         }
@@ -222,10 +226,13 @@ impl Raft {
     fn tell_successor(&mut self, out: &mut Actions) {
         let (term, last): (_, LogIndex) = (self.hard.term, self.log.last().index);
         let (is_on_trial, soon) = (self.is_on_trial(last), self.now.mono + self.config.election_timeout / 2);
+        let awaits_trial = self.awaits_trial();
         let State::Leader(lead) = &mut self.state else { return };
         let Some(handover) = lead.handover.as_mut().filter(|handover| !handover.told) else { return };
         // The successor could not take a command back. A stalled state must not keep the leadership, though.
-        if is_on_trial && soon < handover.deadline && !planted!("transfer-overtakes-a-trial") {
+        if (awaits_trial || is_on_trial && soon < handover.deadline)
+            && !planted!("transfer-overtakes-a-trial")
+        {
             return;
         }
         let mut has_all = lead.peers.get(handover.to).is_some_and(|peer| peer.matched == last);

@@ -31,6 +31,8 @@ pub(super) struct Trials {
     pub(super) are_on: bool,
     /// Whether the embedder has reported a result since the last event.
     pub(super) has_news: bool,
+    /// Whether the embedder's state is at work, and has not stalled.
+    is_state_working: bool,
     verdict: Option<Box<Verdict>>,
 }
 
@@ -68,6 +70,17 @@ impl Raft {
     #[inline]
     pub fn is_on_trial(&self, index: LogIndex) -> bool {
         index >= self.first_on_trial()
+    }
+
+    pub(crate) const fn set_state_working(&mut self, is_working: bool) {
+        self.trials.is_state_working = is_working;
+    }
+
+    /// Returns whether the result of a trial is on its way. A planned end of the leadership waits for it, because a successor
+    /// could not take the command back.
+    pub(crate) fn awaits_trial(&self) -> bool {
+        planted!("slow-trial-is-abandoned" => return false);
+        self.trials.is_state_working && self.is_on_trial(self.agreed())
     }
 
     /// Returns the last index that the embedder may run.

@@ -16,7 +16,7 @@ const MAX_NAMES: usize = 128;
 #[derive(Debug, Clone, Copy)]
 pub struct Program {
     /// Fails with the reason if a snapshot would lose a part of the state.
-    pub check_state: fn() -> Result<(), String>,
+    pub check_state: fn(Option<super::Supervisor>) -> Result<(), String>,
     /// Returns the names by which this program is told from another.
     pub outline: fn() -> Outline,
     /// Fails with the reason if this build cannot read a command in a cluster of the given version.

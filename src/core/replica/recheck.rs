@@ -66,6 +66,14 @@ impl Recheck {
         &self.results
     }
 
+    pub(super) const fn start(&self) -> LogIndex {
+        self.start
+    }
+
+    pub(super) const fn has_results(&self) -> bool {
+        self.results.state.is_some() || !self.results.replies.is_empty()
+    }
+
     pub(crate) const fn changed(&self) -> Option<Range> {
         self.results.changed
     }

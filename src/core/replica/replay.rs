@@ -1,6 +1,7 @@
 //! Applies a log to a state machine without a Raft core. This serves tools that read the data of a stopped
 //! node, and a node that replays its log during startup.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -24,6 +25,8 @@ pub struct Replay<S: StateMachine> {
     pub(super) machine: Machine<S>,
     /// A scratch buffer for the replies of commands, which are discarded.
     replies: Vec<u8>,
+    /// The results of a node that [`apply_entry`](Self::apply_entry) must repeat.
+    pub(crate) recheck: Option<Box<Recheck>>,
 }
 
 /// The result of replaying committed entries on top of a snapshot at startup. `Replica::resume` continues from
@@ -41,16 +44,8 @@ impl<S: StateMachine> Replayed<S> {
     /// Like [`Replay::apply`], but compares the results with those from before the restart.
     pub(crate) fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
         for entry in entries.iter() {
-            let (effect, index) = (self.replay.apply_one(entry)?, entry.id.index);
-            if S::WRITES_EVERY_REPLY {
-                self.recheck.add_reply(index, hash_of::<S>(entry, &effect, &self.replay.replies));
-            }
-            if self.recheck.awaited_state() == Some(index) {
-                self.recheck.add_state(
-                    index,
-                    self.replay.state().view_to_compare().fingerprint().unwrap_or_default(),
-                );
-            }
+            let effect = self.replay.apply_one(entry)?;
+            self.replay.compare(entry, &effect, &mut self.recheck);
         }
         Ok(())
     }
@@ -64,7 +59,7 @@ impl<S: StateMachine> Replay<S> {
     ///
     /// Fails if `restored` does not match `snapshot`.
     pub fn new(snapshot: Option<&SnapshotMeta>, restored: Option<Restored<S>>) -> Result<Self, ConfigError> {
-        Ok(Self { machine: Machine::recovered(snapshot, restored)?, replies: Vec::new() })
+        Ok(Self { machine: Machine::recovered(snapshot, restored)?, replies: Vec::new(), recheck: None })
     }
 
     /// Applies `entries`, which must directly follow the last applied entry.
@@ -89,8 +84,31 @@ impl<S: StateMachine> Replay<S> {
     #[doc(hidden)]
     pub fn apply_entry(&mut self, entry: &Entry, is_watched: bool) -> Result<Vec<Journaled>, Fault> {
         self.machine.journal = is_watched.then(Vec::new);
-        self.apply_one(entry)?;
+        let effect = self.apply_one(entry)?;
+        if let Some(mut recheck) = self.recheck.take() {
+            self.compare(entry, &effect, &mut recheck);
+            self.recheck = Some(recheck);
+        }
         Ok(self.machine.journal.take().unwrap_or_default())
+    }
+
+    /// Passes the results of `entry`, which has just been applied, to `recheck`.
+    fn compare(&self, entry: &Entry, effect: &Effect, recheck: &mut Recheck) {
+        let index = entry.id.index;
+        if S::WRITES_EVERY_REPLY {
+            recheck.add_reply(index, hash_of::<S>(entry, effect, &self.replies));
+        }
+        if recheck.awaited_state() == Some(index) {
+            recheck.add_state(index, self.state().view_to_compare().fingerprint().unwrap_or_default());
+        }
+    }
+
+    /// Returns whether this build has repeated the results that the replay [expects](crate::node::expect_results), or
+    /// `None` if there were none to repeat.
+    #[doc(hidden)]
+    pub fn has_repeated_results(&self) -> Option<bool> {
+        let recheck = self.recheck.as_ref().filter(|it| it.has_results())?;
+        Some(recheck.changed().is_none_or(|it| it.after < recheck.start()))
     }
 
     /// Returns the command in the next `entry`, if it has one.
@@ -177,7 +195,7 @@ impl<S: StateMachine> Replay<S> {
 
 impl<S: StateMachine> From<Restored<S>> for Replay<S> {
     fn from(restored: Restored<S>) -> Self {
-        Self { machine: Machine::restored(restored), replies: Vec::new() }
+        Self { machine: Machine::restored(restored), replies: Vec::new(), recheck: None }
     }
 }
 

@@ -116,5 +116,7 @@ impl<S: StateMachine> Replica<S> {
         };
         self.stalls.is_in_doubt = health != StateHealth::Fit || self.stalls.running.is_some();
         self.raft.set_state_health(health);
+        let is_unfit = matches!(health, StateHealth::Unfit(_));
+        self.raft.set_state_working(self.stalls.running.is_some() && time < patience && !is_unfit);
     }
 }

@@ -104,7 +104,7 @@ fn members(bytes: &[u8], mut at: usize, depth: usize) -> impl Iterator<Item = Me
 
 /// Adds the encoded `key` to the front of the path of `problem`.
 pub(super) fn under_key(problem: Problem, key: &[u8]) -> Problem {
-    under(problem, key).as_key()
+    under(problem, key).at_key()
 }
 
 fn under(problem: Problem, key: &[u8]) -> Problem {

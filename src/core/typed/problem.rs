@@ -54,7 +54,7 @@ impl Problem {
     }
 
     /// Marks the front of the path as the key of a map.
-    pub(super) fn as_key(mut self) -> Self {
+    pub(super) fn at_key(mut self) -> Self {
         self.0.keys.extend(self.0.steps.len().checked_sub(1));
         self
     }

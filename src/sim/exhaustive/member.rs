@@ -252,6 +252,9 @@ impl Member {
     pub(super) fn try_command(&mut self, panics: bool) -> Effects {
         let (entry, mut tried) = (self.backlog.pop_front().expect("a trial"), Effects::default());
         if panics && self.state.1 & HAS_OUTCOME == 0 {
+            if self.raft.status().commit >= entry.id.index {
+                return Effects::broken("trials: a command panics that is committed, and ends every node");
+            }
             assert!(self.raft.fail_trial(entry.id.index, Bytes::from_static(b"void")));
             self.backlog.clear();
             tried.reached.push("command panics");
@@ -326,8 +329,9 @@ impl Member {
 
     /// Applies the waiting entries up to the next command on trial.
     fn apply_backlog(&mut self, effects: &mut Effects) {
-        let is_free = |it: &mut Entry| it.kind != EntryKind::Command || !self.raft.is_on_trial(it.id.index);
-        let free = Vec::from_iter(core::iter::from_fn(|| self.backlog.pop_front_if(is_free)));
+        let is_free = |it: &&Entry| it.kind != EntryKind::Command || !self.raft.is_on_trial(it.id.index);
+        let count = self.backlog.iter().take_while(is_free).count();
+        let free = Vec::from_iter(self.backlog.drain(..count));
         free.iter().for_each(|entry| self.apply(entry, effects));
         self.raft.pass_trials(self.state.0);
     }

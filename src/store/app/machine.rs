@@ -95,9 +95,9 @@ impl<A: App> StateMachine for AppState<A> {
 
     const LEVEL: u64 = Table::<A>::LEVEL;
     const PROGRAM: Option<Program> = Some(Program {
-        check_state: || match A::AFTER_LOAD {
+        check_state: |supervisor| match A::AFTER_LOAD {
             Some(_) => Ok(()),
-            None => crate::typed::refuse_skipped_fields::<A>("`App::AFTER_LOAD`"),
+            None => quorate_core::typed::refuse_skipped_fields::<A>("`App::AFTER_LOAD`", supervisor),
         },
         outline: outline::<A>,
         check: |command, _| demands::<A>(command).map(drop),

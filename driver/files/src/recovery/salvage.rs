@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use quorate_core::node::differing_peers;
 use quorate_core::node::testing::difference_of_states;
+use quorate_core::node::{differing_peers, expect_results};
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
 use quorate_core::storage::FileName;
@@ -141,6 +141,31 @@ impl Salvage {
             "the nodes' states differ, and no state is that of most voters; nothing was written. Add the directories of \
              the other nodes, or name only the directory whose state counts. History::trust chooses a state, and still \
              uses all logs"
+                .into(),
+        ))
+    }
+
+    /// Fails if this build contradicts more nodes than it confirms, when it replays their entries up to `index`.
+    pub fn refuse_changed_results<S: StateMachine>(&self, index: LogIndex) -> Result<(), RecoveryError> {
+        let repeats = |(position, input): (usize, &Input)| {
+            let bases = self.plan.bases_of(position);
+            let base = bases.iter().rfind(|it| it.last.index <= index && !input.is_set_aside())?;
+            let (file, _) = input.read(FileName::Results).ok()?;
+            let mut cursor = Cursor::<S>::open(self, base).ok()?;
+            let identity = &self.plan.directories[position].identity;
+            expect_results(&mut cursor.replay, index.min(base.reach), file, identity);
+            cursor.run(self, Until::Index(index)).ok()?;
+            cursor.replay.has_repeated_results()
+        };
+        let (confirmed, contradicted): (Vec<_>, Vec<_>) =
+            self.inputs.iter().enumerate().filter_map(repeats).partition(|it| *it);
+        if contradicted.len() <= confirmed.len() {
+            return Ok(());
+        }
+        Err(RecoveryError::Directory(
+            "this build gets other results from the log than the nodes got, and nothing was written: it has changed a \
+             command or the initial state, or the program is not deterministic. Recover with the build that the nodes \
+             ran. To accept the new results, seek to the end of a History, and call into_recovery"
                 .into(),
         ))
     }

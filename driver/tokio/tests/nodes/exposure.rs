@@ -157,10 +157,10 @@ async fn cluster_is_founded_by_a_call_and_changes_its_credential_node_by_node() 
         |it| it.secret(SECRET),
     ];
     for change in rounds {
-        for at in 0..3 {
-            on!(nodes[at], shutdown()).unwrap();
-            nodes[at] = start(at, change);
-            until_health(&nodes[at], "ready").await;
+        for (at, node) in nodes.iter_mut().enumerate() {
+            on!(node, shutdown()).unwrap();
+            *node = start(at, change);
+            until_health(node, "ready").await;
         }
     }
 

@@ -250,6 +250,30 @@ async fn recovery_refuses_states_without_a_majority_and_lets_the_user_choose() {
 }
 
 #[tokio::test]
+async fn recovery_refuses_a_build_that_changes_acknowledged_results() {
+    let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
+    let (old, new) = (root.path().join("old"), root.path().join("new"));
+    let mut settings = config(1, [(1, 1)]);
+    // Without a snapshot, the directory is as after a crash.
+    settings.node.snapshot_log_bytes = None;
+    let node: Of<PLAIN> = spawn(settings, Files::open(&old).unwrap(), network.bind(1)).unwrap();
+    assert_eq!(node.write((0, Some("x".into()))).await, Ok(Ok(1)));
+    let results = || std::fs::read(old.join("results")).unwrap_or_default();
+    let are_stored = async {
+        // The node stores its results about once a second, as CBOR. Only a range of replies has the field `after`.
+        while !results().windows(5).any(|it| it == b"after") {
+            node.write((0, Some("x".into()))).await.unwrap().unwrap();
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(100 * A_WHILE, are_stored).await.unwrap();
+    node.shutdown().await.unwrap();
+    let error = recover::<Typed<Profiles<ODD>>>([&old], &new, 1, "new").unwrap_err().to_string();
+    assert!(error.contains("other results from the log") && !new.exists(), "{error}");
+    recover::<Typed<Profiles>>([&old], &new, 1, "new").unwrap();
+}
+
+#[tokio::test]
 async fn recovery_heeds_the_warning_of_a_node_that_no_log_can_bring_up_to_date() {
     let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
     let path = |id: u64| root.path().join(id.to_string());

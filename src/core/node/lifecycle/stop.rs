@@ -3,7 +3,7 @@
 //!
 //! New requests are refused immediately, so that clients move to another node, which finds the next leader.
 //! Requests that were already sent get their result if it arrives within two election timeouts. Otherwise they
-//! are answered with an unknown outcome.
+//! are answered with an unknown outcome. That time does not run while a leader tries a command (`raft/trial.rs`).
 //!
 //! A stopping node starts no election, and tells its leader to choose another successor. A leader that leaves the
 //! cluster hands over in the same way as a leader that stops. `raft/departure.rs` has the rules for both.
@@ -205,6 +205,9 @@ impl<S: StateMachine> Node<S> {
             self.retire(&mut stopping, out);
             if stopping.stage == Stage::Finishing {
                 self.hand_over(&mut stopping);
+                if self.replica().is_some_and(|it| it.raft().awaits_trial()) {
+                    stopping.until = self.stop_deadline();
+                }
             }
             self.stopping = Some(stopping);
             self.stop_replica_when_done(stopping, out);
@@ -215,8 +218,9 @@ impl<S: StateMachine> Node<S> {
     /// time limit has passed.
     fn stop_replica_when_done(&mut self, stopping: Stopping, out: &mut Actions<S>) {
         // The inbox may hold a message that makes this node a candidate.
-        let is_needed =
-            self.replica().is_some_and(|it| it.raft().is_changing_leader() || !self.inbox.is_empty());
+        let is_needed = self.replica().is_some_and(|it| {
+            it.raft().is_changing_leader() || it.raft().awaits_trial() || !self.inbox.is_empty()
+        });
         let done = stopping.transfer.is_none() && !is_needed && self.requests.is_idle();
         if stopping.stage != Stage::Finishing || (!done && self.now.mono < stopping.until) {
             return;

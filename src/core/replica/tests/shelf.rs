@@ -105,7 +105,7 @@ impl StateMachine for Shelf {
     const LOG_TIME: bool = true;
     const WRITES_EVERY_REPLY: bool = true;
     const PROGRAM: Option<Program> = Some(Program {
-        check_state: || Ok(()),
+        check_state: |_| Ok(()),
         outline: Outline::default,
         check: |_, _| Err("it is alien".into()),
         demands: |_, _| Ok(Demands::default()),

@@ -136,3 +136,28 @@ mod bare {
         assert_eq!(last.0, 1);
     }
 }
+
+mod release_without_a_new_command {
+    use quorate_core::Model;
+
+    #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+    struct Total(u64);
+
+    #[quorate_core::calls(level = 3)]
+    impl Total {
+        fn add(&mut self, amount: u8) {
+            self.0 += u64::from(amount);
+        }
+
+        #[call(level = 1)]
+        fn reset(&mut self) {
+            self.0 = 0;
+        }
+    }
+
+    #[test]
+    fn has_its_own_level_and_its_commands_keep_theirs() {
+        let commands = [TotalCommand::Add { amount: 1 }, TotalCommand::Reset {}];
+        assert_eq!((Total::LEVEL, commands.map(|it| Total::level(&it))), (3, [0, 1]));
+    }
+}

@@ -10,7 +10,7 @@ use crate::cases::{check, is_done};
 use crate::faults::Fault;
 use crate::program::{Bug, Build, IS_FIXED};
 use crate::random::seeds;
-use crate::world::{Ask, World};
+use crate::world::{Ask, Input, World};
 use crate::{MS, SECOND};
 
 const DOOMED: Op = Op::RiskyWrite(Bug::Command);
@@ -81,19 +81,30 @@ fn leader_whose_state_is_slow_to_rebuild_hands_over_and_its_writes_go_on() {
 }
 
 #[test]
-fn transfer_of_the_leadership_waits_for_the_trial() {
-    check(&["transfer-overtakes-a-trial"], || {
-        let mut world = World::of(3, Build::Model, false);
-        world.mix_calls();
-        world.run_for(SECOND);
-        let leader = world.leader();
-        world.call(leader, Op::Write(50 * MS));
-        let doomed = world.call(leader, DOOMED);
-        world.run_for(5 * MS);
-        world.order(leader, Ask::Call(Call::Other(Request::Transfer(None))));
-        world.finish_calls();
-        assert!(world.has_panicked(doomed));
-        world.judge();
+fn transfer_and_stop_wait_for_the_trial() {
+    check(&["transfer-overtakes-a-trial", "slow-trial-is-abandoned"], || {
+        for (build, time) in [(Build::Model, 50 * MS), (Build::Model, SECOND), (Build::Database, SECOND)] {
+            for (count, stops) in [(3, false), (3, true), (1, true)] {
+                let mut world = World::of(count, build, false);
+                world.mix_calls();
+                world.run_for(SECOND);
+                let leader = world.leader();
+                // The node learns that such commands are slow, and runs the next one as a task.
+                world.call(leader, Op::Write(50 * MS));
+                world.finish_calls();
+                world.call(leader, Op::Write(time));
+                let doomed = world.call(leader, DOOMED);
+                world.run_for(5 * MS);
+                if stops {
+                    world.hosts[leader].tell(Input::Stop);
+                } else {
+                    world.order(leader, Ask::Call(Call::Other(Request::Transfer(None))));
+                }
+                world.finish_calls();
+                assert!(stops || world.has_panicked(doomed), "{:?}", world.calls.all[doomed]);
+                world.judge();
+            }
+        }
     });
 }
 

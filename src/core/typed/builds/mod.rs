@@ -27,7 +27,7 @@ use crate::replica::{Outline, Program, write_panic};
 /// Describes a program with the commands `C` and the state `M`.
 pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned>() -> Program {
     Program {
-        check_state: || Ok(()),
+        check_state: |_| Ok(()),
         name: |_| None,
         outline: || Outline::new(names::of::<C>(), names::of::<M>()),
         check: |command, version| decode_at::<C>(command, version).map(drop),

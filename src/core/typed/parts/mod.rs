@@ -48,7 +48,7 @@ mod skeleton;
 mod split;
 #[cfg(test)]
 mod tests;
-mod types;
+pub(super) mod types;
 
 pub(super) use self::estimate::is_costly_to_clone;
 pub(super) use self::load::load;

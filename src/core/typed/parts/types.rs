@@ -33,11 +33,11 @@ fn is_among(name: &str, prefixes: &[Name]) -> bool {
 }
 
 /// Returns the name of the type to which `name` points, or `name` itself if it is no `Box` or `Arc`.
-pub(super) fn pointee(name: &str) -> &str {
+pub(in crate::typed) fn pointee(name: &str) -> &str {
     [SHARED_POINTER, BOX].iter().find_map(|it| name.strip_prefix(it)?.strip_suffix('>')).unwrap_or(name)
 }
 
-pub(super) fn is_collection(name: &str) -> bool {
+pub(in crate::typed) fn is_collection(name: &str) -> bool {
     is_among(name, &PLAIN) || is_among(name, &PERSISTENT)
 }
 
@@ -58,11 +58,11 @@ pub(super) fn is_owning(name: &str) -> bool {
 
 /// Returns whether `visitor` is that of `#[derive(Deserialize)]`. With `#[serde(remote)]`, by which a type wraps the derived
 /// code in its own, the visitor belongs to a plain method instead.
-pub(super) fn is_derived(visitor: &str) -> bool {
+pub(in crate::typed) fn is_derived(visitor: &str) -> bool {
     ["::_::<impl ", "Deserialize", ">::deserialize::__Visitor"].into_iter().all(|part| has(visitor, part))
 }
 
 /// Returns whether `name` is the wrapper that serde derives for `#[serde(with)]`.
-pub(super) fn is_adapter(name: &str) -> bool {
+pub(in crate::typed) fn is_adapter(name: &str) -> bool {
     has(name, "::__SerializeWith") || has(name, "::__DeserializeWith")
 }

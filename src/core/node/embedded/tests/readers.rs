@@ -18,7 +18,7 @@ thread_local! {
 /// A program whose commands have their demands and their skeleton in their first two bytes. The variant 0
 /// has no skeleton.
 const PROGRAM: Program = Program {
-    check_state: || Ok(()),
+    check_state: |_| Ok(()),
     outline: Outline::default,
     check: |_, _| Ok(()),
     demands: |command, version| {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::files::job::Work;
 use crate::node::{Action, Actions, Job, Node};
 use crate::raft::{LogIndex, NodeId};
-use crate::replica::{Range, Recheck, Results, StateMachine};
+use crate::replica::{Range, Recheck, Replay, Results, StateMachine};
 use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
 
 /// The content of the file `results`, as CBOR.
@@ -24,11 +24,29 @@ struct Content {
     doubted_at: Option<LogIndex>,
 }
 
+impl Content {
+    fn of(file: Bytes, identity: &Identity) -> Self {
+        ReadResults(file)
+            .newest(identity)
+            .and_then(|(_, it)| ciborium::from_reader(it).ok())
+            .unwrap_or_default()
+    }
+}
+
+/// Makes `replay` compare its results up to the index `last` with the `file` of results of the node with `identity`.
+pub fn expect_results<S: StateMachine>(
+    replay: &mut Replay<S>,
+    last: LogIndex,
+    file: Bytes,
+    identity: &Identity,
+) {
+    let log = Range { after: replay.applied().index, last };
+    replay.recheck = Some(Recheck::new(Content::of(file, identity).results, log).into());
+}
+
 /// Returns the peers from which the node with `identity` has differed, according to the bytes of its `file` of results.
 pub fn differing_peers(file: Bytes, identity: &Identity) -> Vec<NodeId> {
-    let content: Option<Content> =
-        ReadResults(file).newest(identity).and_then(|(_, it)| ciborium::from_reader(it).ok());
-    content.unwrap_or_default().differences.into_iter().map(|(peer, _)| peer).collect()
+    Content::of(file, identity).differences.into_iter().map(|(peer, _)| peer).collect()
 }
 
 #[derive(Debug, Default)]

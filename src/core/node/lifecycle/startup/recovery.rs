@@ -59,6 +59,9 @@ impl<S: StateMachine> Node<S> {
     /// Handles the result of recovery. An empty directory enters cluster formation, an existing directory goes
     /// on to load its state, and an error halts the node.
     pub(in crate::node) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
+        if let Some(Err(why)) = S::PROGRAM.map(|it| (it.check_state)(self.supervisor)) {
+            return self.fault = Some(Fault::Directory(why));
+        }
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
             Err(error) if error.is_loss() && self.may_replace_database(None) => {

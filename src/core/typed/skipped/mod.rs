@@ -3,8 +3,10 @@
 //! Serde shows a field with `#[serde(skip)]` to neither a serializer nor a deserializer. But a serializer sees where in
 //! memory the other fields are. Padding is always shorter than a struct's alignment, so a longer gap is a field.
 //!
-//! The search raises no false alarm, and so misses a field that fits into padding, a struct that has left out a field by
-//! `skip_serializing_if`, and structs within collections, options, enums and pointers.
+//! That search sees only the structs of the default value. `layout.rs` searches the types within collections, options,
+//! enums and pointers. Neither raises a false alarm, and so both miss a field that fits into padding.
+
+mod layout;
 
 use alloc::format;
 use alloc::string::String;
@@ -17,15 +19,20 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize};
 
 use super::parts::is_derived_struct;
+use crate::replica::Supervisor;
 
 type Name = &'static str;
 
-/// Fails if the default value of `M` has a skipped field, which no code of the user can rebuild while it is deserialized.
-/// `hook` says how to declare the hook that rebuilds such fields.
-pub fn refuse_skipped_fields<M: Default + Serialize + DeserializeOwned>(hook: &str) -> Result<(), String> {
+/// Fails if `M` has a skipped field, which no code of the user can rebuild while it is deserialized. `hook` says how to
+/// declare the hook that rebuilds such fields. Only the default value is searched unless the `supervisor` catches panics.
+pub fn refuse_skipped_fields<M: Default + Serialize + DeserializeOwned>(
+    hook: &str,
+    supervisor: Option<Supervisor>,
+) -> Result<(), String> {
     let mut search = Search::default();
     search.value(&M::default());
-    let Some((_, name)) = search.found.iter().find(|(path, _)| is_derived_struct::<M>(path)) else {
+    let seen = search.found.iter().find(|(path, _)| is_derived_struct::<M>(path)).map(|(_, name)| *name);
+    let Some(name) = seen.or_else(|| layout::find::<M>(supervisor.filter(Supervisor::catches)?)) else {
         return Ok(());
     };
     Err(format!(
@@ -201,7 +208,7 @@ mod tests {
     macro_rules! is_refused {
         ($($item:item)*) => {{
             $(#[derive(Default, Serialize, Deserialize)] $item)*
-            refuse_skipped_fields::<State>("").is_err()
+            refuse_skipped_fields::<State>("", None).is_err()
         }};
     }
 
@@ -331,6 +338,6 @@ mod tests {
                 Self { count: names.len(), names }
             }
         }
-        assert_eq!(refuse_skipped_fields::<State>(""), Ok(()));
+        assert_eq!(refuse_skipped_fields::<State>("", None), Ok(()));
     }
 }
