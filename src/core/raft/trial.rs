@@ -85,7 +85,7 @@ impl Raft {
 
     /// Returns the last index that the embedder may run.
     #[inline]
-    pub(super) fn agreed(&self) -> LogIndex {
+    pub(crate) fn agreed(&self) -> LogIndex {
         if let State::Leader(lead) = &self.state { lead.agreed.max(self.commit) } else { self.commit }
     }
 

@@ -51,6 +51,8 @@ pub struct Ledger {
     pub offsets: Vec<(LogIndex, i64)>,
     /// The highest index that the leader of each term has committed, in ascending order of term.
     by_term: Vec<(Term, LogIndex)>,
+    /// The last entry that each node has put on trial, if it led in its last step.
+    on_trial: BTreeMap<NodeId, LogId>,
 }
 
 /// The checker's view of one node's log, as of the last inspection.
@@ -276,6 +278,30 @@ impl Ledger {
         }
     }
 
+    /// Records as committed the entries with which the database of a restarted leader begins. They have passed their trials
+    /// in a job, and the process has ended before it heard of that. The leader must have put them on trial in its last step.
+    pub(super) fn commit_tried(
+        &mut self,
+        node: NodeId,
+        raft: &Raft,
+        status: &Status,
+        is_new: bool,
+        now: Micros,
+    ) {
+        if let Some(last) = self.on_trial.remove(&node).filter(|it| is_new && status.applied <= it.index) {
+            for index in self.last_committed() + 1..=status.applied {
+                let entry = self.uncommitted.get(&(index, last.term)).cloned();
+                let (Some(entry), Some(chain)) = (entry, self.chain(LogId::new(last.term, index))) else {
+                    break;
+                };
+                self.push_committed(&entry, chain, now);
+            }
+        }
+        if raft.is_on_trial(raft.agreed()) {
+            self.on_trial.insert(node, LogId::new(status.term, raft.agreed()));
+        }
+    }
+
     /// Records the entries that a node has newly committed, and checks State Machine Safety (§5.4.3): no two
     /// nodes ever commit different entries at the same index.
     pub fn commit(&mut self, log: &Log, raft: &Raft, commit: LogIndex, now: Micros) -> Result<(), String> {
@@ -334,6 +360,7 @@ impl Ledger {
         self.seen = self.committed.iter().map(|entry| [(entry.id.term, entry.chain)].into()).collect();
         self.configurations = [members].into();
         self.by_term.clear();
+        self.on_trial.clear();
     }
 
     /// Records that the leader of `term` has reported the commit index `commit`.

@@ -152,6 +152,7 @@ impl Safety {
         let held = self.disks.entry(raft.disk()).or_default();
         held.goes_on(status.persisted, known.seen)?;
         let has_grown = known.log.last != status.last;
+        self.ledger.commit_tried(node, raft, status, !known.seen, now);
         self.ledger.commit_dropped(&known.log, status, now);
         self.ledger.look(&mut known.log, raft, status.first_index, status.last)?;
         if has_grown || !known.seen {

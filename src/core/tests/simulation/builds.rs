@@ -29,7 +29,10 @@ impl World {
 
     fn try_call(&mut self, host: usize, op: Op) -> Result<(), CallError> {
         let call = self.call(host, op);
-        self.finish_calls();
+        // A write of unknown outcome may repeat for as long as the cluster refuses writes.
+        self.run_until(|it| {
+            it.calls.all.iter().all(|it| it.result.is_some() || it.op == Op::WriteUntilKnown)
+        });
         self.calls.all[call].result.clone().expect("it has ended").map(drop)
     }
 
