@@ -324,7 +324,7 @@ mod tests {
             #[serde(default)]
             f: Vec<Padded>,
             g: core::time::Duration,
-            h: std::time::SystemTime,
+            h: core::ops::Bound<u8>,
             i: core::ops::Range<u16>,
             j: Converted,
             k: Flat,
