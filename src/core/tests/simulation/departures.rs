@@ -181,24 +181,20 @@ fn leader_that_leaves_tells_only_one_voter_to_campaign() {
 }
 
 #[test]
-fn leader_that_stops_does_not_campaign_while_its_successor_stalls() {
+fn node_that_stops_does_not_campaign_while_its_leader_stalls() {
     check(&["stopping-node-campaigns"], || {
         for seed in 1..=4 {
             // The node may end before its election timer fires, so the test needs several timers.
             let mut world = seeded_cluster(seed);
-            // The entry that closes the leader's session stays open, and keeps the node running.
-            for host in [0, 2, 3, 4] {
-                world.hosts[host].drive.hangs_until = world.now + 20 * MS;
-            }
-            world.hosts[0].tell(Input::Stop);
-            world.run_at_most(SECOND, |it| !it.leads(0));
-            for host in 1..5 {
+            for host in 0..4 {
                 world.hosts[host].busy_until = world.now + 2 * SECOND;
             }
+            // The request that closes the node's session stays open, and keeps the node running.
+            world.hosts[4].tell(Input::Stop);
             let campaigns =
-                |it: &World| it.hosts[0].process.as_ref().is_some_and(|it| it.role().role != Role::Follower);
+                |it: &World| it.hosts[4].process.as_ref().is_some_and(|it| it.role().role != Role::Follower);
             world.run_at_most(SECOND, campaigns);
-            assert!(world.hosts[0].process.is_none());
+            assert!(world.hosts[4].process.is_none());
         }
     });
 }
