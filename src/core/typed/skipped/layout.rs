@@ -254,7 +254,7 @@ impl<'de> VariantAccess<'de> for Step<'_> {
 #[cfg(test)]
 #[allow(dead_code, reason = "only the types are examined")]
 mod tests {
-    use std::collections::{BTreeMap, HashMap};
+    use std::collections::{BTreeMap, VecDeque};
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use serde::Deserialize;
@@ -302,7 +302,7 @@ mod tests {
 
         let all = [
             found::<State<BTreeMap<u64, Group>>>(),
-            found::<State<HashMap<String, Vec<Option<Box<Group>>>>>>(),
+            found::<State<VecDeque<Vec<Option<Box<Group>>>>>>(),
             found::<State<Tree<Group>>>(),
         ];
         assert_eq!(all, [Some(type_name::<Group>()); 3]);
