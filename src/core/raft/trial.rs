@@ -8,7 +8,7 @@
 //! 3. If it [fails](Raft::fail_trial), the leader starts an election with its log as it is. Having won, it cuts its log
 //!    before that entry, and appends a *void* in its place. The followers replace their entries as after any election.
 //!
-//! So a void needs no rule at a follower, in a replay or in a snapshot: the failed entry is not in the committed log.
+//! The failed entry is not in the committed log, so a void needs no rule at a follower, in a replay or in a snapshot.
 //! The entries after it are cut too. Their callers send them again, and each gets a trial of its own.
 //!
 //! The cut is safe because nobody can have run these entries. Their own leader has not committed them. A later leader

@@ -2,8 +2,11 @@
 
 use super::super::apply::Machine;
 use super::super::testing::Tape;
+use super::restore::read_session;
 use super::*;
-use crate::raft::{Entry, EntryKind};
+use crate::raft::{CLUSTER_VERSION, Entry, EntryKind};
+use crate::replica::session::{KeptReply, Limits};
+use crate::replica::{MAX_NONCE, RestoreError, Restorer};
 use crate::rng::Rng;
 
 const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };

@@ -3,7 +3,7 @@
 //! Serde shows a field with `#[serde(skip)]` to neither a serializer nor a deserializer. But a serializer sees where in
 //! memory the other fields are. Padding is always shorter than a struct's alignment, so a longer gap is a field.
 //!
-//! That search sees only the structs of the default value. `layout.rs` searches the types within collections, options,
+//! A serializer sees only the structs of the default value. `layout.rs` searches the types within collections, options,
 //! enums and pointers. Neither raises a false alarm, and so both miss a field that fits into padding.
 
 mod layout;
