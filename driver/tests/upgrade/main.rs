@@ -316,7 +316,7 @@ fn older_release_cannot_join_an_upgraded_cluster_or_open_its_data() {
     }
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
     assert_eq!(code, Some(3), "{text}");
-    let supported = Version::new(old, released_level());
+    let supported = format!("{old} and feature level {}", released_level());
     assert!(
         text.contains(&format!("node 3 supports only version {supported}; start it with a newer build")),
         "{text}"

@@ -24,7 +24,8 @@ pub(super) enum Purpose {
     Entries,
     /// Work of this node alone. The leader stays until a write waits for it.
     Reading,
-    /// A backup or an inspection of a database. The leader stays until the writes of other nodes stop.
+    /// A backup or an inspection of a database. The leader stays until the writes of other nodes stop, as they do when
+    /// an entry waits for its trial.
     Visit,
     /// The next leader would have to export too, and the follower would never get its copy.
     Export,
@@ -88,7 +89,7 @@ impl<S: StateMachine> Replica<S> {
         let holds_up_writes = match purpose {
             Purpose::Entries => true,
             Purpose::Reading | Purpose::Import => self.backlog.len() > 0 || !self.queue.requests.is_empty(),
-            Purpose::Visit => self.is_state_behind(),
+            Purpose::Visit => self.is_state_behind() || self.raft.is_on_trial(self.raft.agreed()),
             Purpose::Export => false,
         };
         let is_slow = time >= patience / 2;

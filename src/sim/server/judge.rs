@@ -142,11 +142,13 @@ fn writes(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict 
 /// because it could only time out too.
 pub(super) fn failovers(
     conversation: &Conversation,
+    log: &Log,
     spared: &[Spared],
     timeout: Micros,
     tally: &mut Tally,
 ) -> Verdict {
     let (mut has_failed, mut last_error) = (false, None);
+    let user = user_of(conversation, log)?;
     for call in &conversation.calls {
         let Some((reply, answered)) = &call.answer else { continue };
         let is_spared = |it: &Spared| {
@@ -158,6 +160,13 @@ pub(super) fn failovers(
         let is_refused = is_refusal(reply) || call.spoilt_by.iter().any(is_refusal);
         let is_behind_a_timeout = answered.at - call.sent.at >= timeout / 2 - timeout / 100
             && answered.undetermined > call.sent.undetermined;
+        // A connection whose user loses a permission revokes the writes that are on their way.
+        let rules = |state: &State| user.and_then(|(user, _)| Some(state.users[user]?.grant));
+        let is_revoked = || {
+            states(log, call.sent.applied, answered.applied)
+                .windows(2)
+                .any(|it| rules(&it[0]) != rules(&it[1]))
+        };
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
@@ -167,7 +176,7 @@ pub(super) fn failovers(
                 ("", true)
             }
             _ if !spared.iter().any(is_spared) => ("", true),
-            _ if is_refused && is_behind_a_timeout => ("", true),
+            _ if is_refused && (is_behind_a_timeout || is_revoked()) => ("", true),
             // After one refusal, further refusals are allowed, because the server refuses the rest of the
             // pipeline too.
             _ => ("failovers: calls spared", !is_refused || is_late || has_failed),

@@ -335,9 +335,11 @@ impl Run {
         let (steady, spared) = (core::mem::take(&mut self.steady), core::mem::take(&mut self.spared));
         let timeout = self.cluster.machine(NodeId(1)).config.request_timeout;
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
-            .and_then(|log| judge::all(&history, &log, &steady, &mut self.tally))
-            .and_then(|()| {
-                history.values().try_for_each(|it| judge::failovers(it, &spared, timeout, &mut self.tally))
+            .and_then(|log| {
+                judge::all(&history, &log, &steady, &mut self.tally)?;
+                history
+                    .values()
+                    .try_for_each(|it| judge::failovers(it, &log, &spared, timeout, &mut self.tally))
             })
             .map_err(|what| self.violation(what))
     }

@@ -156,7 +156,9 @@ impl World {
         let (record, result) = (&mut self.calls.all[id], result.and_then(decode_reply));
         assert!(record.result.replace(result.clone()).is_none(), "call {id} ends twice");
         (record.took, self.calls.open) = (self.now - record.began, self.calls.open - 1);
-        assert!(record.op == Op::WriteUntilKnown || record.took < 12 * SECOND, "timeout: {record:?}");
+        // A process may stand still for two seconds before it sees the call, and its clock may be slow.
+        let longest = 12 * SECOND * 1_000_000 / (1_000_000 - self.calls.lag);
+        assert!(record.op == Op::WriteUntilKnown || record.took < longest, "timeout: {record:?}");
         match result {
             Ok((count, _)) => {
                 let own = usize::from(record.op.is_write());

@@ -113,6 +113,18 @@ fn leader_with_a_blocked_closure_hands_over() {
 }
 
 #[test]
+fn leader_whose_database_is_held_by_an_inspection_hands_over() {
+    // Nothing is committed without the leader's state, so the writes of the followers wait too.
+    let mut world = World::random(1);
+    world.add_cluster(3, Build::Database);
+    world.form();
+    let leader = world.leader();
+    world.inspect(leader, FOR_EVER);
+    world.run_for(SECOND);
+    assert!(completes_a_write(&mut world, (leader + 1) % 3));
+}
+
+#[test]
 fn command_that_is_slow_everywhere_moves_the_leadership_only_once() {
     // The followers begin the command only when the leader hands over, and then decline any further transfer.
     let (mut world, [leader, ..]) = ready(100);

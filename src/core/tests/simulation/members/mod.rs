@@ -164,11 +164,14 @@ impl Run {
         let has_succeeded = |at: usize| self.world.calls.orders[at].as_ref().map(Result::is_ok);
         let has_halted_as_removed =
             matches!(&self.world.hosts[host].fault, Some(Fault::Fenced(why)) if why.contains("was removed"));
+        let is_superseded = matches!(&self.world.hosts[host].fault, Some(Fault::Fenced(why)) if why.contains("has replaced node"));
         self.fates[host] = match self.fates[host] {
             Fate::Leaves(at) => match has_succeeded(at) {
                 Some(true) => Fate::HasLeft,
                 // `Handle::leave` also succeeds if its node has halted as removed, which may be right after its start.
                 Some(false) if has_halted_as_removed => Fate::HasLeft,
+                // The twin has taken this node's place, and the error tells the operator to leave this node off.
+                Some(false) if is_superseded => Fate::Stays,
                 Some(false) => Fate::Leaves(self.world.order(host, Ask::Leave)),
                 None => Fate::Leaves(at),
             },
