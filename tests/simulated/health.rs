@@ -73,7 +73,7 @@ fn joining_node_learns_the_acl_users_only_after_it_is_added() {
         let node = sim.machine(id).node().unwrap();
         process.follow(node);
         assert!(!process.loading);
-        (node.lacks_catalog(), process.access.generation())
+        (node.gauges().lacks_catalog(), process.access.generation())
     };
     let members = sim.committed_configuration().unwrap().clone();
     let member = sim.enrol(id, &members, false).unwrap();

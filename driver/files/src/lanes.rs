@@ -89,7 +89,7 @@ impl<S: StateMachine> Lanes<S> {
             events.push(Event::JobDone(*report.job));
             events.extend(report.free_bytes.map(Event::DiskFree));
         }
-        if self.jobs.lack_descriptors(node.is_stopping()) != self.lacks_descriptors {
+        if self.jobs.lack_descriptors(node.gauges().is_stopping()) != self.lacks_descriptors {
             self.lacks_descriptors = !self.lacks_descriptors;
             events.push(Event::Descriptors(!self.lacks_descriptors));
         }

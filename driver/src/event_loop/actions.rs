@@ -82,7 +82,7 @@ where
             }
         }
         self.clients.after_replies(now, events);
-        if replies || !self.batches.is_empty() || self.node.has_requests() {
+        if replies || !self.batches.is_empty() || self.node.gauges().has_requests() {
             self.jobs.served();
         }
     }

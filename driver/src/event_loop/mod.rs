@@ -297,7 +297,7 @@ where
         // Only the leader busy-polls. Followers on the same machine would take CPU time away from the leader
         // and the client.
         let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
-        let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
+        let awaited = if self.node.gauges().has_requests() { Awaited::Progress } else { Awaited::Request };
         let polling = Polling { awaited, limit };
         let polled = self.sleep_timer.wait(&mut self.poll, readiness, &self.clock, now, time, polling);
         self.wakeup.after_sleep();
@@ -393,8 +393,8 @@ where
                 node,
                 process: self.process.clone(),
                 gauges,
-                lacks_files: self.node.lacks_files(),
-                not_ready: self.node.why_not_ready(),
+                lacks_files: self.node.gauges().lacks_files(),
+                not_ready: self.node.gauges().why_not_ready(),
             }
         };
         self.calls.take(now.mono, level, self.request_timeout, facts, &mut self.events);
@@ -467,7 +467,7 @@ where
                 );
                 self.notify_clients(|| gateway::Event::Wake);
             }
-            self.clients.hold_long_input(self.node.is_congested());
+            self.clients.hold_long_input(self.node.gauges().is_congested());
             self.note_slow();
             self.calls.announce(self.node.role());
             if let Some(new) = self.node.leader()
@@ -492,7 +492,7 @@ where
     /// Reports the commands that were slow in the last step to the slow log, which uses them to explain why
     /// clients waited.
     fn note_slow(&mut self) {
-        self.process.slow_log.note_leader_work(self.node.leader_work());
+        self.process.slow_log.note_leader_work(self.node.gauges().leader_work());
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
         for command in slow.unwrap_or_default() {
             self.process.slow_log.note_work(self.clock.mono(), command);

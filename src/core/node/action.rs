@@ -1,8 +1,7 @@
 //! The actions that a node asks its driver to perform: disk writes, network I/O, replies and timers.
 
 use alloc::string::String;
-
-use smallvec::SmallVec;
+use alloc::vec::Vec;
 
 use super::Garbage;
 use super::event::{LinkId, RequestId};
@@ -113,12 +112,12 @@ pub struct Note(pub String);
 /// The actions that one step has produced, in order.
 #[derive(Debug)]
 pub struct Actions<S: StateMachine> {
-    list: SmallVec<[Action<S>; 8]>,
+    list: Vec<Action<S>>,
 }
 
 impl<S: StateMachine> IntoIterator for Actions<S> {
     type Item = Action<S>;
-    type IntoIter = smallvec::IntoIter<[Action<S>; 8]>;
+    type IntoIter = alloc::vec::IntoIter<Action<S>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.list.into_iter()
@@ -127,7 +126,7 @@ impl<S: StateMachine> IntoIterator for Actions<S> {
 
 impl<S: StateMachine> Default for Actions<S> {
     fn default() -> Self {
-        Self { list: SmallVec::new() }
+        Self { list: Vec::new() }
     }
 }
 
@@ -135,10 +134,6 @@ impl<S: StateMachine> Actions<S> {
     /// Creates an empty list of actions.
     pub fn new() -> Self {
         Self::default()
-    }
-
-    pub(super) fn warn(&mut self, text: String) {
-        self.push(Action::Warn(Note(text)));
     }
 
     /// Appends an action to the list.

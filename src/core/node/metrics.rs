@@ -223,7 +223,7 @@ mod tests {
         let (lags, others): (Vec<_>, Vec<_>) =
             samples(&page).into_iter().partition(|it| it.contains("_lag_"));
         let lag = |id| format!("quorate_raft_follower_lag_entries{{node=\"{id}\"}} 1");
-        assert_eq!(lags, Vec::from_iter(leader.node.links.peers().map(lag)));
+        assert_eq!(lags, Vec::from_iter(leader.node.network.links.peers().map(lag)));
         for sample in ["quorate_ready 1", "quorate_raft_is_leader 1", "quorate_members_connected 3"] {
             assert!(others.contains(&sample), "{sample}");
         }

@@ -59,18 +59,21 @@
 //!
 //! # Files
 //!
-//! Each part of a node's state is defined in the file that works on it.
+//! A node consists of *rooms*. Each room is a type whose fields no other room can see, and `wiring/` joins them.
+//! `context.rs` says what a room may use, and the manual's `architecture.md` has a picture.
 //!
 //! | file | purpose |
 //! | --- | --- |
 //! | `event.rs`, `action.rs` | the input and the output of a step |
 //! | `config.rs`, `options/` | the settings, and the options with their presets |
 //! | `status.rs`, `fault.rs` | what a node reports about itself, and why it halts |
+//! | `context.rs`, `outbox.rs` | what a node lends to its rooms, and what collects their decisions |
+//! | `wiring/` | takes an event through the rooms that it concerns |
 //! | `step.rs` | dispatches every event, and every action of the replica |
 //! | `timers.rs` | merges all timers into one wake-up time, and runs the housekeeping |
 //! | `lifecycle/` | the start, upgrades and the shutdown |
 //! | `belonging/` | which cluster the node belongs to: founding, joining, moving and replacing a lost disk |
-//! | `network/` | connections to peers, handshakes and the table of members |
+//! | `network/` | connections to peers, and the table of members |
 //! | `guards/` | detects copied, rolled-back and diverged nodes |
 //! | `files/` | log writes, snapshots and all other disk work |
 //! | `repair/` | gives up a directory that has lost data |
@@ -78,10 +81,14 @@
 //! | `redis/` | Pub/Sub and `CLIENT TRACKING`, which only Redis clients use |
 //! | [`embedded`] | a node together with its program's calls and its connections, for a thin driver |
 //! | `health/`, `metrics.rs` | readiness, warnings and the reports between nodes; the text for Prometheus |
+//! | `gauges.rs` | what the server and the simulator read of the rooms |
 //! | `census.rs` | lists the events, actions and options for the simulator |
 //! | `notices.rs` | throttled log lines |
 //! | [`testing`] | runs a cluster of nodes in memory |
 //! | `tests/` | the tests of whole nodes |
+
+#[macro_use]
+mod context;
 
 mod action;
 mod belonging;
@@ -93,6 +100,7 @@ pub mod embedded;
 mod event;
 mod fault;
 mod files;
+mod gauges;
 mod guards;
 mod health;
 mod lifecycle;
@@ -101,6 +109,7 @@ pub mod metrics;
 mod network;
 mod notices;
 mod options;
+mod outbox;
 mod redis;
 mod repair;
 mod requests;
@@ -110,6 +119,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod wiring;
 
 pub use crate::codec::vitals::{RepairReport, Vitals};
 pub use crate::replica::Garbage;
@@ -120,8 +130,9 @@ pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub(crate) use files::job::Reports as JobReports;
 pub use files::job::{Job, Pace};
+pub use gauges::Gauges;
 #[doc(hidden)]
-pub use guards::builds::results::{differing_peers, expect_results};
+pub use guards::divergence::results::{differing_peers, expect_results};
 pub use health::Reports;
 #[doc(hidden)]
 pub use health::{Diagnosis, Obstacle};
@@ -130,32 +141,36 @@ pub use redis::tracking::Tracked;
 pub use status::{Counters, Phase, Roster, Status};
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
+use self::belonging::Belonging;
+use self::context::{Scene, Situation};
+use self::files::Files;
+use self::files::job::Work;
+use self::files::reserve::Guarded;
+use self::guards::builds::readers::Readers;
+use self::guards::catalog::Amendments;
+use self::guards::divergence::Divergence;
+use self::guards::duplicates::Duplicates;
+use self::guards::promises::Promises;
+use self::health::Watch;
+use self::lifecycle::floor::Floor;
+use self::lifecycle::startup::Startup;
+use self::lifecycle::stop::Shutdown;
+use self::network::Network;
+use self::outbox::Outbox;
+use self::redis::Listeners;
+use self::repair::Rejoining;
+use self::requests::Requests;
+use self::requests::held::HeldWrites;
+use self::timers::Timers;
+use crate::codec::letter::Letter;
 use crate::defrag;
-use crate::gather::gather;
-use crate::raft::{LogId, NodeId, Role, Term};
-use crate::replica::{self, Frozen, Refused, Replica, StateMachine, Supervisor, Visit};
-use crate::rng::Rng;
-use crate::storage::{Backup, FileName, Identity, LogWriter};
+use crate::raft::{ConfigError, LogId, NodeId, Version};
+use crate::replica::{self, Durable, Frozen, Handed, Refused, Replica, StateMachine, Supervisor, Visit};
+use crate::storage::{Backup, LogWriter};
 use crate::time::{Micros, Now};
-use files::disk::DiskWork;
-use files::reserve::Guarded;
-use files::space::Space;
-use files::transfers::Transfers;
-use guards::duplicates::Duplicates;
-use guards::promises::Promises;
-use lifecycle::startup::Startup;
-use lifecycle::stop::Stopping;
-use network::links::Links;
-use network::packing::Packing;
-use network::reach::Search;
-use notices::Notices;
-use redis::subscriptions::Subscriptions;
-use requests::Requests;
-use timers::Timers;
 
 /// A member of the cluster, as a state machine without I/O. A node can start from an empty data directory or
 /// from an existing directory.
@@ -194,88 +209,67 @@ use timers::Timers;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Node<S: StateMachine> {
-    config: Config,
-    options: Options,
-    /// Whether the node is part of an [`embedded::Embedded`].
-    is_embedded: bool,
-    supervisor: Option<Supervisor>,
-    /// The highest feature level that the state machine supports.
-    feature_level: u64,
-    now: Now,
-    phase: Phase,
-    /// A fatal error that occurred during the current step. The node halts with it at the end of the step.
-    fault: Option<Fault>,
-    /// The verdict that the node is storing, before it halts.
-    verdict: Option<FileName>,
-    /// The node, disk and cluster ids of the data directory. `None` until recovery has read them.
-    identity: Option<Identity>,
+    // What the node lends to its rooms (`context.rs`).
+    situation: Situation,
+    network: Network,
+    floor: Floor,
     member: Option<Member<S>>,
-    // The role, term and leader, as the replica last reported them.
-    role: Role,
-    term: Term,
-    leader: Option<NodeId>,
-    /// The state of the search for a leader. `Some` while this member knows no leader, or has no connection to
-    /// it.
-    search: Option<Search>,
-    /// A number that identifies this process. The log entries of forwarded writes carry it, so that this node
-    /// recognizes its own writes when it applies them.
-    process_number: u64,
+    out: Outbox<S>,
 
-    // State for startup and shutdown.
+    // The rooms.
     startup: Startup<S>,
-    floor: lifecycle::floor::Floor,
-    belonging: belonging::Belonging,
-    draining: Option<lifecycle::stop::Draining>,
-    stopping: Option<Stopping>,
-    /// Whether this node was removed, and halts as soon as it has handed over its leadership.
-    is_halt_deferred: bool,
+    shutdown: Shutdown,
+    belonging: Belonging,
+    rejoining: Rejoining,
+    requests: Requests,
+    held: HeldWrites<S>,
+    listeners: Listeners,
+    files: Files<S>,
+    watch: Watch,
 
-    // State about peers and the connections to them.
-    links: Links,
-    silence: network::silence::Silence,
-    roster: Arc<Roster>,
+    // The guards, which are rooms too.
     duplicates: Duplicates,
     promises: Promises,
-    divergence: guards::divergence::Divergence,
-    builds: guards::builds::Builds,
-    packing: Packing,
-    /// The letters that the embedded node has not read yet.
-    letters: Vec<(LinkId, crate::codec::letter::Letter)>,
-
-    // State about this node's clients.
-    requests: Requests,
-    subscriptions: Subscriptions,
-    /// The state of `CLIENT TRACKING`. `None` while no client has tracking enabled.
-    tracking: Option<Box<redis::tracking::Tracking>>,
-    memory_budget: crate::budget::MemoryBudget,
-    /// The time until which a stop may wait for deleted files to be written again. `None` before the stop.
-    postponed_stop: Option<Micros>,
-    watch: health::Watch,
-    checkups: Option<Box<files::checkups::Checkups>>,
-    /// The log position of the newest change to the catalog (users and settings) that this node has heard of,
-    /// from its recovered log or from a peer. The node refuses requests until it has applied that entry.
-    awaited_amendment: Option<crate::raft::LogId>,
-    /// The newest such change of which this node has told its peers that it is applied.
-    reported_amendment: LogId,
-
-    // State about the log, the snapshots and other disk work.
-    disk: DiskWork,
-    space: Space<S>,
-    transfers: Transfers<S>,
-    scrubs: files::scrub::Scrubs,
-    rejoining: repair::Rejoining,
-    /// The number of scripts and tasks that the driver is running on other threads.
-    background_tasks: usize,
+    divergence: Divergence,
+    readers: Readers,
+    amendments: Amendments,
 
     timers: Timers,
-    notices: Notices,
-    counters: Counters,
-    /// The events that are queued for the replica's next step. Empty between steps of the node; the vector is
-    /// kept to reuse its allocation.
-    inbox: Vec<replica::Event<S>>,
+    /// The letters that the embedded node has not read yet.
+    letters: Vec<(LinkId, Letter)>,
+    /// The number of scripts and tasks that the driver is running on other threads.
+    background_tasks: usize,
     /// A reusable buffer for the replica's actions. It is taken out of this field while the actions are
     /// performed, and boxed because it is large to move.
-    outbox: Option<Box<replica::Actions<S>>>,
+    replica_actions: Option<Box<replica::Actions<S>>>,
+}
+
+impl<S: StateMachine + Durable> Node<S> {
+    /// Creates a node like [`new`](Self::new), but with a `state` that keeps itself on disk. The node goes on from
+    /// the state's own position, and all work on the state runs in jobs of the class [`Pace::State`].
+    ///
+    /// The state and the data directory belong together. If they do not fit, for example because the database was
+    /// deleted after the log was cut, the node halts with [`Fault::Directory`] and changes neither.
+    ///
+    /// [`Config::snapshot_log_bytes`] is then the length of log that stays on disk for lagging followers. The
+    /// state is synced after each eighth of that length. The node ignores
+    /// [`heavy_work`](crate::node::Options::heavy_work).
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if a setting in `config` is invalid.
+    ///
+    /// [`Pace::State`]: crate::node::Pace::State
+    pub fn open(config: Config, state: S, now: Now, out: &mut Actions<S>) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let situation = Situation::new(config, now, S::PROGRAM, S::feature_level());
+        let shared = state.shared_database();
+        let mut node =
+            Self::blank(Situation { has_database: true, has_shared_database: shared.is_some(), ..situation });
+        node.files = Files::with_database(shared);
+        out.push(Action::Job(Job::new(Work::ReadRecords(Handed::new(state), Ok(())))));
+        Ok(node)
+    }
 }
 
 /// The parts of a node that exist only once its data directory belongs to a cluster.
@@ -299,77 +293,76 @@ impl<S: StateMachine> Node<S> {
     /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.validate()?;
-        let node = Self::blank(config, now);
-        node.open_directory(out);
+        let mut node = Self::blank(Situation::new(config, now, S::PROGRAM, S::feature_level()));
+        node.out.swap(out);
+        node.startup.open_directory(&mut lend!(node));
+        node.out.swap(out);
         Ok(node)
     }
 
     /// Creates a node that knows nothing but its settings, and has not asked for anything yet.
-    fn blank(config: Config, now: Now) -> Self {
-        let own = config.raft.id;
-        // Derive a separate random stream for dial jitter, because the Raft core draws from the same seed.
-        let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
-        let configured = gather(config.founders.iter().map(|(id, at)| (*id, at.peer.clone())));
-        let belonging = belonging::Belonging::new(&config);
+    fn blank(situation: Situation) -> Self {
         Self {
-            config,
-            options: Options::default(),
-            is_embedded: false,
-            supervisor: None,
-            feature_level: S::feature_level(),
-            now,
-            phase: Phase::Recovering,
-            fault: None,
-            verdict: None,
-            identity: None,
+            network: Network::new(&situation.config),
+            floor: Floor::new(S::OLDEST_LEVEL),
             member: None,
-            role: Role::Follower,
-            term: 0,
-            leader: None,
-            search: None,
-            process_number: 0,
+            out: Outbox::new(),
             startup: Startup::new(),
-            floor: lifecycle::floor::Floor::new(S::OLDEST_LEVEL),
-            belonging,
-            draining: None,
-            stopping: None,
-            is_halt_deferred: false,
-            links: Links::new(own, configured, rng),
-            silence: Default::default(),
-            roster: Arc::default(),
+            shutdown: Shutdown::default(),
+            belonging: Belonging::new(&situation.config),
+            rejoining: Rejoining::default(),
+            requests: Requests::default(),
+            held: HeldWrites::new(),
+            listeners: Listeners::default(),
+            files: Files::new(),
+            watch: Watch::default(),
             duplicates: Duplicates::default(),
             promises: Promises::default(),
-            divergence: Default::default(),
-            builds: Default::default(),
-            packing: Packing::default(),
-            letters: Vec::new(),
-            requests: Requests::default(),
-            subscriptions: Subscriptions::default(),
-            tracking: None,
-            memory_budget: Default::default(),
-            postponed_stop: None,
-            watch: health::Watch::default(),
-            checkups: None,
-            awaited_amendment: None,
-            reported_amendment: LogId::ZERO,
-            disk: DiskWork::default(),
-            space: Space::new(),
-            transfers: Transfers::new(),
-            scrubs: files::scrub::Scrubs::default(),
-            rejoining: repair::Rejoining::default(),
-            background_tasks: 0,
+            divergence: Divergence::default(),
+            readers: Readers::default(),
+            amendments: Amendments::new(),
             timers: Timers::default(),
-            notices: Notices::default(),
-            counters: Counters::default(),
-            inbox: Vec::new(),
-            outbox: None,
+            letters: Vec::new(),
+            background_tasks: 0,
+            replica_actions: None,
+            situation,
         }
+    }
+
+    /// Returns a view of the rooms, for the drivers of this project.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn gauges(&self) -> Gauges<'_, S> {
+        Gauges(self)
+    }
+
+    /// Returns what the rooms may read.
+    #[inline]
+    fn scene(&self) -> Scene<'_, S> {
+        Scene {
+            node: &self.situation,
+            network: &self.network,
+            links: &self.network.links,
+            floor: &self.floor,
+            member: self.member.as_ref(),
+        }
+    }
+
+    /// Returns the cluster version according to the entries that this node has applied.
+    pub fn version(&self) -> Version {
+        self.member.as_ref().map_or(Version::FIRST, |member| member.replica.version())
+    }
+
+    /// Returns the newest cluster version that this build supports, including the feature level of its state
+    /// machine.
+    pub const fn can_do(&self) -> Version {
+        self.situation.can_do()
     }
 
     /// Scales the node's memory limits (queues, log in memory, caches) to the memory that the process may use.
     /// Call this whenever `memory_budget` changes.
     pub fn set_allowance(&mut self, memory_budget: crate::budget::MemoryBudget) {
-        self.memory_budget = memory_budget;
+        self.situation.memory_budget = memory_budget;
         if let Some(member) = &mut self.member {
             member.replica.set_allowance(memory_budget);
         }
@@ -379,14 +372,14 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Call this before the first step.
     pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
-        self.startup.runner = Some(runner);
+        self.startup.set_runner(runner);
     }
 
     /// Lets `supervisor` measure the state's code, and catch the panics of its queries. The driver must run tasks. The
     /// node forgets which work was slow.
     #[doc(hidden)]
     pub fn supervise(&mut self, supervisor: Supervisor) {
-        self.supervisor = Some(supervisor);
+        self.situation.supervisor = Some(supervisor);
         if let Some(member) = &mut self.member {
             member.replica.supervise(supervisor);
         }
@@ -402,21 +395,26 @@ impl<S: StateMachine> Node<S> {
 
     /// Handles a batch of events and appends the resulting actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
-        self.note_stall(now.mono, out);
-        self.now = Now::new(now.mono.max(self.now.mono), now.wall);
-        if let Some(pause) = self.member.as_mut().and_then(|member| member.replica.begin_step(self.now)) {
-            self.postpone_deadlines(pause, out);
+        self.out.swap(out);
+        self.note_stall(now.mono);
+        self.situation.now = Now::new(now.mono.max(self.situation.now.mono), now.wall);
+        if let Some(pause) =
+            self.member.as_mut().and_then(|member| member.replica.begin_step(self.situation.now))
+        {
+            self.held.postpone(pause);
+            self.requests.postpone_deadlines(pause, &mut lend!(self));
         }
-        self.subscriptions.undelivered.work.begin_step(0);
+        self.listeners.begin_step();
         for event in events {
-            self.handle_event(event, out);
+            self.handle_event(event);
         }
-        self.finish_batch(out);
+        self.finish_batch();
+        self.out.swap(out);
     }
 
     /// Returns the id of the current leader, if this node knows it.
     pub const fn leader(&self) -> Option<NodeId> {
-        self.leader
+        self.situation.leader
     }
 
     /// Returns this node's role, its term and the leader that it knows. A driver can compare the result after
@@ -424,62 +422,26 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Until recovery has finished, the node reports itself as a follower in term 0.
     pub const fn role(&self) -> crate::raft::RoleChange {
-        crate::raft::RoleChange { role: self.role, term: self.term, leader: self.leader }
+        crate::raft::RoleChange {
+            role: self.situation.role,
+            term: self.situation.term,
+            leader: self.situation.leader,
+        }
     }
 
     /// Returns whether the node is in [`Phase::Recovering`].
     pub const fn is_recovering(&self) -> bool {
-        matches!(self.phase, Phase::Recovering)
+        matches!(self.situation.phase, Phase::Recovering)
     }
 
     /// Returns whether the node is in [`Phase::Running`].
-    #[doc(hidden)]
     pub const fn is_running(&self) -> bool {
-        matches!(self.phase, Phase::Running)
-    }
-
-    /// Returns whether the node is in [`Phase::Stopping`].
-    #[doc(hidden)]
-    pub const fn is_stopping(&self) -> bool {
-        matches!(self.phase, Phase::Stopping)
-    }
-
-    /// Returns the name, the counter and the per-step budget of each kind of work that a step counts. The
-    /// simulator uses this to check that only the last task of a step overshoots the budget.
-    #[cfg(feature = "sim")]
-    #[doc(hidden)]
-    pub fn work(&self) -> [(&'static str, crate::budget::Work, u64); 3] {
-        let ([applying, reading], most) =
-            (self.replica().map(Replica::work).unwrap_or_default(), self.config.step_work);
-        let of_messages = most.saturating_mul(redis::subscriptions::delivery::SHARE);
-        [
-            ("commands", applying, most),
-            ("queries", reading, most),
-            ("messages", self.subscriptions.undelivered.work, of_messages),
-        ]
-    }
-
-    /// Returns the name, the bytes in use and the budget in bytes of each kind of memory that the node counts.
-    /// The simulator uses this to check that no budget is exceeded.
-    #[cfg(feature = "sim")]
-    #[doc(hidden)]
-    pub fn budgets(&self) -> [(&'static str, usize, usize); 6] {
-        use crate::budget;
-        use crate::redis::pubsub;
-        let sessions = self.replica().filter(|_| !self.floor.is_below()).map_or(0, Replica::session_bytes);
-        [
-            ("sessions", sessions as usize, budget::SESSION_BYTES as usize),
-            ("queued commands", self.queued_bytes(), 2 * budget::QUEUED),
-            ("blocked commands", self.replica().map_or(0, Replica::blocked_bytes), budget::BLOCKED),
-            ("messages", self.subscriptions.undelivered.counted(), budget::MESSAGES),
-            ("tracked keys", self.tracking.as_ref().map_or(0, |it| it.bytes), budget::TRACKED),
-            ("topics", self.topic_bytes(), pubsub::MAX_TOPIC_BYTES + pubsub::MAX_NAME + pubsub::counted(b"")),
-        ]
+        self.situation.is_running()
     }
 
     /// Returns whether this node believes that it is the leader.
     pub const fn leads(&self) -> bool {
-        matches!(self.role, Role::Leader)
+        self.situation.leads()
     }
 
     /// Returns whether the background snapshot job, which runs at [leisure](Pace::Leisure), has become urgent
@@ -493,12 +455,6 @@ impl<S: StateMachine> Node<S> {
     /// because the log may need that segment soon.
     pub fn is_spare_pressing(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.log.is_spare_pressing())
-    }
-
-    /// Returns whether the disk has no space for the log. In that state a leader refuses writes, and a follower
-    /// accepts no entries.
-    pub fn is_disk_full(&self) -> bool {
-        self.space.is_full
     }
 
     /// Returns the replica, or `None` until the node has recovered and its data directory belongs to a cluster.
@@ -520,11 +476,11 @@ impl<S: StateMachine> Node<S> {
     /// before that barrier.
     pub fn backup(&self) -> Option<Backup> {
         let (replica, cluster) =
-            (self.replica().filter(|_| self.verdict.is_none())?, self.identity?.cluster?);
-        match self.has_database() {
-            true => replica
-                .export()
-                .map(|(point, view)| Backup::new(cluster, &point, Guarded::new(view, self.backup_guard()))),
+            (self.replica().filter(|_| !self.out.is_condemned())?, self.situation.identity?.cluster?);
+        match self.situation.has_database {
+            true => replica.export().map(|(point, view)| {
+                Backup::new(cluster, &point, Guarded::new(view, self.files.backup_guard(&self.situation)))
+            }),
             false => replica.view().map(|(point, view)| Backup::new(cluster, &point, view)),
         }
     }
@@ -546,8 +502,8 @@ impl<S: StateMachine> Node<S> {
         &self,
         then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
     ) -> Visit<S> {
-        let cluster = self.identity.and_then(|it| it.cluster).ok_or(Refused::NoLeader);
-        let guard = self.backup_guard();
+        let cluster = self.situation.identity.and_then(|it| it.cluster).ok_or(Refused::NoLeader);
+        let guard = self.files.backup_guard(&self.situation);
         Visit::Freeze(Box::new(move |frozen| {
             then(frozen.and_then(|(point, digest, frozen)| {
                 let backup = match frozen {
@@ -560,15 +516,16 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
-        self.timers.is_replica_due = true;
-        match self.member.as_mut().filter(|_| self.verdict.is_none()) {
+        self.out.is_replica_due = true;
+        match self.member.as_mut().filter(|_| !self.out.is_condemned()) {
             Some(member) => member.replica.visit(deadline, visit),
             None => visit.refuse(Refused::NoLeader),
         }
     }
 
-    /// Returns whether any request is still in progress, including blocked requests.
-    pub fn has_requests(&self) -> bool {
-        !self.requests.is_idle()
+    /// Asks for a scrub that begins now, or after the scrub that is in progress. Returns the value that
+    /// [`Vitals::scrubs`] reaches when that scrub has ended, or `None` if this node is not running.
+    pub fn start_scrub(&mut self) -> Option<u64> {
+        self.files.start_scrub(&mut lend!(self))
     }
 }

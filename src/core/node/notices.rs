@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::belonging::Founding;
 use super::network::links::Links;
-use super::{Action, Actions, Note};
+use super::outbox::Outbox;
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
@@ -27,7 +27,7 @@ const MAX_IDLE_TICKS: u32 = 30;
 /// Remembers what has already been logged, so that log lines are not repeated.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
-    /// The most recent warnings that [`warn_once`](Self::warn_once) has logged, oldest first.
+    /// The most recent warnings, oldest first.
     warnings: VecDeque<String>,
     presence: Presence,
     /// The number of missing founders in the last "waiting for node" log line.
@@ -59,31 +59,32 @@ impl Presence {
 }
 
 impl Notices {
-    /// Logs a warning unless the same text was logged recently. Without this check, every retry of a failing
-    /// operation would repeat the warning.
-    pub(super) fn warn_once<S: StateMachine>(&mut self, text: String, out: &mut Actions<S>) {
-        if self.warnings.contains(&text) {
-            return;
+    /// Returns whether the warning `text` has not been logged recently, and remembers it.
+    pub(super) fn is_new(&mut self, text: &str) -> bool {
+        if self.warnings.iter().any(|it| it == text) {
+            return false;
         }
-        out.warn(text.clone());
-        self.warnings.push_back(text);
+        self.warnings.push_back(text.into());
         if self.warnings.len() > MAX_WARNINGS {
             self.warnings.pop_front();
         }
+        true
     }
 
     /// Forgets the recent warnings, so that each is logged again if its cause returns.
     pub(super) fn forget_warnings(&mut self) {
         self.warnings.clear();
     }
+}
 
+impl<S: StateMachine> Outbox<S> {
     /// Warns once if `idle_ticks` consecutive ticks have changed nothing. A tick is a log entry that lets the
     /// state machine expire data. A state machine that asks for ticks but expires nothing has a bug, which
     /// costs one log entry per second.
-    pub(super) fn warn_of_idle_ticks<S: StateMachine>(&mut self, idle_ticks: u32, out: &mut Actions<S>) {
-        if idle_ticks >= MAX_IDLE_TICKS && !self.has_warned_of_ticks {
-            self.has_warned_of_ticks = true;
-            out.warn(
+    pub(super) fn warn_of_idle_ticks(&mut self, idle_ticks: u32) {
+        if idle_ticks >= MAX_IDLE_TICKS && !self.notices.has_warned_of_ticks {
+            self.notices.has_warned_of_ticks = true;
+            self.warn(
                 "the state machine has a deadline, but expire() changes nothing when it comes; \
                  quorate::sim::check_machine shows it in a test"
                     .into(),
@@ -92,34 +93,26 @@ impl Notices {
     }
 
     /// Logs each member whose connection was lost or restored since the last call.
-    pub(super) fn log_connections<S: StateMachine>(
-        &mut self,
-        links: &Links,
-        now: Micros,
-        out: &mut Actions<S>,
-    ) {
+    pub(super) fn log_connections(&mut self, links: &Links, now: Micros) {
         let connected = links.members().map(|id| (id, links.link_of(id).is_some()));
-        for (id, is_connected) in self.presence.changes(now, connected) {
+        for (id, is_connected) in self.notices.presence.changes(now, connected) {
             let address = links.address_of(id).unwrap_or_default();
             if is_connected {
-                out.push(Action::Note(Note(format!("reconnected to node {id}"))));
+                self.note(format!("reconnected to node {id}"));
             } else {
-                out.warn(format!("lost the connection to node {id} at {address}"));
+                self.warn(format!("lost the connection to node {id} at {address}"));
             }
         }
     }
 
     /// Logs which founders have not connected yet. The line is repeated only when their number changes.
-    pub(super) fn log_missing_founders<S: StateMachine>(
-        &mut self,
-        founding: &Founding,
-        out: &mut Actions<S>,
-    ) {
+    pub(super) fn log_missing_founders(&mut self, founding: &Founding) {
         let missing = founding.missing();
-        if !missing.is_empty() && self.missing_founders.replace(missing.len()) != Some(missing.len()) {
+        if !missing.is_empty() && self.notices.missing_founders.replace(missing.len()) != Some(missing.len())
+        {
             let missing: Vec<_> = missing.iter().map(|id| format!("{id}")).collect();
             let text = format!("no cluster yet: waiting for node {} to connect", missing.join(", "));
-            out.push(Action::Note(Note(text)));
+            self.note(text);
         }
     }
 }
@@ -128,7 +121,6 @@ impl Notices {
 mod tests {
     use super::*;
     use crate::node::tests::lone::Lone;
-    use crate::replica::testing::Tape;
 
     #[test]
     fn disconnects_and_reconnects_are_logged_but_flapping_is_throttled() {
@@ -151,40 +143,34 @@ mod tests {
     #[test]
     fn warning_is_repeated_only_after_sixteen_others() {
         let mut notices = Notices::default();
-        let mut is_logged = |number: usize| {
-            let mut out = Actions::<Tape>::new();
-            notices.warn_once(format!("{number}"), &mut out);
-            !out.is_empty()
-        };
+        let mut is_logged = |number: usize| notices.is_new(&format!("{number}"));
         assert!((0..16).all(&mut is_logged));
         assert_eq!([0, 16, 0].map(is_logged), [false, true, true]);
     }
 
     #[test]
     fn thirty_ticks_that_change_nothing_cause_one_warning() {
-        let mut notices = Notices::default();
-        let warnings = [29, 30, 31].map(|ticks| {
-            let mut out = Actions::<Tape>::new();
-            notices.warn_of_idle_ticks(ticks, &mut out);
-            out.iter().count()
-        });
+        let mut only = Lone::only();
+        let warnings =
+            [29, 30, 31].map(|ticks| only.call(|node| node.out.warn_of_idle_ticks(ticks)).notes.len());
         assert_eq!(warnings, [0, 1, 0]);
     }
 
     #[test]
     fn return_of_a_lost_member_is_logged() {
-        let (mut follower, mut notices) = (Lone::follower(), Notices::default());
-        notices.presence.0.insert(follower.peer, (false, 0));
-        let output = follower.call(|node, out| notices.log_connections(&node.links, 1, out));
+        let mut follower = Lone::follower();
+        follower.node.out.notices.presence.0.insert(follower.peer, (false, 0));
+        let output = follower.call(|node| node.out.log_connections(&node.network.links, 1));
         assert_eq!(output.notes, [format!("reconnected to node {}", follower.peer)]);
     }
 
     #[test]
     fn missing_founders_are_logged_once() {
-        let (mut founder, mut notices) = (Lone::starting(3, Default::default()), Notices::default());
+        let mut founder = Lone::starting(3, Default::default());
         founder.settle();
+        founder.node.out.notices = Notices::default();
         let mut log =
-            || founder.call(|node, out| notices.log_missing_founders(node.founding(), out)).notes.len();
+            || founder.call(|node| node.out.log_missing_founders(node.belonging.founding())).notes.len();
         assert_eq!([log(), log()], [1, 0]);
     }
 }

@@ -140,6 +140,7 @@
 //! | `redis/blocked.rs` | blocking commands, which wait at the leader until they are ready or cancelled |
 //! | `reads.rs` | sends reads and admin requests, and retries reads after a failover |
 //! | `read_gate.rs` | holds a leader's reads behind a new cluster's upgrade, and behind a restarted peer's writes |
+//! | `held.rs` | the writes that a leader holds back from its replica |
 //! | `queue.rs` | the queues in which reads and writes wait to be sent |
 //! | `forward.rs` | the frames that carry requests to the leader and replies back |
 //! | `delegated.rs` | the leader's handling of requests that peers have forwarded |
@@ -152,6 +153,7 @@
 mod chunks;
 mod delegated;
 mod forward;
+pub(super) mod held;
 mod pauses;
 mod queue;
 mod read_gate;
@@ -171,30 +173,32 @@ use bytes::Bytes;
 
 use self::chunks::LongReplies;
 use self::delegated::{Delegated, Senders};
-pub(super) use self::forward::{BATCH_BYTES, batches};
 use self::queue::Asked;
 use self::reads::Reads;
 use self::redis::blocked::Blocked;
 use self::refusals::Refusals;
 use self::writes::Writes;
-use super::{Action, Actions, LinkId, Node, Phase, RequestId};
+use super::context::{Context, Scene, Situation};
+use super::outbox::Outbox;
+use super::{Action, Counters, LinkId, Phase, RequestId};
 use crate::codec::forward::Answered;
-use crate::raft::{self, NodeId, Role, Term};
+use crate::raft::{self, NodeId, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::tags::Tagged;
 use crate::time::Micros;
 
+pub(super) use self::forward::{BATCH_BYTES, batches};
+
 /// All requests that are in progress at this node, from its own clients and from peers.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    next: Tag,
     /// The number of batched calls in the replica (`replica/batch.rs`).
-    pub(super) batched: usize,
+    batched: usize,
     /// The outcomes that the clerk of an embedded node has not taken yet, by attempt.
-    pub(super) for_clerk: Vec<(u64, Outcome)>,
+    for_clerk: Vec<(u64, Outcome)>,
     writes: Writes,
     blocked: Blocked,
-    pub(super) reads: Reads,
+    reads: Reads,
     /// The requests that peers have forwarded to this node and that are in its replica, by tag.
     delegated: Tagged<Delegated>,
     /// The total size in bytes of the writes in `delegated`.
@@ -206,7 +210,7 @@ pub(super) struct Requests {
     /// the end of the step.
     answers: BTreeMap<LinkId, Vec<Answered>>,
     receipts: receipts::Receipts,
-    pub(super) long: LongReplies,
+    long: LongReplies,
     /// The refused writes of this node's own clients, which are remembered in order to refuse the rest of their
     /// pipelines.
     refusals: Refusals,
@@ -217,7 +221,7 @@ pub(super) struct Requests {
 
 /// The location of the leader, to which requests are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Destination {
+pub(super) enum Destination {
     /// This node is the leader, so requests go to its own replica.
     Here,
     /// Another node is the leader, and requests are forwarded on this link.
@@ -285,15 +289,48 @@ impl Requests {
         self.refusals.note(connection, u32::MAX, 0);
     }
 
-    /// Returns a new tag, which is greater than all earlier tags of this process and never 0.
-    pub(super) fn tag(&mut self) -> Tag {
-        self.next += 1;
-        self.next
+    #[cfg(test)]
+    pub(in crate::node) fn forwarded_reads(&self) -> impl Iterator<Item = (Tag, RequestId)> {
+        self.reads.sent.iter().map(|(tag, it)| (*tag, it.asked.id))
     }
 
-    /// Returns the number of tags that have been used, which shows whether requests keep arriving.
-    pub(super) fn tags_used(&self) -> u64 {
-        self.next
+    #[cfg(test)]
+    pub(super) fn streams_from_peers(&self) -> bool {
+        self.long.is_any_at_peers()
+    }
+
+    /// Returns whether a request waits to be sent.
+    #[inline]
+    pub(super) fn has_queued(&self) -> bool {
+        self.writes.has_work() || !self.reads.queue.is_empty()
+    }
+
+    /// Returns whether the timers of the requests are due. The caller must then run them.
+    #[inline]
+    pub(super) fn take_due(&mut self, now: Micros) -> bool {
+        self.expires.take_if(|at| *at <= now).is_some()
+    }
+
+    /// Takes note of the batched calls that are `open` in the replica, and takes the outcomes of those that have `ended`.
+    #[inline]
+    pub(super) fn follow_batches(
+        &mut self,
+        open: usize,
+        ended: &mut Vec<(u64, Outcome)>,
+        counters: &mut Counters,
+    ) {
+        self.batched = open;
+        if !ended.is_empty() {
+            counters.undetermined +=
+                ended.iter().filter(|it| matches!(it.1, Outcome::Undetermined)).count() as u64;
+            self.for_clerk.append(ended);
+        }
+    }
+
+    /// Returns the outcomes that the clerk of an embedded node has not taken yet, by attempt.
+    #[inline]
+    pub(super) const fn for_clerk(&mut self) -> &mut Vec<(u64, Outcome)> {
+        &mut self.for_clerk
     }
 
     /// Ensures that the requests are checked for timeouts and retries no later than `at`.
@@ -326,204 +363,185 @@ impl Requests {
         (is_near_a_limit || is_transferring || events.iter().any(retires))
             && events.iter().filter_map(write_of).nth(1).is_some()
     }
-}
 
-impl<S: StateMachine> Node<S> {
     /// Admits a new client request. Most requests are queued, and sent to the leader at the end of the batch.
     /// Invalid requests are refused, and requests that need no leader are handled directly.
-    pub(super) fn client_request(
+    pub(super) fn client_request<S: StateMachine>(
         &mut self,
         id: RequestId,
         epoch: u32,
         deadline: Option<Micros>,
         request: Request,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let since = self.now.mono;
+        let since = cx.node.now.mono;
         let deadline = match deadline {
             Some(deadline) if request.is_write() => {
-                self.requests.writes.window.fix_deadline(deadline);
+                self.writes.window.fix_deadline(deadline);
                 deadline
             }
             Some(deadline) => deadline,
-            None => since.saturating_add(self.config.request_timeout),
+            None => since.saturating_add(cx.node.config.request_timeout),
         };
         let asked = Asked { id, epoch, deadline, since, request };
         if matches!(asked.request, Request::Unblock) {
-            return self.withdraw(id..=id, out);
+            return self.withdraw(id..=id, cx);
         }
-        if let Some(refused) = self.check_request(&asked.request) {
-            return self.refuse(&asked, refused, out);
+        if let Some(refused) = self.check_request(&asked.request, cx.scene()) {
+            return self.refuse(&asked, refused, cx.out);
         }
         match asked.request {
-            Request::ReadLocal(_) => self.ask_replica(asked),
-            Request::NextPiece => self.ask_for_chunk(asked, out),
+            Request::ReadLocal(_) => self.ask_replica(asked, cx.out),
+            Request::NextPiece => self.ask_for_chunk(asked, cx),
             Request::DropPieces => {
-                self.drop_chunks(id..=id, out);
-                self.answer(&asked, Outcome::Reply(Bytes::new()), out);
+                self.drop_chunks(id..=id, cx);
+                self.answer(&asked, Outcome::Reply(Bytes::new()), cx.out);
             }
-            _ if !asked.request.is_write() => self.requests.reads.queue.push(asked),
-            _ if self.requests.refusals.covers(&asked) => {
-                self.refuse(&asked, Refused::AfterRefusal, out);
+            _ if !asked.request.is_write() => self.reads.queue.push(asked),
+            _ if self.refusals.covers(&asked) => {
+                self.refuse(&asked, Refused::AfterRefusal, cx.out);
             }
             Request::Block { .. } => {
-                self.requests.blocked.add(id);
-                self.requests.writes.enter(writes::State::Queued, asked);
+                self.blocked.add(id);
+                self.writes.enter(writes::State::Queued, asked);
             }
-            _ => self.requests.writes.enter(writes::State::Queued, asked),
+            _ => self.writes.enter(writes::State::Queued, asked),
         }
     }
 
     /// Returns the reason to refuse `request` outright, if there is any: the node is stopping or not ready, or the
     /// request is too large.
-    fn check_request(&self, request: &Request) -> Option<Refused> {
-        let long = self.is_long(request);
+    fn check_request<S: StateMachine>(&self, request: &Request, scene: Scene<'_, S>) -> Option<Refused> {
+        let long = self.is_long(request, scene.node);
         match request {
-            _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
-            _ if self.is_doubted() && Self::needs_state(request) => Some(Refused::Doubted),
-            Request::ReadLocal(_) => self.floor.is_below().then_some(Refused::NoLeader),
+            _ if scene.node.phase == Phase::Stopping => Some(Refused::Stopping),
+            _ if scene.is_doubted() && request.needs_state() => Some(Refused::Doubted),
+            Request::ReadLocal(_) => scene.floor.is_below().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Part { .. } => Some(Refused::TooLarge),
-            _ if long => self.check_long(request),
+            _ if long => self.check_long(request, scene.node),
             _ => None,
         }
     }
 
     /// Returns whether `request` is too large for a single log entry or frame.
     #[inline]
-    fn is_long(&self, request: &Request) -> bool {
-        replica::parts::is_long(request.payload().len(), &self.config.raft)
+    fn is_long(&self, request: &Request, node: &Situation) -> bool {
+        replica::parts::is_long(request.payload().len(), &node.config.raft)
     }
 
     /// Returns the reason to refuse a request that is larger than a log entry, if there is any. Only plain
     /// commands and queries may be that large, and only if the driver defers heavy work.
     #[cold]
-    fn check_long(&self, request: &Request) -> Option<Refused> {
+    fn check_long(&self, request: &Request, node: &Situation) -> Option<Refused> {
         let has_parts = request.command().is_some() || matches!(request, Request::Read(_));
-        let fits = has_parts && request.payload().len() <= replica::MAX_REQUEST && self.defers_heavy_work();
+        let fits = has_parts && request.payload().len() <= replica::MAX_REQUEST && node.defers_heavy_work();
         (!fits).then_some(Refused::TooLarge)
     }
 
     /// Returns where to send requests now. Returns `None` if no leader is reachable, if this node is
     /// transferring its leadership, has not checked its replay yet, or expects the upgrade to the floor.
-    fn destination(&self) -> Option<Destination> {
-        let replica = self.replica().filter(|_| !self.is_unchecked())?;
-        if self.floor.is_below() {
-            return self
+    pub(super) fn destination<S: StateMachine>(&self, scene: Scene<'_, S>) -> Option<Destination> {
+        let replica = scene.replica().filter(|_| !scene.is_unchecked())?;
+        if scene.floor.is_below() {
+            return scene
+                .node
                 .leader
-                .filter(|_| self.floor.is_overdue() && !self.leads())
+                .filter(|_| scene.floor.is_overdue() && !scene.node.leads())
                 .map(Destination::Elsewhere);
         }
-        if self.role == Role::Leader {
+        if scene.node.leads() {
             return replica.raft().transferring().is_none().then_some(Destination::Here);
         }
-        let leader = self.leader.filter(|leader| *leader != self.config.raft.id)?;
-        if !self.config.forward {
+        let leader = scene.node.leader.filter(|leader| *leader != scene.node.id())?;
+        if !scene.node.config.forward {
             return Some(Destination::Elsewhere(leader));
         }
-        self.links.link_of(leader).map(Destination::Link)
-    }
-
-    /// Sends the queued requests to the leader in order, if the leader is reachable.
-    #[inline]
-    pub(super) fn dispatch(&mut self, out: &mut Actions<S>) {
-        if self.requests.writes.has_work() || !self.requests.reads.queue.is_empty() {
-            self.dispatch_queued(out);
-        }
-    }
-
-    /// Sends the queued requests, or leaves them queued until a leader is reachable. They are refused at once
-    /// if this node's list of users may be outdated, or if waiting is pointless because this node is not a
-    /// member or is the only node that cannot reach the leader.
-    fn dispatch_queued(&mut self, out: &mut Actions<S>) {
-        match self.destination() {
-            _ if self.awaits_catalog() => self.refuse_queued(Refused::NoLeader, out),
-            Some(destination) => {
-                self.dispatch_writes(destination, out);
-                self.dispatch_reads(destination, out);
-            }
-            None if self.is_outsider() || self.is_stranded() => self.refuse_queued(Refused::NoLeader, out),
-            None => {}
-        }
-        self.bound_queues(out);
+        scene.links.link_of(leader).map(Destination::Link)
     }
 
     /// Refuses the write in `event` if an earlier write of the same connection was refused after this write
     /// entered the replica's inbox. Returns whether the write was refused.
-    pub(super) fn refuse_after_refusal(&mut self, event: &replica::Event<S>, out: &mut Actions<S>) -> bool {
+    pub(super) fn refuse_after_refusal<S: StateMachine>(
+        &mut self,
+        event: &replica::Event<S>,
+        cx: &mut Context<'_, S>,
+    ) -> bool {
         let replica::Event::Request { tag, .. } = *event else { return false };
-        let Requests { writes, refusals, delegated, senders, .. } = &self.requests;
+        let Requests { writes, refusals, delegated, senders, .. } = &*self;
         let refused = writes.follows_refusal(tag, refusals)
             || delegated.get(tag).is_some_and(|delegated| senders.refuse(delegated));
         if refused {
-            self.finish(tag, Outcome::Refused(Refused::AfterRefusal), out);
+            self.finish(tag, Outcome::Refused(Refused::AfterRefusal), cx);
         }
         refused
     }
 
     /// Handles the replica's outcome for the request with the given `tag`.
     ///
-    /// The tag may belong to a write or a read of a local client, a request that a peer forwarded, the
-    /// leadership transfer of a shutdown, a step of a repair, a blocking command that was set aside, or a marker
-    /// entry. An unknown tag belongs to a request that was already answered or retried, and is ignored.
+    /// The tag may belong to a write or a read of a local client, a request that a peer forwarded, a blocking command that
+    /// was set aside, or a marker entry. Returns the outcome if the tag may belong to another room instead.
     #[inline]
-    pub(super) fn finish(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) {
-        if let Some(write) = self.requests.writes.close(tag) {
-            self.end_write(tag, write, outcome, out);
-        } else if let Some(read) = self.requests.reads.local.remove(tag) {
-            self.end_local_read(read, outcome, out);
-        } else if let Some(delegated) = self.requests.delegated.remove(tag) {
+    pub(super) fn finish<S: StateMachine>(
+        &mut self,
+        tag: Tag,
+        outcome: Outcome,
+        cx: &mut Context<'_, S>,
+    ) -> Option<Outcome> {
+        if let Some(write) = self.writes.close(tag) {
+            self.end_write(tag, write, outcome, cx);
+        } else if let Some(read) = self.reads.local.remove(tag) {
+            self.end_local_read(read, outcome, cx);
+        } else if let Some(delegated) = self.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
-        } else if !self.end_stop_transfer(tag)
-            && !self.floor.end_proposal(tag)
-            && !self.end_step(tag, &outcome, out)
-            && !self.end_stray(tag, outcome, out)
-        {
-            self.marker_applied(tag, out);
+        } else if !self.end_stray(tag, outcome.clone(), cx.out) {
+            self.marker_applied(tag, cx);
+            return Some(outcome);
         }
+        None
     }
 
     /// Emits the single reply to a client's request. A refused write is recorded, so that the rest of its
     /// pipeline is refused too.
     #[inline]
-    fn answer(&mut self, asked: &Asked, mut outcome: Outcome, out: &mut Actions<S>) {
+    fn answer<S: StateMachine>(&mut self, asked: &Asked, mut outcome: Outcome, out: &mut Outbox<S>) {
         match outcome {
             Outcome::Refused(_) if asked.request.is_write() => {
-                self.requests.refusals.note(asked.id.connection, asked.epoch, asked.id.number);
+                self.refusals.note(asked.id.connection, asked.epoch, asked.id.number);
             }
             // A blocking query changes nothing, so an unknown outcome is harmless. Send an empty reply instead,
             // which makes the client's connection repeat the read.
             Outcome::Undetermined if matches!(asked.request, Request::Block { is_query: true, .. }) => {
                 outcome = Outcome::Reply(Bytes::new());
             }
-            Outcome::Undetermined => self.counters.undetermined += 1,
+            Outcome::Undetermined => out.counters.undetermined += 1,
             _ => {}
         }
         if matches!(asked.request, Request::Block { .. }) {
-            self.requests.blocked.remove(asked.id);
+            self.blocked.remove(asked.id);
         }
         out.push(Action::Reply { request: asked.id, outcome });
     }
 
     #[cold]
-    fn refuse(&mut self, asked: &Asked, refused: Refused, out: &mut Actions<S>) {
+    fn refuse<S: StateMachine>(&mut self, asked: &Asked, refused: Refused, out: &mut Outbox<S>) {
         self.answer(asked, Outcome::Refused(refused), out);
     }
 
     /// Cleans up all state that depended on the lost connection `link`: unsent replies, uploads, streamed
-    /// replies, the peer's blocking commands and subscriber counts, and the requests that this node forwarded
+    /// replies, the peer's blocking commands, and the requests that this node forwarded
     /// on it.
     #[cold]
-    pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
-        self.requests.answers.remove(&link);
-        self.requests.receipts.remove(&link);
-        self.requests.uploads.received.remove(&link);
+    pub(super) fn forwards_lost<S: StateMachine>(&mut self, link: LinkId, cx: &mut Context<'_, S>) {
+        self.answers.remove(&link);
+        self.receipts.remove(&link);
+        self.uploads.received.remove(&link);
         if !planted!("closed-link-is-served") {
-            self.unblock_peer(link, 0..=u64::MAX);
+            self.unblock_peer(link, 0..=u64::MAX, cx.out);
         }
-        self.drop_chunks_of_link(link, out);
-        self.subscriptions.forget_link(link);
-        self.give_up_forwards(|other, _| other == link, out);
+        self.drop_chunks_of_link(link, cx.out);
+
+        self.give_up_forwards(|other, _| other == link, cx);
     }
 
     /// Stops waiting for the answers to requests that were forwarded to another leader or in another term.
@@ -531,42 +549,61 @@ impl<S: StateMachine> Node<S> {
     /// A request that was forwarded earlier cannot take effect after a request that is sent to the new leader:
     /// either it is in the new leader's log already, or it never will be.
     #[cold]
-    pub(super) fn leader_changed(&mut self, leader: NodeId, term: Term, out: &mut Actions<S>) {
-        let link = self.links.link_of(leader);
-        self.give_up_forwards(|other, then| Some(other) != link || then != term, out);
+    pub(super) fn leader_changed<S: StateMachine>(
+        &mut self,
+        leader: NodeId,
+        term: Term,
+        cx: &mut Context<'_, S>,
+    ) {
+        let link = cx.links.link_of(leader);
+        self.give_up_forwards(|other, then| Some(other) != link || then != term, cx);
     }
 
     /// Stops waiting for the answers to the forwarded reads and writes whose link and term match `which`.
-    fn give_up_forwards(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
-        self.give_up_writes(&which);
-        self.give_up_reads(&which, out);
+    fn give_up_forwards<S: StateMachine>(
+        &mut self,
+        which: impl Fn(LinkId, Term) -> bool,
+        cx: &mut Context<'_, S>,
+    ) {
+        self.give_up_writes(&which, cx.node);
+        self.give_up_reads(&which, cx.out);
     }
 
-    /// Runs the request timers if they are due: forwards reads that are slow here, and fails the requests that
-    /// have timed out.
-    pub(super) fn expire_requests(&mut self, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        if self.requests.expires.is_none_or(|at| at > now) {
-            return;
+    /// Fails the requests that have timed out.
+    pub(super) fn expire_requests<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.expire_writes(cx);
+        self.expire_reads(cx);
+        self.expire_queued(cx);
+    }
+
+    /// Drops what is kept for a client's `connection` that has closed, and cancels its blocking commands.
+    pub(super) fn connection_closed<S: StateMachine>(&mut self, connection: u64, cx: &mut Context<'_, S>) {
+        self.forget(connection);
+        let id = |number| RequestId { connection, number };
+        self.drop_chunks(id(0)..=id(u64::MAX), cx);
+        self.withdraw(id(0)..=id(u64::MAX), cx);
+    }
+
+    /// Produces the chunks and sends the replies that are due at the end of a step.
+    #[inline]
+    pub(super) fn send_replies<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if self.long.is_in_use() {
+            self.bound_views(cx);
+            self.read_chunks(cx);
         }
-        self.requests.expires = None;
-        self.forward_slow_reads();
-        self.bound_waiting_writes(out);
-        self.expire_writes(out);
-        self.expire_reads(out);
-        self.expire_queued(out);
+        self.flush_answers(cx);
     }
 
     /// Fails all queued and forwarded requests, because the node is stopping. With `replica_too`, also fails
     /// the requests in the replica, which cannot answer them after a halt.
-    pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
-        self.refuse_queued(Refused::Stopping, out);
-        self.end_writes(replica_too, out);
-        self.end_reads(replica_too, out);
-        self.refuse_chunks(out);
+    pub(super) fn end_requests<S: StateMachine>(&mut self, replica_too: bool, cx: &mut Context<'_, S>) {
+        self.refuse_queued(Refused::Stopping, cx.out);
+        self.end_writes(replica_too, cx.out);
+        self.end_reads(replica_too, cx);
+        self.refuse_chunks(cx.out);
         if replica_too {
             self.end_all_delegated();
-            self.requests.batched = 0;
+            self.batched = 0;
         }
     }
 }

@@ -1,10 +1,8 @@
 //! What a node reports about itself: its status, phase, membership and counters.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::{Addresses, Member, Node};
 use crate::gather::gather;
@@ -149,26 +147,26 @@ impl<S: StateMachine> Node<S> {
     /// Leaves out the digest and the size, for which a user's code would have to run.
     pub(super) fn status_without_state(&self) -> Status {
         let raft = self.member.as_ref().map(|member| member.replica.raft());
-        let mut counters = self.counters;
+        let mut counters = self.out.counters;
         let (mut load, mut saves) = ((0, 0), Saves::default());
         if let Some(Member { replica, .. }) = &self.member {
             load = replica.load();
             saves = replica.saves();
-            counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
+            counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start());
         }
-        let own = self.config.raft.id;
+        let own = self.situation.id();
         Status {
             id: own,
-            phase: self.phase,
+            phase: self.situation.phase,
             why_waiting: self.why_waiting(),
             version: self.version(),
-            build_version: self.can_do(),
-            cluster: self.identity.and_then(|identity| identity.cluster),
+            build_version: self.situation.can_do(),
+            cluster: self.situation.identity.and_then(|identity| identity.cluster),
             raft: self.member.as_ref().map(|member| member.replica.status()),
             matched: gather(raft.into_iter().flat_map(crate::raft::Raft::matched)),
             members: self.members(),
-            roster: self.roster.clone(),
-            connected: gather(self.links.open().map(|(peer, _)| peer).chain([own])),
+            roster: self.network.roster().clone(),
+            connected: gather(self.network.links.open().map(|(peer, _)| peer).chain([own])),
             digest: 0,
             size: StateSize::default(),
             sessions: load.0,
@@ -178,29 +176,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    pub(super) fn why_waiting(&self) -> Option<String> {
-        (self.phase == Phase::Forming).then(|| self.belonging.standing.why_waiting())?
-    }
-
-    /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or
-    /// loaded, a stalled state or disk, a peer whose state or replies differ, settings that could found a second
-    /// cluster, and an own address that cannot be dialled.
-    pub fn warnings(&self) -> Vec<String> {
-        let all = self.snapshot_trouble().into_iter().chain(self.differences()).chain(self.founding_risk());
-        let all = all
-            .chain(self.belonging.standing.rivals.warning())
-            .chain(self.database_warnings())
-            .chain(self.session_shortage())
-            .chain(self.ailment().map(|it| format!("{it}")));
-        let other_program = self.builds.other_program.clone().filter(|_| self.member.is_none());
-        all.map(|text| format!("node {} {text}", self.config.raft.id)).chain(other_program).collect()
-    }
-
     /// Returns the members of the current configuration, or the founders if there is no configuration yet.
     pub(super) fn members(&self) -> BTreeMap<NodeId, Addresses> {
         let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
         let Some(members) = members.filter(|members| !members.is_empty()) else {
-            return self.config.founders.clone();
+            return self.situation.config.founders.clone();
         };
         let addresses = |member: &crate::raft::Member| Addresses {
             peer: member.peer_address.clone(),

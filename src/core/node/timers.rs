@@ -3,9 +3,7 @@
 
 use alloc::format;
 
-use super::lifecycle::stop::Stopping;
-use super::network::reach::Search;
-use super::{Action, Actions, Node, Phase};
+use super::{Action, Node, Phase};
 use crate::raft::NodeId;
 use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
@@ -19,16 +17,9 @@ const HOUSEKEEPING: Micros = 1_000_000;
 pub(super) struct Timers {
     /// The time at which the replica has asked to be woken.
     pub(super) replica_at: Option<Micros>,
-    /// Whether the replica must be given a `Wake` event in the current step.
-    pub(super) replica_woken: bool,
-    /// Whether the replica needs a step even without an event: it is new, or a job has returned its database.
-    pub(super) is_replica_due: bool,
+
     housekeeping_at: Option<Micros>,
-    /// The time at which to continue the pub/sub delivery or cleanup that an earlier step left unfinished.
-    /// Every step that leaves such work sets it again.
-    pub(super) cleanup_at: Option<Micros>,
-    /// The time at which a scrub begins, or goes on after a rest.
-    pub(super) scrub_at: Option<Micros>,
+
     /// The time in the last `Action::WakeAt` that was emitted. `None` once the wake-up has fired.
     asked: Option<Micros>,
 }
@@ -49,10 +40,10 @@ impl Timers {
         is_due
     }
 
-    /// Sets `replica_woken` if the replica's wake-up time has come.
+    /// Returns whether the replica's wake-up time has come.
     #[inline]
-    fn fire_replica(&mut self, now: Micros) {
-        self.replica_woken |= self.replica_at.take_if(|at| *at <= now).is_some();
+    fn take_replica(&mut self, now: Micros) -> bool {
+        self.replica_at.take_if(|at| *at <= now).is_some()
     }
 }
 
@@ -60,12 +51,13 @@ impl<S: StateMachine> Node<S> {
     /// Logs and counts a process stall if this step comes at least an election timeout later than the requested
     /// wake-up. Such a stall can cause an election, and the log line tells the operator why.
     #[inline]
-    pub(super) fn note_stall(&mut self, now: Micros, out: &mut Actions<S>) {
-        let late = self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.now.mono)));
-        if late >= self.config.raft.election_timeout && self.phase == Phase::Running {
-            self.counters.stalls += 1;
-            self.watch.stall = self.watch.stall.max(late);
-            out.warn(format!(
+    pub(super) fn note_stall(&mut self, now: Micros) {
+        let late =
+            self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.situation.now.mono)));
+        if late >= self.situation.config.raft.election_timeout && self.situation.phase == Phase::Running {
+            self.out.counters.stalls += 1;
+            self.watch.note_stall(late);
+            self.out.warn(format!(
                 "this process stood still for at least {} ms: it was suspended, or busy with one command; if that is \
                  usual here, use a longer election timeout",
                 late / 1000
@@ -76,79 +68,90 @@ impl<S: StateMachine> Node<S> {
     /// Handles `Event::Wake` by running every timer that is due. Each timer checks its own time, so an early
     /// wake-up is harmless.
     #[inline(never)]
-    pub(super) fn wake(&mut self, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        (self.timers.asked, self.timers.cleanup_at) = (None, None);
-        for link in self.links.overdue(now) {
-            self.close_link(link, out);
+    pub(super) fn wake(&mut self) {
+        let now = self.situation.now.mono;
+        self.timers.asked = None;
+        self.listeners.woken();
+        for link in self.network.links.overdue(now) {
+            self.close_link(link);
         }
-        self.resolve_duplicates(out);
-        self.seek_leader(out);
-        self.check_freshness(out);
-        self.expire_requests(out);
-        self.unblock_silent_peers();
+        self.resolve_duplicates();
+        if self.network.seek_leader(&self.situation, &mut self.out) {
+            self.requests.wake_by(now);
+        }
+        self.listeners.check_freshness(&mut lend!(self));
+        self.expire_requests();
+        self.requests.unblock_silent_peers(&mut lend!(self));
         if self.timers.take_housekeeping(now) {
-            if self.founding().is_complete { self.housekeep(out) } else { self.housekeep_silence(out) }
+            if self.belonging.founding().is_complete { self.housekeep() } else { self.housekeep_silence() }
         }
-        if self.timers.scrub_at.take_if(|at| *at <= now).is_some() {
-            self.continue_scrub(out);
-        }
-        if self.founding().is_complete {
-            self.timers.fire_replica(now);
+        self.files.wake_scrub(&mut lend!(self));
+        if self.belonging.founding().is_complete {
+            self.out.replica_woken |= self.timers.take_replica(now);
         }
     }
 
     /// Runs the periodic work of all parts of the node. Called once a second after the cluster is formed.
-    fn housekeep(&mut self, out: &mut Actions<S>) {
-        self.housekeep_scrubs(out);
-        if self.postponed_stop.is_some() {
-            self.stop(out);
+    fn housekeep(&mut self) {
+        self.files.housekeep_scrubs(&mut lend!(self));
+        if self.shutdown.is_asked() {
+            self.stop();
         }
-        self.housekeep_disk(out);
-        self.log_ailment(out);
-        self.housekeep_database(out);
-        self.housekeep_floor(out);
-        self.review_belonging();
-        self.end_rejoining(out);
-        let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();
+        self.files.housekeep_disk(&mut lend!(self));
+        self.watch.log_ailment(self.files.ailment(self.scene()), &mut self.out);
+        self.files.housekeep_database(&mut lend!(self));
+        self.floor.housekeep(&self.situation, self.member.as_ref().map(|it| &it.replica), &mut self.out);
+        self.belonging.review_belonging(lend!(self).scene());
+        self.rejoining.end_rejoining(&mut lend!(self));
+        let peers: alloc::vec::Vec<NodeId> = self.network.links.peers().collect();
         for peer in peers {
-            self.record_match(peer);
+            self.promises.record_match(peer, lend!(self).scene());
         }
-        self.publish_promises(out);
-        self.notices.log_connections(&self.links, self.now.mono, out);
-        self.notices.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain), out);
-        self.close_lingering_guests(out);
-        self.housekeep_silence(out);
-        self.check_subscribers(out);
-        self.housekeep_blocked(out);
-        self.housekeep_upload(out);
-        self.housekeep_comparisons(out);
-        self.housekeep_builds(out);
+        self.promises.publish_promises(&mut lend!(self));
+        self.out.log_connections(&self.network.links, self.situation.now.mono);
+        self.out.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain));
+        for link in self.network.lingering_guests(self.situation.leader) {
+            self.close_link(link);
+        }
+        self.housekeep_silence();
+        self.listeners.check_subscribers(self.files.is_full(), &mut lend!(self));
+        self.requests.housekeep_blocked(&mut lend!(self));
+        self.requests.housekeep_upload(&mut lend!(self));
+        self.divergence.housekeep_comparisons(&mut lend!(self));
+        if self.situation.program.is_some() {
+            self.housekeep_builds();
+        }
+    }
+
+    /// Runs the periodic work of the guards of a user's program.
+    pub(super) fn housekeep_builds(&mut self) {
+        self.readers.housekeep();
+        self.divergence.housekeep_results(&mut lend!(self));
+        self.divergence.ask_for_fingerprints(&mut lend!(self));
     }
 
     /// Emits `Action::WakeAt` for the earliest of all timers, unless the driver already has that time.
-    pub(super) fn ask_for_wake(&mut self, out: &mut Actions<S>) {
-        if self.phase == Phase::Halted {
+    pub(super) fn ask_for_wake(&mut self) {
+        if self.situation.phase == Phase::Halted {
             return;
         }
-        let replica = self.timers.replica_at.filter(|_| self.founding().is_complete);
+        let replica = self.timers.replica_at.filter(|_| self.belonging.founding().is_complete);
         let times = [
-            self.links.wake_at(),
+            self.network.links.wake_at(),
             replica,
             self.timers.housekeeping_at,
-            self.timers.cleanup_at,
-            self.timers.scrub_at,
-            self.belonging.due_at().map(|at| at.max(self.now.mono)),
+            self.listeners.wake_at(self.situation.now.mono),
+            self.files.next_slice_at(),
+            self.belonging.due_at().map(|at| at.max(self.situation.now.mono)),
             self.requests.expires_at(),
-            self.stopping.and_then(Stopping::wake_at),
+            self.shutdown.finishes_at(),
             self.duplicates.wake_at(),
-            self.tracking.as_ref().map(|it| it.wake_at.max(self.now.mono)),
-            self.search.as_ref().map(Search::wake_at),
+            self.network.asks_at(),
         ];
         let at = crate::time::earliest(times);
         if let Some(at) = at.filter(|_| at != self.timers.asked) {
             self.timers.asked = Some(at);
-            out.push(Action::WakeAt(at));
+            self.out.push(Action::WakeAt(at));
         }
     }
 }
@@ -162,8 +165,8 @@ mod tests {
         let mut only = Lone::only();
         let asked = only.node.timers.asked.unwrap();
         for (late, stalls) in [(ELECTION - 1, 0), (ELECTION, 1)] {
-            only.call(|node, out| node.note_stall(asked + late, out));
-            assert_eq!(only.node.counters.stalls, stalls);
+            only.call(|node| node.note_stall(asked + late));
+            assert_eq!(only.node.out.counters.stalls, stalls);
         }
     }
 }

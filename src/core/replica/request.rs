@@ -146,6 +146,11 @@ pub(crate) struct Origin {
 pub struct Wrapped(pub(crate) Bytes);
 
 impl Request {
+    /// Returns whether the outcome of this request would come from the user's state.
+    pub(crate) fn needs_state(&self) -> bool {
+        matches!(self, Self::Read(_) | Self::ReadLocal(_) | Self::Batch(_)) || self.command_within().is_some()
+    }
+
     /// Returns the bytes that the request carries, such as its command, query or nonce. Returns an empty slice
     /// if it carries none.
     #[inline]

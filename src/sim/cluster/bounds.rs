@@ -20,7 +20,7 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = self.machines.get(&node).and_then(|it| it.process.as_ref()) else {
             return Ok(());
         };
-        for ((what, work, most), before) in process.node.work().iter().zip(&process.work_before) {
+        for ((what, work, most), before) in process.node.gauges().work().iter().zip(&process.work_before) {
             let done = work.before_last_task(before);
             if done > *most {
                 return Err(format!("bounds: a step went on with {what} after {done} ns of {most}"));
@@ -36,7 +36,7 @@ impl<S: StateMachine> Cluster<S> {
                 ("clients that are owed nothing", evictable, limit),
             ]
         });
-        match process.node.budgets().into_iter().chain(clients).find(|(_, used, most)| used > most) {
+        match process.node.gauges().budgets().into_iter().chain(clients).find(|(_, used, most)| used > most) {
             Some((what, used, most)) => Err(format!("bounds: {what} hold {used} bytes of {most}")),
             None => Ok(()),
         }

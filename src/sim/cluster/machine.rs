@@ -161,7 +161,7 @@ impl<S: StateMachine> Process<S> {
     pub(super) fn step(&mut self, now: Now, events: Vec<Event<S>>, actions: &mut Actions<S>) {
         events.iter().for_each(crate::sim::census::node::note_event);
         self.status = None;
-        self.work_before = self.node.work().map(|(_, work, _)| work);
+        self.work_before = self.node.gauges().work().map(|(_, work, _)| work);
         self.node.step_into(now, events, actions);
     }
 

@@ -74,10 +74,10 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = machine.alive(life) else { return };
         let Some((stop, is_stopped)) = &mut process.stop else { return };
         let connections = self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection);
-        let can_serve = process.node.can_serve();
+        let can_serve = process.node.gauges().can_serve();
         let facts = StopFacts {
             has_clients: connections.clone().next().is_some() && can_serve,
-            is_handing_over: process.node.is_handing_over(),
+            is_handing_over: process.node.gauges().is_handing_over(),
             is_lingering: false,
             is_stopped: *is_stopped && connections.clone().all(|it| it.output().is_empty()),
         };

@@ -215,7 +215,7 @@ pub(super) fn small_memory(seed: u64) -> Checked<()> {
     world.run_for(SECOND)?;
     world.write_many(200)?;
     world.cluster.network.heal();
-    let has_dropped = |sim: &mut Sim| running(sim, follower).is_some_and(|it| it.is_reloading());
+    let has_dropped = |sim: &mut Sim| running(sim, follower).is_some_and(|it| it.gauges().is_reloading());
     world.wait_for("the follower loads a second state", has_dropped)?;
     if seed % 2 == 1 {
         world.cluster.machine(follower).jobs_hang_until = world.cluster.now() + 3 * SECOND;

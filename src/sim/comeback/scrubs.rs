@@ -49,8 +49,9 @@ fn damage(world: &mut World, node: NodeId, number: u64) {
 
 /// Returns whether `node` has finished `scrubs` scrubs, and has replaced all that they found.
 fn is_clean(sim: &mut Sim, node: NodeId, scrubs: u64) -> bool {
-    running(sim, node)
-        .is_some_and(|it| it.damaged_files().next().is_none() && it.status().counters.scrubs >= scrubs)
+    running(sim, node).is_some_and(|it| {
+        it.gauges().damaged_files().next().is_none() && it.status().counters.scrubs >= scrubs
+    })
 }
 
 /// Nodes scrub without a pause, while their files are written, replaced and recycled. They must find nothing.

@@ -82,7 +82,7 @@ where
     /// Notifies the node when the disk becomes full or has free space again. A full disk is not treated as a
     /// disk failure.
     pub(in crate::event_loop) fn check_disk_space(&mut self) {
-        if self.jobs.lack_descriptors(self.node.is_stopping()) != self.seen.no_descriptors {
+        if self.jobs.lack_descriptors(self.node.gauges().is_stopping()) != self.seen.no_descriptors {
             self.seen.no_descriptors = !self.seen.no_descriptors;
             self.events.push(Event::Descriptors(!self.seen.no_descriptors));
         }

@@ -121,8 +121,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
 
     fn log_disk_space(&mut self) {
         let is_full = self.seen.full_log
-            || (self.process.disk_full && !self.node.lacks_files())
-            || self.node.lacks_segment();
+            || (self.process.disk_full && !self.node.gauges().lacks_files())
+            || self.node.gauges().lacks_segment();
         match (mem::replace(&mut self.pulse.was_disk_full, is_full), is_full) {
             (false, true) => self.stderr.warn("the disk is full: free some space"),
             (true, false) => self.stderr.note("the disk has free space again"),

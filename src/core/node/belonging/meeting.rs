@@ -6,180 +6,292 @@ use alloc::vec::Vec;
 
 use super::choice::Choice;
 use super::refusals::{Consequence, Refusal};
+use super::{Belonging, Known, Rejection, Sequel, Talks, log};
 use crate::codec::card::Card;
-use crate::codec::peer::Severity;
-use crate::node::{Action, Actions, Fault, Node, Note, Phase};
-use crate::raft::{LogIndex, NodeId};
+use crate::codec::peer::{Facts, Severity};
+use crate::node::context::Scene;
+use crate::node::guards::promises::Promises;
+use crate::node::outbox::Outbox;
+use crate::node::{Fault, Phase};
+use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::storage::FileName;
+use crate::time::Micros;
 
-impl<S: StateMachine> Node<S> {
+impl Belonging {
     /// Returns this node's card for the node `to`.
-    pub(in crate::node) fn card(&self, to: NodeId) -> Card {
-        let stored = self.roster.configuration.members.get(&to);
-        let met = self.links.incarnation(to).filter(|it| stored.is_some_and(|stored| stored.disk == it.disk));
+    pub(in crate::node) fn card<S: StateMachine>(&self, to: NodeId, scene: Scene<'_, S>) -> Card {
+        let stored = scene.network.roster().configuration.members.get(&to);
+        let met =
+            scene.links.incarnation(to).filter(|it| stored.is_some_and(|stored| stored.disk == it.disk));
         let address = stored.map(|it| it.peer_address.as_str());
-        let mut card = self.belonging.standing.card(to, address, met.map(|it| it.settings));
-        card.program = Self::outline();
-        card.leader = self.leader.and_then(|leader| {
-            let stored = self.roster.configuration.members.get(&leader).map(|it| it.peer_address.as_str());
+        let mut card = self.standing.card(to, address, met.map(|it| it.settings));
+        card.program = scene.node.outline();
+        card.leader = scene.node.leader.and_then(|leader| {
+            let stored =
+                scene.network.roster().configuration.members.get(&leader).map(|it| it.peer_address.as_str());
             let own = Some(card.address.as_str()).filter(|it| leader == card.node && !it.is_empty());
-            Some((leader, self.links.best_address(leader).or(own).or(stored)?.into()))
+            Some((leader, scene.links.best_address(leader).or(own).or(stored)?.into()))
         });
         card
     }
 
-    /// Handles the `card` of a node that has called, or has answered at the address `dialled`.
-    pub(in crate::node) fn meet(&mut self, card: &Card, dialled: Option<&str>, out: &mut Actions<S>) {
+    /// Tells the node's side of the `card` of a node that has called, or has answered at the address `dialled`. Returns whether
+    /// the card counts, and must be [followed](Self::follow_card).
+    pub(in crate::node) fn hear<S: StateMachine>(
+        &mut self,
+        card: &Card,
+        dialled: Option<&str>,
+        cx: &mut Talks<'_, S>,
+    ) -> bool {
         // Another program says as little about this node's cluster as a closed port does.
-        if let Some(text) = self.other_program(card) {
+        if let Some(text) = self.other_program(card, cx.scene()) {
             if let Some(address) = dialled {
-                self.builds.other_program = Some(text);
-                self.belonging.standing.rivals.acquit(address);
-                self.miss(address, out);
+                self.other_program = Some(text);
+                self.standing.rivals.acquit(address);
+                self.miss(address, cx);
             }
-            return;
+            return false;
         }
-        let now = self.now.mono;
-        self.tell_standing(out, |standing| standing.hear(card, dialled, now));
-        self.log_rival(out);
-        if self.belonging.standing.is_claimed(card, &self.roster.configuration) {
-            self.condemn(FileName::Claimed { by: card.node.0 }, out);
-        }
-        self.take_hints(card, out);
+        let now = cx.node.now.mono;
+        self.tell_standing(|standing| standing.hear(card, dialled, now), cx);
+        true
     }
 
-    fn log_rival(&mut self, out: &mut Actions<S>) {
-        let rivals = &self.belonging.standing.rivals;
+    /// Acts on a `card` that the node's side has heard.
+    pub(in crate::node) fn follow_card<S: StateMachine>(&mut self, card: &Card, cx: &mut Talks<'_, S>) {
+        self.log_rival(cx.out);
+        if self.standing.is_claimed(card, &cx.network.roster().configuration) {
+            cx.out.condemn(FileName::Claimed { by: card.node.0 });
+        }
+        self.take_hints(card, cx);
+    }
+
+    /// Judges the `facts` of a peer by the membership. `applies` says whether the peer asks for a repair.
+    pub(in crate::node) fn check_peer<S: StateMachine>(
+        &self,
+        facts: &Facts,
+        applies: bool,
+        cx: &mut Talks<'_, S>,
+    ) -> Result<(), Rejection> {
+        self.standing.check_peer(&self.known_of(facts, cx), facts, applies)
+    }
+
+    fn known_of<S: StateMachine>(&self, facts: &Facts, cx: &mut Talks<'_, S>) -> Known {
+        let raft = cx.replica().map(|it| it.raft());
+        let member = match raft.filter(|it| !it.configuration().members.is_empty()) {
+            Some(raft) => raft.acquaintances().get(&facts.node).map(|member| Some(member.disk)),
+            // Disk ids are recorded in the first configuration. Until that exists, only the founders' node ids
+            // are known.
+            None => cx.node.config.founders.contains_key(&facts.node).then_some(None),
+        };
+        let commit = raft.map_or(0, |it| it.status().commit);
+        let may_be_rolled_back = facts.cluster.is_some() && cx.promises.may_have_forgotten(facts.disk);
+        let is_authoritative = raft.is_none() || (cx.scene().is_member_at(commit) && !may_be_rolled_back);
+        Known { commit, has_leader: cx.node.leader.is_some(), is_authoritative, member }
+    }
+
+    /// Says why the sender of `card` must stay apart from this node, if it runs another program. Two members are never
+    /// kept apart, so a wrong verdict cannot cost a cluster its majority.
+    pub(in crate::node) fn other_program<S: StateMachine>(
+        &self,
+        card: &Card,
+        scene: Scene<'_, S>,
+    ) -> Option<String> {
+        if scene.member.is_some() && card.cluster.is_some() {
+            return None;
+        }
+        let (what, own) = (scene.node.outline().conflict(&card.program)?, scene.node.id());
+        Some(format!(
+            "node {} runs another program than node {own}, with no {what} in common, so they stay apart; check the \
+             addresses of the peers",
+            card.node
+        ))
+    }
+
+    /// Returns what this node says about itself in a handshake, or `None` if its startup has not got far enough
+    /// to accept connections.
+    pub(in crate::node) fn facts<S: StateMachine>(
+        &self,
+        promises: &Promises,
+        scene: Scene<'_, S>,
+    ) -> Option<Facts> {
+        let identity = scene.node.identity?;
+        let last = match (&scene.member, identity.cluster) {
+            // Accept no connection until the stored acknowledged state has been checked, or a rollback of this
+            // disk could go unnoticed.
+            (Some(_), _) if !promises.is_open() => return None,
+            (Some(member), _) => {
+                let raft = member.replica.raft().status();
+                // While a snapshot replaces the log, `persisted` is too low: it counts neither the old entries,
+                // which are still on disk, nor the snapshot, which covers every acknowledged entry. Use the
+                // commit index as a lower bound, so that the peer does not suspect a rollback.
+                raft.persisted.max(raft.commit)
+            }
+            (None, None) => 0,
+            (None, Some(_)) => return None,
+        };
+        Some(Facts {
+            node: identity.node,
+            disk: identity.disk,
+            cluster: identity.cluster,
+            boots: identity.boots,
+            last,
+            founders: self.founding().hash(),
+            complete: self.founding().is_complete,
+        })
+    }
+
+    /// Returns why the last node of another program was turned away.
+    pub(in crate::node) fn turned_away(&self) -> Option<&str> {
+        self.other_program.as_deref()
+    }
+
+    /// Forgets the refusals of the peers that `which` selects.
+    pub(in crate::node) fn forget_refusals(&mut self, which: impl Fn(NodeId) -> bool) {
+        self.standing.forget_refusals(which);
+    }
+
+    pub(in crate::node) fn leader_found(&mut self) {
+        self.standing.leader_found();
+    }
+
+    fn log_rival<S: StateMachine>(&mut self, out: &mut Outbox<S>) {
+        let rivals = &self.standing.rivals;
         if let Some(text) = rivals.warning() {
-            self.notices.warn_once(format!("this node {text}"), out);
+            out.warn_once(format!("this node {text}"));
         } else if let Some(why) = rivals.why_held().filter(|_| rivals.is_any_heard()) {
-            self.notices.warn_once(format!("this node does not serve: {why}"), out);
+            out.warn_once(format!("this node does not serve: {why}"));
         }
     }
 
     /// Learns from the `card` of a member of this node's cluster where that member and the leader are.
-    pub(in crate::node) fn take_hints(&mut self, card: &Card, out: &mut Actions<S>) {
-        let (now, standing) = (self.now.mono, &self.belonging.standing);
+    pub(in crate::node) fn take_hints<S: StateMachine>(&mut self, card: &Card, cx: &mut Talks<'_, S>) {
+        let (now, standing) = (cx.node.now.mono, &self.standing);
         if !standing.means(card) || standing.check_card(card, false).is_err() {
             return;
         }
         if super::can_be_dialled(&card.address) {
-            self.links.announce(card.node, &card.address, now);
+            cx.network.links.announce(card.node, &card.address, now);
         }
-        self.belonging.applying.note_card(card);
-        self.update_contacts(out);
+        self.applying.note_card(card);
+        self.update_contacts(cx);
         if let Some((leader, address)) = &card.leader
-            && self.links.link_of(*leader).is_none()
+            && cx.network.links.link_of(*leader).is_none()
         {
-            self.links.announce(*leader, address, now);
+            cx.network.links.announce(*leader, address, now);
         }
     }
 
     /// Reports that the peer at `address` has accepted a dial, whose TLS handshake is still to come.
-    #[doc(hidden)]
-    pub fn reach(&mut self, address: &str) {
-        self.belonging.standing.reach(address, self.now.mono);
+    pub(in crate::node) fn reach(&mut self, address: &str, now: Micros) {
+        self.standing.reach(address, now);
     }
 
     /// Handles a dial that has ended without an answer from `address`.
-    pub(in crate::node) fn miss(&mut self, address: &str, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        self.tell_standing(out, |standing| standing.miss(address, now));
+    pub(in crate::node) fn miss<S: StateMachine>(&mut self, address: &str, cx: &mut Talks<'_, S>) {
+        let now = cx.node.now.mono;
+        self.tell_standing(|standing| standing.miss(address, now), cx);
     }
 
     /// Turns a founder with an empty directory into a node that joins, because a member of a cluster has spoken to it.
-    pub(in crate::node) fn give_up_founding(&mut self, out: &mut Actions<S>) {
-        if !self.startup.is_forming() {
-            self.tell_standing(out, super::Standing::give_up_founding);
+    pub(in crate::node) fn give_up_founding<S: StateMachine>(&mut self, cx: &mut Talks<'_, S>) {
+        if !cx.is_forming {
+            self.tell_standing(super::Standing::give_up_founding, cx);
         }
     }
 
     /// Gives the node's side an `input`, and acts if that changes the choice of an empty node.
-    fn tell_standing<R>(&mut self, out: &mut Actions<S>, input: impl FnOnce(&mut super::Standing) -> R) -> R {
-        let was_held = self.belonging.standing.rivals.holds_node();
-        self.belonging.standing.elapse(self.now.mono);
-        let before = self.belonging.standing.choice();
-        let result = input(&mut self.belonging.standing);
-        if was_held {
-            self.check_formation(out);
-        }
-        self.follow_choice(before, out);
-        result
+    fn tell_standing<S: StateMachine>(
+        &mut self,
+        input: impl FnOnce(&mut super::Standing),
+        cx: &mut Talks<'_, S>,
+    ) {
+        self.standing.elapse(cx.node.now.mono);
+        let before = self.standing.choice();
+        input(&mut self.standing);
+        self.follow_choice(before, cx);
     }
 
-    fn follow_choice(&mut self, before: Option<Choice>, out: &mut Actions<S>) {
-        let choice = self.belonging.standing.choice();
+    fn follow_choice<S: StateMachine>(&mut self, before: Option<Choice>, cx: &mut Talks<'_, S>) {
+        let choice = self.standing.choice();
         if choice == before {
             return;
         }
         if before.is_none() {
-            out.push(Action::Note(Note("the cluster exists already; this node waits to be added".into())));
+            cx.out.note("the cluster exists already; this node waits to be added".into());
         }
         if before.is_none() || matches!(choice, Some(Choice::Join(_))) {
-            self.links.redial_now(self.now.mono);
+            cx.network.links.redial_now(cx.node.now.mono);
         }
         if let Some(Choice::Halt(peer)) = choice {
-            self.fault = Some(Fault::Directory(format!(
+            cx.out.halt(Fault::Directory(format!(
                 "this node's data belongs to another cluster than node {peer}, and was not changed; start with the \
                  right database and directory, or stop node {peer} if it is left over from an earlier cluster"
             )));
         }
-        self.belonging.applying.due_at = Some(0);
+        self.applying.due_at = Some(0);
     }
 
     /// Handles a refusal of this node by the sender of `card`.
     #[cold]
-    pub(in crate::node) fn refused(
+    pub(in crate::node) fn refused<S: StateMachine>(
         &mut self,
         card: &Card,
         (text, severity): (String, Severity),
         dialled: Option<&str>,
-        out: &mut Actions<S>,
-    ) {
-        self.log_refusal(card.node, &text, severity, out);
-        if self.startup.is_forming() {
-            return;
+        cx: &mut Talks<'_, S>,
+    ) -> Sequel {
+        self.log_refusal(card.node, &text, severity, cx);
+        if cx.is_forming {
+            return Sequel::None;
         }
-        let connected = Vec::from_iter(self.links.open().map(|it| it.0));
+        let connected = Vec::from_iter(cx.network.links.open().map(|it| it.0));
         let refusal = Refusal {
             card,
             severity,
             dialled,
-            peers: self.links.members().count(),
+            peers: cx.network.links.members().count(),
             connected: &connected,
-            patience: self.config.raft.election_timeout.saturating_mul(2),
+            patience: cx.node.config.raft.election_timeout.saturating_mul(2),
         };
-        let (now, before) = (self.now.mono, self.belonging.standing.choice());
-        let consequence = self.with_log(|standing, log| standing.refused(&refusal, log, now));
-        self.follow_choice(before, out);
+        let (now, before) = (cx.node.now.mono, self.standing.choice());
+        let consequence = self.standing.refused(&refusal, log(cx.scene()).as_ref(), now);
+        self.follow_choice(before, cx);
         match consequence {
             Consequence::None => {}
-            Consequence::Repair => self.begin_repair_as_empty(out),
-            Consequence::Fenced => self.fault = Some(Fault::Fenced(text)),
-            Consequence::Removed => self.halt_as_removed(),
+            Consequence::Repair => return Sequel::Repair,
+            Consequence::Fenced => cx.out.halt(Fault::Fenced(text)),
+            Consequence::Removed => return Sequel::Removed,
             Consequence::Superseded => {
-                let (id, address) = (self.config.raft.id, &card.stored);
-                self.fault = Some(Fault::Fenced(format!(
+                let (id, address) = (cx.node.id(), &card.stored);
+                cx.out.halt(Fault::Fenced(format!(
                     "another machine at {address:?} has replaced node {id}, whose old data stays in this directory; leave this \
                      node off. To bring node {id} back here, stop the other machine, and start with an empty directory"
                 )));
             }
             Consequence::Replaced => {
-                if !self.promises.began_alone {
-                    self.note_loss(format!("node {} knows this node with a newer disk", card.node));
+                if !cx.promises.began_alone() {
+                    cx.out.note_loss(format!("node {} knows this node with a newer disk", card.node));
                 }
-                self.fault = Some(Fault::Fenced(text));
+                cx.out.halt(Fault::Fenced(text));
             }
         }
+        Sequel::None
     }
 
     /// Logs a refusal, unless this node needs no operator to overcome it.
-    fn log_refusal(&mut self, peer: NodeId, text: &str, severity: Severity, out: &mut Actions<S>) {
-        let (id, advice, is_empty) = (self.config.raft.id, self.options.advice, self.member.is_none());
+    fn log_refusal<S: StateMachine>(
+        &mut self,
+        peer: NodeId,
+        text: &str,
+        severity: Severity,
+        cx: &mut Talks<'_, S>,
+    ) {
+        let (id, advice, is_empty) = (cx.node.id(), cx.node.options.advice, cx.member.is_none());
         let warning = match severity {
             // Such a node asks to be added, and logs what it waits for if that takes long.
-            Severity::Stranger(_) if is_empty && self.belonging.standing.settings().wish.is_firm() => return,
+            Severity::Stranger(_) if is_empty && self.standing.settings().wish.is_firm() => return,
             // Every member rejects a node that has not been added yet. Use the same text for all of them, so
             // that it is logged only once.
             Severity::Stranger(_) if is_empty && self.founding().is_joining() => {
@@ -188,65 +300,47 @@ impl<S: StateMachine> Node<S> {
             // Such a node repairs itself, or halts with advice of its own.
             Severity::Replaced(_) if !is_empty => return,
             // The peer's text advises a restore or a replacement by hand, which would only disturb the repair.
-            Severity::Replaced(_) if self.options.repairs_itself => {
+            Severity::Replaced(_) if cx.node.options.repairs_itself => {
                 format!(
                     "node {peer} knows this node with another disk; self-repair needs no command for that"
                 )
             }
             _ => format!("node {peer} refuses this node: {text}"),
         };
-        self.notices.warn_once(warning, out);
-    }
-
-    /// Returns whether the configuration at the committed index `commit` lists this node with its current disk
-    /// id.
-    pub(in crate::node) fn is_member_at(&self, commit: LogIndex) -> bool {
-        let Some(raft) = self.replica().map(|it| it.raft()) else { return false };
-        raft.configurations(commit).next().is_some_and(|it| it.names(self.config.raft.id, raft.disk()))
+        cx.out.warn_once(warning);
     }
 
     /// Returns whether this node is not a member, according to its own configuration or to most of its peers.
     /// No leader will contact such a node, so its requests need not wait for a leader.
-    pub(in crate::node) fn is_outsider(&self) -> bool {
-        let Some(member) = &self.member else {
-            return self.phase == Phase::Forming && self.founding().is_joining();
+    pub(in crate::node) fn is_outsider<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
+        let Some(member) = &scene.member else {
+            return scene.node.phase == Phase::Forming && self.founding().is_joining();
         };
         let known = member.replica.raft().acquaintances();
-        let is_absent = !known.is_empty() && !known.contains_key(&self.config.raft.id);
-        is_absent || self.belonging.standing.is_unknown_to_most(self.links.members().count())
-    }
-
-    /// Halts this node if the Raft core reports that its removal is final. The members would neither send to it
-    /// nor listen to it.
-    pub(in crate::node) fn check_removed(&mut self) {
-        if self.replica().is_some_and(|it| it.raft().is_removed()) {
-            self.halt_as_removed();
-        }
+        let is_absent = !known.is_empty() && !known.contains_key(&scene.node.id());
+        is_absent || self.standing.is_unknown_to_most(scene.links.members().count())
     }
 
     /// Halts this node with a message that explains how to add it again.
-    pub(in crate::node) fn halt_as_removed(&mut self) {
-        if self.defer_halt_for_successor() {
-            return;
-        }
-        let id = self.config.raft.id;
-        self.belonging.is_removed = true;
-        self.fault = Some(Fault::Fenced(format!(
+    pub(in crate::node) fn halt_as_removed<S: StateMachine>(&mut self, cx: &mut Talks<'_, S>) {
+        let id = cx.node.id();
+        self.is_removed = true;
+        cx.out.halt(Fault::Fenced(format!(
             "node {id} was removed from the cluster; to bring it back, start it with an empty directory; if an \
              operator has removed it, also add it again"
         )));
     }
 
     /// Returns a sentence about this node if its settings could found a second cluster.
-    pub(in crate::node) fn founding_risk(&self) -> Option<String> {
-        self.belonging.standing.founding_risk(&self.roster.configuration)
+    pub(in crate::node) fn founding_risk<S: StateMachine>(&self, scene: Scene<'_, S>) -> Option<String> {
+        self.standing.founding_risk(&scene.network.roster().configuration)
     }
 
     /// Logs the [risk of a second cluster](Self::founding_risk), once in the life of the process.
-    pub(in crate::node) fn warn_of_settings(&mut self, out: &mut Actions<S>) {
-        if let Some(risk) = self.founding_risk().filter(|_| !self.belonging.has_warned) {
-            self.belonging.has_warned = true;
-            out.warn(format!("this node {risk}"));
+    pub(in crate::node) fn warn_of_settings<S: StateMachine>(&mut self, cx: &mut Talks<'_, S>) {
+        if let Some(risk) = self.founding_risk(cx.scene()).filter(|_| !self.has_warned) {
+            self.has_warned = true;
+            cx.out.warn(format!("this node {risk}"));
         }
     }
 }

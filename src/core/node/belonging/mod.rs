@@ -48,6 +48,7 @@
 //! | `settings.rs` | the settings that both machines depend on |
 //! | `standing.rs` | the node's side, with `choice.rs`, `founding.rs`, `greeting.rs`, `refusals.rs` and `rivals.rs` |
 //! | `admission.rs`, `records.rs` | the leader's side, and what it keeps in the catalog |
+//! | `forming.rs` | tells the node's side what the start has found, and how far the formation is |
 //! | `meeting.rs` | passes handshakes to the node's side |
 //! | `applying.rs` | brings a node's application to the leader |
 //! | `leading.rs` | passes applications to the leader's side, and takes its steps |
@@ -59,6 +60,7 @@ mod admission;
 mod applying;
 mod callbacks;
 mod choice;
+mod forming;
 mod founding;
 mod greeting;
 mod leading;
@@ -76,34 +78,95 @@ mod tests;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
+use self::settings::Settings;
+use self::standing::{Log, Standing};
+use super::context::{Scene, Situation};
+use super::guards::promises::Promises;
+use super::lifecycle::floor::Floor;
+use super::network::Network;
+use super::outbox::Outbox;
+use super::{Config, Member, Options};
+use crate::gather::gather;
+use crate::replica::{Replica, StateMachine};
+use crate::time::{Micros, earliest};
+
 pub(super) use callbacks::Intake;
 pub use founding::Founded;
 pub(super) use founding::Founding;
 pub(super) use greeting::{Known, Rejection};
+pub(super) use leading::has_seat;
 pub(super) use settings::{can_be_dialled, check_name, check_peers};
 pub(super) use standing::Lack;
-
-use self::settings::Settings;
-use self::standing::{Log, Standing};
-use super::{Actions, Config, Node, Options};
-use crate::gather::gather;
-use crate::raft::NodeId;
-use crate::replica::StateMachine;
-use crate::time::{Micros, earliest};
 
 /// The time between two looks at something that is expected soon.
 pub(super) const PAUSE: Micros = 20_000;
 
+/// What this room may use of a node. Unlike a [`Context`](super::context::Context), it can dial and hold connections, but it
+/// can only read the replica.
+pub(super) struct Talks<'a, S: StateMachine> {
+    pub(super) node: &'a Situation,
+    pub(super) network: &'a mut Network,
+    pub(super) floor: &'a Floor,
+    pub(super) member: Option<&'a Member<S>>,
+    pub(super) promises: &'a Promises,
+    pub(super) is_disk_full: bool,
+    /// Whether a job is making the empty directory part of a cluster.
+    pub(super) is_forming: bool,
+    pub(super) out: &'a mut Outbox<S>,
+}
+
+impl<'a, S: StateMachine> Talks<'a, S> {
+    fn replica(&self) -> Option<&'a Replica<S>> {
+        self.member.map(|it| &it.replica)
+    }
+
+    fn scene(&self) -> Scene<'_, S> {
+        Scene {
+            node: self.node,
+            network: self.network,
+            links: &self.network.links,
+            floor: self.floor,
+            member: self.member,
+        }
+    }
+}
+
+/// What the node must do after its side has heard from the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[must_use]
+pub(super) enum Sequel {
+    None,
+    /// The cluster knows this empty node with another disk, so the node's repair begins.
+    Repair,
+    /// The node was removed, and halts as soon as no successor needs it.
+    Removed,
+}
+
+/// Returns what the node's side needs to know of the log, or `None` while the directory is empty.
+fn log<S: StateMachine>(scene: Scene<'_, S>) -> Option<Log<'_>> {
+    let raft = scene.raft()?;
+    let commit = raft.status().commit;
+    Some(Log {
+        committed: raft.configurations(commit).next()?,
+        commit,
+        has_leader: scene.node.leader.is_some(),
+        is_cut_off: scene.network.is_cut_off(scene.node),
+        was_removed: raft.was_removed(),
+    })
+}
+
 /// What a node keeps about its place in a cluster.
 #[derive(Debug)]
 pub(super) struct Belonging {
-    pub(super) standing: Standing,
-    pub(super) applying: applying::Applying,
-    pub(super) leading: leading::Leading,
-    /// The nodes that this node dials although they are no members, with their addresses.
-    pub(super) contacts: BTreeMap<NodeId, String>,
+    standing: Standing,
+    applying: applying::Applying,
+    leading: leading::Leading,
+    /// Whether the directory was restored or recovered, and had not served before this start.
+    is_restored: bool,
+    /// Why the last node of another program was turned away.
+    other_program: Option<String>,
     /// Whether the node halts because it was removed.
-    pub(super) is_removed: bool,
+    is_removed: bool,
     has_warned: bool,
 }
 
@@ -113,7 +176,8 @@ impl Belonging {
             standing: Standing::new(Settings::new(config, &Options::default())),
             applying: applying::Applying::default(),
             leading: leading::Leading::default(),
-            contacts: BTreeMap::new(),
+            is_restored: false,
+            other_program: None,
             is_removed: false,
             has_warned: false,
         }
@@ -124,77 +188,63 @@ impl Belonging {
     pub(super) fn due_at(&self) -> Option<Micros> {
         earliest([self.applying.due_at, self.leading.due_at, self.standing.wake_at()])
     }
-}
 
-impl<S: StateMachine> Node<S> {
     /// Starts the node's side with the settings, which cannot change once the directory has been read.
-    pub(super) fn fix_settings(&mut self) {
-        self.belonging.standing = Standing::new(Settings::new(&self.config, &self.options));
+    pub(super) fn fix_settings(&mut self, node: &Situation) {
+        self.standing = Standing::new(Settings::new(&node.config, &node.options));
     }
 
     #[inline]
     pub(super) const fn founding(&self) -> &Founding {
-        &self.belonging.standing.founding
+        &self.standing.founding
+    }
+
+    pub(super) const fn standing(&self) -> &Standing {
+        &self.standing
+    }
+
+    pub(super) const fn is_removed(&self) -> bool {
+        self.is_removed
+    }
+
+    /// Makes the node's side look at its application in this step.
+    pub(super) const fn apply_now(&mut self) {
+        self.applying.due_at = Some(0);
+    }
+
+    /// Lets time pass at the node's side.
+    pub(super) fn elapse(&mut self, now: Micros) {
+        self.standing.elapse(now);
+    }
+
+    /// Returns whether the leader's side has work to do. The caller must then have it done.
+    pub(super) fn take_leading_turn(&mut self, now: Micros) -> bool {
+        self.leading.due_at.take_if(|at| *at <= now).is_some()
+    }
+
+    /// Does the work of the node's side that is due, and brings the nodes that either side dials up to date.
+    pub(super) fn tend_own_side<S: StateMachine>(&mut self, cx: &mut Talks<'_, S>) -> Sequel {
+        let is_due = self.applying.due_at.take_if(|at| *at <= cx.node.now.mono).is_some();
+        let sequel = if is_due { self.tend_application(cx) } else { Sequel::None };
+        self.update_contacts(cx);
+        sequel
     }
 
     /// Makes both sides look at the cluster in this step. Called when the membership or the leader has changed, and once
     /// a second.
     #[cold]
-    pub(super) fn review_belonging(&mut self) {
-        self.with_log(|standing, log| log.map(|log| standing.follow(log)));
-        self.belonging.applying.due_at = Some(0);
-        self.belonging.leading.due_at = Some(0);
+    pub(super) fn review_belonging<S: StateMachine>(&mut self, scene: Scene<'_, S>) {
+        if let Some(log) = log(scene) {
+            self.standing.follow(&log);
+        }
+        self.applying.due_at = Some(0);
+        self.leading.due_at = Some(0);
     }
 
-    /// Does the work of both sides that is [due](Belonging::due_at).
-    #[cold]
-    pub(super) fn tend_belonging(&mut self, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        self.belonging.standing.elapse(now);
-        self.links.is_seeking = self.member.is_none() && self.founding().is_joining();
-        self.advance_formation(out);
-        self.check_formation(out);
-        if self.belonging.leading.due_at.take_if(|at| *at <= now).is_some() {
-            self.tend_applicants(out);
-        }
-        if self.belonging.applying.due_at.take_if(|at| *at <= now).is_some() {
-            self.tend_application(out);
-        }
-        self.update_contacts(out);
-    }
-
-    fn update_contacts(&mut self, out: &mut Actions<S>) {
-        let watched = self.log().map(|log| self.belonging.standing.watched_peers(&log)).unwrap_or_default();
+    fn update_contacts<S: StateMachine>(&mut self, cx: &mut Talks<'_, S>) {
+        let watched = log(cx.scene()).map(|log| self.standing.watched_peers(&log)).unwrap_or_default();
         let contacts: BTreeMap<_, _> =
-            gather(watched.into_iter().chain(self.helpers()).chain(self.expected_nodes()));
-        if self.belonging.contacts != contacts {
-            self.belonging.contacts = contacts;
-            self.update_peers(out);
-        }
-    }
-
-    /// Returns what the node's side needs to know of the log, or `None` while the directory is empty.
-    fn log(&self) -> Option<Log<'_>> {
-        let raft = self.replica()?.raft();
-        let commit = raft.status().commit;
-        Some(Log {
-            committed: raft.configurations(commit).next()?,
-            commit,
-            has_leader: self.leader.is_some(),
-            is_cut_off: self.is_cut_off(),
-            was_removed: raft.was_removed(),
-        })
-    }
-
-    /// Gives the node's side an input that depends on the log.
-    fn with_log<R>(&mut self, input: impl FnOnce(&mut Standing, Option<&Log<'_>>) -> R) -> R {
-        let nobody = crate::raft::Configuration::default();
-        let log = self.log().map(|it| Log { committed: &nobody, ..it });
-        // The membership is borrowed again from its field, so that the machine can be borrowed beside it.
-        let raft = self.member.as_ref().map(|it| it.replica.raft());
-        let log = log
-            .zip(raft)
-            .and_then(|(log, raft)| Some(Log { committed: raft.configurations(log.commit).next()?, ..log }));
-        input(&mut self.belonging.standing, log.as_ref())
+            gather(watched.into_iter().chain(self.helpers(cx)).chain(self.expected_nodes(cx.scene())));
+        cx.network.set_contacts(contacts, cx.node, cx.member.map(|it| it.replica.raft()));
     }
 }

@@ -70,10 +70,10 @@ pub(in crate::node) struct Standing {
     pub(super) disk: DiskId,
     /// `None` while the directory is empty.
     pub(super) cluster: Option<ClusterId>,
-    pub(in crate::node) founding: Founding,
+    pub(super) founding: Founding,
     pub(super) evidence: Evidence,
     pub(super) refusals: Refusals,
-    pub(in crate::node) rivals: Rivals,
+    pub(super) rivals: Rivals,
     /// Whether this founder has accepted a call to found.
     is_asked: bool,
     /// The time before which this founder does not found.
@@ -104,6 +104,11 @@ impl Standing {
             is_settled: false,
             is_leaving: false,
         }
+    }
+
+    /// Returns a warning if another cluster with this node's name is heard.
+    pub(in crate::node) fn rival_warning(&self) -> Option<String> {
+        self.rivals.warning()
     }
 
     pub(in crate::node) fn settings(&self) -> &Settings {

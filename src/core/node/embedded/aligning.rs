@@ -16,7 +16,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             self.early.push(refusal(tag, Refused::Busy));
         } else {
             self.aligning = Some(tag);
-            self.node.order_alignment();
+            self.node.divergence.order_alignment(&mut lend!(self.node));
             self.is_stirred = true;
         }
     }
@@ -27,9 +27,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
         if self.aligning.is_none() {
             return;
         } else if self.stage != Stage::Serving {
-            self.node.give_up_overwriting("this node stops; start it");
+            self.node.divergence.give_up_overwriting("this node stops; start it", &mut lend!(self.node));
         }
-        if let Some(result) = self.node.alignment_result() {
+        if let Some(result) = self.node.divergence.alignment_result() {
             let result = result.map(|()| Outcome::Applied(self.applied())).map_err(CallError::NotAligned);
             out.extend(self.aligning.take().map(|tag| Action::Done { tag, result }));
         }

@@ -143,10 +143,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Gives the node each connection for which it waits.
     fn serve_dials(&mut self) {
         while let Some(at) =
-            self.dials.attempts.iter().position(|it| self.dials.can_use(it, &self.node.links))
+            self.dials.attempts.iter().position(|it| self.dials.can_use(it, &self.node.network.links))
         {
             let Attempt { link, peer, address, .. } = self.dials.attempts.remove(at);
-            self.node.links.redirect(peer, &address);
+            self.node.network.links.redirect(peer, &address);
             self.dials.awaited.remove(&peer);
             self.dials.warned.remove(&Some(peer));
             self.events.push(self.links.open(link, Some(peer)));

@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::local::INTERVAL;
 use super::{Embedded, Stage};
+use crate::node::lifecycle::upgrade;
 use crate::node::metrics::{self, Page};
 use crate::node::{Diagnosis, Event, Vitals};
 use crate::raft::{LogIndex, Version};
@@ -100,9 +101,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns what a [door](crate::remote::Door) must know about this node. This is cheap enough for every step.
     pub fn standing(&self) -> Standing {
         Standing {
-            cluster: self.node.identity.and_then(|it| it.cluster),
+            cluster: self.node.situation.identity.and_then(|it| it.cluster),
             // The door then sends its clients to other nodes.
-            has_leader: self.node.leader().is_some() && !self.node.is_doubted(),
+            has_leader: self.node.leader().is_some() && !self.node.scene().is_doubted(),
             version: self.node.version(),
             applied: self.applied(),
         }
@@ -111,17 +112,20 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns the node's condition as of its last step.
     pub fn health(&self) -> Health {
         let (node, since) = (&self.node, |at| Duration::from_micros(self.now.mono.saturating_sub(at)));
-        let moved = node.outdated_address().map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
+        let moved = node.belonging.outdated_address(node.scene()).map(|at| format!("the cluster knows this node at {at:?}; if it has moved, and the leader does not store that, call \
                  Handle::change_members with MemberChange::Readdress"));
-        let repair = node.led_repair().map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
+        let repair = node
+            .belonging
+            .led_repair(node.scene())
+            .map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
         let plain = self.plain_warning().map(String::from);
-        let upgrade = node.due_upgrade().map(|it| {
+        let upgrade = upgrade::due_upgrade(&node.divergence, node.scene()).map(|it| {
             format!("all members support version {it}; once you need no way back to the earlier build, call Handle::upgrade")
         });
         let status = node.status_without_state();
-        let diagnosis = Diagnosis::new(&status, node.reports(), node.looks_full());
+        let diagnosis = Diagnosis::new(&status, node.reports(), node.files.looks_full(node.scene()));
         let of_cluster = if self.pulse.troubled >= LASTING { diagnosis.warnings() } else { Vec::new() };
-        let difference = node.differences().next();
+        let difference = node.divergence.differences(node.scene()).next();
         Health {
             not_ready: self.why_not_ready(),
             needed: diagnosis
@@ -130,7 +134,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             lag: node.replica().map_or(0, |it| it.status().commit.saturating_sub(self.applied())),
             age: self.local.confirmed_at().map(since),
             last_contact: self.contact_at.map(since),
-            failed_snapshots: node.counters.snapshots_failed,
+            failed_snapshots: node.out.counters.snapshots_failed,
             has_diverged: difference.is_some(),
             warnings: node
                 .warnings()
@@ -166,7 +170,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
     #[cold]
     pub(super) fn take_pulse(&mut self) {
         let (node, status) = (&self.node, self.node.status_without_state());
-        let is_well = Diagnosis::new(&status, node.reports(), node.looks_full()).warnings().is_empty();
+        let is_well = Diagnosis::new(&status, node.reports(), node.files.looks_full(node.scene()))
+            .warnings()
+            .is_empty();
         let is_regular = self.pulse.next_at > 0;
         self.pulse.troubled = if is_well { 0 } else { self.pulse.troubled.saturating_add(is_regular.into()) };
         self.pulse.next_at = self.now.mono.saturating_add(INTERVAL);
@@ -178,12 +184,17 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// result of [`health`](Self::health).
     pub fn metrics(&self, health: &Health) -> String {
         let (node, mut page) = (&self.node, Page::default());
-        let mut vitals =
-            Vitals { repair: node.own_repair().or_else(|| node.led_repair()), ..Vitals::default() };
-        node.report_scrubs(&mut vitals);
+        let mut vitals = Vitals {
+            repair: node
+                .rejoining
+                .own_repair(&node.situation)
+                .or_else(|| node.belonging.led_repair(node.scene())),
+            ..Vitals::default()
+        };
+        node.files.report_scrubs(&mut vitals, &node.out.counters, &node.situation);
         page.ready(health.is_ready());
-        page.node(&node.status(), &vitals, node.looks_full());
-        let reasons = [("no-leader", node.leader().is_none()), ("disk-full", node.is_disk_full())];
+        page.node(&node.status(), &vitals, node.files.looks_full(node.scene()));
+        let reasons = [("no-leader", node.leader().is_none()), ("disk-full", node.gauges().is_disk_full())];
         page.refusals(reasons.map(|(reason, holds)| (reason, holds.into())));
         let bytes = node.replica().map_or(0, |it| it.usage().bytes.unwrap_or(it.raft().snapshot_len()));
         page.one("quorate_data_bytes", "The size of the state, or of its last snapshot.", bytes);

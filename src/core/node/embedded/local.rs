@@ -150,7 +150,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn begin_local(&mut self, tag: T, purpose: Purpose, freshness: Freshness) {
         if self.stage != Stage::Serving {
             return self.early.push(refusal(tag, Refused::Stopping));
-        } else if self.node.is_doubted() {
+        } else if self.node.scene().is_doubted() {
             return self.early.push(refusal(tag, Refused::Doubted));
         }
         self.local.arrived.push((tag, purpose, freshness));

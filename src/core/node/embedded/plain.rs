@@ -62,7 +62,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     #[cold]
     pub(super) fn proves_plain_peer(&self, frame: &Bytes) -> bool {
         let Ok((PeerMessage::Hello(facts), _)) = PeerMessage::open(frame) else { return false };
-        let is_member = self.node.roster.configuration.names(facts.node, facts.disk);
+        let is_member = self.node.network.roster().configuration.names(facts.node, facts.disk);
         is_member && Announcement::read(frame).is_some_and(|(it, _)| self.plain_peers.admits(it.can_do))
     }
 

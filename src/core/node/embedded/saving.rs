@@ -34,7 +34,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             _ if self.stage != Stage::Serving => self.early.push(refusal(tag, Refused::Stopping)),
             _ if self.saving.calls.len() >= MAX_CALLERS => self.early.push(refusal(tag, Refused::Busy)),
             0 => self.early.push(refusal(tag, Refused::NoLeader)),
-            index => self.saving.calls.push((tag, index, self.node.counters.snapshots_failed)),
+            index => self.saving.calls.push((tag, index, self.node.out.counters.snapshots_failed)),
         }
         self.saving.wake_at = Some(0);
     }
@@ -51,10 +51,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let (saved, calls) =
             (replica.status().snapshot.map_or(0, |it| it.last.index), &mut self.saving.calls);
         for (tag, index, _) in
-            calls.extract_if(.., |it| it.1 <= saved || it.2 < self.node.counters.snapshots_failed)
+            calls.extract_if(.., |it| it.1 <= saved || it.2 < self.node.out.counters.snapshots_failed)
         {
             let why = || {
-                self.node.snapshot_trouble().unwrap_or_else(|| "cannot save a snapshot; see its log".into())
+                self.node
+                    .files
+                    .snapshot_trouble(self.node.scene())
+                    .unwrap_or_else(|| "cannot save a snapshot; see its log".into())
             };
             let result =
                 if index <= saved { Ok(Outcome::Applied(saved)) } else { Err(CallError::NotSaved(why())) };

@@ -70,7 +70,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     #[inline]
     pub(super) fn tend_gate(&mut self) {
         let Some(gate) = &self.gate else { return };
-        let is_condemned = self.node.verdict.is_some() || self.node.promises.is_halting();
+        let is_condemned = self.node.out.is_condemned() || self.node.promises.is_halting();
         match &mut self.node.member {
             Some(member) if is_condemned => member.replica.close_gate(),
             Some(member) => member.replica.share(gate),

@@ -13,13 +13,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::Files;
 use super::job::Work;
-use crate::node::{Action, Actions, Diagnosis, Job, Node, Vitals};
+use crate::node::Vitals;
+use crate::node::context::{Context, Situation};
+use crate::node::outbox::Outbox;
 use crate::replica::{self, Condition, Damaged, SharedDatabase, StateMachine};
 
 /// What a node knows about the condition of its database.
-pub(in crate::node) struct Checkups {
-    pub(in crate::node) database: Arc<dyn SharedDatabase>,
+pub(super) struct Checkups {
+    pub(super) database: Arc<dyn SharedDatabase>,
     /// `None` before the first checkup has ended.
     last: Option<Condition>,
     is_running: bool,
@@ -38,15 +41,14 @@ impl Checkup {
 }
 
 impl Checkups {
-    pub(in crate::node) fn of(database: Arc<dyn SharedDatabase>) -> Box<Self> {
+    pub(super) fn of(database: Arc<dyn SharedDatabase>) -> Box<Self> {
         Box::new(Self { database, last: None, is_running: false })
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl<S: StateMachine> Files<S> {
     /// Returns the side of the node's database that any thread may use, if it has such a side.
-    #[doc(hidden)]
-    pub fn shared_database(&self) -> Option<&Arc<dyn SharedDatabase>> {
+    pub(in crate::node) fn shared_database(&self) -> Option<&Arc<dyn SharedDatabase>> {
         self.checkups.as_ref().map(|it| &it.database)
     }
 
@@ -58,7 +60,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Starts a checkup, and adds the findings of the last one to this node's health report.
-    pub(in crate::node) fn check_database(&mut self, own: &mut Vitals, out: &mut Actions<S>) {
+    pub(in crate::node) fn check_database(&mut self, own: &mut Vitals, out: &mut Outbox<S>) {
         let Some(checkups) = &mut self.checkups else { return };
         if let Some(last) = &checkups.last {
             own.engine = Some(last.engine.clone());
@@ -67,57 +69,52 @@ impl<S: StateMachine> Node<S> {
         if !mem::replace(&mut checkups.is_running, true) {
             let checkup =
                 Checkup { database: Arc::clone(&checkups.database), condition: Condition::default() };
-            out.push(Action::Job(Job::new(Work::Checkup(checkup))));
+            out.start(Work::Checkup(checkup));
         }
     }
 
-    pub(in crate::node) fn database_checked(&mut self, checkup: Checkup, out: &mut Actions<S>) {
-        let (Some(checkups), Some(member)) = (&mut self.checkups, &mut self.member) else { return };
+    /// Handles the end of a checkup. Returns damage that an earlier checkup has found too. By then the peers have this
+    /// node's report, and this node has theirs.
+    pub(in crate::node) fn database_checked(
+        &mut self,
+        checkup: Checkup,
+        cx: &mut Context<'_, S>,
+    ) -> Option<Damaged> {
+        let (Some(checkups), Some(member)) = (&mut self.checkups, &mut cx.member) else { return None };
         let mut new = checkup.condition;
         // A database that waits for its copy is being cured already.
         new.damage.take_if(|_| member.replica.is_database_outdated());
         member.replica.set_damaged(new.damage.is_some());
         if new.is_missing {
-            self.inbox.push(replica::Event::TakeSnapshot);
+            cx.out.inbox.push(replica::Event::TakeSnapshot);
         }
         self.space.lacks_database = new.is_missing;
         let (warnings, damage) = (new.warnings.clone(), new.damage.clone());
         checkups.is_running = false;
         let old = checkups.last.replace(new);
-        self.refresh_space();
+        self.refresh_space(cx);
         // A start reads the log, but not the database. A node that restarts every day would never scrub it.
-        if old.is_none() && self.options.scrub_interval.is_some() {
-            self.start_scrub();
+        if old.is_none() && cx.node.options.scrub_interval.is_some() {
+            self.start_scrub(cx);
         }
         let old = old.unwrap_or_default();
         for text in warnings.iter().filter(|it| !old.warnings.contains(it)) {
-            out.warn(format!("this node {text}"));
+            cx.out.warn(format!("this node {text}"));
         }
         match (old.damage, damage) {
             (None, Some(damage)) => {
-                self.counters.damaged_files += 1;
-                self.timers.is_replica_due = true;
-                out.warn(format!("this node {}", self.describe_damage(&damage)));
+                cx.out.counters.damaged_files += 1;
+                cx.out.is_replica_due = true;
+                cx.out.warn(format!("this node {}", self.describe_damage(&damage, cx.node)));
+                None
             }
-            // By now the peers have this node's report, and this node has theirs.
-            (Some(_), Some(damage)) if self.may_replace_damaged_database() => {
-                self.database_failed(Box::new(damage));
-            }
-            (_, None) | (Some(_), Some(_)) => {}
+            (Some(_), damage) => damage,
+            (None, None) => None,
         }
     }
 
-    fn may_replace_damaged_database(&self) -> bool {
-        let (own, reports, status) = (self.config.raft.id, self.reports(), self.status_without_state());
-        let is_damaged = |id| reports.vitals.get(&id).is_some_and(|it| it.has_damaged_database);
-        let can_wait = Diagnosis::new(&status, reports, self.looks_full()).why_needed().is_some()
-            || self.leader.is_none_or(|it| it == own || is_damaged(it))
-            || status.connected.iter().any(|it| *it < own && is_damaged(*it));
-        self.options.repairs_itself && (!can_wait || planted!("damaged-database-costs-the-majority"))
-    }
-
-    fn describe_damage(&self, Damaged(place): &Damaged) -> String {
-        let advice = if self.options.repairs_itself {
+    fn describe_damage(&self, Damaged(place): &Damaged, node: &Situation) -> String {
+        let advice = if node.options.repairs_itself {
             "it replaces the database by a copy as soon as a sound leader and a majority are up without it"
         } else {
             "replace the node, or turn Config::self_repair on"
@@ -126,8 +123,12 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the findings of the last checkup, each as the rest of a sentence that begins with this node.
-    pub(in crate::node) fn database_warnings(&self) -> Vec<String> {
+    pub(in crate::node) fn database_warnings(&self, node: &Situation) -> Vec<String> {
         let Some(last) = self.checkups.as_ref().and_then(|it| it.last.as_ref()) else { return Vec::new() };
-        last.damage.iter().map(|it| self.describe_damage(it)).chain(last.warnings.iter().cloned()).collect()
+        last.damage
+            .iter()
+            .map(|it| self.describe_damage(it, node))
+            .chain(last.warnings.iter().cloned())
+            .collect()
     }
 }

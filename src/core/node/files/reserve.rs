@@ -15,10 +15,13 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use core::sync::atomic::AtomicUsize;
+use core::sync::atomic::Ordering::Relaxed;
 
+use super::Files;
 use super::job::Work;
-use crate::node::{Action, Actions, Job, Member, Node};
+use crate::node::Member;
+use crate::node::context::{Context, Scene, Situation};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Exported, StateError, StateMachine, View};
 use crate::storage::{DiskError, DiskJob, DiskOp, DiskResult, FileName, SaveSnapshot};
@@ -147,10 +150,10 @@ fn lacks(missing: u64) -> String {
     )
 }
 
-impl<S: StateMachine> Node<S> {
+impl<S: StateMachine> Files<S> {
     /// Returns the number of bytes that must stay free beside a copy of `len` bytes.
-    pub(super) fn reserve(&self, len: u64) -> u64 {
-        self.config.segment_bytes.saturating_mul(2).saturating_add(RESERVE + len / SHARE)
+    pub(super) fn reserve(&self, len: u64, node: &Situation) -> u64 {
+        node.config.segment_bytes.saturating_mul(2).saturating_add(RESERVE + len / SHARE)
     }
 
     pub(super) fn free_bytes(&self) -> u64 {
@@ -158,83 +161,92 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the length below which a new copy fits, or `None` if the last attempt shows that none does.
-    pub(super) fn room_for_copy(&self) -> Option<u64> {
+    pub(super) fn room_for_copy(&self, node: &Situation) -> Option<u64> {
         planted!("copy-begins-without-space" => return Some(u64::MAX));
         let (free, shortage) = (self.free_bytes(), self.disk.copies.as_ref()?.reserve.shortage);
-        let may_try = shortage.is_none_or(|(needed, until)| free >= needed || self.now.mono >= until);
-        may_try.then(|| free.saturating_sub(self.reserve(0)) / (SHARE + 1) * SHARE)
+        let may_try = shortage.is_none_or(|(needed, until)| free >= needed || node.now.mono >= until);
+        may_try.then(|| free.saturating_sub(self.reserve(0, node)) / (SHARE + 1) * SHARE)
     }
 
     /// Logs that a copy was given up, and holds back the next attempt until `needed` bytes are free.
-    pub(super) fn note_shortage(&mut self, what: &str, needed: u64, free: u64, out: &mut Actions<S>) {
+    pub(super) fn note_shortage(&mut self, what: &str, needed: u64, free: u64, cx: &mut Context<'_, S>) {
         let Some(copies) = &mut self.disk.copies else { return };
         let needed = needed.max(free.saturating_add(SLICE));
-        copies.reserve.shortage = Some((needed, self.now.mono.saturating_add(RETRY)));
-        out.warn(format!(
+        copies.reserve.shortage = Some((needed, cx.node.now.mono.saturating_add(RETRY)));
+        cx.out.warn(format!(
             "this node {what} of its database, so a follower has to wait: {}",
             lacks(needed - free)
         ));
     }
 
     /// Lets a paused copy go on. Gives up that copy, or the finished copy, if the reserve is not free.
-    pub(super) fn guard_reserve(&mut self, out: &mut Actions<S>) {
+    pub(super) fn guard_reserve(&mut self, cx: &mut Context<'_, S>) {
         let Some(copies) = &mut self.disk.copies else { return };
         let (mut paused, before) = (copies.reserve.paused.take(), copies.reserve.free_before);
-        let missing =
-            self.reserve(paused.as_ref().map_or(0, |it| it.written)).saturating_sub(self.free_bytes());
-        let Some(Member { replica, .. }) = &mut self.member else { return };
+        let missing = self
+            .reserve(paused.as_ref().map_or(0, |it| it.written), cx.node)
+            .saturating_sub(self.free_bytes());
+        let Some(Member { replica, .. }) = &mut cx.member else { return };
         if missing > 0 {
             let kept = replica.raft().offered_snapshot().map(|it| it.len);
             if let Some(len) = kept.filter(|_| !planted!("kept-copy-fills-the-disk")) {
                 replica.withdraw_export();
                 let (needed, free) =
-                    (len.saturating_add(self.reserve(len)), len.saturating_add(self.free_bytes()));
-                self.note_shortage("has abandoned a copy", needed, free, out);
+                    (len.saturating_add(self.reserve(len, cx.node)), len.saturating_add(self.free_bytes()));
+                self.note_shortage("has abandoned a copy", needed, free, cx);
             }
             let running = paused.as_mut().filter(|_| !planted!("copy-fills-the-disk"));
             if running.is_some() {
-                self.note_shortage("has abandoned a copy", before.saturating_add(missing), before, out);
+                self.note_shortage("has abandoned a copy", before.saturating_add(missing), before, cx);
             }
             // After an error, the job drops its export and removes its file. The name in the error is not used.
             running
                 .into_iter()
                 .for_each(|it| it.paused = Some(Err(DiskError::NoSpace(FileName::SpareSnapshot))));
         }
-        paused.into_iter().for_each(|it| out.push(Action::Job(Job::new(Work::SaveCopy(it)))));
+        paused.into_iter().for_each(|it| cx.out.start(Work::SaveCopy(it)));
     }
 
     /// Asks for a report of the free space while something depends on it. An idle node has no other jobs.
-    pub(super) fn measure_space(&self, out: &mut Actions<S>) {
+    pub(super) fn measure_space(&self, cx: &mut Context<'_, S>) {
         let has_backup =
             self.disk.copies.as_ref().is_some_and(|it| Arc::strong_count(&it.reserve.free_kib) > 1);
-        if has_backup || self.copy_shortage().is_some() {
-            out.push(Action::Job(Job::new(Work::Measure)));
+        if has_backup || self.copy_shortage(cx.scene()).is_some() {
+            cx.out.start(Work::Measure);
         }
     }
 
     /// Describes why a follower gets no copy, as the rest of a sentence that begins with this node.
-    pub(super) fn copy_shortage(&self) -> Option<String> {
+    pub(super) fn copy_shortage(&self, scene: Scene<'_, S>) -> Option<String> {
         let (needed, _) = self.disk.copies.as_ref()?.reserve.shortage?;
         let missing = needed.checked_sub(self.free_bytes())?;
-        let is_awaited = self.replica()?.raft().is_snapshot_awaited();
+        let is_awaited = scene.replica()?.raft().is_snapshot_awaited();
         is_awaited.then(|| format!("cannot copy its database for a follower: {}", lacks(missing)))
     }
 
     /// Returns why this node has no space for the leader's copy from `offset` on. The import is taken to need as much
     /// space as the copy, because most databases keep their old data until its end.
-    pub(super) fn reception_shortage(&self, copy: &SnapshotMeta, offset: u64) -> Option<String> {
+    pub(super) fn reception_shortage(
+        &self,
+        copy: &SnapshotMeta,
+        offset: u64,
+        node: &Situation,
+    ) -> Option<String> {
         planted!("received-copy-fills-the-disk" => return None);
-        let needed = copy.len.saturating_mul(2).saturating_sub(offset).saturating_add(self.reserve(copy.len));
-        (self.has_database() && needed > self.free_bytes()).then(|| lacks(needed - self.free_bytes()))
+        let needed =
+            copy.len.saturating_mul(2).saturating_sub(offset).saturating_add(self.reserve(copy.len, node));
+        (node.has_database && needed > self.free_bytes()).then(|| lacks(needed - self.free_bytes()))
     }
 
     /// Returns the guard for a backup of a database that begins now. A backup checks its own guard at each read, so a
     /// driver needs this only to drop a backup that nobody reads.
-    #[doc(hidden)]
-    pub fn backup_guard(&self) -> Option<BackupGuard> {
+    pub(in crate::node) fn backup_guard(&self, node: &Situation) -> Option<BackupGuard> {
         planted!("backup-fills-the-disk" => return None);
         let (reserve, free) = (&self.disk.copies.as_ref()?.reserve, self.disk.free_bytes?);
         reserve.publish(free);
-        Some(BackupGuard { free_kib: Arc::clone(&reserve.free_kib), least: self.reserve(0).min(free / 2) })
+        Some(BackupGuard {
+            free_kib: Arc::clone(&reserve.free_kib),
+            least: self.reserve(0, node).min(free / 2),
+        })
     }
 }

@@ -10,10 +10,12 @@
 //! Every such node therefore keeps `Config::snapshot_log_bytes` of the log before its checkpoint, and a leader
 //! always prefers the log to a snapshot.
 
+use super::Files;
 use super::database::Copies;
 use super::disk::DiskWork;
 use super::job::Work;
-use crate::node::{Action, Actions, Config, Job, Member, Node};
+use crate::node::context::Context;
+use crate::node::{Config, Member};
 use crate::raft::{LogIndex, NodeId, Raft};
 use crate::replica::{self, StateMachine};
 use crate::storage::{Damage, FileName, LogWriter, ReadEntries};
@@ -30,7 +32,7 @@ const KEPT_SNAPSHOTS: u64 = 2;
 /// Returns the lowest index whose segment `log` must keep for a follower, if there is any. `free_bytes` is the
 /// free space on the disk, and `copies` is given if the state is on disk.
 #[cold]
-pub(in crate::node) fn needed_index(
+pub(super) fn needed_index(
     log: &LogWriter,
     raft: &Raft,
     config: &Config,
@@ -62,7 +64,7 @@ impl DiskWork {
     /// Tells the replica which entries can be read from the disk. Called whenever segments are given up, or
     /// the log switches to another snapshot.
     #[cold]
-    pub(in crate::node) fn offer_stored_log<S: StateMachine>(
+    pub(super) fn offer_stored_log<S: StateMachine>(
         &mut self,
         member: &mut Member<S>,
         config: &Config,
@@ -81,7 +83,7 @@ impl DiskWork {
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl<S: StateMachine> Files<S> {
     /// Starts a job that reads about `max_bytes` of the entries `from..=last` for the follower `to`.
     #[cold]
     pub(in crate::node) fn read_entries(
@@ -89,11 +91,11 @@ impl<S: StateMachine> Node<S> {
         to: NodeId,
         (from, last): (LogIndex, LogIndex),
         max_bytes: usize,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let Some(member) = &self.member else { return };
+        let Some(member) = &cx.member else { return };
         let read = member.log.read_entries(from, last, max_bytes);
-        out.push(Action::Job(Job::new(Work::ReadEntries { to, from, read })));
+        cx.out.start(Work::ReadEntries { to, from, read });
     }
 
     /// Passes the entries that a job has read to the replica.
@@ -105,18 +107,18 @@ impl<S: StateMachine> Node<S> {
         to: NodeId,
         from: LogIndex,
         read: ReadEntries,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let Some(member) = &mut self.member else { return };
+        let Some(member) = &mut cx.member else { return };
         let (entries, unreadable) = read.take();
-        self.counters.entries_read += entries.len() as u64;
-        self.inbox.push(replica::Event::EntriesRead { to, from, entries });
+        cx.out.counters.entries_read += entries.len() as u64;
+        cx.out.inbox.push(replica::Event::EntriesRead { to, from, entries });
         if let Some(segment) = unreadable.filter(|segment| member.log.stop_reading(*segment)) {
-            self.disk.offer_stored_log(member, &self.config, &self.options);
+            self.disk.offer_stored_log(member, &cx.node.config, &cx.node.options);
             if member.log.needs_segment(segment) {
                 self.damage_found(
                     &Damage::unreadable(FileName::Segment(segment), "a record cannot be read"),
-                    out,
+                    cx,
                 );
             }
         }

@@ -22,9 +22,12 @@ use core::mem;
 
 use bytes::Bytes;
 
+use super::Files;
 use super::job::Work;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Action, Actions, Fault, Job, Node, Note};
+use crate::node::context::{Context, Scene};
+use crate::node::outbox::Outbox;
+use crate::node::{Action, Fault};
 use crate::raft::{Message, NodeId, SnapshotId, SnapshotMeta, Term};
 use crate::replica::{self, Garbage, ReplicaRestorer, Restored, StateMachine};
 use crate::storage::{
@@ -37,13 +40,13 @@ use crate::storage::{
 const CHUNKS_PER_LOAD: u64 = 8;
 
 /// The state of the snapshot transfers that this node sends and receives.
-pub(in crate::node) struct Transfers<S: StateMachine> {
+pub(super) struct Transfers<S: StateMachine> {
     /// The snapshot that is being sent to each follower. Each file is pinned, so that the cleanup of old files
     /// does not remove it.
-    pub(in crate::node) sending: BTreeMap<NodeId, SnapshotId>,
+    pub(super) sending: BTreeMap<NodeId, SnapshotId>,
     /// The snapshot whose file a job is verifying at the moment.
     checking: Option<SnapshotId>,
-    pub(in crate::node) receiving: Option<Receiving<S>>,
+    pub(super) receiving: Option<Receiving<S>>,
     /// The number of the current attempt to receive a snapshot. The result of a job with another number belongs
     /// to an abandoned file, and is ignored.
     receptions: u64,
@@ -55,12 +58,12 @@ pub(in crate::node) struct Transfers<S: StateMachine> {
 
 /// A snapshot that is being received from the leader. Its state is loaded while the chunks arrive, so that
 /// little is left to load after the last chunk.
-pub(in crate::node) struct Receiving<S: StateMachine> {
-    pub(in crate::node) snapshot: SnapshotMeta,
+pub(super) struct Receiving<S: StateMachine> {
+    pub(super) snapshot: SnapshotMeta,
     /// The number of this attempt to receive the snapshot. It identifies the attempt's jobs, because an earlier
     /// attempt wrote a different file even if the snapshot was the same.
-    pub(in crate::node) number: u64,
-    pub(in crate::node) written: u64,
+    pub(super) number: u64,
+    pub(super) written: u64,
     load: Loading<S>,
 }
 
@@ -76,7 +79,7 @@ enum Loading<S: StateMachine> {
 }
 
 impl<S: StateMachine> Transfers<S> {
-    pub(in crate::node) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             sending: BTreeMap::new(),
             checking: None,
@@ -100,11 +103,7 @@ impl<S: StateMachine> Transfers<S> {
     }
 
     /// Releases the pinned snapshot files for which `select`, given the peer and the snapshot, returns `true`.
-    pub(in crate::node) fn unpin(
-        &mut self,
-        log: &mut LogWriter,
-        select: impl Fn(NodeId, SnapshotId) -> bool,
-    ) {
+    pub(super) fn unpin(&mut self, log: &mut LogWriter, select: impl Fn(NodeId, SnapshotId) -> bool) {
         self.sending.retain(|&peer, &mut snapshot| {
             let is_selected = select(peer, snapshot);
             if is_selected {
@@ -125,7 +124,7 @@ impl<S: StateMachine> Transfers<S> {
         identity: Option<&Identity>,
         snapshot: SnapshotMeta,
         early: Option<ReplicaRestorer<S>>,
-        out: &mut Actions<S>,
+        out: &mut Outbox<S>,
     ) {
         self.end_reception(out);
         let Some(identity) = identity else { return };
@@ -136,7 +135,7 @@ impl<S: StateMachine> Transfers<S> {
         self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
     }
 
-    fn end_reception(&mut self, out: &mut Actions<S>) {
+    fn end_reception(&mut self, out: &mut Outbox<S>) {
         if let Some(Receiving { load: Loading::Idle(load), .. }) = self.receiving.take() {
             out.push(Action::Discard(Garbage::Leftovers(load)));
         }
@@ -147,7 +146,7 @@ impl<S: StateMachine> Transfers<S> {
     ///
     /// A completely written file is left to `install`, because only the Raft core decides whether the file gets
     /// its final name.
-    fn load_written(&mut self, chunk_bytes: u64, out: &mut Actions<S>) {
+    fn load_written(&mut self, chunk_bytes: u64, out: &mut Outbox<S>) {
         let enough = chunk_bytes.saturating_mul(CHUNKS_PER_LOAD);
         let Some(Receiving { snapshot, number, written, load }) = &mut self.receiving else { return };
         let Loading::Idle(loader) = load else { return };
@@ -158,12 +157,12 @@ impl<S: StateMachine> Transfers<S> {
         if loader.unread() >= enough
             && let Loading::Idle(load) = mem::replace(load, Loading::Running { is_complete: false })
         {
-            out.push(Action::Job(Job::new(Work::LoadWritten { reception: *number, load })));
+            out.start(Work::LoadWritten { reception: *number, load });
         }
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl<S: StateMachine> Files<S> {
     /// Starts a job that reads a snapshot chunk for the follower `to`, and pins the file. Does nothing if the
     /// follower is not connected; the Raft core asks again later.
     #[cold]
@@ -174,16 +173,16 @@ impl<S: StateMachine> Node<S> {
         snapshot: Box<SnapshotMeta>,
         offset: u64,
         len: u64,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        if self.links.link_of(to).is_none() {
+        if cx.links.link_of(to).is_none() {
             return;
         }
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut cx.member {
             self.transfers.pin(&mut member.log, to, snapshot.id);
         }
         let read = ReadChunk::new(&snapshot, offset, len);
-        out.push(Action::Job(Job::new(Work::ReadChunk { to, term, snapshot, offset, read })));
+        cx.out.start(Work::ReadChunk { to, term, snapshot, offset, read });
     }
 
     /// Sends a snapshot chunk that a job has read to the follower `to`.
@@ -194,14 +193,14 @@ impl<S: StateMachine> Node<S> {
         snapshot: Box<SnapshotMeta>,
         offset: u64,
         read: Result<Bytes, DiskError>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         match read {
             Ok(data) => {
                 let message = Message::SnapshotChunk { term, snapshot, offset, data };
-                self.send(to, &PeerMessage::Raft(message), out);
+                cx.out.send(cx.links, to, &PeerMessage::Raft(message));
             }
-            Err(error) => self.snapshot_unreadable(snapshot.id, &error.into(), out),
+            Err(error) => self.snapshot_unreadable(snapshot.id, &error.into(), cx),
         }
     }
 
@@ -212,13 +211,13 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         peer: NodeId,
         snapshot: SnapshotMeta,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let Some(identity) = &self.identity else { return };
+        let Some(identity) = &cx.node.identity else { return };
         let id = snapshot.id;
         if self.transfers.checking.replace(id) != Some(id) {
             let check = CheckSnapshot::new(identity, snapshot);
-            out.push(Action::Job(Job::new(Work::Check { refused_by: peer, snapshot: id, check })));
+            cx.out.start(Work::Check { refused_by: peer, snapshot: id, check });
         }
     }
 
@@ -229,79 +228,84 @@ impl<S: StateMachine> Node<S> {
         peer: NodeId,
         snapshot: SnapshotId,
         outcome: Result<(), LoadError>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         self.transfers.checking.take_if(|checking| *checking == snapshot);
         match outcome {
-            Ok(()) if self.newest_snapshot() != Some(snapshot) => {}
-            Ok(()) => out.warn(format!(
+            Ok(()) if self.newest_snapshot(cx.scene()) != Some(snapshot) => {}
+            Ok(()) => cx.out.warn(format!(
                 "node {peer} could not use the snapshot up to {:?}, although the file here is \
                  intact; see the log of that node. The snapshot is sent again with increasing \
                  delays",
                 snapshot.last
             )),
-            Err(error) => self.snapshot_unreadable(snapshot, &error, out),
+            Err(error) => self.snapshot_unreadable(snapshot, &error, cx),
         }
     }
 
     /// Stops sending a snapshot whose file could not be read. That is damage if a restart would need the file. An older
     /// file may have been deleted on purpose.
-    fn snapshot_unreadable(&mut self, snapshot: SnapshotId, error: &LoadError, out: &mut Actions<S>) {
-        if self.newest_snapshot() == Some(snapshot) {
-            self.damage_found(&Damage::unreadable(FileName::snapshot(snapshot.last), error), out);
+    fn snapshot_unreadable(&mut self, snapshot: SnapshotId, error: &LoadError, cx: &mut Context<'_, S>) {
+        if self.newest_snapshot(cx.scene()) == Some(snapshot) {
+            self.damage_found(&Damage::unreadable(FileName::snapshot(snapshot.last), error), cx);
         } else {
-            self.inbox.push(replica::Event::SnapshotUnreadable { snapshot });
+            cx.out.inbox.push(replica::Event::SnapshotUnreadable { snapshot });
         }
     }
 
-    fn newest_snapshot(&self) -> Option<SnapshotId> {
-        self.member.as_ref()?.replica.raft().status().snapshot
+    fn newest_snapshot(&self, scene: Scene<'_, S>) -> Option<SnapshotId> {
+        scene.member.as_ref()?.replica.raft().status().snapshot
     }
 
     /// Releases the pinned file of `snapshot`, because `peer` has installed it.
     ///
     /// If a different snapshot is being sent to the peer by now, that file stays pinned. Even after its last
     /// chunk was read, a lost chunk may have to be read again.
-    pub(in crate::node) fn transferred(&mut self, peer: NodeId, snapshot: SnapshotId) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn transferred(
+        &mut self,
+        peer: NodeId,
+        snapshot: SnapshotId,
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some(member) = &mut cx.member else { return };
         self.transfers.unpin(&mut member.log, |to, sent| (to, sent) == (peer, snapshot));
     }
 
     /// Registers the file of `snapshot` with the log writer, so that the file is removed once it is obsolete,
     /// whether or not the Raft core ever uses it.
-    pub(in crate::node) fn keep_track(&mut self, snapshot: SnapshotId) {
-        if let Some(member) = &mut self.member {
+    pub(in crate::node) fn keep_track(&mut self, snapshot: SnapshotId, cx: &mut Context<'_, S>) {
+        if let Some(member) = &mut cx.member {
             member.log.keep_track(snapshot);
         }
     }
 
     /// Releases the snapshot files that are pinned for disconnected peers. Called after a newer snapshot was
     /// saved, which those peers can get instead.
-    pub(in crate::node) fn unpin_absent(&mut self) {
-        let Some(member) = &mut self.member else { return };
-        self.transfers.unpin(&mut member.log, |peer, _| self.links.link_of(peer).is_none());
+    pub(in crate::node) fn unpin_absent(&mut self, cx: &mut Context<'_, S>) {
+        let Some(member) = &mut cx.member else { return };
+        self.transfers.unpin(&mut member.log, |peer, _| cx.links.link_of(peer).is_none());
     }
 
     /// Releases the snapshot files that are pinned for nodes that are not in `peers`.
-    pub(in crate::node) fn unpin_former_peers(&mut self, peers: &BTreeSet<NodeId>) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn unpin_former_peers(&mut self, peers: &BTreeSet<NodeId>, cx: &mut Context<'_, S>) {
+        let Some(member) = &mut cx.member else { return };
         self.transfers.unpin(&mut member.log, |peer, _| !peers.contains(&peer));
     }
 
     /// Releases all pinned snapshots except the newest, and aborts their transfers. Called when the disk had no
     /// space for a new snapshot, without which the log would only keep growing.
-    pub(in crate::node) fn unpin_older(&mut self) {
-        let newest = self.newest_snapshot();
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn unpin_older(&mut self, cx: &mut Context<'_, S>) {
+        let newest = self.newest_snapshot(cx.scene());
+        let Some(member) = &mut cx.member else { return };
         let older = self.transfers.sending.values().filter(|snapshot| Some(**snapshot) != newest);
-        self.inbox.extend(older.map(|&snapshot| replica::Event::SnapshotUnreadable { snapshot }));
+        cx.out.inbox.extend(older.map(|&snapshot| replica::Event::SnapshotUnreadable { snapshot }));
         self.transfers.unpin(&mut member.log, |_, snapshot| Some(snapshot) != newest);
     }
 
     /// Releases all pinned snapshot files. Called when this node loses its leadership, because only a leader
     /// sends snapshots.
-    pub(in crate::node) fn unpin_all(&mut self) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn unpin_all(&mut self, cx: &mut Context<'_, S>) {
+        let Some(member) = &mut cx.member else { return };
         self.transfers.unpin(&mut member.log, |_, _| true);
     }
 
@@ -313,39 +317,35 @@ impl<S: StateMachine> Node<S> {
         snapshot: SnapshotMeta,
         offset: u64,
         data: Bytes,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         let id = snapshot.id;
         if offset > 0 && self.transfers.is_refused {
             return;
         }
-        if let Some(why) = self.reception_shortage(&snapshot, offset) {
-            return self.refuse_reception(id, why, out);
+        if let Some(why) = self.reception_shortage(&snapshot, offset, cx.node) {
+            return self.refuse_reception(id, why, cx.out);
         }
         if mem::take(&mut self.transfers.is_refused) {
             self.transfers.failure = None;
         }
         if offset == 0 {
-            let early = self.can_hold_both(&snapshot).then(|| self.restorer());
-            self.transfers.begin_reception(self.identity.as_ref(), snapshot, early, out);
+            let early = self.can_hold_both(&snapshot, cx.scene()).then(|| cx.node.restorer());
+            self.transfers.begin_reception(cx.node.identity.as_ref(), snapshot, early, cx.out);
         }
         let write = WriteChunk::new(id, offset, data);
-        out.push(Action::Job(Job::new(Work::WriteChunk {
-            snapshot: id,
-            reception: self.transfers.receptions,
-            write,
-        })));
+        cx.out.start(Work::WriteChunk { snapshot: id, reception: self.transfers.receptions, write });
     }
 
     /// Removes what has arrived of a copy that does not fit. The leader starts again after a timeout.
-    fn refuse_reception(&mut self, snapshot: SnapshotId, why: String, out: &mut Actions<S>) {
+    fn refuse_reception(&mut self, snapshot: SnapshotId, why: String, out: &mut Outbox<S>) {
         if !mem::replace(&mut self.transfers.is_refused, true) {
-            self.counters.snapshots_failed += 1;
+            out.counters.snapshots_failed += 1;
             out.warn(format!("this node cannot take the leader's snapshot, and stays behind: {why}"));
         }
         self.transfers.failure = Some((snapshot, why));
         self.transfers.receptions += 1;
-        self.inbox.push(replica::Event::SnapshotLost { snapshot });
+        out.inbox.push(replica::Event::SnapshotLost { snapshot });
         self.drop_incoming(snapshot, out);
     }
 
@@ -356,46 +356,46 @@ impl<S: StateMachine> Node<S> {
         snapshot: SnapshotId,
         reception: u64,
         outcome: Result<u64, DiskError>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         let is_current = reception == self.transfers.receptions;
         let error = match outcome {
             Ok(written) if is_current => {
-                self.chunk_written(reception, written, out);
-                return self.inbox.push(replica::Event::SnapshotChunkWritten { snapshot, written });
+                self.chunk_written(reception, written, cx);
+                return cx.out.inbox.push(replica::Event::SnapshotChunkWritten { snapshot, written });
             }
             Ok(_) => return,
             Err(error) => error,
         };
         if is_current {
             self.transfers.failure = Some((snapshot, error.to_string()));
-            self.chunk_not_written(reception, out);
+            self.chunk_not_written(reception, cx.out);
             let is_lost = matches!(error, DiskError::NotSynced(_)) && !planted!("unsynced-pieces-count");
             // After a failed write, the leader resends this chunk after a while. After a failed fsync, earlier
             // chunks may be lost too, so abandon the file and have the leader resend all chunks.
-            self.inbox.push(if is_lost {
+            cx.out.inbox.push(if is_lost {
                 self.transfers.receptions += 1;
                 replica::Event::SnapshotLost { snapshot }
             } else {
                 replica::Event::SnapshotFailed { snapshot }
             });
         }
-        self.job_failed("could not write a part of a snapshot", error, out);
+        self.job_failed("could not write a part of a snapshot", error, cx.out);
     }
 
     /// Records that `written` bytes of the incoming snapshot are on disk, and starts a job to load them if
     /// enough have accumulated.
-    pub(in crate::node) fn chunk_written(&mut self, reception: u64, written: u64, out: &mut Actions<S>) {
+    pub(in crate::node) fn chunk_written(&mut self, reception: u64, written: u64, cx: &mut Context<'_, S>) {
         let Some(receiving) = self.transfers.reception(reception) else {
             return;
         };
         receiving.written = receiving.written.max(written);
-        self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
+        self.transfers.load_written(cx.node.config.raft.snapshot_chunk_bytes, cx.out);
     }
 
     /// Stops loading an incoming snapshot early, because writing a chunk has failed. The file may have a gap
     /// even if later chunks are reported as written, so it is loaded only once it is complete.
-    fn chunk_not_written(&mut self, reception: u64, out: &mut Actions<S>) {
+    fn chunk_not_written(&mut self, reception: u64, out: &mut Outbox<S>) {
         if self.transfers.reception(reception).is_some() {
             self.transfers.end_reception(out);
         }
@@ -407,10 +407,10 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         reception: u64,
         loaded: Box<LoadSnapshot<ReplicaRestorer<S>>>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         let Some(receiving) = self.transfers.reception(reception) else {
-            return out.push(Action::Discard(Garbage::Leftovers(loaded)));
+            return cx.out.push(Action::Discard(Garbage::Leftovers(loaded)));
         };
         let is_complete = matches!(receiving.load, Loading::Running { is_complete: true });
         // A failed early load is not reported. The file is loaded again from the start once it is complete, and
@@ -418,9 +418,9 @@ impl<S: StateMachine> Node<S> {
         receiving.load = if loaded.has_failed() { Loading::Later } else { Loading::Idle(loaded) };
         if is_complete {
             let snapshot = receiving.snapshot.clone();
-            return self.install(snapshot, self.restorer(), out);
+            return self.install(snapshot, cx.node.restorer(), cx);
         }
-        self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
+        self.transfers.load_written(cx.node.config.raft.snapshot_chunk_bytes, cx.out);
     }
 
     /// Starts the job that finishes loading a snapshot whose chunks are all on disk.
@@ -432,9 +432,9 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         snapshot: SnapshotMeta,
         restorer: ReplicaRestorer<S>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let Some(identity) = &self.identity else { return };
+        let Some(identity) = &cx.node.identity else { return };
         let id = snapshot.id;
         let begun = self.transfers.receiving.as_mut().filter(|receiving| receiving.snapshot == snapshot);
         if let Some(Receiving { load: Loading::Running { is_complete }, .. }) = begun {
@@ -446,33 +446,23 @@ impl<S: StateMachine> Node<S> {
                 load.go_on(snapshot.len);
                 *load
             }
-            _ if !self.can_hold_both(&snapshot) => {
+            _ if !self.can_hold_both(&snapshot, cx.scene()) => {
                 let check = CheckSnapshot::received(identity, snapshot.clone());
-                return out.push(Action::Job(Job::new(Work::Verify { snapshot, check })));
+                return cx.out.start(Work::Verify { snapshot, check });
             }
             _ => {
                 let file = FileName::Incoming { index: id.last.index, term: id.last.term };
                 LoadSnapshot::new(identity, snapshot, file, restorer)
             }
         };
-        out.push(Action::Job(Job::new(Work::Install {
-            snapshot: id,
-            old: None,
-            load,
-            raise: RaiseIdentity::new(),
-        })));
-    }
-
-    /// Returns a restorer for the snapshots of this node's kind of state.
-    pub(in crate::node) fn restorer(&self) -> ReplicaRestorer<S> {
-        ReplicaRestorer::for_state(self.has_database())
+        cx.out.start(Work::Install { snapshot: id, old: None, load, raise: RaiseIdentity::new() });
     }
 
     /// Returns whether memory can hold the state in `snapshot` beside this node's own state.
-    fn can_hold_both(&self, snapshot: &SnapshotMeta) -> bool {
-        self.memory_budget.has_room_for_snapshot(snapshot.len)
-            || self.has_database()
-            || self.replica().is_none_or(|replica| replica.applied().index == 0)
+    fn can_hold_both(&self, snapshot: &SnapshotMeta, scene: Scene<'_, S>) -> bool {
+        scene.node.memory_budget.has_room_for_snapshot(snapshot.len)
+            || scene.node.has_database
+            || scene.replica().is_none_or(|replica| replica.applied().index == 0)
             || planted!("two-states-share-a-small-memory")
     }
 
@@ -482,40 +472,28 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         snapshot: SnapshotMeta,
         outcome: Result<(), LoadError>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         let id = snapshot.id;
         if let Err(error) = outcome {
-            return self.installed(id, Err(error), out);
+            return self.installed(id, Err(error), cx);
         }
-        self.keep_track(id);
-        let (Some(member), Some(identity)) = (&mut self.member, &self.identity) else { return };
+        self.keep_track(id, cx);
+        let (Some(member), Some(identity)) = (&mut cx.member, &cx.node.identity) else { return };
         let old = member.replica.drop_state(&snapshot);
         if old.is_some() {
             let text =
                 "memory cannot hold two states: this node drops its data, and loads the leader's snapshot";
-            out.push(Action::Note(Note(text.into())));
+            cx.out.note(text.into());
         }
         let load = LoadSnapshot::new(identity, snapshot, FileName::snapshot(id.last), ReplicaRestorer::new());
-        out.push(Action::Job(Job::new(Work::Install {
-            snapshot: id,
-            old,
-            load,
-            raise: RaiseIdentity::new(),
-        })));
-    }
-
-    /// Returns whether this node has dropped its state, and is loading a snapshot from the leader in its place.
-    /// A node does that if its [memory limit](Self::set_allowance) is too low for both. Its reads wait meanwhile.
-    #[inline]
-    pub fn is_reloading(&self) -> bool {
-        self.replica().is_some_and(|replica| replica.is_state_dropped())
+        cx.out.start(Work::Install { snapshot: id, old, load, raise: RaiseIdentity::new() });
     }
 
     /// Returns why this node could not save its last snapshot, or could not take a snapshot from the leader that
     /// it still needs.
-    pub(in crate::node) fn snapshot_trouble(&self) -> Option<String> {
-        let replica = self.replica()?;
+    pub(in crate::node) fn snapshot_trouble(&self, scene: Scene<'_, S>) -> Option<String> {
+        let replica = scene.replica()?;
         let failure =
             self.transfers.failure.as_ref().filter(|(it, _)| it.last.index > replica.applied().index);
         let receiving = failure.map(|(_, why)| format!("cannot take the leader's snapshot: {why}"));
@@ -523,7 +501,7 @@ impl<S: StateMachine> Node<S> {
             self.disk.view_error.clone().or_else(|| self.disk.save_error.as_ref().map(ToString::to_string));
         let saving = saving.filter(|_| replica.saves().last_failed);
         receiving
-            .or_else(|| self.copy_shortage())
+            .or_else(|| self.copy_shortage(scene))
             .or_else(|| saving.map(|error| format!("cannot save a snapshot: {error}")))
     }
 
@@ -536,34 +514,34 @@ impl<S: StateMachine> Node<S> {
         &mut self,
         snapshot: SnapshotId,
         loaded: Result<Restored<S>, LoadError>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let awaits_it = self.replica().is_some_and(|replica| replica.awaits_state_of(snapshot));
+        let awaits_it = cx.replica().is_some_and(|replica| replica.awaits_state_of(snapshot));
         match loaded {
             Ok(restored) if awaits_it && restored.applied() != snapshot.last => {
-                self.fault = Some(Fault::Raft(crate::raft::Fault::Invariant(
+                cx.out.halt(Fault::Raft(crate::raft::Fault::Invariant(
                     "a snapshot has another position than its file says",
                 )));
             }
             Ok(restored) => {
-                self.counters.snapshots_installed += 1;
-                self.keep_track(snapshot);
-                out.push(Action::Note(Note(format!("installed a snapshot up to {:?}", snapshot.last))));
+                cx.out.counters.snapshots_installed += 1;
+                self.keep_track(snapshot, cx);
+                cx.out.note(format!("installed a snapshot up to {:?}", snapshot.last));
                 let restored = Box::new(restored);
-                self.inbox.push(replica::Event::SnapshotInstalled { snapshot, restored });
+                cx.out.inbox.push(replica::Event::SnapshotInstalled { snapshot, restored });
             }
-            Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
+            Err(LoadError::Disk(error @ DiskError::Io(..))) => cx.out.halt(Fault::Disk(error)),
             Err(error) if awaits_it => {
-                self.fault = Some(Fault::Directory(format!(
+                cx.out.halt(Fault::Directory(format!(
                     "could not load the leader's snapshot after dropping the old data from memory: {error}; \
                      the directory still has the old data, so start this node again"
                 )));
             }
             Err(error) => {
                 self.transfers.failure = Some((snapshot, error.to_string()));
-                self.counters.snapshots_failed += 1;
-                out.warn(format!("could not use a snapshot from the leader: {error}"));
-                self.inbox.push(replica::Event::SnapshotFailed { snapshot });
+                cx.out.counters.snapshots_failed += 1;
+                cx.out.warn(format!("could not use a snapshot from the leader: {error}"));
+                cx.out.inbox.push(replica::Event::SnapshotFailed { snapshot });
             }
         }
     }
@@ -571,11 +549,11 @@ impl<S: StateMachine> Node<S> {
     /// Discards a received snapshot that is not needed any more: drops its partly loaded state and removes its
     /// file.
     #[cold]
-    pub(in crate::node) fn drop_incoming(&mut self, snapshot: SnapshotId, out: &mut Actions<S>) {
+    pub(in crate::node) fn drop_incoming(&mut self, snapshot: SnapshotId, out: &mut Outbox<S>) {
         if self.transfers.receiving.as_ref().is_some_and(|receiving| receiving.snapshot.id == snapshot) {
             self.transfers.end_reception(out);
         }
         let file = FileName::Incoming { index: snapshot.last.index, term: snapshot.last.term };
-        out.push(Action::Job(Job::new(Work::Remove { file, remove: RemoveFile::new(file) })));
+        out.start(Work::Remove { file, remove: RemoveFile::new(file) });
     }
 }

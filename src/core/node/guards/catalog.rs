@@ -17,7 +17,8 @@
 use alloc::vec::Vec;
 
 use crate::codec::letter::Content;
-use crate::node::{Actions, Node};
+use crate::node::belonging::Founding;
+use crate::node::context::{Context, Scene};
 use crate::raft::{LogId, LogIndex, NodeId};
 use crate::replica::{StateMachine, last_amendment};
 use crate::storage::ClusterId;
@@ -28,37 +29,46 @@ fn rank(id: &LogId) -> (u64, u64) {
     (id.term, id.index)
 }
 
-impl<S: StateMachine> Node<S> {
+/// The changes to the catalog that a node has heard of, and has told its peers of.
+#[derive(Debug)]
+pub(in crate::node) struct Amendments {
+    /// The log position of the newest change that this node has heard of, from its recovered log or from a peer. The node
+    /// refuses requests until it has applied that entry.
+    awaited: Option<LogId>,
+    /// The newest change of which this node has told its peers that it is applied.
+    reported: LogId,
+}
+
+impl Amendments {
+    pub(in crate::node) const fn new() -> Self {
+        Self { awaited: None, reported: LogId::ZERO }
+    }
+
+    /// Takes note of the newest change that the handshake of a peer has named.
+    pub(in crate::node) fn peer_connected(&mut self, id: Option<LogId>) {
+        self.await_amendment(id);
+        // This node may have applied a change since its own greeting.
+        self.reported = LogId::ZERO;
+    }
+
     /// Returns whether this node knows of a change to the [`Catalog`](crate::replica::Catalog) (users and
     /// settings) that it has not applied yet. The node refuses requests until it has caught up.
     #[inline]
-    pub fn awaits_catalog(&self) -> bool {
-        self.awaited_amendment.is_some_and(|awaited| {
-            self.replica().is_none_or(|replica| rank(&replica.applied()) < rank(&awaited))
+    pub(in crate::node) fn awaits_catalog<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
+        self.awaited.is_some_and(|awaited| {
+            scene.replica().is_none_or(|replica| rank(&replica.applied()) < rank(&awaited))
         })
-    }
-
-    /// Returns whether this node is joining a cluster and has not applied any entry yet. The cluster may then
-    /// have users and passwords that this node does not know.
-    #[inline]
-    #[doc(hidden)]
-    pub fn lacks_catalog(&self) -> bool {
-        match self.replica() {
-            Some(replica) => self.founding().is_joining() && replica.applied().index == 0,
-            // An empty founder that repairs itself or waits for a call may turn out to be a member, and then keeps running.
-            None => self.founding().is_joining() || self.options.repairs_itself || !self.options.may_found,
-        }
     }
 
     /// Records a catalog change at log position `id` that this node must apply before it serves clients. Only
     /// the newest known change is kept.
     pub(in crate::node) fn await_amendment(&mut self, id: Option<LogId>) {
-        self.awaited_amendment = self.awaited_amendment.into_iter().chain(id).max_by_key(rank);
+        self.awaited = self.awaited.into_iter().chain(id).max_by_key(rank);
     }
 
     /// Makes a new leader wait for an amendment that its predecessor may have acknowledged.
-    pub(in crate::node) fn await_unapplied_amendment(&mut self) {
-        let Some(replica) = self.replica().filter(|_| !self.is_embedded) else { return };
+    pub(in crate::node) fn await_unapplied_amendment<S: StateMachine>(&mut self, scene: Scene<'_, S>) {
+        let Some(replica) = scene.replica().filter(|_| !scene.node.is_embedded) else { return };
         let unapplied = replica.raft().entries(replica.applied().index + 1, LogIndex::MAX);
         self.await_amendment(last_amendment(unapplied));
     }
@@ -67,44 +77,55 @@ impl<S: StateMachine> Node<S> {
     ///
     /// While its directory was empty, the node may have heard log positions from peers of other clusters. Those
     /// positions mean nothing in this cluster's log, so only what the members of `cluster` announced is kept.
-    pub(in crate::node) fn await_amendments_of(&mut self, cluster: ClusterId) {
+    pub(in crate::node) fn await_amendments_of<S: StateMachine>(
+        &mut self,
+        cluster: ClusterId,
+        founding: &Founding,
+        scene: Scene<'_, S>,
+    ) {
         planted!("amendment-of-another-cluster-is-awaited" => return);
-        let members = self.links.peers().filter(|peer| self.founding().cluster_of(*peer) == Some(cluster));
-        let named = members.filter_map(|peer| self.links.incarnation(peer)?.announcement.amendment);
-        self.awaited_amendment = named.max_by_key(rank);
+        let members = scene.links.peers().filter(|peer| founding.cluster_of(*peer) == Some(cluster));
+        let named = members.filter_map(|peer| scene.links.incarnation(peer)?.announcement.amendment);
+        self.awaited = named.max_by_key(rank);
     }
 
     /// Tells the peers of an amendment that an earlier step has applied. The clients' connections have seen it since.
     #[inline]
-    pub(in crate::node) fn report_amendment(&mut self, out: &mut Actions<S>) {
-        let Some(replica) = self.replica().filter(|_| !self.is_embedded) else { return };
+    pub(in crate::node) fn report_amendment<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Some(replica) = cx.replica().filter(|_| !cx.node.is_embedded) else { return };
         let applied = replica.catalog().changed();
-        if core::mem::replace(&mut self.reported_amendment, applied) != applied {
-            for (_, link) in Vec::from_iter(self.links.open().filter(|it| self.reports_amendments(it.0))) {
-                self.send_letter(link, Content::Amended(applied), out);
+        if core::mem::replace(&mut self.reported, applied) != applied {
+            for (_, link) in
+                Vec::from_iter(cx.links.open().filter(|it| self.reports_amendments(it.0, cx.scene())))
+            {
+                cx.out.send_letter(link, Content::Amended(applied));
             }
         }
     }
 
-    fn reports_amendments(&self, peer: NodeId) -> bool {
-        self.links.incarnation(peer).is_some_and(|it| it.announcement.can_do.reports_amendments())
+    fn reports_amendments<S: StateMachine>(&self, peer: NodeId, scene: Scene<'_, S>) -> bool {
+        scene.links.incarnation(peer).is_some_and(|it| it.announcement.can_do.reports_amendments())
     }
 
     /// Returns whether `peer` may have admitted its requests by outdated permissions. An embedded node has no users.
     #[inline]
-    pub(in crate::node) fn has_old_catalog(&self, peer: NodeId) -> bool {
-        let Some(replica) = self.replica().filter(|_| !self.is_embedded) else { return false };
+    pub(in crate::node) fn has_old_catalog<S: StateMachine>(
+        &self,
+        peer: NodeId,
+        scene: Scene<'_, S>,
+    ) -> bool {
+        let Some(replica) = scene.replica().filter(|_| !scene.node.is_embedded) else { return false };
         // A change that this node has awaited may never have been committed, and then no peer reports it.
         let newest =
-            self.awaited_amendment.filter(|_| self.awaits_catalog()).unwrap_or(replica.catalog().changed());
-        let theirs = self.links.incarnation(peer).and_then(|it| it.announcement.amendment);
-        rank(&theirs.unwrap_or(LogId::ZERO)) < rank(&newest) && self.reports_amendments(peer)
+            self.awaited.filter(|_| self.awaits_catalog(scene)).unwrap_or(replica.catalog().changed());
+        let theirs = scene.links.incarnation(peer).and_then(|it| it.announcement.amendment);
+        rank(&theirs.unwrap_or(LogId::ZERO)) < rank(&newest) && self.reports_amendments(peer, scene)
     }
 
     /// Returns the log position of the newest catalog change that this node knows of in its own cluster,
     /// whether it has applied that change or not.
-    pub(in crate::node) fn newest_amendment(&self) -> Option<LogId> {
-        let applied = Some(self.replica()?.catalog().changed()).filter(|id| id.index > 0);
-        applied.into_iter().chain(self.awaited_amendment).max_by_key(rank)
+    pub(in crate::node) fn newest_amendment<S: StateMachine>(&self, scene: Scene<'_, S>) -> Option<LogId> {
+        let applied = Some(scene.replica()?.catalog().changed()).filter(|id| id.index > 0);
+        applied.into_iter().chain(self.awaited).max_by_key(rank)
     }
 }

@@ -8,12 +8,11 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
-use crate::codec::peer::{Facts, PeerMessage, Severity};
+use crate::codec::peer::{Facts, Severity};
+use crate::node::LinkId;
 use crate::node::belonging::Rejection;
 use crate::node::network::links::{Incarnation, Links};
-use crate::node::{Actions, LinkId, Node};
 use crate::raft::NodeId;
-use crate::replica::StateMachine;
 use crate::time::Micros;
 
 /// The time within which the connected process must answer the ping. After that it counts as dead, and the new
@@ -35,16 +34,28 @@ struct Newcomer {
     until: Micros,
 }
 
+/// What a node does to find out whether a process still runs.
+pub(in crate::node) struct Probe {
+    /// The connection of the earlier process, which gets a ping with the id of the newcomer's connection.
+    pub(in crate::node) predecessor: LinkId,
+    /// The connection of an earlier newcomer, which is closed. That process will dial again.
+    pub(in crate::node) displaced: Option<LinkId>,
+}
+
 impl Duplicates {
-    /// Removes and returns a waiting process whose predecessor has disconnected or has not answered the ping in
-    /// time.
+    /// Removes and returns a waiting process whose predecessor has disconnected or has not answered the ping in time. Such a
+    /// process is an ordinary restart of the peer, and not a copy.
     #[inline]
-    fn pop_successor(&mut self, links: &Links, now: Micros) -> Option<Newcomer> {
+    pub(in crate::node) fn pop_successor(
+        &mut self,
+        links: &Links,
+        now: Micros,
+    ) -> Option<(LinkId, Facts, Incarnation)> {
         let (&peer, _) = self
             .0
             .iter()
             .find(|(peer, newcomer)| newcomer.until <= now || links.link_of(**peer).is_none())?;
-        self.0.remove(&peer)
+        self.0.remove(&peer).map(|it| (it.link, it.facts, it.incarnation))
     }
 
     /// Returns the earliest time at which an outstanding ping times out.
@@ -52,69 +63,51 @@ impl Duplicates {
     pub(in crate::node) fn wake_at(&self) -> Option<Micros> {
         self.0.values().map(|newcomer| newcomer.until).min()
     }
-}
 
-impl<S: StateMachine> Node<S> {
     /// Checks whether a connecting process may be a copy of a peer that is already connected.
     ///
-    /// If the connected process has the same disk id but another process id, and its build understands pings,
-    /// this pings it and returns `true`. The new handshake is then on hold until the ping is answered or times
-    /// out. Otherwise returns `false`, and the caller accepts the peer.
+    /// If the connected process has the same disk id but another process id, this returns a probe. The new handshake is then
+    /// on hold until the ping is answered or times out. Otherwise the caller accepts the peer.
     pub(in crate::node) fn probe_predecessor(
         &mut self,
         link: LinkId,
         facts: &Facts,
         incarnation: Incarnation,
-        out: &mut Actions<S>,
-    ) -> bool {
+        links: &Links,
+        now: Micros,
+    ) -> Option<Probe> {
         let peer = facts.node;
-        let (Some(older), Some(before)) = (self.links.link_of(peer), self.links.incarnation(peer)) else {
-            return false;
-        };
+        let (predecessor, before) = links.link_of(peer).zip(links.incarnation(peer))?;
         let is_other = before.disk == incarnation.disk
             && before.announcement.process != incarnation.announcement.process;
         if !is_other || planted!("copy-replaces-its-original") {
-            return false;
+            return None;
         }
-        let until = self.now.mono.saturating_add(PING_TIMEOUT);
+        let until = now.saturating_add(PING_TIMEOUT);
         let newcomer = Newcomer { link, facts: facts.clone(), incarnation, until };
-        // Only the latest new process waits for each node id. Close the connection of an earlier candidate,
-        // which will dial again.
-        if let Some(other) = self.duplicates.0.insert(peer, newcomer).filter(|other| other.link != link) {
-            self.close_link(other.link, out);
-        }
-        self.send_on(older, &PeerMessage::Ping(link), out);
-        true
+        // Only the latest new process waits for each node id.
+        let displaced = self.0.insert(peer, newcomer).map(|other| other.link).filter(|other| *other != link);
+        Some(Probe { predecessor, displaced })
     }
 
     /// Handles a pong from `peer`. If it answers the ping for a waiting process, the original process is still
-    /// running, so the waiting process runs on a copy of the directory and is rejected.
+    /// running, so the waiting process runs on a copy of the directory. Returns its connection, and its rejection.
     ///
     /// `asked` is the number of the ping, which is the link id of the waiting process.
     #[cold]
-    pub(in crate::node) fn predecessor_answered(&mut self, peer: NodeId, asked: u64, out: &mut Actions<S>) {
-        if self.duplicates.0.get(&peer).is_none_or(|newcomer| newcomer.link != asked) {
-            return;
-        }
-        let Some(newcomer) = self.duplicates.0.remove(&peer) else { return };
-        let address = self.links.address_of(peer).unwrap_or_default();
+    pub(in crate::node) fn predecessor_answered(
+        &mut self,
+        peer: NodeId,
+        asked: u64,
+        links: &Links,
+    ) -> Option<(LinkId, Rejection)> {
+        self.0.get(&peer).filter(|newcomer| newcomer.link == asked)?;
+        self.0.remove(&peer);
+        let address = links.address_of(peer).unwrap_or_default();
         let text = format!(
             "a copy of this directory is running already as node {peer}, at {address}: stop one of \
              them and delete its directory"
         );
-        self.reject(newcomer.link, peer, Rejection { text, severity: Severity::Proof }, out);
-    }
-
-    /// Accepts each waiting process whose predecessor has disconnected or has not answered the ping. Such a
-    /// process is an ordinary restart of the peer, and not a copy.
-    pub(in crate::node) fn resolve_duplicates(&mut self, out: &mut Actions<S>) {
-        while let Some(Newcomer { link, facts, incarnation, .. }) =
-            self.duplicates.pop_successor(&self.links, self.now.mono)
-        {
-            // The new process may have closed its connection while it was waiting.
-            if self.links.stage(link).is_some() {
-                self.accept_peer(link, &facts, incarnation, out);
-            }
-        }
+        Some((asked, Rejection { text, severity: Severity::Proof }))
     }
 }

@@ -1,4 +1,4 @@
-//! Detects states in which a node must not serve, although Raft itself sees nothing wrong.
+//! Detects states in which a node must not serve, although Raft itself sees nothing wrong. Each guard is a room of its own.
 //!
 //! | file | purpose |
 //! | --- | --- |

@@ -82,7 +82,7 @@
 //!
 //! **7. A node listens to the record of a peer that it rejects,** if the peer belongs to the same cluster.
 //! The members that it has forgotten are the only *witnesses* of the rollback, and reply to the rejection
-//! with their records. (`node/network/handshake.rs`; `refused-witness-is-not-heard`)
+//! with their records. (`node/wiring/handshake.rs`; `refused-witness-is-not-heard`)
 //!
 //! **8. A rejection by such a node halts no peer that it has not met as a member since its start.** A node
 //! normally halts when it learns that it was removed from the cluster. Here the healthy members would halt,
@@ -93,7 +93,7 @@
 //!
 //! **9. A member is a node id together with a disk id.** A new directory gets a new disk id. So a node whose
 //! directory was wiped does not count as the member, whose votes and entries it lacks. It has to be added
-//! again. (`node/belonging/greeting.rs`, `node/network/peers.rs`; `wiped-disk-is-welcome`, `stranger-counts`)
+//! again. (`node/belonging/greeting.rs`, `node/wiring/peers.rs`; `wiped-disk-is-welcome`, `stranger-counts`)
 //!
 //! **10. Of two running processes with the same disk id, the later one is rejected.** Both could vote in the
 //! same term. When a second process connects, the peer pings the first. If the first answers, the second is a
@@ -123,9 +123,11 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 
 use crate::codec::peer::PeerMessage;
+use crate::node::context::{Context, Scene};
 use crate::node::files::job::Work;
-use crate::node::{Action, Actions, Fault, Job, LinkId, Node};
-use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Role, Stamp, Term};
+use crate::node::outbox::Outbox;
+use crate::node::{Fault, LinkId};
+use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Stamp, Term};
 use crate::replica::StateMachine;
 use crate::storage::{DiskError, FoundPromises, WritePromises};
 
@@ -152,7 +154,7 @@ pub(in crate::node) struct Promises {
     at_start: (HardState, LogIndex),
     /// Whether this node was the only voter when this process started, so that it could commit entries without
     /// any peer.
-    pub(in crate::node) began_alone: bool,
+    began_alone: bool,
     /// The first connection that this process had to each peer, by the peer's disk id. Holds at most
     /// [`MAX_FIRST_LINKS`] entries.
     first_links: BTreeMap<DiskId, LinkId>,
@@ -213,6 +215,11 @@ impl Promises {
         self.known.get(&disk)
     }
 
+    /// Returns whether this node was the only voter when this process started.
+    pub(in crate::node) const fn began_alone(&self) -> bool {
+        self.began_alone
+    }
+
     /// Returns whether the file of acknowledged state has been read and merged.
     pub(in crate::node) fn is_open(&self) -> bool {
         self.is_open
@@ -242,101 +249,101 @@ impl Promises {
     pub(in crate::node) fn is_halting(&self) -> bool {
         self.pending_fault.is_some()
     }
-}
 
-impl<S: StateMachine> Node<S> {
     /// Handles the result of reading the file of acknowledged state. The read may finish before or after
     /// recovery.
-    pub(in crate::node) fn promises_read(
+    pub(in crate::node) fn promises_read<S: StateMachine>(
         &mut self,
         found: Result<FoundPromises, DiskError>,
-        out: &mut Actions<S>,
+        out: &mut Outbox<S>,
     ) {
         // An unreadable file is not fatal. It is written again later, and the peers still report what this disk
         // has acknowledged.
         if let Err(error) = &found {
-            self.notices.warn_once(
-                format!("could not read the stored acknowledged state of the members' disks: {error}"),
-                out,
-            );
+            out.warn_once(format!(
+                "could not read the stored acknowledged state of the members' disks: {error}"
+            ));
         }
-        self.promises.found = Some(found.unwrap_or_default());
-        self.open_promises();
+        self.found = Some(found.unwrap_or_default());
     }
 
     /// Merges the stored acknowledged state, and halts if this node's own disk holds less than the file records
     /// for it.
     ///
     /// Does nothing until the file has been read and the replica exists. A member accepts no connection before
-    /// this check, so peers are redialled here.
-    pub(in crate::node) fn open_promises(&mut self) {
-        let (Some(identity), Some(_)) = (self.identity, &self.member) else { return };
-        let Some(found) = self.promises.found.take() else { return };
+    /// this check. Returns whether the check has run, so that the peers can be dialled.
+    pub(in crate::node) fn open_promises<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) -> bool {
+        let (Some(identity), Some(_)) = (cx.node.identity, &cx.member) else { return false };
+        let Some(found) = self.found.take() else { return false };
         for (disk, promise) in found.open(&identity) {
-            self.promises.learn(disk, &promise);
+            self.learn(disk, &promise);
         }
-        self.promises.in_place = found.is_whole();
-        self.promises.is_dirty = false;
-        self.promises.is_open = true;
-        self.links.redial_now(self.now.mono);
-        if let Some(what) = self.promises.of(identity.disk).and_then(|promise| self.broken_promise(promise)) {
-            self.fault = Some(self.rollback_fault("this directory itself", what));
+        self.in_place = found.is_whole();
+        self.is_dirty = false;
+        self.is_open = true;
+
+        if let Some(what) =
+            self.of(identity.disk).and_then(|promise| self.broken_promise(promise, cx.scene()))
+        {
+            let fault = self.rollback_fault("this directory itself", what, cx);
+            cx.out.halt(fault);
         }
+        true
     }
 
     /// Sends the first messages on a new connection: what this node knows that the peer's disk has
     /// acknowledged, and what this node's own disk has acknowledged. The first message lets the peer detect its
     /// own rollback.
-    pub(in crate::node) fn exchange_promises(
+    pub(in crate::node) fn exchange_promises<S: StateMachine>(
         &mut self,
         peer: NodeId,
         (disk, link): (DiskId, LinkId),
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        if self.promises.is_first(disk, None) {
-            self.promises.first_links.insert(disk, link);
+        if self.is_first(disk, None) {
+            self.first_links.insert(disk, link);
         }
-        if self.promises.began_alone && self.is_known_member(peer) {
-            self.promises.met_as_members.insert(disk);
+        if self.began_alone && cx.scene().is_known_member(peer) {
+            self.met_as_members.insert(disk);
         }
-        if let Some(&promise) = self.promises.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
-            self.send(peer, &PeerMessage::Promised { disk, promise }, out);
+        if let Some(&promise) = self.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
+            cx.out.send(cx.links, peer, &PeerMessage::Promised { disk, promise });
         }
-        if let (Some(member), Some(identity)) = (&self.member, self.identity) {
+        if let (Some(member), Some(identity)) = (&cx.member, cx.node.identity) {
             let (disk, promise) = (identity.disk, member.replica.raft().promise());
-            self.send(peer, &PeerMessage::Promised { disk, promise }, out);
+            cx.out.send(cx.links, peer, &PeerMessage::Promised { disk, promise });
         }
     }
 
     /// Replies to a member that has rejected this node with what that member's disk has acknowledged. The
     /// member may have forgotten this node because it was rolled back, and this record lets it find that out.
-    pub(in crate::node) fn return_promise(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
-        let disk = self.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
-        if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
-            self.send_on(link, &PeerMessage::Promised { disk, promise }, out);
+    pub(in crate::node) fn return_promise<S: StateMachine>(
+        &mut self,
+        link: LinkId,
+        peer: NodeId,
+        cx: &mut Context<'_, S>,
+    ) {
+        let disk = cx.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
+        if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.of(disk)?))) {
+            cx.out.send_on(link, &PeerMessage::Promised { disk, promise });
         }
     }
 
     /// Handles a peer's report of what `disk` has acknowledged. If `disk` is this node's, checks it for a
     /// rollback. If `disk` is the peer's own and the peer is a member, remembers the report.
     #[cold]
-    pub(in crate::node) fn promise_received(
+    pub(in crate::node) fn promise_received<S: StateMachine>(
         &mut self,
         peer: NodeId,
         link: LinkId,
         disk: DiskId,
         promise: Promise,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let Some(incarnation) = self.links.incarnation(peer) else { return };
-        self.check_promise(peer, (incarnation.disk, link), disk, promise, out);
-        if incarnation.disk == disk && self.is_known_member(peer) {
-            self.promises.learn(disk, &promise);
-        }
-        // No term begins until all founders have stored the first configuration. A term above 0 therefore
-        // proves that the cluster was formed without our still empty disk.
-        if self.member.is_none() && promise.term > 0 {
-            self.give_up_founding(out);
+        let Some(incarnation) = cx.links.incarnation(peer) else { return };
+        self.check_promise(peer, (incarnation.disk, link), disk, promise, cx);
+        if incarnation.disk == disk && cx.scene().is_known_member(peer) {
+            self.learn(disk, &promise);
         }
     }
 
@@ -347,126 +354,132 @@ impl<S: StateMachine> Node<S> {
     /// voter needs a second check. For example, it acknowledged index 100, was rolled back to index 80, and has
     /// since committed up to 120 by itself: the current log hides the loss. So on the first connection to
     /// `witness`, the record is also compared with the disk as it was at startup.
-    pub(in crate::node) fn check_promise(
+    pub(in crate::node) fn check_promise<S: StateMachine>(
         &mut self,
         peer: NodeId,
         (witness, link): (DiskId, LinkId),
         disk: DiskId,
         promise: Promise,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        if self.identity.is_none_or(|identity| identity.disk != disk) {
+        if cx.node.identity.is_none_or(|identity| identity.disk != disk) {
             return;
         }
-        let (vote, last) = self.promises.at_start;
-        let is_older = self.promises.began_alone && self.promises.is_first(witness, Some(link));
+        let (vote, last) = self.at_start;
+        let is_older = self.began_alone && self.is_first(witness, Some(link));
         let outgrown =
             promise.forgotten(vote, last).filter(|_| is_older && !planted!("outgrown-promise-is-kept"));
-        if let Some(what) = outgrown.or_else(|| self.broken_promise(&promise)) {
+        if let Some(what) = outgrown.or_else(|| self.broken_promise(&promise, cx.scene())) {
             // Store the evidence, so that the next start halts too, whichever peer connects first. If the log
             // has grown past the acknowledged index, the peer's record would pass that check, so store an
             // unreachable index instead.
             let record = if outgrown.is_some() { Promise::of_log(NEVER_KEPT) } else { promise };
-            self.promises.learn(disk, &record);
-            let fault = self.rollback_fault(&format!("node {peer}"), what);
-            self.record_and_halt(fault, out);
+            self.learn(disk, &record);
+            let fault = self.rollback_fault(&format!("node {peer}"), what, cx);
+            self.record_and_halt(fault, cx);
         }
     }
 
     /// Records, as acknowledged state of the peer's disk, that `peer` has voted for this node in `term`.
-    pub(in crate::node) fn record_vote(&mut self, peer: NodeId, term: Term) {
-        if let Some(incarnation) = self.links.incarnation(peer) {
-            let own = self.config.raft.id;
-            self.promises.learn(incarnation.disk, &Promise::of_vote(term, own));
+    pub(in crate::node) fn record_vote<S: StateMachine>(
+        &mut self,
+        peer: NodeId,
+        term: Term,
+        scene: Scene<'_, S>,
+    ) {
+        if let Some(incarnation) = scene.links.incarnation(peer) {
+            let own = scene.node.id();
+            self.learn(incarnation.disk, &Promise::of_vote(term, own));
         }
     }
 
     /// On a leader, records up to which index `peer` has acknowledged the log. Only committed entries count,
     /// because a later leader may legitimately truncate the rest from the follower's log.
-    pub(in crate::node) fn record_match(&mut self, peer: NodeId) {
-        if self.role != Role::Leader {
+    pub(in crate::node) fn record_match<S: StateMachine>(&mut self, peer: NodeId, scene: Scene<'_, S>) {
+        if !scene.node.leads() {
             return;
         }
-        let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
+        let Some(raft) = scene.member.as_ref().map(|member| member.replica.raft()) else { return };
         let (matched, commit) = (raft.matched().find(|(id, _)| *id == peer), raft.status().commit);
-        if let (Some((_, matched)), Some(incarnation)) = (matched, self.links.incarnation(peer)) {
+        if let (Some((_, matched)), Some(incarnation)) = (matched, scene.links.incarnation(peer)) {
             let most = if planted!("uncommitted-ack-is-remembered") { matched } else { commit };
-            self.promises.learn(incarnation.disk, &Promise::of_log(matched.min(most)));
+            self.learn(incarnation.disk, &Promise::of_log(matched.min(most)));
         }
     }
 
     /// Broadcasts the acknowledged state of this node's disk if it has advanced, drops the records of former
     /// members, and writes the file if it is dirty. Called once a second and at shutdown.
-    pub(in crate::node) fn publish_promises(&mut self, out: &mut Actions<S>) {
-        let (Some(member), Some(identity)) = (&self.member, self.identity) else { return };
+    pub(in crate::node) fn publish_promises<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (Some(member), Some(identity)) = (&cx.member, cx.node.identity) else { return };
         let raft = member.replica.raft();
         let own = raft.promise();
         let members: alloc::vec::Vec<DiskId> =
             raft.acquaintances().values().map(|member| member.disk).chain([identity.disk]).collect();
-        if self.promises.announced.learn(&own) {
-            let promise = self.promises.announced;
-            self.promises.learn(identity.disk, &promise);
-            self.broadcast(&PeerMessage::Promised { disk: identity.disk, promise }, out);
+        if self.announced.learn(&own) {
+            let promise = self.announced;
+            self.learn(identity.disk, &promise);
+            cx.out.broadcast(cx.links, &PeerMessage::Promised { disk: identity.disk, promise });
         }
-        self.promises.known.retain(|disk, _| members.contains(disk));
-        if self.promises.file == FileState::Failed {
-            self.promises.file = FileState::Idle;
+        self.known.retain(|disk, _| members.contains(disk));
+        if self.file == FileState::Failed {
+            self.file = FileState::Idle;
         }
-        self.write_promises(out);
+        self.write_promises(cx);
     }
 
     /// Starts a job that writes the known acknowledged state to the file, if that state has changed and the
     /// file is ready for a write.
-    fn write_promises(&mut self, out: &mut Actions<S>) {
-        let Some(identity) = self.identity else { return };
-        let promises = &mut self.promises;
-        if promises.file != FileState::Idle
-            || !promises.is_dirty
-            || !promises.is_open
+    fn write_promises<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Some(identity) = cx.node.identity else { return };
+
+        if self.file != FileState::Idle
+            || !self.is_dirty
+            || !self.is_open
             || planted!("promises-are-not-written")
         {
             return;
         }
-        (promises.file, promises.is_dirty) = (FileState::InProgress, false);
-        promises.writes += 1;
-        let known = promises.known.iter().map(|(disk, promise)| (*disk, *promise));
-        let write = WritePromises::new(&identity, known, promises.writes, promises.in_place);
-        out.push(Action::Job(Job::new(Work::WritePromises(write))));
+        (self.file, self.is_dirty) = (FileState::InProgress, false);
+        self.writes += 1;
+        let known = self.known.iter().map(|(disk, promise)| (*disk, *promise));
+        let write = WritePromises::new(&identity, known, self.writes, self.in_place);
+        cx.out.start(Work::WritePromises(write));
     }
 
     /// Handles the result of writing the file of acknowledged state. A failed write is logged and retried
     /// later.
-    pub(in crate::node) fn promises_written(&mut self, written: Result<(), DiskError>, out: &mut Actions<S>) {
-        self.promises.in_place = written.is_ok();
-        self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
+    pub(in crate::node) fn promises_written<S: StateMachine>(
+        &mut self,
+        written: Result<(), DiskError>,
+        out: &mut Outbox<S>,
+    ) {
+        self.in_place = written.is_ok();
+        self.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
         if let Err(error) = written {
-            self.promises.is_dirty = true;
-            self.notices.warn_once(
-                format!("could not store the acknowledged state of the members' disks: {error}"),
-                out,
-            );
+            self.is_dirty = true;
+            out.warn_once(format!("could not store the acknowledged state of the members' disks: {error}"));
         }
     }
 
     /// Starts to store the evidence of a rollback, and halts with `fault` once it is stored. Until then the
     /// node ignores all events except finished jobs, and refuses all requests.
-    fn record_and_halt(&mut self, fault: Fault, out: &mut Actions<S>) {
-        self.promises.pending_fault = Some(fault);
-        self.halt_once_recorded(out);
+    fn record_and_halt<S: StateMachine>(&mut self, fault: Fault, cx: &mut Context<'_, S>) {
+        self.pending_fault = Some(fault);
+        self.halt_once_recorded(cx);
     }
 
     /// Completes a pending halt after a rollback, once the evidence has been written or the write has failed.
-    pub(in crate::node) fn halt_once_recorded(&mut self, out: &mut Actions<S>) {
-        self.write_promises(out);
-        if self.promises.file != FileState::InProgress {
-            self.fault = self.promises.pending_fault.take();
+    pub(in crate::node) fn halt_once_recorded<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.write_promises(cx);
+        if let Some(fault) = self.pending_fault.take_if(|_| self.file != FileState::InProgress) {
+            cx.out.halt(fault);
         }
     }
 
     /// Returns which part of the acknowledged state `promise` this node has forgotten, or `None` if it still
     /// has all of it.
-    fn broken_promise(&self, promise: &Promise) -> Option<Forgotten> {
-        let member = self.member.as_ref().filter(|_| !planted!("rolled-back-disk-is-welcome"))?;
+    fn broken_promise<S: StateMachine>(&self, promise: &Promise, scene: Scene<'_, S>) -> Option<Forgotten> {
+        let member = scene.member.as_ref().filter(|_| !planted!("rolled-back-disk-is-welcome"))?;
         member.replica.raft().forgets(promise)
     }
 
@@ -475,7 +488,12 @@ impl<S: StateMachine> Node<S> {
     ///
     /// A node that started as the only voter is not repaired. It may have acknowledged writes on its own since
     /// the rollback, and only an operator can decide which history counts.
-    fn rollback_fault(&mut self, witness: &str, what: Forgotten) -> Fault {
+    fn rollback_fault<S: StateMachine>(
+        &mut self,
+        witness: &str,
+        what: Forgotten,
+        cx: &mut Context<'_, S>,
+    ) -> Fault {
         let what = match what {
             Forgotten::Entries { held: NEVER_KEPT, .. } => {
                 "has lost what it had acknowledged to another member".into()
@@ -488,17 +506,17 @@ impl<S: StateMachine> Node<S> {
                 format!("had voted in term {term}, but now has another vote or none")
             }
         };
-        let own = self.config.raft.id;
+        let own = cx.node.id();
         let finding = format!(
             "{witness} has a record that this disk {what}: the directory was restored to an earlier state"
         );
-        if !self.promises.began_alone {
-            self.note_loss(finding.clone());
+        if !self.began_alone {
+            cx.out.note_loss(finding.clone());
         }
         Fault::Fenced(format!(
             "{finding}; remove node {own} and add it again with an empty directory; to restore \
              a whole cluster: {}",
-            self.options.advice.recover("quorate recover on the newest directory")
+            cx.node.options.advice.recover("quorate recover on the newest directory")
         ))
     }
 
@@ -507,17 +525,15 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The peer compares the timestamps with those of its own entry, to detect that a term has had two leaders.
     #[cold]
-    pub(in crate::node) fn send_stamp(
+    pub(in crate::node) fn send_stamp<S: StateMachine>(
         &mut self,
         peer: NodeId,
-        term: Term,
         previous: LogId,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        self.links.set_stamped_term(peer, Some(term));
-        let raft = self.member.as_ref().map(|member| member.replica.raft());
+        let raft = cx.member.as_ref().map(|member| member.replica.raft());
         if let Some(stamp) = raft.and_then(|raft| raft.stamp_of(previous)) {
-            self.send(peer, &PeerMessage::Stamped { at: previous, stamp }, out);
+            cx.out.send(cx.links, peer, &PeerMessage::Stamped { at: previous, stamp });
         }
     }
 
@@ -527,11 +543,17 @@ impl<S: StateMachine> Node<S> {
     /// Two different entries with the same term and index mean that the term has had two leaders. That can only
     /// happen if some disk has forgotten its vote.
     #[cold]
-    pub(in crate::node) fn check_stamp(&mut self, peer: NodeId, at: LogId, stamp: Stamp) {
-        let Some(member) = self.member.as_ref().filter(|_| self.is_known_member(peer)) else { return };
+    pub(in crate::node) fn check_stamp<S: StateMachine>(
+        &mut self,
+        peer: NodeId,
+        at: LogId,
+        stamp: Stamp,
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some(member) = cx.member.as_ref().filter(|_| cx.scene().is_known_member(peer)) else { return };
         let ours = member.replica.raft().stamp_of(at);
         if ours.is_some_and(|ours| ours != stamp) && !planted!("stamps-are-not-compared") {
-            self.fault = Some(Fault::Raft(crate::raft::Fault::TermUsedTwice { leader: peer, at }));
+            cx.out.halt(Fault::Raft(crate::raft::Fault::TermUsedTwice { leader: peer, at }));
         }
     }
 }

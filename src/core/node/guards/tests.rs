@@ -11,9 +11,9 @@ use crate::storage::{Identity, ReadPromises, ReadResults, WriteResults};
 /// Lets node 2 report `term`, stores that, and returns the terms that the halves of the file have for its disk.
 fn store_term(rig: &mut Rig, term: u64) -> Vec<u64> {
     rig.receive(2, &PeerMessage::Promised { disk: disk(2), promise: Promise::of_vote(term, NodeId(2)) });
-    rig.with(|node, out| node.publish_promises(out));
+    rig.with(|node| node.promises.publish_promises(&mut lend!(node)));
     let file = rig.disk.finish(ReadPromises::new()).take().unwrap();
-    let records = file.open(&rig.node.identity.unwrap()).into_iter().filter(|it| it.0 == disk(2));
+    let records = file.open(&rig.node.situation.identity.unwrap()).into_iter().filter(|it| it.0 == disk(2));
     let mut terms = Vec::from_iter(records.map(|it| it.1.term));
     terms.sort_unstable();
     terms
@@ -35,7 +35,7 @@ fn former_sole_voter_is_not_halted_by_a_record_of_what_it_has_started_with() {
     rig.pass_until(Node::leads);
     let promise = rig.node.replica().unwrap().raft().promise();
     let mut rig = rig.restart(|_| {}, plain);
-    rig.with(|node, out| node.check_promise(NodeId(2), (disk(2), 1), disk(1), promise, out));
+    rig.with(|node| node.promises.check_promise(NodeId(2), (disk(2), 1), disk(1), promise, &mut lend!(node)));
     assert!(!rig.node.promises.is_halting() && rig.halted.is_none());
 }
 
@@ -55,7 +55,8 @@ fn follower_halts_if_a_snapshot_ends_with_another_entry_of_the_same_term_and_ind
     stamp.unix_ms += 1;
     let snapshot =
         Box::new(SnapshotMeta { id: SnapshotId { last, checksum: 7 }, len: 9, stamp, configuration });
-    let chunk = Message::SnapshotChunk { term: rig.node.term, snapshot, offset: 0, data: "a".into() };
+    let chunk =
+        Message::SnapshotChunk { term: rig.node.situation.term, snapshot, offset: 0, data: "a".into() };
     rig.receive(2, &PeerMessage::Raft(chunk));
     assert_says(&rig.halted, "TermUsedTwice");
 }

@@ -13,10 +13,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::Ailment;
 use crate::codec::peer::PeerMessage;
 use crate::codec::vitals::Vitals;
 use crate::gather::gather;
-use crate::node::{Action, Actions, Garbage, Node};
+use crate::node::context::{Context, Scene, Situation};
+use crate::node::outbox::Outbox;
+use crate::node::{Action, Garbage, Status};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
@@ -62,16 +65,45 @@ pub(in crate::node) struct Watch {
     /// that has not reached this index by the next report is reported as lagging.
     committed: LogIndex,
     /// The longest stall of this process since its previous health report, in microseconds.
-    pub(in crate::node) stall: Micros,
+    stall: Micros,
     /// The total time that this node's leaders have reported spending on slow commands, in microseconds.
-    pub(in crate::node) leader_work: Micros,
+    leader_work: Micros,
     /// The last term that began with a leadership transfer. Used to name the cause of an election.
-    pub(in crate::node) handed_over_in: Term,
+    handed_over_in: Term,
     last_leader: Option<(NodeId, Term)>,
-    pub(super) logged_ailment: Option<super::Ailment>,
+    logged_ailment: Option<super::Ailment>,
 }
 
 impl Watch {
+    pub(in crate::node) const fn reports(&self) -> &Arc<Reports> {
+        &self.reports
+    }
+
+    #[cfg(test)]
+    pub(in crate::node) const fn stall(&self) -> Micros {
+        self.stall
+    }
+
+    /// Records that this process has stood still for `time`.
+    pub(in crate::node) fn note_stall(&mut self, time: Micros) {
+        self.stall = self.stall.max(time);
+    }
+
+    /// Records that the leader has spent `time` on a slow command.
+    pub(in crate::node) const fn note_leader_work(&mut self, time: Micros) {
+        self.leader_work = self.leader_work.saturating_add(time);
+    }
+
+    #[inline]
+    pub(in crate::node) const fn leader_work(&self) -> Micros {
+        self.leader_work
+    }
+
+    /// Records that `term` begins with a leadership transfer.
+    pub(in crate::node) const fn note_handover(&mut self, term: Term) {
+        self.handed_over_in = term;
+    }
+
     /// Adds a damaged `file` to the last report of this node, whose id is `own`, because it must not stop from now on.
     pub(in crate::node) fn note_damage(&mut self, own: NodeId, file: String) {
         if let Some(report) = Arc::make_mut(&mut self.reports).vitals.get_mut(&own) {
@@ -98,98 +130,33 @@ struct Pings {
     times: [Micros; 2],
 }
 
-impl<S: StateMachine> Node<S> {
-    /// Returns the latest health reports of this node and its peers. There are no reports unless the driver
-    /// sends [`Event::Vitals`](crate::node::Event).
-    pub fn reports(&self) -> &Arc<Reports> {
-        &self.watch.reports
-    }
-
-    /// Completes the driver's measurements `own` with this node's Raft state, and broadcasts the resulting
-    /// health report.
-    ///
-    /// The reports also say how far each member has applied the log. Entries that all members have applied are
-    /// released from memory here.
-    #[cold]
-    pub(in crate::node) fn report_vitals(&mut self, mut own: Box<Vitals>, out: &mut Actions<S>) {
-        // A peer that has just connected has had no time to catch up.
-        let settled = Vec::from_iter(self.watch.pings.keys().copied());
-        self.ping_peers(out);
-        self.check_file_names(out);
-        let status = self.status_without_state();
-        own.repair = self.own_repair().or_else(|| self.led_repair());
-        let Some(raft) = &status.raft else {
-            // A node without a replica has nothing to tell its peers, but its own operator may ask.
-            if own.repair.is_some() {
-                self.take_vitals(status.id, *own);
-            }
-            return;
-        };
-        self.report_scrubs(&mut own);
-        own.snapshot_trouble = self.snapshot_trouble();
-        own.warnings =
-            self.differences().chain(self.founding_risk()).chain(self.session_shortage()).collect();
-        own.warnings.extend(self.database_warnings());
-        self.check_database(&mut own, out);
-        own.ailment = self.ailment().map(|it| it.to_string());
-        own.is_unready |= self.why_not_ready().is_some() || self.draining.is_some();
-        own.unheard =
-            status.members.keys().copied().filter(|id| !self.watch.reports.hears(&status, *id)).collect();
-        let commit = if self.leads() { raft.commit } else { 0 };
-        let committed = mem::replace(&mut self.watch.committed, commit);
-        (own.term, own.leader, own.last, own.applied) =
-            (raft.term, raft.leader, raft.last.index, raft.applied);
-        (own.version, own.is_disk_full) = (self.version().cluster, self.looks_full());
-        own.lacks_segment = self.lacks_segment();
-        own.busy_with = self.replica().and_then(Replica::busy_with).map(|(name, since)| {
-            let name = name.map_or("a command or a closure".into(), |it| {
-                it[..it.len().min(64)].escape_ascii().to_string()
-            });
-            (name, self.now.mono - since)
-        });
-        own.lacks_memory = self.memory_budget.pressure == crate::budget::Pressure::Critical;
-        own.headroom = self.member.as_mut().and_then(|member| member.replica.report_headroom());
-        own.stall_us = mem::take(&mut self.watch.stall);
-        own.round_trips_us =
-            gather(self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))));
-        let behind = status.matched.iter().filter(|(id, at)| {
-            (settled.contains(id) || !self.watch.pings.contains_key(id))
-                && **id != status.id
-                && status.connected.contains(id)
-                && **at < committed
-        });
-        own.lags = gather(behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))));
-        self.broadcast(&PeerMessage::Vitals(own.clone()), out);
-        self.take_vitals(status.id, *own);
-        let applied = |id| self.watch.reports.vitals.get(id).map_or(0, |it| it.applied);
-        if let Some((index, member)) = status.members.keys().map(applied).min().zip(self.member.as_mut())
-            && let Some(gone) = member.replica.release_log(index)
-        {
-            out.push(Action::Discard(Garbage::Entries(gone)));
-        }
-    }
-
+impl Watch {
     /// Tells the peers at once that this node is about to stop, so that none of them counts on its vote.
     #[cold]
-    pub(in crate::node) fn report_stop(&mut self, out: &mut Actions<S>) {
-        if let Some(last) = self.watch.reports.vitals.get(&self.config.raft.id) {
+    pub(in crate::node) fn report_stop<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if let Some(last) = self.reports.vitals.get(&cx.node.id()) {
             let own = Vitals { is_unready: true, stall_us: 0, ..Vitals::clone(last) };
-            self.broadcast(&PeerMessage::Vitals(own.into()), out);
+            cx.out.broadcast(cx.links, &PeerMessage::Vitals(own.into()));
         }
     }
 
     /// Sends a round-trip ping to each connected peer that has no recent unanswered ping, and drops the reports
-    /// of peers that have disconnected.
-    fn ping_peers(&mut self, out: &mut Actions<S>) {
-        let (now, own) = (self.now.mono, self.config.raft.id);
+    /// of peers that have disconnected. Returns the peers that were connected at the last call too.
+    pub(in crate::node) fn ping_peers<S: StateMachine>(
+        &mut self,
+        is_only_in_memory: bool,
+        cx: &mut Context<'_, S>,
+    ) -> Vec<NodeId> {
+        let settled = Vec::from_iter(self.pings.keys().copied());
+        let (now, own) = (cx.node.now.mono, cx.node.id());
         let ping = PeerMessage::Ping(TIMED | now);
-        let open: BTreeMap<_, _> = gather(self.links.open());
-        let (reports, pings) = (Arc::make_mut(&mut self.watch.reports), &mut self.watch.pings);
-        (reports.made_at, reports.election_timeout) = (now, self.config.raft.election_timeout);
+        let open: BTreeMap<_, _> = gather(cx.links.open());
+        let (reports, pings) = (Arc::make_mut(&mut self.reports), &mut self.pings);
+        (reports.made_at, reports.election_timeout) = (now, cx.node.config.raft.election_timeout);
         reports.vitals.retain(|id, _| *id == own || open.contains_key(id));
         pings.retain(|id, _| open.contains_key(id));
-        reports.is_only_in_memory = self.space.is_only_in_memory();
-        reports.heard_at.retain(|id, _| pings.contains_key(id) && self.watch.stall == 0);
+        reports.is_only_in_memory = is_only_in_memory;
+        reports.heard_at.retain(|id, _| pings.contains_key(id) && self.stall == 0);
 
         let mut due = Vec::new();
         for (id, link) in open {
@@ -200,26 +167,34 @@ impl<S: StateMachine> Node<S> {
                 due.push(link);
             }
         }
-        due.into_iter().for_each(|link| self.send_on(link, &ping, out));
+        for link in due {
+            cx.out.send_on(link, &ping);
+        }
+        settled
     }
 
     #[cold]
-    pub(in crate::node) fn take_pong(&mut self, peer: NodeId, number: u64) {
-        if let Some(it) = self.watch.pings.get_mut(&peer)
+    pub(in crate::node) fn take_pong(&mut self, peer: NodeId, number: u64, node: &Situation) {
+        if let Some(it) = self.pings.get_mut(&peer)
             && let Some(at) = it.sent_at.take_if(|at| TIMED | *at == number)
         {
-            it.times = [it.times[1], self.now.mono.saturating_sub(at)];
-            Arc::make_mut(&mut self.watch.reports).heard_at.insert(peer, self.now.mono);
+            it.times = [it.times[1], node.now.mono.saturating_sub(at)];
+            Arc::make_mut(&mut self.reports).heard_at.insert(peer, node.now.mono);
         }
     }
 
     /// Stores the health report of node `id`, and records an incident if the report shows that its process or
     /// its disk has stalled.
     #[cold]
-    pub(in crate::node) fn take_vitals(&mut self, id: NodeId, new: Vitals) {
+    pub(in crate::node) fn take_vitals<S: StateMachine>(
+        &mut self,
+        id: NodeId,
+        new: Vitals,
+        cx: &mut Context<'_, S>,
+    ) {
         // Ignore reports until this node has made its own first report, which sets `election_timeout`. The
         // reports of former peers are only removed when this node reports, so they would otherwise pile up.
-        if self.watch.reports.election_timeout == 0 {
+        if self.reports.election_timeout == 0 {
             return;
         }
         if new.stall_us > 0 {
@@ -228,21 +203,24 @@ impl<S: StateMachine> Node<S> {
             } else {
                 "it was suspended, or got no processor"
             };
-            self.note_incident(format!("node {id} stood still for {} ms: {cause}", new.stall_us / 1000));
+            self.note_incident(
+                format!("node {id} stood still for {} ms: {cause}", new.stall_us / 1000),
+                cx.node,
+            );
         }
-        let has_stalled = |it: &Vitals| it.sync_us >= self.config.raft.election_timeout;
-        if has_stalled(&new) && !self.watch.reports.vitals.get(&id).is_some_and(|old| has_stalled(old)) {
-            self.note_incident(format!(
-                "the disk of node {id} stalled for at least {} ms",
-                new.sync_us / 1000
-            ));
+        let has_stalled = |it: &Vitals| it.sync_us >= cx.node.config.raft.election_timeout;
+        if has_stalled(&new) && !self.reports.vitals.get(&id).is_some_and(|old| has_stalled(old)) {
+            self.note_incident(
+                format!("the disk of node {id} stalled for at least {} ms", new.sync_us / 1000),
+                cx.node,
+            );
         }
-        let reports = Arc::make_mut(&mut self.watch.reports);
+        let reports = Arc::make_mut(&mut self.reports);
         reports.vitals.insert(id, new.into());
-        reports.heard_at.insert(id, self.now.mono);
-        let own = self.config.raft.id;
+        reports.heard_at.insert(id, cx.node.now.mono);
+        let own = cx.node.id();
         let heard = reports.vitals.iter().filter(|(id, _)| **id != own && reports.silence(**id).is_none());
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut cx.member {
             member.replica.set_headroom_of_peers(heard.filter_map(|(_, report)| report.headroom));
         }
     }
@@ -250,28 +228,94 @@ impl<S: StateMachine> Node<S> {
     /// Records an incident for a newly elected leader, with the most likely cause of the election as this node
     /// sees it.
     #[cold]
-    pub(in crate::node) fn note_election(&mut self, leader: NodeId, term: Term) {
-        let cause = match self.watch.last_leader.replace((leader, term)) {
+    pub(in crate::node) fn note_election<S: StateMachine>(
+        &mut self,
+        leader: NodeId,
+        term: Term,
+        scene: Scene<'_, S>,
+    ) {
+        let cause = match self.last_leader.replace((leader, term)) {
             Some((_, known)) if known == term => return,
             None => {
-                Arc::make_mut(&mut self.watch.reports).first_leader_at = Some(self.now.wall);
+                Arc::make_mut(&mut self.reports).first_leader_at = Some(scene.node.now.wall);
                 "it is the first leader since this node's start".into()
             }
-            Some((old, _)) if self.watch.handed_over_in == term => format!("node {old} handed over"),
-            Some((old, _)) if old == self.config.raft.id || old == leader => {
+            Some((old, _)) if self.handed_over_in == term => format!("node {old} handed over"),
+            Some((old, _)) if old == scene.node.id() || old == leader => {
                 format!("node {old} had lost its majority")
             }
-            Some((old, _)) if self.links.link_of(old).is_none() => {
+            Some((old, _)) if scene.links.link_of(old).is_none() => {
                 format!("the connection to node {old} was lost")
             }
             Some((old, _)) => format!("node {old} fell silent"),
         };
-        self.note_incident(format!("node {leader} leads in term {term}: {cause}"));
+        self.note_incident(format!("node {leader} leads in term {term}: {cause}"), scene.node);
     }
 
-    fn note_incident(&mut self, text: String) {
-        let all = Arc::make_mut(&mut Arc::make_mut(&mut self.watch.reports).incidents);
+    fn note_incident(&mut self, text: String, node: &Situation) {
+        let all = Arc::make_mut(&mut Arc::make_mut(&mut self.reports).incidents);
         all.truncate(MAX_INCIDENTS - 1);
-        all.push_front((self.now.wall, text));
+        all.push_front((node.now.wall, text));
+    }
+
+    /// Adds what the node's `status` and its pings show to the report `own`, and broadcasts that report. `settled` are the
+    /// peers that have had time to catch up.
+    ///
+    /// The reports also say how far each member has applied the log. Entries that all members have applied are released
+    /// from memory here.
+    pub(in crate::node) fn publish_vitals<S: StateMachine>(
+        &mut self,
+        mut own: Box<Vitals>,
+        status: &Status,
+        settled: &[NodeId],
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some(raft) = &status.raft else { return };
+        own.unheard = status.members.keys().copied().filter(|id| !self.reports.hears(status, *id)).collect();
+        let commit = if cx.node.leads() { raft.commit } else { 0 };
+        let committed = mem::replace(&mut self.committed, commit);
+        (own.term, own.leader, own.last, own.applied) =
+            (raft.term, raft.leader, raft.last.index, raft.applied);
+        own.version = cx.scene().version().cluster;
+        own.busy_with = cx.replica().and_then(Replica::busy_with).map(|(name, since)| {
+            let name = name.map_or("a command or a closure".into(), |it| {
+                it[..it.len().min(64)].escape_ascii().to_string()
+            });
+            (name, cx.node.now.mono - since)
+        });
+        own.lacks_memory = cx.node.memory_budget.pressure == crate::budget::Pressure::Critical;
+        own.headroom = cx.member.as_mut().and_then(|member| member.replica.report_headroom());
+        own.stall_us = mem::take(&mut self.stall);
+        own.round_trips_us = gather(self.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))));
+        let behind = status.matched.iter().filter(|(id, at)| {
+            (settled.contains(id) || !self.pings.contains_key(id))
+                && **id != status.id
+                && status.connected.contains(id)
+                && **at < committed
+        });
+        own.lags = gather(behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))));
+        cx.out.broadcast(cx.links, &PeerMessage::Vitals(own.clone()));
+        self.take_vitals(status.id, *own, cx);
+        let applied = |id| self.reports.vitals.get(id).map_or(0, |it| it.applied);
+        if let Some((index, member)) = status.members.keys().map(applied).min().zip(cx.member.as_mut())
+            && let Some(gone) = member.replica.release_log(index)
+        {
+            cx.out.push(Action::Discard(Garbage::Entries(gone)));
+        }
+    }
+
+    /// Logs the beginning and the end of an `ailment`.
+    pub(in crate::node) fn log_ailment<S: StateMachine>(
+        &mut self,
+        ailment: Option<Ailment>,
+        out: &mut Outbox<S>,
+    ) {
+        match (mem::replace(&mut self.logged_ailment, ailment), ailment) {
+            (old, Some(new)) if old.map(Ailment::words) != Some(new.words()) => {
+                out.warn(format!("this node {new}"))
+            }
+            (Some(old), None) => out.note(old.words().1.into()),
+            (None, None) | (_, Some(_)) => {}
+        }
     }
 }

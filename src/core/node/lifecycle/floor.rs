@@ -13,9 +13,11 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::node::{Actions, Node};
+use crate::node::context::Situation;
+use crate::node::network::links::Links;
+use crate::node::outbox::Outbox;
 use crate::raft::{EntryKind, LogIndex, OLDEST_SERVED, Recovered, Version};
-use crate::replica::{self, Exported, Request, StateMachine, Tag};
+use crate::replica::{Exported, Replica, Request, StateMachine, Tag};
 use crate::time::Micros;
 
 /// The rounds of housekeeping after which a follower that has caught up no longer expects the upgrade.
@@ -29,7 +31,7 @@ pub(in crate::node) struct Floor {
     /// Whether the cluster had no command when this node started.
     is_new: bool,
     /// Whether this node leads below the floor, and so holds back the requests of its peers and its own commands.
-    pub(in crate::node) holds_requests: bool,
+    holds_requests: bool,
     proposal: Option<Tag>,
     /// The earliest time of the next proposal. The replica may refuse a proposal within the same step.
     proposes_at: Micros,
@@ -57,6 +59,11 @@ impl Floor {
         Self { version, ..Self::new(0) }
     }
 
+    #[cfg(test)]
+    pub(super) const fn is_new(&self) -> bool {
+        self.is_new
+    }
+
     /// Returns whether the node has not applied the upgrade to the floor yet.
     #[inline]
     pub(in crate::node) fn is_below(&self) -> bool {
@@ -68,8 +75,14 @@ impl Floor {
         self.is_below && self.rounds >= PATIENCE
     }
 
-    pub(super) const fn note_new_cluster(&mut self) {
-        self.is_new = true;
+    #[inline]
+    pub(in crate::node) const fn holds_requests(&self) -> bool {
+        self.holds_requests
+    }
+
+    #[cfg(test)]
+    pub(in crate::node) const fn set_holding(&mut self, holds_requests: bool) {
+        self.holds_requests = holds_requests;
     }
 
     /// Returns whether `tag` identifies this node's proposal, which has ended then.
@@ -95,76 +108,83 @@ impl Floor {
         self.rounds = if self.is_below && has_caught_up { self.rounds.saturating_add(1) } else { 0 };
         self.rounds == PATIENCE
     }
-}
 
-impl<S: StateMachine> Node<S> {
-    /// Returns whether the `recovered` log, which ends at `last`, is that of a cluster without any command. A cluster
+    /// Takes note of whether the `recovered` log, which ends at `last`, is that of a cluster without any command. A cluster
     /// that was founded from an export is new too.
-    pub(super) fn is_new_cluster(&self, recovered: &Recovered, last: LogIndex) -> bool {
-        let Some(snapshot) = &recovered.snapshot else {
-            let kinds = recovered.entries.iter().map(|it| it.kind);
-            let of_raft = kinds.filter(|it| !matches!(it, EntryKind::Command | EntryKind::Configuration));
-            return last == 1 + of_raft.count() as u64;
+    pub(in crate::node) fn note_start(&mut self, recovered: &Recovered, last: LogIndex, has_database: bool) {
+        let kinds = recovered.entries.iter().map(|it| it.kind);
+        let of_raft = kinds.filter(|it| !matches!(it, EntryKind::Command | EntryKind::Configuration));
+        self.is_new = match &recovered.snapshot {
+            None => last == 1 + of_raft.count() as u64,
+            Some(snapshot) => {
+                has_database
+                    && snapshot.id.last == Exported::FOUNDING
+                    && !planted!("cluster-from-an-export-is-not-raised")
+            }
         };
-        self.has_database()
-            && snapshot.id.last == Exported::FOUNDING
-            && !planted!("cluster-from-an-export-is-not-raised")
+    }
+
+    /// Returns whether the node has yet to [approach](Self::approach) the floor.
+    #[inline]
+    pub(in crate::node) const fn is_due(&self) -> bool {
+        self.is_below
     }
 
     /// Notices that the node has reached the floor, or lets a leader propose the upgrade.
-    #[inline]
-    pub(in crate::node) fn tend_floor(&mut self, out: &mut Actions<S>) {
-        if self.floor.is_below {
-            self.approach_floor(out);
-        }
-    }
-
     #[cold]
-    fn approach_floor(&mut self, out: &mut Actions<S>) {
-        let (applied, now) = (self.version(), self.now.mono);
-        self.floor.follow(applied, self.leads());
-        let Floor { is_below, proposal, proposes_at, .. } = self.floor;
-        if !is_below || !self.leads() || proposal.is_some() || now < proposes_at {
+    pub(in crate::node) fn approach<S: StateMachine>(
+        &mut self,
+        node: &Situation,
+        links: &Links,
+        replica: Option<&Replica<S>>,
+        out: &mut Outbox<S>,
+    ) {
+        let (applied, now) = (replica.map_or(Version::FIRST, Replica::version), node.now.mono);
+        self.follow(applied, node.leads());
+        let Floor { is_below, proposal, proposes_at, .. } = *self;
+        if !is_below || !node.leads() || proposal.is_some() || now < proposes_at {
             return;
         }
         // An earlier leader may have raised the feature level, which this upgrade must not lower again.
-        let Some(replica) = self.replica().filter(|it| it.applied().term == self.term) else { return };
-        if replica.raft().raised().is_some_and(|it| it.covers(&self.floor.version)) {
+        let Some(replica) = replica.filter(|it| it.applied().term == node.term) else { return };
+        if replica.raft().raised().is_some_and(|it| it.covers(&self.version)) {
             return;
         }
-        let met = replica.raft().configuration().members.keys().filter_map(|id| self.links.incarnation(*id));
-        let common = met.fold(self.can_do(), |common, it| common.common(it.announcement.can_do));
-        let target = self.floor.target(applied, common);
-        if !self.floor.is_new && proposes_at == 0 {
+        let met = replica.raft().configuration().members.keys().filter_map(|id| links.incarnation(*id));
+        let common = met.fold(node.can_do(), |common, it| common.common(it.announcement.can_do));
+        let target = self.target(applied, common);
+        if !self.is_new && proposes_at == 0 {
             out.warn(format!(
                 "this leader upgrades the cluster from version {applied} to {target}, because its build serves no \
                  earlier version; releases before 0.1.9 then refuse the directories"
             ));
         }
-        let (tag, request) = (self.requests.tag(), Request::Raise(target));
-        let deadline = now.saturating_add(self.config.request_timeout);
-        self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
-        self.floor.proposal = Some(tag);
-        self.floor.proposes_at = now.saturating_add(self.config.raft.heartbeat_interval);
+        self.proposal =
+            Some(out.submit(Request::Raise(target), now.saturating_add(node.config.request_timeout)));
+        self.proposes_at = now.saturating_add(node.config.raft.heartbeat_interval);
     }
 
     /// Warns once if this follower has waited in vain for the upgrade.
-    pub(in crate::node) fn housekeep_floor(&mut self, out: &mut Actions<S>) {
-        let follows = self.leader.is_some() && !self.leads();
-        let is_current = |it: &replica::Replica<S>| it.applied().term == self.term;
-        let has_caught_up = follows && self.replica().is_some_and(is_current);
-        if self.floor.count_round(has_caught_up) {
-            out.warn(format!("this node serves no requests, because {}", self.explain_floor()));
+    pub(in crate::node) fn housekeep<S: StateMachine>(
+        &mut self,
+        node: &Situation,
+        replica: Option<&Replica<S>>,
+        out: &mut Outbox<S>,
+    ) {
+        let follows = node.leader.is_some() && !node.leads();
+        let has_caught_up = follows && replica.is_some_and(|it| it.applied().term == node.term);
+        if self.count_round(has_caught_up) {
+            let applied = replica.map_or(Version::FIRST, Replica::version);
+            out.warn(format!("this node serves no requests, because {}", self.explain(applied, node)));
         }
     }
 
     /// Says why a node whose upgrade is overdue does not serve, and what to do.
-    pub(in crate::node) fn explain_floor(&self) -> String {
+    pub(in crate::node) fn explain(&self, applied: Version, node: &Situation) -> String {
         format!(
-            "its cluster is at version {}, and its build serves only from version {}; {} before you restart another node",
-            self.version(),
-            self.floor.version,
-            self.options.advice.upgrading()
+            "its cluster is at version {applied}, and its build serves only from version {}; {} before you restart another node",
+            self.version,
+            node.options.advice.upgrading()
         )
     }
 }

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `recovery.rs` | reads the directory, and loads the state of an existing one |
 //! | `formation.rs` | makes an empty directory part of a cluster |
-//! | `member.rs` | starts the replica, in which both paths end |
+//! | `member.rs` | creates the replica, in which both paths end |
 
 mod formation;
 mod member;
@@ -15,17 +15,16 @@ mod recovery;
 
 use alloc::boxed::Box;
 
-use crate::codec::peer::Facts;
-use crate::node::repair::DatabaseRepair;
-use crate::node::{Node, Phase};
+use crate::node::outbox::Outbox;
+use crate::node::{Action, Garbage};
 use crate::raft::{LogIndex, Recovered};
-use crate::replica::{Handed, Replayed, ReplicaRestorer, Restored, Runner, StateMachine};
+use crate::replica::{Handed, Replayed, Replica, ReplicaRestorer, Restored, Runner, StateMachine};
 use crate::storage::{EarlyLoad, Mend};
 
 /// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
 /// replaying the beginning of a long log on top of it.
 #[allow(clippy::large_enum_variant, reason = "a node has one such value, during its start")]
-enum State<S: StateMachine> {
+pub(in crate::node) enum State<S: StateMachine> {
     Snapshot(Option<Restored<S>>),
     Replayed(Replayed<S>),
 }
@@ -45,18 +44,15 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     /// The initial Raft state that the running formation job writes to an empty directory. `None` if no such
     /// job is running.
     forming: Option<Recovered>,
-    /// The state on disk that was given to [`Node::open`], once its records have been read.
-    pub(in crate::node) database: Option<Box<Handed<S>>>,
-    pub(in crate::node) database_repair: DatabaseRepair<S>,
-    /// The script runner given to [`Node::run_scripts`], which is moved into the replica when it starts.
-    pub(in crate::node) runner: Option<Box<dyn Runner<S>>>,
+    /// The state on disk that was given to `Node::open`, once its records have been read.
+    database: Option<Box<Handed<S>>>,
+    /// Wraps the replica's state on disk for another start.
+    hand: Option<fn(S) -> Handed<S>>,
+    /// The script runner given to `Node::run_scripts`, which is moved into the replica when it starts.
+    runner: Option<Box<dyn Runner<S>>>,
     /// The index of the snapshot from which the replica started, or 0. The `applied` counter counts entries
     /// from here.
-    pub(in crate::node) applied_at_start: LogIndex,
-    /// Whether this process has founded the cluster.
-    pub(in crate::node) has_founded: bool,
-    /// Whether the directory was restored or recovered, and had not served before this start.
-    is_restored: bool,
+    applied_at_start: LogIndex,
 }
 
 impl<S: StateMachine> Startup<S> {
@@ -67,58 +63,51 @@ impl<S: StateMachine> Startup<S> {
             repairing: None,
             forming: None,
             database: None,
-            database_repair: DatabaseRepair::new(),
+            hand: None,
             runner: None,
             applied_at_start: 0,
-            has_founded: false,
-            is_restored: false,
         }
+    }
+
+    /// Returns the start of a node that begins again in place, with the runner and the database of its `replica`.
+    pub(in crate::node) fn remains(
+        &mut self,
+        replica: Option<Replica<S>>,
+        has_database: bool,
+        out: &mut Outbox<S>,
+    ) -> Self {
+        let mut next = Self { runner: self.runner.take(), database: self.database.take(), ..Self::new() };
+        if let Some(mut replica) = replica {
+            next.runner = replica.take_runner();
+            next.hand = self.hand;
+            if has_database {
+                next.keep_database(replica.into_database());
+            } else {
+                out.push(Action::Discard(Garbage::Leftovers(Box::new(replica.into_state()))));
+            }
+        }
+        next
+    }
+
+    pub(in crate::node) fn set_runner(&mut self, runner: Box<dyn Runner<S>>) {
+        self.runner = Some(runner);
+    }
+
+    pub(in crate::node) fn take_runner(&mut self) -> Option<Box<dyn Runner<S>>> {
+        self.runner.take()
+    }
+
+    /// Returns the state on disk, from the time when its records have been read until the replica starts.
+    pub(in crate::node) fn database(&self) -> Option<&Handed<S>> {
+        self.database.as_deref()
+    }
+
+    pub(in crate::node) const fn applied_at_start(&self) -> LogIndex {
+        self.applied_at_start
     }
 
     /// Returns whether a job is making the empty directory part of a cluster.
     pub(in crate::node) const fn is_forming(&self) -> bool {
         self.forming.is_some()
-    }
-}
-
-impl<S: StateMachine> Node<S> {
-    fn is_founder(&self) -> bool {
-        !self.founding().is_joining()
-    }
-
-    /// Moves on to `phase`, unless startup is already over: a running, stopping or halted node keeps its phase.
-    fn enter(&mut self, phase: Phase) {
-        if matches!(self.phase, Phase::Recovering | Phase::Forming) {
-            self.phase = phase;
-        }
-    }
-
-    /// Returns what this node says about itself in a handshake, or `None` if its startup has not got far enough
-    /// to accept connections.
-    pub(in crate::node) fn facts(&self) -> Option<Facts> {
-        let identity = self.identity?;
-        let last = match (&self.member, identity.cluster) {
-            // Accept no connection until the stored acknowledged state has been checked, or a rollback of this
-            // disk could go unnoticed.
-            (Some(_), _) if !self.promises.is_open() => return None,
-            (Some(member), _) => {
-                let raft = member.replica.raft().status();
-                // While a snapshot replaces the log, `persisted` is too low: it counts neither the old entries,
-                // which are still on disk, nor the snapshot, which covers every acknowledged entry. Use the
-                // commit index as a lower bound, so that the peer does not suspect a rollback.
-                raft.persisted.max(raft.commit)
-            }
-            (None, None) => 0,
-            (None, Some(_)) => return None,
-        };
-        Some(Facts {
-            node: identity.node,
-            disk: identity.disk,
-            cluster: identity.cluster,
-            boots: identity.boots,
-            last,
-            founders: self.founding().hash(),
-            complete: self.founding().is_complete,
-        })
     }
 }

@@ -12,9 +12,10 @@
 //! leadership, but refuses no requests.
 
 use crate::codec::peer::PeerMessage;
-use crate::node::{Action, Actions, Fault, LinkId, Node, Phase};
+use crate::node::LinkId;
+use crate::node::context::{Context, Scene, Situation};
 use crate::raft::{Message, Term};
-use crate::replica::{self, Refused, Request, StateMachine, Tag};
+use crate::replica::{Request, StateMachine, Tag};
 use crate::time::Micros;
 
 /// The number of election timeouts that a shutdown waits for requests in progress: one for the leadership
@@ -30,7 +31,7 @@ const MAX_TRIES: u8 = 3;
 
 /// The state of a drain, in which the node gives up its leadership before a shutdown but keeps serving clients.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Draining {
+struct Draining {
     /// The last term in which this node tried to transfer its leadership. It tries at most once per term.
     tried_in: Term,
     tries: u8,
@@ -39,7 +40,7 @@ pub(in crate::node) struct Draining {
 
 /// The state of a graceful shutdown in progress.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Stopping {
+struct Stopping {
     /// The time at which the shutdown stops waiting for requests in progress.
     until: Micros,
     /// The tag of the leadership transfer request, while that is in progress.
@@ -61,93 +62,60 @@ enum Stage {
     Stopped,
 }
 
-impl Stopping {
-    /// Returns the time at which the shutdown stops waiting for requests, or `None` if it is past that stage.
-    #[inline]
-    pub(in crate::node) fn wake_at(self) -> Option<Micros> {
-        (self.stage == Stage::Finishing).then_some(self.until)
-    }
+/// How far a node is with its drain and its shutdown.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Shutdown {
+    draining: Option<Draining>,
+    /// The time until which a stop may wait for deleted files to be written again. `None` before the stop.
+    postponed_until: Option<Micros>,
+    stopping: Option<Stopping>,
+    /// Whether this node was removed, and halts as soon as it has handed over its leadership.
+    is_halt_deferred: bool,
 }
 
-impl<S: StateMachine> Node<S> {
+impl Shutdown {
     /// Returns whether a node that [drains](crate::node::Event::Drain) is still waiting for another node to take
     /// over: its leadership transfer is in progress, or it cannot reach a leader yet. A leader for which no
     /// successor is available returns `false`.
-    pub fn is_handing_over(&self) -> bool {
-        self.draining.as_ref().is_some_and(|it| it.transfer.is_some() || self.search.is_some())
+    pub(in crate::node) fn is_handing_over<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
+        self.draining.as_ref().is_some_and(|it| it.transfer.is_some() || scene.network.is_searching())
     }
 
     /// Starts a leadership transfer if this node is draining, is the leader and has a suitable successor. Tries
     /// once per term, and at most `MAX_TRIES` times.
     #[inline]
-    pub(in crate::node) fn advance_drain(&mut self) {
+    pub(in crate::node) fn advance_drain<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         if let Some(Draining { tried_in, tries: tries @ ..MAX_TRIES, .. }) = self.draining
-            && tried_in < self.term
-            && self.replica().is_some_and(|it| it.raft().has_successor())
-            && self.is_running()
+            && tried_in < cx.node.term
+            && cx.replica().is_some_and(|it| it.raft().has_successor())
+            && cx.node.is_running()
         {
             self.draining = Some(Draining {
-                tried_in: self.term,
+                tried_in: cx.node.term,
                 tries: tries + 1,
-                transfer: Some(self.begin_transfer()),
+                transfer: Some(self.begin_transfer(cx)),
             });
         }
     }
 
     #[cold]
-    fn begin_transfer(&mut self) -> Tag {
-        let (tag, deadline) = (self.requests.tag(), self.stop_deadline());
-        self.inbox.push(replica::Event::Request {
-            tag,
-            client: 0,
-            deadline,
-            request: Request::Transfer(None),
-        });
-        tag
+    fn begin_transfer<S: StateMachine>(&self, cx: &mut Context<'_, S>) -> Tag {
+        let deadline = self.stop_deadline(cx.node);
+        cx.out.submit(Request::Transfer(None), deadline)
     }
 
-    fn stop_deadline(&self) -> Micros {
-        self.now.mono.saturating_add(self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS))
-    }
-
-    /// Begins a graceful shutdown: cancels blocking commands, and refuses the requests that are still queued.
-    /// `advance_stop` does the rest, beginning in the same step. A node that writes its deleted files again goes on
-    /// with that, and its housekeeping repeats this call.
-    #[cold]
-    pub(in crate::node) fn stop(&mut self, out: &mut Actions<S>) {
-        if self.phase == Phase::Stopping {
-            return;
-        }
-        let until = *self.postponed_stop.get_or_insert(self.now.mono.saturating_add(REFILL_PATIENCE));
-        if self.space.is_refilling
-            && !self.space.lacks_directory
-            && self.now.mono < until
-            && !planted!("stop-leaves-missing-files")
-        {
-            return;
-        }
-        self.interrupt_database();
-        // Requests that arrived earlier in this batch were accepted before the stop, so send them on before the
-        // queues are refused.
-        self.dispatch(out);
-        self.withdraw(.., out);
-        self.phase = Phase::Stopping;
-        self.builds.readers.is_holding = false;
-        self.refuse_queued(Refused::Stopping, out);
-        self.stopping = Some(Stopping {
-            until: self.stop_deadline(),
-            transfer: self.draining.take().and_then(|it| it.transfer),
-            tried_in: 0,
-            informed: None,
-            stage: Stage::Finishing,
-        });
+    fn stop_deadline(&self, node: &Situation) -> Micros {
+        node.now.mono.saturating_add(node.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS))
     }
 
     /// Puts off the halt of a removed leader while its successor needs it, and returns whether it does.
-    /// `advance_stop` then halts the node when the transfer ends, which takes at most one turn for each voter.
-    pub(in crate::node) fn defer_halt_for_successor(&mut self) -> bool {
+    /// The node asks again in each step, and halts when the transfer ends, which takes at most one turn for each voter.
+    pub(in crate::node) fn defer_halt_for_successor<S: StateMachine>(
+        &mut self,
+        cx: &mut Context<'_, S>,
+    ) -> bool {
         planted!("leaving-leader-halts-at-once" => return false);
-        let member = self.member.as_mut().filter(|it| it.replica.raft().awaits_successor());
+        let member = cx.member.as_mut().filter(|it| it.replica.raft().awaits_successor());
         self.is_halt_deferred = member.is_some();
         if let Some(member) = member {
             member.replica.retire();
@@ -157,29 +125,29 @@ impl<S: StateMachine> Node<S> {
 
     /// Keeps this node from campaigning, and tells the leader so. The message is
     /// repeated for each new term and each new link.
-    fn retire(&mut self, stopping: &mut Stopping, out: &mut Actions<S>) {
-        let notice = PeerMessage::Raft(Message::Retiring { term: self.term });
-        if let Some(route) = self.leader.and_then(|it| self.links.route_to(it))
-            && stopping.informed != Some((self.term, route.link))
+    fn retire<S: StateMachine>(&mut self, stopping: &mut Stopping, cx: &mut Context<'_, S>) {
+        let notice = PeerMessage::Raft(Message::Retiring { term: cx.node.term });
+        if let Some(route) = cx.node.leader.and_then(|it| cx.links.route_to(it))
+            && stopping.informed != Some((cx.node.term, route.link))
         {
-            stopping.informed = Some((self.term, route.link));
-            self.send_on(route.link, &notice, out);
+            stopping.informed = Some((cx.node.term, route.link));
+            cx.out.send_on(route.link, &notice);
         }
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut cx.member {
             member.replica.retire();
         }
     }
 
     /// Starts a leadership transfer if this node leads and has a successor, once per term. A node can become the
     /// leader during its shutdown, for example if it was a candidate before.
-    fn hand_over(&mut self, stopping: &mut Stopping) {
+    fn hand_over<S: StateMachine>(&mut self, stopping: &mut Stopping, cx: &mut Context<'_, S>) {
         planted!("stopping-leader-keeps-its-office" => return);
         if stopping.transfer.is_none()
-            && stopping.tried_in < self.term
-            && self.replica().is_some_and(|it| it.raft().has_successor())
+            && stopping.tried_in < cx.node.term
+            && cx.replica().is_some_and(|it| it.raft().has_successor())
         {
-            stopping.tried_in = self.term;
-            stopping.transfer = Some(self.begin_transfer());
+            stopping.tried_in = cx.node.term;
+            stopping.transfer = Some(self.begin_transfer(cx));
         }
     }
 
@@ -195,71 +163,93 @@ impl<S: StateMachine> Node<S> {
         both.into_iter().flatten().any(|transfer| transfer.take_if(|it| *it == tag).is_some())
     }
 
-    /// Advances a shutdown, or the halt of a removed leader. Runs before each step of the replica, and after the last one.
+    pub(in crate::node) fn drain(&mut self) {
+        self.draining.get_or_insert_default();
+    }
+
+    pub(in crate::node) const fn is_draining(&self) -> bool {
+        self.draining.is_some()
+    }
+
+    /// Returns whether the node was asked to stop.
+    pub(in crate::node) const fn is_asked(&self) -> bool {
+        self.postponed_until.is_some()
+    }
+
     #[inline]
-    pub(in crate::node) fn advance_stop(&mut self, out: &mut Actions<S>) {
-        if self.is_halt_deferred && self.fault.is_none() && self.phase != Phase::Halted {
-            self.halt_as_removed();
-        }
-        if let Some(mut stopping) = self.stopping.filter(|it| it.stage != Stage::Stopped) {
-            self.retire(&mut stopping, out);
-            if stopping.stage == Stage::Finishing {
-                self.hand_over(&mut stopping);
-                if self.replica().is_some_and(|it| it.raft().awaits_trial()) {
-                    stopping.until = self.stop_deadline();
-                }
-            }
-            self.stopping = Some(stopping);
-            self.stop_replica_when_done(stopping, out);
-        }
+    pub(in crate::node) const fn is_halt_deferred(&self) -> bool {
+        self.is_halt_deferred
     }
 
-    /// Stops the replica once the change of the leader and all requests have finished, or once the shutdown's
-    /// time limit has passed.
-    fn stop_replica_when_done(&mut self, stopping: Stopping, out: &mut Actions<S>) {
-        // The inbox may hold a message that makes this node a candidate.
-        let is_needed = self.replica().is_some_and(|it| {
-            it.raft().is_changing_leader() || it.raft().awaits_trial() || !self.inbox.is_empty()
+    /// Returns the time at which the shutdown stops waiting for requests, unless it is past that stage.
+    #[inline]
+    pub(in crate::node) fn finishes_at(&self) -> Option<Micros> {
+        self.stopping.filter(|it| it.stage == Stage::Finishing).map(|it| it.until)
+    }
+
+    /// Records that the node is asked to stop. Returns whether the stop must wait, because the node `is_refilling` its
+    /// directory with deleted files.
+    pub(in crate::node) fn must_wait(&mut self, is_refilling: bool, now: Micros) -> bool {
+        let until = *self.postponed_until.get_or_insert(now.saturating_add(REFILL_PATIENCE));
+        is_refilling && now < until && !planted!("stop-leaves-missing-files")
+    }
+
+    pub(in crate::node) fn begin_stop(&mut self, node: &Situation) {
+        let transfer = self.draining.take().and_then(|it| it.transfer);
+        self.stopping = Some(Stopping {
+            until: self.stop_deadline(node),
+            transfer,
+            tried_in: 0,
+            informed: None,
+            stage: Stage::Finishing,
         });
-        let done = stopping.transfer.is_none() && !is_needed && self.requests.is_idle();
-        if stopping.stage != Stage::Finishing || (!done && self.now.mono < stopping.until) {
-            return;
-        }
-        self.stopping = Some(Stopping { stage: Stage::Flushing, ..stopping });
-        self.end_requests(false, out);
-        // Send and store the latest acknowledged state, so that a later rollback is detected. The directory of
-        // a stopped node is often copied or restored next.
-        self.publish_promises(out);
-        self.store_results(out);
-        if let Some(member) = &mut self.member {
-            if S::PROGRAM.is_some() {
-                member.replica.save_at_stop();
-            }
-            self.inbox.push(replica::Event::Stop);
-        }
     }
 
-    /// Emits `Action::Stopped` once all requests are answered, all log writes have completed, the
-    /// acknowledged state of the disks is stored, and a user's state is saved or synced. Other disk jobs are crash-safe,
-    /// so the node does not wait for them.
-    pub(in crate::node) fn finish_stop(&mut self, out: &mut Actions<S>) {
-        let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.stage == Stage::Flushing)
-        else {
-            return;
-        };
-        let is_busy = self.builds.stored.is_writing
-            || self
-                .member
-                .as_ref()
-                .is_some_and(|it| it.replica.is_database_busy() || it.replica.is_saving_for_stop());
-        if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() && !is_busy {
-            stopping.stage = Stage::Stopped;
-            if !self.space.is_only_in_memory() {
-                return out.push(Action::Stopped);
+    /// Returns whether a shutdown has begun and has not ended.
+    #[inline]
+    pub(in crate::node) fn is_under_way(&self) -> bool {
+        self.stopping.is_some_and(|it| it.stage != Stage::Stopped)
+    }
+
+    /// Advances the shutdown. Returns `true` once, when the replica must stop: the change of the leader has finished and the
+    /// node `is_idle`, or the time limit has passed.
+    #[cold]
+    pub(in crate::node) fn advance_shutdown<S: StateMachine>(
+        &mut self,
+        is_idle: bool,
+        cx: &mut Context<'_, S>,
+    ) -> bool {
+        let Some(mut stopping) = self.stopping else { return false };
+        self.retire(&mut stopping, cx);
+        let is_finishing = stopping.stage == Stage::Finishing;
+        if is_finishing {
+            self.hand_over(&mut stopping, cx);
+            if cx.replica().is_some_and(|it| it.raft().awaits_trial()) {
+                stopping.until = self.stop_deadline(cx.node);
             }
-            let text = "the node has stopped while its files were missing, so its next start will not find its data; move \
-                        the files back if they exist; otherwise replace the node, or restore a backup if no majority is left";
-            self.halt(Fault::Directory(text.into()), out);
+        }
+        // The inbox may hold a message that makes this node a candidate.
+        let is_needed = cx.replica().is_some_and(|it| {
+            it.raft().is_changing_leader() || it.raft().awaits_trial() || !cx.out.inbox.is_empty()
+        });
+        let is_done = stopping.transfer.is_none() && !is_needed && is_idle;
+        let ends = is_finishing && (is_done || cx.node.now.mono >= stopping.until);
+        if ends {
+            stopping.stage = Stage::Flushing;
+        }
+        self.stopping = Some(stopping);
+        ends
+    }
+
+    /// Returns whether the replica has stopped, and the node waits for its last replies and disk writes.
+    #[inline]
+    pub(in crate::node) fn is_flushing(&self) -> bool {
+        self.stopping.is_some_and(|it| it.stage == Stage::Flushing)
+    }
+
+    pub(in crate::node) fn note_stopped(&mut self) {
+        if let Some(stopping) = &mut self.stopping {
+            stopping.stage = Stage::Stopped;
         }
     }
 }

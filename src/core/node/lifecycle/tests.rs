@@ -1,6 +1,7 @@
 //! Tests of single transitions in the start, the first upgrade and the shutdown of a node.
 
 use super::floor::Floor;
+use super::upgrade;
 use crate::codec::peer::PeerMessage;
 use crate::node::tests::lone::*;
 use crate::node::tests::rig::{Rig, plain};
@@ -18,7 +19,7 @@ use crate::storage::{DiskError, FileName, Identity, LoadError};
 fn founder_that_may_not_found_says_why_it_waits() {
     for may_found in [true, false] {
         let mut lone = Lone::starting(3, MemoryDisk::default());
-        lone.node.options.may_found = may_found;
+        lone.node.situation.options.may_found = may_found;
         let output = lone.settle();
         assert_eq!(output.count_notes("run 'quorate init' once"), usize::from(!may_found));
         assert_eq!(output.count_notes("waiting for node 2, 3"), 1);
@@ -39,8 +40,10 @@ fn node_accepts_no_peer_before_it_has_read_what_its_disk_has_acknowledged() {
 
 /// Starts the only member on `disk` with these names. Returns its disk afterwards, and the reason if it has halted.
 fn start_named(disk: MemoryDisk, name: &str, renamed_from: Option<&str>) -> (MemoryDisk, Option<String>) {
-    let config =
-        Config { renamed_from: renamed_from.map(String::from), ..Lone::only().node.config.named(name) };
+    let config = Config {
+        renamed_from: renamed_from.map(String::from),
+        ..Lone::only().node.situation.config.named(name)
+    };
     let rig = Rig::start(config, disk, crate::node::tests::rig::repairing);
     (rig.disk, rig.halted.map(|it| it.to_string()))
 }
@@ -75,8 +78,10 @@ fn renamed_directory_keeps_only_its_new_name() {
 #[test]
 fn directory_without_a_name_takes_the_first_that_it_is_given() {
     let Lone { node, mut disk, .. } = Lone::only();
-    let mut rewrite =
-        crate::storage::RewriteIdentity::new(Identity { name: None, ..node.identity.unwrap() }, true);
+    let mut rewrite = crate::storage::RewriteIdentity::new(
+        Identity { name: None, ..node.situation.identity.unwrap() },
+        true,
+    );
     assert!(disk.run(&mut rewrite, &mut { usize::MAX }));
     let (disk, halted) = start_named(disk, "first", None);
     assert_eq!((halted, start_named(disk, "second", None).1.is_some()), (None, true));
@@ -85,10 +90,10 @@ fn directory_without_a_name_takes_the_first_that_it_is_given() {
 /// Self-repair would move the files of the other node away.
 #[test]
 fn directory_of_another_node_halts_a_node_that_repairs_itself() {
-    let mut config = Lone::only().node.config;
+    let mut config = Lone::only().node.situation.config;
     config.raft.id = NodeId(2);
     let mut lone = Lone::with(config, Lone::only().disk);
-    lone.node.options.repairs_itself = true;
+    lone.node.situation.options.repairs_itself = true;
     assert!(matches!(lone.settle().end, Some(Err(Fault::Directory(_)))));
 }
 
@@ -100,8 +105,8 @@ fn node_that_repairs_itself_gives_up_a_directory_whose_snapshot_is_corrupt() {
     let file = follower.disk.names().find(|it| matches!(it, FileName::Snapshot { .. })).unwrap();
     follower.disk.spoil(file, |bytes| *bytes.iter_mut().nth_back(300).unwrap() ^= 1);
     for repairs_itself in [false, true] {
-        let mut lone = Lone::with(follower.node.config.clone(), follower.disk.clone());
-        lone.node.options.repairs_itself = repairs_itself;
+        let mut lone = Lone::with(follower.node.situation.config.clone(), follower.disk.clone());
+        lone.node.situation.options.repairs_itself = repairs_itself;
         assert_eq!(lone.settle().end.is_none(), repairs_itself);
     }
 }
@@ -109,8 +114,10 @@ fn node_that_repairs_itself_gives_up_a_directory_whose_snapshot_is_corrupt() {
 #[test]
 fn founder_initializes_its_directory_once_and_warns_if_its_disk_id_is_not_random() {
     for (disk, warnings) in [(7, 1), (7 << 64, 0)] {
-        let config =
-            Config { fresh_disk: DiskId(disk), ..Lone::starting(1, MemoryDisk::default()).node.config };
+        let config = Config {
+            fresh_disk: DiskId(disk),
+            ..Lone::starting(1, MemoryDisk::default()).node.situation.config
+        };
         let mut lone = Lone::with(config, MemoryDisk::default());
         assert!(lone.node.is_recovering());
         let mut output = lone.finish_job("recovery");
@@ -130,7 +137,7 @@ fn founder_initializes_its_directory_once_and_warns_if_its_disk_id_is_not_random
 
 /// Returns a log with entries of these `kinds`, behind a snapshot at `snapshot` that has the node's membership.
 fn log(node: &Node<Tape>, snapshot: Option<LogId>, kinds: &[EntryKind]) -> Recovered {
-    let (stamp, configuration) = (Stamp::default(), node.roster.configuration.clone());
+    let (stamp, configuration) = (Stamp::default(), node.network.roster().configuration.clone());
     let snapshot = snapshot.map(|last| SnapshotMeta {
         id: SnapshotId { last, checksum: 1 },
         len: 9,
@@ -152,11 +159,12 @@ fn cluster_is_new_only_before_its_first_command_or_at_the_position_of_an_export(
         (&[Configuration, NoOp, Command], false),
         (&[Configuration, NoOp, Configuration], false),
     ] {
-        assert_eq!(node.is_new_cluster(&log(node, None, kinds), kinds.len() as u64), is_new, "{kinds:?}");
+        node.floor.note_start(&log(node, None, kinds), kinds.len() as u64, false);
+        assert_eq!(node.floor.is_new(), is_new, "{kinds:?}");
     }
     for (has_database, index, is_new) in [(true, 1, true), (true, 2, false), (false, 1, false)] {
-        node.disk.copies = has_database.then(Box::default);
-        assert_eq!(node.is_new_cluster(&log(node, Some(LogId::new(1, index)), &[]), index), is_new);
+        node.floor.note_start(&log(node, Some(LogId::new(1, index)), &[]), index, has_database);
+        assert_eq!(node.floor.is_new(), is_new);
     }
 }
 
@@ -167,7 +175,7 @@ fn only_on(disk: MemoryDisk) -> Lone {
         only.after(HEARTBEAT);
         if let Some(job) = only.jobs.first() {
             let job = only.run_job(job.name());
-            only.call(|node, out| node.job_done(job, out));
+            only.call(|node| node.job_done(job));
         }
     }
     only
@@ -190,7 +198,7 @@ fn old_cluster_appends_nothing_for_an_expiry_before_its_upgrade() {
     // This alarm stays due, and so keeps asking for ticks.
     original.steps(vec![piped(2, write("jam")), piped(3, write("alarm 1"))]);
     original.sync();
-    original.node.inbox.push(replica::Event::TakeSnapshot);
+    original.node.out.inbox.push(replica::Event::TakeSnapshot);
     original.steps(Vec::new());
     original.settle();
     let mut only = only_on(original.disk);
@@ -227,9 +235,9 @@ fn leader_below_the_floor_upgrades_before_any_request() {
 #[test]
 fn read_waits_while_the_first_upgrade_is_awaited() {
     let mut only = Lone::only();
-    only.node.floor.holds_requests = true;
+    only.node.floor.set_holding(true);
     assert_eq!(only.ask(1, read()).replies, []);
-    only.node.floor.holds_requests = false;
+    only.node.floor.set_holding(false);
     assert_eq!(only.steps(Vec::new()).replies, [(1, reply("0"))]);
 }
 
@@ -238,20 +246,20 @@ fn stop_waits_two_election_timeouts_for_requests_even_if_it_is_asked_for_again()
     let mut follower = Lone::follower();
     follower.ask(1, write("a"));
     let until = follower.now() + 2 * ELECTION;
-    assert!(!follower.node.is_stopping());
+    assert!(!follower.node.gauges().is_stopping());
     follower.step(Event::Stop);
-    assert_eq!(follower.node.stopping.unwrap().wake_at(), Some(until));
-    follower.node.now.mono = until - 1;
+    assert_eq!(follower.node.shutdown.finishes_at(), Some(until));
+    follower.node.situation.now.mono = until - 1;
     assert_eq!(follower.step(Event::Stop).replies, []);
     assert_eq!(follower.after(1).replies, [(1, Outcome::Undetermined)]);
-    assert_eq!(follower.node.stopping.unwrap().wake_at(), None);
+    assert_eq!(follower.node.shutdown.finishes_at(), None);
 }
 
 #[test]
 fn stopping_follower_tells_its_leader_once() {
     let mut follower = Lone::follower();
     follower.ask(1, write("a"));
-    let notice = PeerMessage::Raft(Message::Retiring { term: follower.node.term });
+    let notice = PeerMessage::Raft(Message::Retiring { term: follower.node.situation.term });
     assert_eq!(follower.step(Event::Stop).sent, [notice]);
     assert_eq!(follower.after(0).sent, []);
 }
@@ -261,15 +269,15 @@ fn leader_that_drains_or_stops_tries_one_transfer_in_each_term() {
     for event in [Event::Drain, Event::Stop] {
         let mut leader = Lone::leader();
         leader.ask(1, write("a"));
-        let (transfer, drains) = (leader.node.requests.tags_used() + 1, matches!(event, Event::Drain));
-        leader.call(|node, out| node.handle_event(event, out));
+        let (transfer, drains) = (leader.node.out.tags_used() + 1, matches!(event, Event::Drain));
+        leader.call(|node| node.handle_event(event));
         let advance = |leader: &mut Lone| {
-            leader.node.advance_drain();
+            leader.node.shutdown.advance_drain(&mut lend!(leader.node));
             leader.call(Node::advance_stop);
-            (leader.node.requests.tags_used(), leader.node.is_handing_over())
+            (leader.node.out.tags_used(), leader.node.shutdown.is_handing_over(leader.node.scene()))
         };
         assert_eq!(advance(&mut leader), (transfer, drains));
-        leader.call(|node, out| node.finish(transfer, refused(Refused::Busy), out));
+        leader.call(|node| node.finish(transfer, refused(Refused::Busy)));
         assert_eq!(advance(&mut leader), (transfer, false));
     }
 }
@@ -277,22 +285,23 @@ fn leader_that_drains_or_stops_tries_one_transfer_in_each_term() {
 #[test]
 fn stop_waits_a_minute_for_deleted_files_unless_the_directory_is_gone() {
     let mut only = Lone::only();
-    only.node.space.is_refilling = true;
+    only.node.files.set_is_refilling(true);
     for (time, phase) in [(0, Phase::Running), (59_999_999, Phase::Running), (1, Phase::Stopping)] {
-        only.node.now.mono += time;
+        only.node.situation.now.mono += time;
         only.call(Node::stop);
-        assert_eq!(only.node.phase, phase);
+        assert_eq!(only.node.situation.phase, phase);
     }
     let mut only = Lone::only();
-    (only.node.space.is_refilling, only.node.space.lacks_directory) = (true, true);
+    only.node.files.set_is_refilling(true);
+    only.node.files.set_lacks_directory(true);
     only.call(Node::stop);
-    assert!(only.node.is_stopping());
+    assert!(only.node.gauges().is_stopping());
 }
 
 #[test]
 fn node_that_stops_without_its_files_halts_and_asks_for_no_further_step() {
     let mut only = Lone::only();
-    only.node.space.lacks_directory = true;
+    only.node.files.set_lacks_directory(true);
     only.step(Event::Stop);
     let job = only.run_job("write promises");
     let output = only.steps(vec![Event::JobDone(job), Event::Wake]);
@@ -303,9 +312,9 @@ fn node_that_stops_without_its_files_halts_and_asks_for_no_further_step() {
 #[test]
 fn stop_that_has_waited_for_deleted_files_goes_on_at_the_next_housekeeping() {
     let mut only = Lone::only();
-    only.node.space.is_refilling = true;
+    only.node.files.set_is_refilling(true);
     only.step(Event::Stop);
-    only.node.space.is_refilling = false;
+    only.node.files.set_is_refilling(false);
     only.after(1_000_000);
     assert_eq!(only.settle().end, Some(Ok(())));
 }
@@ -329,7 +338,7 @@ fn founder_that_stops_during_its_start_founds_no_cluster() {
         lone.settle();
         lone.after(HEARTBEAT);
     }
-    assert_eq!((lone.node.phase, lone.node.status().cluster), (Phase::Stopping, None));
+    assert_eq!((lone.node.situation.phase, lone.node.status().cluster), (Phase::Stopping, None));
 }
 
 #[test]
@@ -340,7 +349,10 @@ fn restarted_founder_that_has_seen_a_term_does_not_wait_for_the_others() {
             rig.follow(2);
         }
         let node = rig.restart(|_| {}, plain).node;
-        assert_eq!((node.phase, node.term, node.search.is_some()), (phase, u64::from(has_term), true));
+        assert_eq!(
+            (node.situation.phase, node.situation.term, node.network.is_searching()),
+            (phase, u64::from(has_term), true)
+        );
     }
 }
 
@@ -353,8 +365,8 @@ fn restarted_node_is_another_process_and_counts_from_its_snapshot() {
     only.settle();
     let mut again = Lone::starting(1, only.disk);
     again.settle();
-    assert_ne!(again.node.process_number, only.node.process_number);
-    assert_eq!(again.node.scrubs.read_at, again.now());
+    assert_ne!(again.node.situation.process_number, only.node.situation.process_number);
+    assert_eq!(again.node.files.read_at(), again.now());
     // The node has applied the session's entry, and the empty entry of its new term.
     assert_eq!((again.node.status().counters.applied, again.node.status().sessions), (2, 1));
 }
@@ -364,13 +376,13 @@ fn restarted_node_awaits_the_last_change_of_users_in_its_log() {
     let mut rig = Rig::leading(plain);
     rig.followers.clear();
     rig.ask(Request::Amend("user".into()));
-    assert!(rig.restart(|_| {}, plain).node.awaits_catalog());
+    assert!(rig.restart(|_| {}, plain).node.gauges().awaits_catalog());
 }
 
 #[test]
 fn node_does_not_start_on_a_log_that_has_an_upgrade_beyond_its_build() {
     let (mut only, version) = (only_at(Version::FIRST), Version::new(CLUSTER_VERSION, 2));
-    only.node.feature_level = 2;
+    only.node.situation.feature_level = 2;
     only.ask(1, Request::Raise(version));
     only.sync();
     let mut again = Lone::starting(1, only.disk);
@@ -383,10 +395,12 @@ fn node_does_not_start_on_a_log_that_has_an_upgrade_beyond_its_build() {
 fn intact_snapshot_that_this_build_cannot_load_halts_a_node_that_repairs_itself() {
     let follower = Lone::follower();
     for (error, text) in [(RestoreError::Version(99), "Outdated"), (RestoreError::Length, "file is intact")] {
-        let mut lone = Lone::with(follower.node.config.clone(), follower.disk.clone());
-        lone.node.options.repairs_itself = true;
+        let mut lone = Lone::with(follower.node.situation.config.clone(), follower.disk.clone());
+        lone.node.situation.options.repairs_itself = true;
         lone.finish_job("recovery");
-        lone.call(|node, out| node.loaded(Err(LoadError::Restore(error)), out));
+        lone.call(|node| {
+            node.startup.loaded(Err(LoadError::Restore(error)), |_| unreachable!(), &mut lend!(node))
+        });
         crate::node::tests::rig::assert_says(&lone.steps(Vec::new()).end, text);
     }
 }
@@ -394,7 +408,10 @@ fn intact_snapshot_that_this_build_cannot_load_halts_a_node_that_repairs_itself(
 #[test]
 fn cluster_version_is_never_lowered() {
     let node = Lone::only().node;
-    assert_eq!(node.next_version(Version::FIRST), Err(RaiseRefused::Newest(node.version())));
+    assert_eq!(
+        upgrade::next_version(Version::FIRST, &node.divergence, node.scene()),
+        Err(RaiseRefused::Newest(node.version()))
+    );
 }
 
 #[test]
@@ -404,7 +421,7 @@ fn old_build_is_told_to_upgrade_unless_it_belongs_to_another_cluster() {
     peer.announcement.can_do = Version::FIRST;
     for (cluster, is_told) in [(Some(rig.cluster()), true), (None, true), (Some(5), false)] {
         peer.facts.cluster = cluster;
-        assert_eq!(rig.node.is_too_old(&peer.facts, &peer.announcement).is_some(), is_told);
+        assert_eq!(upgrade::is_too_old(&peer.facts, &peer.announcement, rig.node.scene()).is_some(), is_told);
     }
 }
 
@@ -443,24 +460,25 @@ fn stop_lets_the_replica_take_the_events_that_wait_for_it() {
     let mut follower = Lone::follower();
     follower.call(Node::stop);
     for has_event in [true, false] {
-        follower.node.inbox = Vec::from_iter(has_event.then_some(replica::Event::Wake));
+        follower.node.out.inbox = Vec::from_iter(has_event.then_some(replica::Event::Wake));
         follower.call(Node::advance_stop);
-        assert_eq!(follower.node.stopping.unwrap().wake_at().is_some(), has_event);
+        assert_eq!(follower.node.shutdown.finishes_at().is_some(), has_event);
     }
 }
 
 #[test]
 fn stop_is_announced_once_and_only_after_the_last_request_and_the_stored_results() {
     let mut only = Lone::only();
-    let tags = only.node.requests.tags_used();
+    let tags = only.node.out.tags_used();
     only.step(Event::Stop);
-    assert_eq!(only.node.requests.tags_used(), tags, "nobody could take over");
+    assert_eq!(only.node.out.tags_used(), tags, "nobody could take over");
     let job = only.run_job("write promises");
-    only.call(|node, out| node.job_done(job, out));
+    only.call(|node| node.job_done(job));
     for (requests, is_writing, ends) in
         [(1, false, false), (0, true, false), (0, false, true), (0, false, false)]
     {
-        (only.node.requests.batched, only.node.builds.stored.is_writing) = (requests, is_writing);
+        only.node.requests.follow_batches(requests, &mut Vec::new(), &mut only.node.out.counters);
+        only.node.divergence.set_writing_results(is_writing);
         assert_eq!(only.call(Node::finish_stop).end, ends.then_some(Ok(())));
     }
 }
@@ -470,18 +488,21 @@ fn draining_node_hands_over_during_its_transfer_and_while_it_has_no_leader() {
     let (mut leader, mut follower) = (Lone::leader(), Lone::follower());
     leader.step(Event::Drain);
     follower.step(Event::Drain);
-    assert!(leader.node.is_handing_over() && !follower.node.is_handing_over());
+    assert!(
+        leader.node.shutdown.is_handing_over(leader.node.scene())
+            && !follower.node.shutdown.is_handing_over(follower.node.scene())
+    );
     follower.hang_up();
-    assert!(follower.node.is_handing_over());
+    assert!(follower.node.shutdown.is_handing_over(follower.node.scene()));
 }
 
 #[test]
 fn stop_takes_over_the_transfer_of_a_drain() {
     let mut leader = Lone::leader();
     leader.step(Event::Drain);
-    let transfer = leader.node.requests.tags_used();
+    let transfer = leader.node.out.tags_used();
     leader.step(Event::Stop);
-    assert_eq!(leader.node.requests.tags_used(), transfer);
+    assert_eq!(leader.node.out.tags_used(), transfer);
 }
 
 #[test]

@@ -15,9 +15,11 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
+use super::Network;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node};
-use crate::raft::{self, NodeId, Role};
+use crate::node::context::Situation;
+use crate::node::outbox::Outbox;
+use crate::raft::{self, NodeId, Raft};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
@@ -34,7 +36,7 @@ const MEMORY: u64 = 3;
 
 /// What a node without a reachable leader has learned by asking its peers.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Search {
+pub(super) struct Search {
     /// The time at which this node lost its leader, or its connection to the leader.
     since: Micros,
     /// The time at which this node next asks its peers whether they have a leader.
@@ -45,99 +47,107 @@ pub(in crate::node) struct Search {
     sightings: Option<(Micros, Micros)>,
 }
 
-impl Search {
-    #[inline]
-    pub(in crate::node) fn wake_at(&self) -> Micros {
-        self.asks_at
+impl Situation {
+    /// Returns how long a queued request waits for a leader while this node cannot reach a majority.
+    pub(in crate::node) fn patience(&self) -> Micros {
+        self.config.raft.election_timeout.saturating_mul(PATIENCE)
     }
 }
 
-impl<S: StateMachine> Node<S> {
+/// Returns the time for which a peer's answer stays valid.
+fn memory(node: &Situation) -> Micros {
+    node.config.raft.election_timeout.saturating_mul(MEMORY)
+}
+
+impl Network {
+    /// Returns whether this member knows no leader, or has no connection to it.
+    pub(in crate::node) const fn is_searching(&self) -> bool {
+        self.search.is_some()
+    }
+
+    /// Returns the time at which the peers are next asked for a leader.
+    #[inline]
+    pub(in crate::node) fn asks_at(&self) -> Option<Micros> {
+        self.search.as_ref().map(|it| it.asks_at)
+    }
+
     /// Returns whether other nodes have a leader that this node cannot reach. Such a node refuses requests at
     /// once, and its clients should use another node. Never true during an ordinary failover.
     #[inline]
-    pub fn is_stranded(&self) -> bool {
+    pub(in crate::node) fn is_stranded(&self, node: &Situation) -> bool {
         let sightings = self.search.as_ref().and_then(|search| search.sightings);
-        sightings.is_some_and(|(first, last)| last - first >= self.memory())
+        sightings.is_some_and(|(first, last)| last - first >= memory(node))
     }
 
     /// Returns whether this member has been unable to reach a leader for the request timeout or for eight
     /// election timeouts, whichever is longer. Its clients should then look for another node.
     #[inline]
-    pub fn is_cut_off(&self) -> bool {
-        let long = || self.config.request_timeout.max(self.patience().saturating_mul(2));
-        self.search.as_ref().is_some_and(|search| self.now.mono - search.since >= long())
-    }
-
-    /// Returns whether this node is running and has a leader or can expect a leader soon, so that its clients
-    /// will get replies.
-    pub fn can_serve(&self) -> bool {
-        let is_hopeless = self.hopeless_since().is_some_and(|since| self.now.mono - since >= self.patience());
-        self.is_running() && !is_hopeless && !self.is_stranded()
-    }
-
-    /// Returns the time for which a peer's answer stays valid.
-    fn memory(&self) -> Micros {
-        self.config.raft.election_timeout.saturating_mul(MEMORY)
-    }
-
-    /// Returns how long a queued request waits for a leader while this node cannot reach a majority.
-    pub(in crate::node) fn patience(&self) -> Micros {
-        self.config.raft.election_timeout.saturating_mul(PATIENCE)
+    pub(in crate::node) fn is_cut_off(&self, node: &Situation) -> bool {
+        let long = || node.config.request_timeout.max(node.patience().saturating_mul(2));
+        self.search.as_ref().is_some_and(|search| node.now.mono - search.since >= long())
     }
 
     /// Returns the time at which this node lost its leader, if it cannot reach a majority either, so that no
     /// election can succeed. Returns `None` if it has a leader or a majority has answered recently, and time 0
     /// if the replica has not started.
-    pub(in crate::node) fn hopeless_since(&self) -> Option<Micros> {
-        let Some(replica) = self.replica() else { return Some(0) };
+    pub(in crate::node) fn hopeless_since(&self, node: &Situation, raft: Option<&Raft>) -> Option<Micros> {
+        let Some(raft) = raft else { return Some(0) };
         let search = self.search.as_ref()?;
-        let is_recent = |at: &Micros| self.now.mono - at < self.memory();
-        let answers = |id| id == self.config.raft.id || search.answers.get(&id).is_some_and(is_recent);
-        (!raft::is_majority(replica.raft().configuration(), answers)).then_some(search.since)
+        let is_recent = |at: &Micros| node.now.mono - at < memory(node);
+        let answers = |id| id == node.id() || search.answers.get(&id).is_some_and(is_recent);
+        (!raft::is_majority(raft.configuration(), answers)).then_some(search.since)
     }
 
     /// Starts the search for a leader if this member cannot reach any, and ends the search if it can. Called
     /// whenever the leader or a connection changes.
     #[cold]
-    pub(in crate::node) fn check_reach(&mut self) {
-        let has_leader =
-            self.role == Role::Leader || self.leader.is_some_and(|id| self.links.link_of(id).is_some());
-        if has_leader || self.member.is_none() {
+    pub(in crate::node) fn check_reach(&mut self, node: &Situation, is_member: bool) {
+        let has_leader = node.leads() || node.leader.is_some_and(|id| self.links.link_of(id).is_some());
+        if has_leader || !is_member {
             self.search = None;
         } else if self.search.is_none() {
             // Wait one election timeout before asking the peers, because most lost connections are restored
             // sooner.
-            let asks_at = self.now.mono.saturating_add(self.config.raft.election_timeout);
-            self.search = Some(Search { since: self.now.mono, asks_at, ..Search::default() });
+            let asks_at = node.now.mono.saturating_add(node.config.raft.election_timeout);
+            self.search = Some(Search { since: node.now.mono, asks_at, ..Search::default() });
         }
     }
 
     /// Asks all peers whether they have a leader, if this node is searching and the next round is due. Also
-    /// drops outdated answers, and has the queued requests checked for expiry.
-    pub(in crate::node) fn seek_leader(&mut self, out: &mut Actions<S>) {
-        let (now, memory) = (self.now.mono, self.memory());
-        let Some(search) = self.search.as_mut().filter(|search| search.asks_at <= now) else { return };
-        search.asks_at = now.saturating_add(self.config.raft.election_timeout);
+    /// drops outdated answers. Returns whether it has asked.
+    pub(in crate::node) fn seek_leader<S: StateMachine>(
+        &mut self,
+        node: &Situation,
+        out: &mut Outbox<S>,
+    ) -> bool {
+        let (now, memory) = (node.now.mono, memory(node));
+        let Some(search) = self.search.as_mut().filter(|search| search.asks_at <= now) else { return false };
+        search.asks_at = now.saturating_add(node.config.raft.election_timeout);
         search.sightings.take_if(|(_, last)| now - *last >= memory);
         search.answers.retain(|_, at| now - *at < memory);
-        self.requests.wake_by(now);
-        self.broadcast(&PeerMessage::Seeking, out);
+        out.broadcast(&self.links, &PeerMessage::Seeking);
+        true
     }
 
-    /// Answers a peer that is searching for a leader, by telling it whether this node is the leader or is in
-    /// contact with the leader.
+    /// Returns the answer to a peer that is searching for a leader: whether this node is the leader or is in contact with it.
     #[cold]
-    pub(in crate::node) fn answer_seeker(&mut self, link: LinkId, out: &mut Actions<S>) {
-        let hears = self.replica().is_some_and(|replica| replica.raft().hears_leader(self.now.mono));
-        self.send_on(link, &PeerMessage::Sighting { has_leader: hears && self.search.is_none() }, out);
+    pub(in crate::node) fn sighting(&self, now: Micros, raft: Option<&Raft>) -> PeerMessage {
+        PeerMessage::Sighting {
+            has_leader: raft.is_some_and(|it| it.hears_leader(now)) && self.search.is_none(),
+        }
     }
 
     /// Records a peer's answer to the question whether it has a leader. Logs a warning when the answers show
     /// that only this node cannot reach the leader.
     #[cold]
-    pub(in crate::node) fn sighted(&mut self, peer: NodeId, has_leader: bool, out: &mut Actions<S>) {
-        let (now, was_stranded) = (self.now.mono, self.is_stranded());
+    pub(in crate::node) fn sighted<S: StateMachine>(
+        &mut self,
+        peer: NodeId,
+        has_leader: bool,
+        node: &Situation,
+        out: &mut Outbox<S>,
+    ) {
+        let (now, was_stranded) = (node.now.mono, self.is_stranded(node));
         let Some(search) = &mut self.search else { return };
         search.answers.insert(peer, now);
         match &mut search.sightings {
@@ -150,7 +160,7 @@ impl<S: StateMachine> Node<S> {
             }
             _ => {}
         }
-        if self.is_stranded() && !was_stranded {
+        if self.is_stranded(node) && !was_stranded {
             out.warn(format!(
                 "node {peer} has a leader that this node cannot reach: check the network between them; until then \
                  this node refuses commands"

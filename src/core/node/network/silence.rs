@@ -10,10 +10,14 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::Network;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node};
+use crate::node::LinkId;
+use crate::node::context::Situation;
+use crate::node::outbox::Outbox;
 use crate::replica::StateMachine;
 
 /// The number that keep-alive pings carry. The pong needs no handling, because its arrival alone shows that the
@@ -30,34 +34,38 @@ const MIN_SILENT_TIMEOUTS: u64 = 10;
 /// For each peer connection, the number of once-a-second rounds in which nothing has arrived. Any input removes
 /// the connection's entry.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Silence(BTreeMap<LinkId, u64>);
+pub(super) struct Silence(BTreeMap<LinkId, u64>);
 
-impl<S: StateMachine> Node<S> {
+impl Network {
     #[inline]
-    pub(in crate::node) fn heard(&mut self, link: LinkId) {
-        if self.options.closes_silent_links {
+    pub(in crate::node) fn heard(&mut self, link: LinkId, node: &Situation) {
+        if node.options.closes_silent_links {
             self.silence.0.remove(&link);
         }
     }
 
-    /// Runs once a second. Closes the connections that have been silent for too long, and pings the others.
-    pub(in crate::node) fn housekeep_silence(&mut self, out: &mut Actions<S>) {
-        if !self.options.closes_silent_links {
-            return;
+    /// Runs once a second, and pings the peers. Returns the connections that have been silent for too long, each with its
+    /// warning. The caller must close them.
+    pub(in crate::node) fn ping_links<S: StateMachine>(
+        &mut self,
+        node: &Situation,
+        out: &mut Outbox<S>,
+    ) -> Vec<(LinkId, String)> {
+        if !node.options.closes_silent_links {
+            return Vec::new();
         }
         let rounds = &mut self.silence.0;
         let links: Vec<_> = self.links.open().collect();
         *rounds = links.iter().map(|(_, link)| (*link, rounds.get(link).map_or(0, |it| it + 1))).collect();
         let patience = MIN_SILENT_SECONDS
-            .max(self.config.raft.election_timeout.saturating_mul(MIN_SILENT_TIMEOUTS) / 1_000_000);
+            .max(node.config.raft.election_timeout.saturating_mul(MIN_SILENT_TIMEOUTS) / 1_000_000);
         let (dead, alive): (Vec<_>, Vec<_>) =
             links.into_iter().partition(|(_, link)| rounds[link] >= patience);
         for (_, link) in alive {
-            self.send_on(link, &PeerMessage::Ping(ALIVE), out);
+            out.send_on(link, &PeerMessage::Ping(ALIVE));
         }
-        for (peer, link) in dead {
-            out.warn(format!("nothing has arrived from node {peer} for {patience} s: connecting again"));
-            self.close_link(link, out);
-        }
+        let warning =
+            |peer| format!("nothing has arrived from node {peer} for {patience} s: connecting again");
+        dead.into_iter().map(|(peer, link)| (link, warning(peer))).collect()
     }
 }

@@ -22,7 +22,7 @@ fn guest(rig: &Rig, id: u64) -> Peer {
 /// Closes the link to node 3, and lets the node dial it again at once.
 fn redial(rig: &mut Rig) {
     rig.hang_up(3);
-    rig.node.links.redial_now(0);
+    rig.node.network.links.redial_now(0);
     rig.step(Event::Wake);
 }
 
@@ -32,7 +32,7 @@ fn node_accepts_at_most_sixteen_guests() {
     let links = Vec::from_iter((10..27).map(|id| rig.call(&guest(&rig, id))));
     assert_eq!(rig.closed, links[16..]);
     assert_eq!(rig.take_sent(links[16]), []);
-    assert_eq!(rig.node.links.peers().last(), Some(NodeId(25)));
+    assert_eq!(rig.node.network.links.peers().last(), Some(NodeId(25)));
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn member_that_answers_at_the_address_of_another_keeps_its_own_link() {
 fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty_node() {
     let mut rig = Rig::empty(3, plain);
     let rejection = Rejection { text: "x".repeat(MAX_TEXT + 9), severity: Severity::Proof };
-    rig.with(|node, out| node.reject(7, NodeId(2), rejection, out));
+    rig.with(|node| node.reject(7, NodeId(2), rejection));
     assert_eq!(rig.refusal(7), Some((Severity::Retry, "x".repeat(MAX_TEXT))));
 }
 
@@ -57,12 +57,12 @@ fn refusal_is_cut_to_the_length_that_a_peer_takes_and_halts_nobody_from_an_empty
 fn roster_keeps_the_sixteen_latest_applicants_that_are_no_members() {
     let mut rig = Rig::leading(plain);
     for id in (10..27).chain([26]) {
-        rig.node.note_applicant(&rig.founder(id).facts);
+        rig.node.network.note_applicant(&rig.founder(id).facts);
     }
-    rig.node.note_applicant(&rig.founder(2).facts);
-    rig.node.note_applicant(&rig.member(30).facts);
-    rig.node.forget_applicant(NodeId(26));
-    assert_eq!(rig.node.roster.applicants, (11..26).map(|id| (NodeId(id), disk(id))).collect());
+    rig.node.network.note_applicant(&rig.founder(2).facts);
+    rig.node.network.note_applicant(&rig.member(30).facts);
+
+    assert_eq!(rig.node.network.roster().applicants, (11..27).map(|id| (NodeId(id), disk(id))).collect());
 }
 
 #[test]
@@ -70,9 +70,9 @@ fn refusal_of_a_peer_counts_until_that_peer_is_removed() {
     let mut rig = Rig::leading(plain);
     rig.refuse(&rig.member(3), Severity::Stranger(0), None);
     rig.change(MemberChange::Demote(NodeId(3)));
-    assert!(rig.node.belonging.standing.is_unknown_to_most(1));
+    assert!(rig.node.belonging.standing().is_unknown_to_most(1));
     rig.change(MemberChange::Remove(NodeId(3)));
-    assert!(!rig.node.belonging.standing.is_unknown_to_most(1));
+    assert!(!rig.node.belonging.standing().is_unknown_to_most(1));
 }
 
 #[test]
@@ -87,7 +87,12 @@ fn server_takes_no_letter_in_place_of_a_handshake() {
 #[test]
 fn server_refuses_the_order_of_a_peer() {
     let mut rig = Rig::leading(plain);
-    let order = Content::Order { id: 7, term: rig.node.term, timeout: TIMEOUT, order: Order::Transfer(None) };
+    let order = Content::Order {
+        id: 7,
+        term: rig.node.situation.term,
+        timeout: TIMEOUT,
+        order: Order::Transfer(None),
+    };
     rig.receive_letter(rig.link(2), order);
     let receipt = Receipt::Refused(Refused::NotLeader(NodeId(1)));
     assert_eq!(rig.take_letters(rig.link(2)), [Content::Receipt { id: 7, receipt }]);
@@ -108,7 +113,11 @@ fn guest_is_closed_at_the_second_housekeeping_unless_it_leads() {
     let [_, other] = [4, 5].map(|id| rig.call(&guest(&rig, id)));
     rig.follow(4);
     for closed in [vec![], vec![other]] {
-        rig.with(|node, out| node.close_lingering_guests(out));
+        rig.with(|node| {
+            for link in node.network.lingering_guests(node.situation.leader) {
+                node.close_link(link);
+            }
+        });
         assert_eq!(rig.closed, closed);
     }
 }
@@ -133,7 +142,7 @@ fn restarted_founder_campaigns_only_once_a_peer_knows_that_all_founders_have_the
         let mut peer = rig.member(2);
         peer.facts.complete = complete;
         rig.call(&peer);
-        assert_eq!(rig.node.phase, phase);
+        assert_eq!(rig.node.situation.phase, phase);
     }
 }
 
@@ -144,9 +153,9 @@ fn replica_hears_of_a_restart_only_if_another_process_of_the_peer_connects() {
         let Peer { mut facts, announcement, .. } = rig.member(3);
         facts.boots = boots;
         let link = rig.open(None);
-        rig.with(|node, out| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement), out));
+        rig.with(|node| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement)));
         assert_eq!(
-            rig.node.inbox.iter().filter(|it| matches!(it, replica::Event::Restarted { .. })).count(),
+            rig.node.out.inbox.iter().filter(|it| matches!(it, replica::Event::Restarted { .. })).count(),
             restarts
         );
     }
@@ -196,12 +205,12 @@ fn refusal_by_an_earlier_release_halts_nobody_but_keeps_an_empty_node_from_found
 
     for is_call in [false, true] {
         let mut founder = Rig::empty(3, plain);
-        founder.node.links.dial_at(NodeId(2), "n2", 0);
+        founder.node.network.links.dial_at(NodeId(2), "n2", 0);
         founder.step(Event::Wake);
         let link = founder.open((!is_call).then_some(2));
         let hello = PeerMessage::Hello(founder.member(2).facts);
         founder.receive_on(link, &if is_call { hello } else { refusal(Severity::Replaced(9)) });
-        assert!(founder.halted.is_none() && founder.node.founding().is_joining());
+        assert!(founder.halted.is_none() && founder.node.belonging.founding().is_joining());
     }
 }
 
@@ -217,13 +226,13 @@ fn refusal_of_an_empty_stranger_is_not_logged() {
 #[test]
 fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair() {
     let repairing: Setup = |node| {
-        node.options.may_found = false;
-        node.options.repairs_itself = true;
+        node.situation.options.may_found = false;
+        node.situation.options.repairs_itself = true;
     };
     for (setup, warnings, missing) in [(plain as Setup, 2, 1), (repairing, 1, 0)] {
         let mut rig = Rig::empty(3, setup);
         for _ in 0..2 {
-            rig.with(|node, out| node.notices.warn_once("trouble".into(), out));
+            rig.with(|node| node.out.warn_once("trouble".into()));
             rig.call(&rig.member(2));
         }
         assert_eq!(
@@ -237,17 +246,17 @@ fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair(
 fn applicant_stays_in_the_roster_until_its_own_disk_is_added() {
     let mut rig = Rig::leading(plain);
     for id in [3, 4] {
-        rig.node.note_applicant(&rig.applicant(id).facts);
+        rig.node.network.note_applicant(&rig.applicant(id).facts);
     }
     let member = Member { disk: disk(104), peer_address: "n4".into(), client_address: "c4".into() };
     rig.change(MemberChange::AddLearner { id: NodeId(4), member });
-    assert!(rig.node.roster.applicants.keys().eq(&[NodeId(3)]));
+    assert!(rig.node.network.roster().applicants.keys().eq(&[NodeId(3)]));
 }
 
 #[test]
 fn leader_sends_a_stamp_once_and_again_after_a_rejected_append() {
     let mut rig = Rig::leading(plain);
-    let (link, term) = (rig.link(3), rig.node.term);
+    let (link, term) = (rig.link(3), rig.node.situation.term);
     let stamps = |rig: &mut Rig| {
         rig.take_sent(link);
         rig.ask(replica::Request::Write("a".into()));
@@ -264,20 +273,20 @@ fn answer_of_another_disk_with_the_id_of_a_member_does_not_reach_the_replica() {
     let mut peer = guest(&rig, 3);
     peer.facts.disk = disk(66);
     rig.call(&peer);
-    let term = rig.node.term;
+    let term = rig.node.situation.term;
     rig.receive(3, &PeerMessage::Raft(Message::AppendAccepted { term: term + 1, matched: 1 }));
-    assert_eq!(rig.node.term, term);
+    assert_eq!(rig.node.situation.term, term);
 }
 
 #[test]
 fn reads_of_an_embedded_leader_wait_for_the_writes_of_a_peer_that_has_restarted() {
     for (is_embedded, boots, waits) in [(true, 2, true), (true, 1, false), (false, 2, false)] {
         let mut rig = Rig::leading(plain);
-        rig.node.is_embedded = is_embedded;
+        rig.node.situation.is_embedded = is_embedded;
         rig.followers.clear();
         let request = replica::Request::Write("a".into());
         let requests = vec![Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request }];
-        rig.receive(3, &PeerMessage::Submit { term: rig.node.term, process: 3, requests });
+        rig.receive(3, &PeerMessage::Submit { term: rig.node.situation.term, process: 3, requests });
         let mut peer = rig.member(3);
         peer.facts.boots = boots;
         rig.call(&peer);
@@ -310,10 +319,10 @@ fn node_without_a_leader_can_serve_for_four_timeouts_or_while_a_majority_has_ans
     let mut rig = searching();
     let can_serve_after = |rig: &mut Rig, time| {
         rig.skip(time);
-        rig.node.can_serve()
+        rig.node.gauges().can_serve()
     };
     assert_eq!([4 * TIMEOUT - 1, 1].map(|it| can_serve_after(&mut rig, it)), [true, false]);
-    rig.with(|node, out| node.sighted(NodeId(3), false, out));
+    rig.with(|node| node.network.sighted(NodeId(3), false, &node.situation, &mut node.out));
     assert_eq!([3 * TIMEOUT - 1, 1].map(|it| can_serve_after(&mut rig, it)), [true, false]);
 }
 
@@ -328,17 +337,17 @@ fn node_is_stranded_once_a_peer_has_had_a_leader_for_three_timeouts_and_until_th
         (0, true, true),
     ] {
         rig.skip(time);
-        rig.with(|node, out| node.sighted(NodeId(3), has_leader, out));
+        rig.with(|node| node.network.sighted(NodeId(3), has_leader, &node.situation, &mut node.out));
         assert_eq!(
-            (rig.node.is_stranded(), rig.count_notes("cannot reach")),
+            (rig.node.gauges().is_stranded(), rig.count_notes("cannot reach")),
             (is_stranded, usize::from(is_stranded))
         );
-        assert_eq!(rig.node.can_serve(), !is_stranded);
+        assert_eq!(rig.node.gauges().can_serve(), !is_stranded);
     }
     for (time, is_stranded) in [(2 * TIMEOUT, true), (TIMEOUT, false)] {
         rig.skip(time);
-        rig.with(|node, out| node.seek_leader(out));
-        assert_eq!(rig.node.is_stranded(), is_stranded);
+        rig.with(|node| _ = node.network.seek_leader(&node.situation, &mut node.out));
+        assert_eq!(rig.node.gauges().is_stranded(), is_stranded);
     }
 }
 
@@ -354,12 +363,12 @@ fn node_reports_a_leader_to_a_seeker_only_while_it_is_connected_to_that_leader()
 
 #[test]
 fn link_is_closed_after_five_silent_rounds() {
-    let mut rig = Rig::founded(CLUSTER_VERSION, |node| node.options.closes_silent_links = true);
+    let mut rig = Rig::founded(CLUSTER_VERSION, |node| node.situation.options.closes_silent_links = true);
     let (alive, dead) = (rig.link(2), rig.link(3));
     for _ in 0..6 {
         assert_eq!(rig.closed, [0; 0]);
         rig.step(Event::LinkProgress { link: alive });
-        rig.with(|node, out| node.housekeep_silence(out));
+        rig.with(|node| node.housekeep_silence());
     }
     assert_eq!(rig.closed, [dead]);
     assert_says(&rig.notes, "nothing has arrived from node 3 for 5 s");
@@ -370,24 +379,24 @@ fn link_is_closed_after_five_silent_rounds() {
 fn node_pings_nobody_by_default() {
     let mut rig = Rig::founded(CLUSTER_VERSION, plain);
     rig.take_sent(rig.link(2));
-    rig.with(|node, out| node.housekeep_silence(out));
+    rig.with(|node| node.housekeep_silence());
     assert_eq!(rig.take_sent(rig.link(2)), []);
 }
 
 #[test]
 fn node_is_cut_off_after_the_request_timeout_without_a_leader() {
     let mut rig = searching();
-    for (time, is_cut_off) in [(rig.node.config.request_timeout - 1, false), (1, true)] {
+    for (time, is_cut_off) in [(rig.node.situation.config.request_timeout - 1, false), (1, true)] {
         rig.skip(time);
-        assert_eq!(rig.node.is_cut_off(), is_cut_off);
+        assert_eq!(rig.node.gauges().is_cut_off(), is_cut_off);
     }
 }
 
 #[test]
 fn node_that_stops_cannot_serve() {
     let mut rig = Rig::following(plain);
-    rig.node.phase = Phase::Stopping;
-    assert!(!rig.node.can_serve());
+    rig.node.situation.phase = Phase::Stopping;
+    assert!(!rig.node.gauges().can_serve());
 }
 
 #[test]
@@ -398,7 +407,7 @@ fn second_handshake_and_damaged_frame_are_counted_and_logged() {
     let error = Some(crate::codec::frame::FrameError::Malformed("nonsense"));
     rig.step(Event::LinkClosed { link: links[1], error });
     assert_eq!(["a second handshake", "nonsense"].map(|it| rig.count_notes(it)), [1, 1]);
-    assert_eq!((rig.node.counters.malformed_frames, rig.node.links.open().count()), (2, 0));
+    assert_eq!((rig.node.out.counters.malformed_frames, rig.node.network.links.open().count()), (2, 0));
     assert_eq!(rig.closed, links[..1]);
 }
 
@@ -407,9 +416,9 @@ fn each_frame_is_counted() {
     let mut rig = Rig::empty(3, plain);
     let links = [2, 9].map(|id| rig.call(&rig.founder(id)));
     rig.receive(2, &PeerMessage::Ping(1));
-    rig.with(|node, out| node.broadcast(&PeerMessage::Seeking, out));
+    rig.with(|node| node.out.broadcast(&node.network.links, &PeerMessage::Seeking));
     assert_eq!(links.map(|it| rig.take_sent(it).len()), [3, 1]);
-    assert_eq!((rig.node.counters.frames_in, rig.node.counters.frames_out), (3, 4));
+    assert_eq!((rig.node.out.counters.frames_in, rig.node.out.counters.frames_out), (3, 4));
 }
 
 #[test]
@@ -424,7 +433,7 @@ fn new_link_drops_the_report_of_a_peer_and_returns_the_record_of_its_vote() {
     else {
         panic!("the records of both disks must follow the handshake");
     };
-    assert_eq!((of, promise.term, promise.vote), (disk(2), rig.node.term, Some(NodeId(1))));
+    assert_eq!((of, promise.term, promise.vote), (disk(2), rig.node.situation.term, Some(NodeId(1))));
 }
 
 #[test]
@@ -449,9 +458,9 @@ fn new_link_closes_the_older_one_and_tells_the_replica_that_frames_may_be_lost()
     let mut rig = Rig::following(plain);
     let (Peer { facts, announcement, .. }, older) = (rig.member(3), rig.link(3));
     let link = rig.open(None);
-    rig.with(|node, out| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement), out));
+    rig.with(|node| node.accept_peer(link, &facts, Incarnation::new(&facts, announcement)));
     assert_eq!(rig.closed, [older]);
-    assert!(matches!(rig.node.inbox[..], [replica::Event::Unreachable { peer: NodeId(3) }]));
+    assert!(matches!(rig.node.out.inbox[..], [replica::Event::Unreachable { peer: NodeId(3) }]));
 }
 
 #[test]
@@ -460,7 +469,7 @@ fn node_awaits_the_amendment_in_the_handshake_of_a_member() {
     let mut peer = rig.member(3);
     peer.announcement.amendment = Some(crate::raft::LogId::new(9, 99));
     rig.call(&peer);
-    assert!(rig.node.awaits_catalog());
+    assert!(rig.node.amendments.awaits_catalog(rig.node.scene()));
 }
 
 #[test]
@@ -487,29 +496,29 @@ fn links_end_with_a_removal_and_with_the_addition_of_another_disk() {
 fn search_asks_the_peers_redials_at_a_sighting_and_ends_with_the_link_to_the_leader() {
     let mut rig = searching();
     rig.skip(TIMEOUT);
-    rig.with(|node, out| node.seek_leader(out));
+    rig.with(|node| _ = node.network.seek_leader(&node.situation, &mut node.out));
     assert_eq!(rig.take_sent(rig.link(3)).last(), Some(&PeerMessage::Seeking));
     rig.receive(3, &PeerMessage::Sighting { has_leader: true });
     assert_eq!(rig.dials, [(2, "n2".into())]);
     rig.welcome(&rig.member(2));
-    assert!(rig.node.search.is_none());
+    assert!(rig.node.network.search.is_none());
 }
 
 #[test]
 fn long_election_timeout_extends_the_patience_with_silent_links_and_a_lost_leader() {
-    let mut rig = Rig::following(|node| node.options.closes_silent_links = true);
+    let mut rig = Rig::following(|node| node.situation.options.closes_silent_links = true);
     rig.hang_up(2);
-    rig.node.config.raft.election_timeout = 1_000_000;
+    rig.node.situation.config.raft.election_timeout = 1_000_000;
     for (time, is_cut_off) in [(7_999_999, false), (1, true)] {
         rig.skip(time);
-        assert_eq!(rig.node.is_cut_off(), is_cut_off);
+        assert_eq!(rig.node.gauges().is_cut_off(), is_cut_off);
     }
-    rig.with(|node, out| node.housekeep_silence(out));
+    rig.with(|node| node.housekeep_silence());
     // Any frame starts the count again.
     rig.receive(3, &PeerMessage::Pong(0));
     for _ in 0..11 {
         assert_eq!(rig.closed, [0; 0]);
-        rig.with(|node, out| node.housekeep_silence(out));
+        rig.with(|node| node.housekeep_silence());
     }
     assert_eq!(rig.closed.len(), 1);
 }
@@ -538,7 +547,7 @@ fn dial_that_reaches_an_old_disk_of_a_member_is_closed_at_once() {
 fn empty_node_keeps_no_applicants_and_searches_for_no_leader() {
     let mut rig = Rig::empty(3, plain);
     rig.call(&rig.founder(2));
-    assert!(rig.node.roster.applicants.is_empty() && rig.node.search.is_none());
+    assert!(rig.node.network.roster().applicants.is_empty() && rig.node.network.search.is_none());
 }
 
 #[test]
@@ -548,13 +557,13 @@ fn message_of_raft_proves_that_all_founders_have_their_files() {
     peer.facts.complete = false;
     rig.call(&peer);
     rig.follow(2);
-    assert_eq!(rig.node.phase, Phase::Running);
+    assert_eq!(rig.node.situation.phase, Phase::Running);
 }
 
 #[test]
 fn node_takes_no_link_before_it_has_read_its_directory() {
     let Rig { node, .. } = Rig::empty(3, plain);
-    let mut node = Node::<replica::testing::Tape>::blank(node.config, node.now);
-    let out = node.step(node.now, Event::LinkOpened { link: 7, dialled: None });
+    let mut node = Node::<replica::testing::Tape>::unstarted(node.situation.config, node.situation.now);
+    let out = node.step(node.situation.now, Event::LinkOpened { link: 7, dialled: None });
     assert!(out.iter().any(|it| matches!(it, crate::node::Action::CloseLink { link: 7 })));
 }

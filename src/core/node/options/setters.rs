@@ -29,20 +29,21 @@ impl<S: StateMachine> Node<S> {
     ///
     /// A node whose state is [on disk](Self::open) defers no heavy work, whatever `options` say.
     pub fn set_options(&mut self, options: Options) -> bool {
-        if self.identity.is_none() {
-            self.options = if self.has_database() { options.heavy_work(None) } else { options };
+        if self.situation.identity.is_none() {
+            self.situation.options =
+                if self.situation.has_database { options.heavy_work(None) } else { options };
         }
-        self.identity.is_none()
+        self.situation.identity.is_none()
     }
 
     /// Returns the options that are in effect.
     pub const fn options(&self) -> &Options {
-        &self.options
+        &self.situation.options
     }
 
     /// Changes [`Options::thrifty`], also while the node runs.
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
-        self.options.is_thrifty = is_thrifty;
+        self.situation.options.is_thrifty = is_thrifty;
         if let Some(member) = &mut self.member {
             member.replica.set_thrifty(is_thrifty);
         }
@@ -50,37 +51,31 @@ impl<S: StateMachine> Node<S> {
 
     /// Changes [`Options::scrub_interval`], also while the node runs.
     pub fn scrub_every(&mut self, interval: Option<Micros>) {
-        if mem::replace(&mut self.options.scrub_interval, interval) != interval {
-            self.scrubs.reschedule();
+        if mem::replace(&mut self.situation.options.scrub_interval, interval) != interval {
+            self.files.reschedule_scrubs();
         }
     }
 
     /// Changes [`Options::keep_segments`], also while the node runs.
     pub fn keep_segments(&mut self, keeps: bool) {
-        self.options.keeps_segments = keeps;
+        self.situation.options.keeps_segments = keeps;
     }
 
     /// Changes [`Options::max_tracked_keys`], also while the node runs.
     pub fn limit_tracked_keys(&mut self, most: usize) {
-        self.options.max_tracked_keys = most;
+        self.situation.options.max_tracked_keys = most;
     }
 
     /// Changes [`Options::heavy_work`] between two steps, so that a test can choose which work is heavy.
     #[cfg(any(test, feature = "sim"))]
     #[doc(hidden)]
     pub fn defer_heavy_work(&mut self, threshold: u64) {
-        if self.has_database() {
+        if self.situation.has_database {
             return;
         }
-        self.options.heavy_work = Some(threshold);
+        self.situation.options.heavy_work = Some(threshold);
         if let Some(member) = &mut self.member {
             member.replica.defer_heavy_work(threshold);
         }
-    }
-
-    /// Returns whether [`Options::heavy_work`] is on.
-    #[doc(hidden)]
-    pub const fn defers_heavy_work(&self) -> bool {
-        self.options.heavy_work.is_some()
     }
 }

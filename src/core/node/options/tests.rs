@@ -31,7 +31,7 @@ fn each_setter_changes_the_option_of_its_name_and_no_other() {
         let mut node = unstarted();
         set(&mut node);
         assert_eq!(*node.options(), expected);
-        assert_eq!(node.defers_heavy_work(), expected.heavy_work.is_some());
+        assert_eq!(node.gauges().defers_heavy_work(), expected.heavy_work.is_some());
     }
 }
 
@@ -48,7 +48,7 @@ fn all_options_are_replaced_only_before_the_directory_has_been_read() {
 #[test]
 fn node_with_a_database_defers_no_work() {
     let mut node = unstarted();
-    node.disk.copies = Some(Box::default());
+    node.pretend_database(None);
     node.defer_heavy_work(7);
     assert_eq!(*node.options(), Options::default());
     node.set_options(Options::server().self_repair(true));

@@ -22,11 +22,14 @@ use core::mem;
 use bytes::Bytes;
 
 use self::delivery::Undelivered;
+use super::Listeners;
 use crate::codec::peer::PeerMessage;
 use crate::cow_map::CowMap;
-use crate::node::{Action, Actions, LinkId, Node};
+use crate::node::context::Context;
+use crate::node::outbox::Outbox;
+use crate::node::{Action, LinkId};
 use crate::raft::{LogIndex, NodeId};
-use crate::redis::pubsub::{Audience, MAX_TOPIC_BYTES, Scope, Topic, counted};
+use crate::redis::pubsub::{Audience, Interest, MAX_TOPIC_BYTES, Scope, Topic, counted};
 use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -60,8 +63,8 @@ pub(in crate::node) struct Subscriptions {
     /// The new subscriber count of each topic whose change has not been reported to the peers yet.
     changed: BTreeMap<Topic, u64>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
-    pub(in crate::node) audience: Audience,
-    pub(in crate::node) undelivered: Undelivered,
+    audience: Audience,
+    undelivered: Undelivered,
     /// The pending background work. `leaving` holds the topics of closed client connections, and `lost` holds
     /// the counts reported on closed peer links. `introduced` holds, for each newly connected peer, the last
     /// topic whose count it has been sent.
@@ -71,13 +74,13 @@ pub(in crate::node) struct Subscriptions {
     /// The rate limit of the background cleanup: the number of topics that it may still handle, and the time at
     /// which that number is refilled.
     cleanup_budget: (usize, Micros),
-    /// Whether `tend_subscriptions` has anything to do: the replica's copy of the subscriber counts is
+    /// Whether the next step has anything to do: the replica's copy of the subscriber counts is
     /// outdated, or cleanup or undelivered messages remain.
     has_work: bool,
     /// The number of times that a snapshot had replaced the replica's state, as of the replica's last step. An
     /// increase means that entries, and so messages, were skipped.
     switches: u64,
-    pub(in crate::node) cut_off_since: Option<Micros>,
+    cut_off_since: Option<Micros>,
     /// The applied index at the last once-a-second check for a stalled node.
     applied: LogIndex,
     /// The tags of the barriers that the stall check has submitted since this node last made progress. A
@@ -232,39 +235,31 @@ fn reports(counts: impl IntoIterator<Item = (Topic, u64)>) -> Vec<PeerMessage> {
     batches.into_iter().map(PeerMessage::Subscribers).collect()
 }
 
-impl<S: StateMachine> Node<S> {
+impl Listeners {
     /// Returns the number of client connections that have subscriptions.
-    #[doc(hidden)]
-    pub fn subscribed_connections(&self) -> usize {
+    pub(in crate::node) fn subscribed_connections(&self) -> usize {
         self.subscriptions.topics.len()
     }
 
-    /// Returns the number of topics (such as keys) for which blocking commands wait at this leader.
-    #[doc(hidden)]
-    pub fn awaited_topics(&self) -> usize {
-        self.replica().map_or(0, |it| it.awaited_topics())
-    }
-
     /// Returns the subscriber count of each topic, summed over this node and all connected peers.
-    pub fn audience(&self) -> &Audience {
+    pub(in crate::node) fn audience(&self) -> &Audience {
         &self.subscriptions.audience
     }
 
     /// Returns how many bytes of the limit [`MAX_TOPIC_BYTES`] the topics of this node's subscribers use.
-    #[doc(hidden)]
-    pub fn topic_bytes(&self) -> usize {
+    pub(in crate::node) fn topic_bytes(&self) -> usize {
         self.subscriptions.bytes
     }
 
     /// Subscribes or unsubscribes a connection. A connection that subscribes while `MAX_TOPIC_BYTES` is
     /// exceeded is closed. The gateway enforces that limit too, but cannot see what other connections subscribe
     /// to in the same batch.
-    pub(in crate::node) fn listen(
+    pub(in crate::node) fn listen<S: StateMachine>(
         &mut self,
         connection: u64,
         topic: Topic,
         listens: bool,
-        out: &mut Actions<S>,
+        out: &mut Outbox<S>,
     ) {
         if listens && self.topic_bytes() > MAX_TOPIC_BYTES {
             return out.push(Action::Dismiss { connection });
@@ -272,27 +267,62 @@ impl<S: StateMachine> Node<S> {
         self.subscriptions.set(connection, topic, listens);
     }
 
-    /// Continues the delivery of messages and the background cleanup, and reports changed subscriber counts to
-    /// the peers.
+    /// Records the subscriber counts that the peer on `link` has reported.
+    pub(in crate::node) fn report(&mut self, link: LinkId, counts: Vec<(Topic, u32)>) {
+        self.subscriptions.report(link, counts);
+    }
+
+    /// Forgets the subscribers of the peer whose connection `link` is lost.
+    pub(in crate::node) fn forget_link(&mut self, link: LinkId) {
+        self.subscriptions.forget_link(link);
+    }
+
+    /// Schedules a report of all subscriber counts to a peer that has just connected.
+    pub(in crate::node) fn introduce_to(&mut self, peer: NodeId) {
+        self.subscriptions.introduce_to(peer);
+    }
+
+    pub(in crate::node) const fn leader_found(&mut self) {
+        self.subscriptions.cut_off_since = None;
+    }
+
+    #[cfg(test)]
+    pub(in crate::node) const fn cut_off_since(&mut self) -> &mut Option<Micros> {
+        &mut self.subscriptions.cut_off_since
+    }
+
+    /// Forgets a client's `connection` that has closed.
+    pub(in crate::node) fn forget_client<S: StateMachine>(
+        &mut self,
+        connection: u64,
+        cx: &mut Context<'_, S>,
+    ) {
+        self.subscriptions.forget(connection);
+        self.observe(connection, Interest::Untrack, cx);
+    }
+
+    /// Returns whether messages wait, or subscriber counts have changed.
+    #[inline]
+    pub(in crate::node) const fn has_work(&self) -> bool {
+        self.subscriptions.has_work
+    }
+
+    /// Continues the background cleanup, and reports changed subscriber counts to the peers.
     ///
     /// This runs before requests are dispatched. The report of a new subscription thus reaches the leader
     /// before the barrier of the same batch, so the leader counts the subscriber before the client gets its
     /// confirmation.
-    #[inline]
-    pub(in crate::node) fn tend_subscriptions(&mut self, out: &mut Actions<S>) {
-        if self.subscriptions.has_work {
-            self.deliver(out);
-            self.clean_up_subscriptions(out);
-            self.report_changes(out);
-        }
+    pub(in crate::node) fn tend_subscriptions<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.clean_up_subscriptions(cx);
+        self.report_changes(cx);
     }
 
     /// Runs as much background work as the rate limit allows: removes the topics of closed connections, and
     /// sends subscriber counts to newly connected peers. Schedules a wake-up if work or undelivered messages
     /// may remain.
     #[inline(never)]
-    fn clean_up_subscriptions(&mut self, out: &mut Actions<S>) {
-        let (now, it) = (self.now.mono, &mut self.subscriptions);
+    fn clean_up_subscriptions<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (now, it) = (cx.node.now.mono, &mut self.subscriptions);
         if now >= it.cleanup_budget.1 {
             it.cleanup_budget = (CLEANUP_BATCH, now.saturating_add(CLEANUP_INTERVAL));
         }
@@ -300,43 +330,46 @@ impl<S: StateMachine> Node<S> {
             it.cleanup_budget.0 -= 1;
         }
         while let Some((peer, reports)) = self.subscriptions.next_introduction() {
-            reports.iter().for_each(|report| self.send(peer, report, out));
+            reports.iter().for_each(|report| cx.out.send(cx.links, peer, report));
         }
         let it = &mut self.subscriptions;
         let next_cleanup = (it.cleanup_budget.0 == 0).then_some(it.cleanup_budget.1);
-        self.timers.cleanup_at = if it.undelivered.is_empty() { next_cleanup } else { Some(now) };
-        it.has_work = self.timers.cleanup_at.is_some() || self.member.is_none();
+        self.cleanup_at = if it.undelivered.is_empty() { next_cleanup } else { Some(now) };
+        it.has_work = self.cleanup_at.is_some() || cx.member.is_none();
     }
 
     #[inline(never)]
-    fn report_changes(&mut self, out: &mut Actions<S>) {
+    fn report_changes<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let it = &mut self.subscriptions;
-        if let Some(member) = &mut self.member {
+        if let Some(member) = &mut cx.member {
             member.replica.set_audience(it.audience.clone(), !it.topics.is_empty());
         }
         for report in reports(mem::take(&mut it.changed)) {
-            for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
-                self.send(peer, &report, out);
+            for peer in cx.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
+                cx.out.send(cx.links, peer, &report);
             }
         }
     }
 
     /// Disconnects all subscribers if this node has stopped receiving or applying entries, so that they can
     /// subscribe at another node. Called once a second.
-    pub(in crate::node) fn check_subscribers(&mut self, out: &mut Actions<S>) {
-        let is_cut_off = self.leader.is_none() || (self.is_disk_full() && !self.leads());
-        let since = self.subscriptions.cut_off_since.unwrap_or(self.now.mono);
+    pub(in crate::node) fn check_subscribers<S: StateMachine>(
+        &mut self,
+        is_disk_full: bool,
+        cx: &mut Context<'_, S>,
+    ) {
+        let is_cut_off = cx.node.leader.is_none() || (is_disk_full && !cx.node.leads());
+        let since = self.subscriptions.cut_off_since.unwrap_or(cx.node.now.mono);
         self.subscriptions.cut_off_since = is_cut_off.then_some(since);
-        let patience = self.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS);
-        if is_cut_off && self.now.mono - since > patience {
-            self.dismiss_subscribers(out);
-        } else if self.is_stalled(STALLED_SECONDS.max(patience.div_ceil(1_000_000))) {
-            out.warn(
+        let patience = cx.node.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS);
+        if is_cut_off && cx.node.now.mono - since > patience {
+            self.dismiss_subscribers(cx.out);
+        } else if self.is_stalled(STALLED_SECONDS.max(patience.div_ceil(1_000_000)), cx) {
+            cx.out.warn(
                 "closed all subscribers: this node has not applied the log for some seconds, so they would hear \
-                 nothing; check its disk, and see 'quorate status'"
-                    .into(),
+                 nothing; check its disk, and see 'quorate status'".into(),
             );
-            self.dismiss_subscribers(out);
+            self.dismiss_subscribers(cx.out);
         }
     }
 
@@ -345,8 +378,8 @@ impl<S: StateMachine> Node<S> {
     /// An unchanged applied index alone may just mean that the cluster is idle. Each call without progress
     /// therefore submits a barrier, and a barrier that completes resets the count. Calls are counted instead of
     /// time, so that a process that was suspended gets a chance to catch up.
-    fn is_stalled(&mut self, checks: u64) -> bool {
-        let Some(replica) = self.member.as_ref().map(|it| &it.replica) else { return false };
+    fn is_stalled<S: StateMachine>(&mut self, checks: u64, cx: &mut Context<'_, S>) -> bool {
+        let Some(replica) = cx.member.as_ref().map(|it| &it.replica) else { return false };
         let (applied, it) = (replica.applied().index, &mut self.subscriptions);
         let has_applied = mem::replace(&mut it.applied, applied) != applied;
         let is_working = has_applied || replica.is_state_stalled() || !it.undelivered.is_empty();
@@ -358,10 +391,9 @@ impl<S: StateMachine> Node<S> {
             it.probes.clear();
             return true;
         }
-        let (tag, deadline) =
-            (self.requests.tag(), self.now.mono.saturating_add(self.config.request_timeout));
+        let (tag, deadline) = (cx.out.tag(), cx.node.now.mono.saturating_add(cx.node.config.request_timeout));
         it.probes.push(tag);
-        self.inbox.push(replica::Event::Request {
+        cx.out.inbox.push(replica::Event::Request {
             tag,
             client: u64::MAX,
             deadline,
@@ -371,7 +403,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     #[cold]
-    pub(in crate::node) fn dismiss_subscribers(&mut self, out: &mut Actions<S>) {
+    pub(in crate::node) fn dismiss_subscribers<S: StateMachine>(&mut self, out: &mut Outbox<S>) {
         while let Some(&connection) = self.subscriptions.topics.keys().next() {
             self.subscriptions.forget(connection);
             out.push(Action::Dismiss { connection });

@@ -18,8 +18,11 @@ use core::mem;
 
 use bytes::Bytes;
 
+use super::Listeners;
 use crate::budget;
-use crate::node::{Action, Actions, Garbage, Node};
+use crate::node::context::Context;
+use crate::node::outbox::Outbox;
+use crate::node::{Action, Garbage};
 use crate::redis::pubsub::Interest;
 use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
@@ -54,7 +57,7 @@ pub(in crate::node) struct Tracking {
     /// The keys that each connection has read and may have cached. The entries of a closed connection stay
     /// until their keys change.
     readers: Table,
-    pub(in crate::node) bytes: usize,
+    pub(super) bytes: usize,
     /// The number of distinct keys in `readers`.
     keys: usize,
     prefixes: Table,
@@ -67,7 +70,7 @@ pub(in crate::node) struct Tracking {
     /// The tags and start times of the latest barriers that check whether this node is up to date, newest
     /// first.
     probes: VecDeque<(Tag, Micros)>,
-    pub(in crate::node) wake_at: Micros,
+    pub(super) wake_at: Micros,
 }
 
 impl Tracking {
@@ -95,7 +98,7 @@ impl Tracking {
         newest: &(Bytes, u64),
         (most_keys, memory_budget): (usize, budget::MemoryBudget),
         mut tries: usize,
-        out: &mut Actions<S>,
+        out: &mut Outbox<S>,
     ) {
         while (self.bytes > memory_budget.soft(budget::TRACKED) || (self.keys > most_keys && tries > 0))
             && let Some(victim) = self
@@ -143,7 +146,7 @@ impl Tracking {
         Some(told)
     }
 
-    fn invalidate_all<S: StateMachine>(&mut self, now: Micros, out: &mut Actions<S>) {
+    fn invalidate_all<S: StateMachine>(&mut self, now: Micros, out: &mut Outbox<S>) {
         self.clients.keys().for_each(|&connection| out.push(Action::Invalidate { connection, keys: None }));
         out.push(Action::Discard(Garbage::Leftovers(Box::new(mem::take(&mut self.readers)))));
         (self.bytes, self.keys, self.fresh_at) = (0, 0, now);
@@ -168,9 +171,8 @@ pub struct Tracked {
     pub prefixes: usize,
 }
 
-impl<S: StateMachine> Node<S> {
-    #[doc(hidden)]
-    pub fn tracked(&self) -> Tracked {
+impl Listeners {
+    pub(in crate::node) fn tracked(&self) -> Tracked {
         self.tracking.as_ref().map_or(Tracked::default(), |it| Tracked {
             clients: it.clients.len(),
             items: it.readers.len(),
@@ -179,8 +181,20 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
+    /// Returns whether any client tracks keys.
+    #[inline]
+    pub(in crate::node) const fn is_tracking(&self) -> bool {
+        self.tracking.is_some()
+    }
+
+    /// Returns the memory of the tracked keys, in bytes.
+    #[cfg(feature = "sim")]
+    pub(in crate::node) fn tracked_bytes(&self) -> usize {
+        self.tracking.as_ref().map_or(0, |it| it.bytes)
+    }
+
     /// Closes the connections of all clients that track keys, because this node forgets what they have cached.
-    pub(in crate::node) fn dismiss_tracking(&mut self, out: &mut Actions<S>) {
+    pub(in crate::node) fn dismiss_tracking<S: StateMachine>(&mut self, out: &mut Outbox<S>) {
         let clients = self.tracking.take().into_iter().flat_map(|it| it.clients.into_keys());
         clients.for_each(|connection| out.push(Action::Dismiss { connection }));
     }
@@ -188,13 +202,19 @@ impl<S: StateMachine> Node<S> {
     /// Applies a change in what `connection` wants to be notified of. The tracking table is created for the
     /// first tracking client, and dropped after the last.
     #[cold]
-    pub(in crate::node) fn observe(&mut self, connection: u64, interest: Interest, out: &mut Actions<S>) {
+    pub(in crate::node) fn observe<S: StateMachine>(
+        &mut self,
+        connection: u64,
+        interest: Interest,
+        cx: &mut Context<'_, S>,
+    ) {
         match (interest, &mut self.tracking) {
-            (Interest::Revoked, _) => self.requests.revoke(connection),
+            // The node has passed this on to its requests.
+            (Interest::Revoked, _) => {}
             (Interest::Leaving(topic), _) => self.subscriptions.uncount(connection, topic),
             (Interest::Track { prefixes, skips_own }, tracking) => {
                 let it = tracking.get_or_insert_with(|| {
-                    Box::new(Tracking { fresh_at: self.now.mono, ..Tracking::default() })
+                    Box::new(Tracking { fresh_at: cx.node.now.mono, ..Tracking::default() })
                 });
                 it.lengths.extend(prefixes.iter().map(Bytes::len));
                 it.prefixes.extend(prefixes.iter().map(|prefix| ((prefix.clone(), connection), true)));
@@ -203,7 +223,7 @@ impl<S: StateMachine> Node<S> {
             (Interest::Read(keys), Some(it)) => {
                 for entry in keys.into_iter().map(|key| (key, connection)) {
                     it.register(&entry);
-                    it.shrink(&entry, (self.options.max_tracked_keys, self.memory_budget), 2, out);
+                    it.shrink(&entry, (cx.node.options.max_tracked_keys, cx.node.memory_budget), 2, cx.out);
                 }
             }
             (Interest::Unread(keys), Some(it)) => {
@@ -217,8 +237,8 @@ impl<S: StateMachine> Node<S> {
                 let (prefixes, _) = it.clients.remove(&connection).unwrap_or_default();
                 prefixes.into_iter().for_each(|prefix| _ = it.prefixes.remove(&(prefix, connection)));
                 if let Some(unused) = self.tracking.take_if(|it| it.clients.is_empty()) {
-                    out.push(Action::Discard(Garbage::Leftovers(unused)));
-                    self.member.iter_mut().for_each(|member| member.replica.keep_invalidated(false));
+                    cx.out.push(Action::Discard(Garbage::Leftovers(unused)));
+                    cx.member.iter_mut().for_each(|member| member.replica.keep_invalidated(false));
                 }
             }
             (Interest::Read(_) | Interest::Unread(_) | Interest::Untrack, None) => {}
@@ -228,17 +248,22 @@ impl<S: StateMachine> Node<S> {
     /// Returns the invalidations that the replica's last step has caused. Returns `None` if all keys must be
     /// invalidated, for example because a snapshot has replaced the state or too many keys have changed.
     ///
-    /// Call this before the step's writes are answered, because the connection that wrote a key is looked up
+    /// Call this before the step's writes are answered, because `writer` looks up the connection that wrote a key
     /// among the unanswered writes.
     #[cold]
-    pub(in crate::node) fn invalidations(&mut self, switches_before: u64) -> Option<Told> {
-        let replica = &mut self.member.as_mut()?.replica;
+    pub(in crate::node) fn invalidations<S: StateMachine>(
+        &mut self,
+        switches_before: u64,
+        writer: impl Fn(Tag) -> Option<u64>,
+        cx: &mut Context<'_, S>,
+    ) -> Option<Told> {
+        let replica = &mut cx.member.as_mut()?.replica;
         let (all, mut changes) = (replica.take_invalidated(), BTreeMap::new());
         if replica.switches() != switches_before {
             return None;
         }
         for (key, tag) in (all.len() * WORK_OF_PUSH <= MOST_WORK).then_some(all)? {
-            let writer = tag.and_then(|tag| self.requests.writer(tag));
+            let writer = tag.and_then(&writer);
             let known = changes.entry(key?).or_insert(writer);
             *known = writer.filter(|_| *known == writer);
         }
@@ -246,12 +271,16 @@ impl<S: StateMachine> Node<S> {
     }
 
     #[cold]
-    pub(in crate::node) fn invalidate(&mut self, told: Option<Told>, out: &mut Actions<S>) {
+    pub(in crate::node) fn invalidate<S: StateMachine>(
+        &mut self,
+        told: Option<Told>,
+        cx: &mut Context<'_, S>,
+    ) {
         match told {
-            Some(told) => told
-                .into_iter()
-                .for_each(|(connection, keys)| out.push(Action::Invalidate { connection, keys: Some(keys) })),
-            None => self.tracking.iter_mut().for_each(|it| it.invalidate_all(self.now.mono, out)),
+            Some(told) => told.into_iter().for_each(|(connection, keys)| {
+                cx.out.push(Action::Invalidate { connection, keys: Some(keys) })
+            }),
+            None => self.tracking.iter_mut().for_each(|it| it.invalidate_all(cx.node.now.mono, cx.out)),
         }
     }
 
@@ -259,19 +288,24 @@ impl<S: StateMachine> Node<S> {
     ///
     /// When its timer is due, this invalidates all keys if no barrier has confirmed this node's state within
     /// 1.5 election timeouts. It then trims the table to its limits and starts the next barrier.
-    pub(in crate::node) fn check_freshness(&mut self, out: &mut Actions<S>) {
-        let (now, bound) = (self.now.mono, self.config.raft.election_timeout.saturating_mul(3) / 2);
+    pub(in crate::node) fn check_freshness<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (now, bound) = (cx.node.now.mono, cx.node.config.raft.election_timeout.saturating_mul(3) / 2);
         let Some(it) = self.tracking.as_mut().filter(|it| it.wake_at <= now) else { return };
         planted!("silent-node-keeps-its-caches" => it.fresh_at = now);
         if now - it.fresh_at >= bound {
-            it.invalidate_all(now, out);
+            it.invalidate_all(now, cx.out);
         }
-        it.shrink(&Default::default(), (self.options.max_tracked_keys, self.memory_budget), 4096, out);
-        let (tag, deadline) = (self.requests.tag(), now.saturating_add(bound));
+        it.shrink(
+            &Default::default(),
+            (cx.node.options.max_tracked_keys, cx.node.memory_budget),
+            4096,
+            cx.out,
+        );
+        let (tag, deadline) = (cx.out.tag(), now.saturating_add(bound));
         it.probes.truncate(PROBES as usize);
         it.probes.push_front((tag, now));
         it.wake_at = now.saturating_add(bound.div_ceil(PROBES)).min(it.fresh_at.saturating_add(bound));
-        self.inbox.push(replica::Event::Request {
+        cx.out.inbox.push(replica::Event::Request {
             tag,
             client: u64::MAX,
             deadline,

@@ -15,5 +15,5 @@ mod rejoining;
 #[cfg(test)]
 mod tests;
 
-pub(super) use database::{DatabaseRepair, is_only_voter};
+pub(super) use database::is_only_voter;
 pub(super) use rejoining::Rejoining;

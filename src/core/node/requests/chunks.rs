@@ -15,7 +15,7 @@
 //!
 //! A view that answers a write is never dropped. For example, if `LRANGE` and `LTRIM` share one log entry,
 //! the view is the only copy of the elements that were removed. Instead the node reports that it [keeps old
-//! data](Node::keeps_old_data), and connections stop putting reads into log entries.
+//! data](Requests::keeps_old_data), and connections stop putting reads into log entries.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -32,7 +32,9 @@ use super::queue::Asked;
 use super::reads::Sent;
 use crate::budget::LONG_REPLIES;
 use crate::codec::forward::Forwarded;
-use crate::node::{Action, Actions, Garbage, LinkId, Node, RequestId};
+use crate::node::context::Context;
+use crate::node::outbox::Outbox;
+use crate::node::{Action, Garbage, LinkId, RequestId};
 use crate::replica::{Outcome, Refused, Request, StateMachine, Tag, View};
 
 /// The approximate size of one chunk of a streamed reply, in bytes.
@@ -48,7 +50,7 @@ pub(in crate::node) struct LongReplies {
     /// Whether, at the last budget check, the views that answer writes exceeded the memory budget on their own.
     /// Such views cannot be dropped.
     keeps_old_data: bool,
-    /// The value of `Node::turnover` (roughly, the bytes written so far) at which the memory of the views is
+    /// The value of `Requests::turnover` (roughly, the bytes written so far) at which the memory of the views is
     /// next checked against the budget.
     checked_at: u64,
     /// The readers that are waiting for their next chunk, in the order in which they asked.
@@ -62,7 +64,7 @@ pub(in crate::node) struct LongReplies {
 #[derive(Debug)]
 struct Kept {
     view: Box<dyn View>,
-    /// The node's [turnover](Node::turnover) (roughly, the bytes written so far) when the view was created. The
+    /// The node's [turnover](Requests::turnover) (roughly, the bytes written so far) when the view was created. The
     /// difference to the current value is the view's age.
     taken_at: u64,
     /// Whether the view is the reply to a write. The client cannot repeat a write to get the reply again, so
@@ -95,7 +97,7 @@ impl LongReplies {
         !self.at_peers.is_empty()
     }
 
-    fn discard<S: StateMachine>(&mut self, readers: RangeInclusive<Reader>, out: &mut Actions<S>) {
+    fn discard<S: StateMachine>(&mut self, readers: RangeInclusive<Reader>, out: &mut Outbox<S>) {
         while let Some((&reader, _)) = self.views.range(readers.clone()).next()
             && let Some(Kept { view, .. }) = self.views.remove(&reader)
         {
@@ -108,23 +110,29 @@ impl LongReplies {
 
 /// Hands a view to the driver to be dropped off the hot path, because it may be the last owner of a lot of
 /// data.
-fn discard<S: StateMachine>(view: Box<dyn View>, out: &mut Actions<S>) {
+fn discard<S: StateMachine>(view: Box<dyn View>, out: &mut Outbox<S>) {
     out.push(Action::Discard(Garbage::Leftovers(Box::new(view))));
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Starts to stream a reply that the replica has returned as a view. Stores the view, and answers the
     /// request with an empty first chunk, which tells the requester to ask for more.
     #[cold]
-    pub(in crate::node) fn begin_chunks(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
-        let turnover = self.turnover();
-        let Requests { delegated, reads, writes, long, .. } = &mut self.requests;
-        let peer = delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
+    pub(in crate::node) fn begin_chunks<S: StateMachine>(
+        &mut self,
+        tag: Tag,
+        view: Box<dyn View>,
+        cx: &mut Context<'_, S>,
+    ) {
+        let turnover = self.turnover(cx);
+        let Requests { delegated, reads, writes, long, .. } = &mut *self;
+        let peer = delegated.get(tag).filter(|it| cx.links.peer_of(it.link).is_some());
         if peer.is_some_and(Delegated::is_write) {
             // Do not stream the reply to a forwarded write. On `Undetermined`, the forwarding node produces the
             // reply when it applies the entry itself, and no failover can interrupt that.
-            discard(view, out);
-            return self.finish(tag, Outcome::Undetermined, out);
+            discard(view, cx.out);
+            self.finish(tag, Outcome::Undetermined, cx);
+            return;
         }
         let writer = writes.get_mut(tag).map(|write| write.id);
         let client = reads.local.get(tag).map(|read| read.id).or(writer);
@@ -136,9 +144,9 @@ impl<S: StateMachine> Node<S> {
             None => Some(view),
         };
         if let Some(view) = unused {
-            discard(view, out);
+            discard(view, cx.out);
         }
-        self.finish(tag, Outcome::Piece(Bytes::new()), out);
+        self.finish(tag, Outcome::Piece(Bytes::new()), cx);
     }
 
     /// Returns an estimate of how many bytes of the state have been written or copied so far. The estimate
@@ -146,18 +154,20 @@ impl<S: StateMachine> Node<S> {
     ///
     /// One nanosecond of work on commands copies at most two bytes. Installing a snapshot replaces the whole
     /// state, and so counts as a huge amount.
-    fn turnover(&self) -> u64 {
-        let Some(replica) = self.replica() else { return 0 };
+    fn turnover<S: StateMachine>(&self, cx: &mut Context<'_, S>) -> u64 {
+        let Some(replica) = cx.replica() else { return 0 };
         let [applying, _] = replica.work();
-        applying.total.saturating_mul(2).saturating_add(self.counters.log_bytes + (replica.switches() << 40))
+        applying
+            .total
+            .saturating_mul(2)
+            .saturating_add(cx.out.counters.log_bytes + (replica.switches() << 40))
     }
 
     /// Returns whether the streamed replies to writes keep more replaced data alive than their memory budget
     /// allows.
-    #[doc(hidden)]
     #[inline]
-    pub fn keeps_old_data(&self) -> bool {
-        self.requests.long.keeps_old_data && !self.requests.long.views.is_empty()
+    pub(in crate::node) fn keeps_old_data(&self) -> bool {
+        self.long.keeps_old_data && !self.long.views.is_empty()
     }
 
     /// Drops the oldest views of plain reads if all views together keep too much memory alive.
@@ -166,13 +176,13 @@ impl<S: StateMachine> Node<S> {
     /// budget is `LONG_REPLIES` or the size of the state, whichever is larger. The views of writes are counted
     /// first and are never dropped. The views of reads then fill the rest of the budget, youngest first, and at
     /// least one old view is always kept.
-    pub(in crate::node) fn bound_views(&mut self, out: &mut Actions<S>) {
-        let turnover = self.turnover();
-        if turnover < self.requests.long.checked_at {
+    pub(in crate::node) fn bound_views<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let turnover = self.turnover(cx);
+        if turnover < self.long.checked_at {
             return;
         }
-        let size = self.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
-        let (long, least) = (&mut self.requests.long, self.memory_budget.hard(LONG_REPLIES as usize) as u64);
+        let size = cx.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
+        let (long, least) = (&mut self.long, cx.node.memory_budget.hard(LONG_REPLIES as usize) as u64);
         long.checked_at = turnover.saturating_add(least / 16);
         let is_old = |it: &Kept| turnover.saturating_sub(it.taken_at) > least.max(size / 4);
         let (of_writes, of_reads): (Vec<_>, Vec<_>) =
@@ -190,11 +200,11 @@ impl<S: StateMachine> Node<S> {
                 kept += bytes;
             } else {
                 // The client's connection finds the view gone when it asks for the next chunk, and closes.
-                long.discard(reader..=reader, out);
+                long.discard(reader..=reader, cx.out);
             }
         }
         if let dropped @ 1.. = count - long.views.len() {
-            out.warn(format!(
+            cx.out.warn(format!(
                 "gave up {dropped} long replies: their clients read too slowly for the data to be kept"
             ));
         }
@@ -203,55 +213,55 @@ impl<S: StateMachine> Node<S> {
     /// Handles a local client's request for the next chunk of a reply. The request is queued here, or forwarded
     /// to the peer that holds the view.
     #[cold]
-    pub(super) fn ask_for_chunk(&mut self, asked: Asked, out: &mut Actions<S>) {
-        let Some(&(link, theirs)) = self.requests.long.at_peers.get(&asked.id) else {
-            return self.requests.long.asked.push_back(Reader::Client(asked.id));
+    pub(super) fn ask_for_chunk<S: StateMachine>(&mut self, asked: Asked, cx: &mut Context<'_, S>) {
+        let Some(&(link, theirs)) = self.long.at_peers.get(&asked.id) else {
+            return self.long.asked.push_back(Reader::Client(asked.id));
         };
-        let request = self.forward(theirs, &asked);
-        self.requests.reads.sent.insert(theirs, Sent { asked, link, term: self.term });
-        self.send_forwards(link, false, vec![request], out);
+        let request = self.forward(theirs, &asked, cx.node);
+        self.reads.sent.insert(theirs, Sent { asked, link, term: cx.node.term });
+        self.send_forwards(link, false, vec![request], cx);
     }
 
     /// Handles a peer's request to get the next chunk of a streamed reply, or to drop the rest of the reply.
     #[cold]
-    pub(super) fn continue_for_peer(
+    pub(super) fn continue_for_peer<S: StateMachine>(
         &mut self,
         link: LinkId,
         id: u64,
         request: &Request,
-        out: &mut Actions<S>,
+        out: &mut Outbox<S>,
     ) {
         let reader = Reader::Peer(link, id);
         match request {
-            Request::NextPiece => self.requests.long.asked.push_back(reader),
-            _ => self.requests.long.discard(reader..=reader, out),
+            Request::NextPiece => self.long.asked.push_back(reader),
+            _ => self.long.discard(reader..=reader, out),
         }
     }
 
     /// Produces up to `CHUNKS_PER_STEP` chunks for waiting readers, and asks for an immediate wake-up if more
     /// readers wait. A reader whose view was dropped gets `Undetermined`.
     #[cold]
-    pub(in crate::node) fn read_chunks(&mut self, out: &mut Actions<S>) {
+    pub(in crate::node) fn read_chunks<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         for _ in 0..CHUNKS_PER_STEP {
-            let long = &mut self.requests.long;
+            let long = &mut self.long;
             let Some(reader) = long.asked.pop_front() else { return };
             let mut chunk = Vec::new();
             let outcome = match long.views.get_mut(&reader).map(|it| it.view.read(CHUNK, &mut chunk)) {
                 Some(true) => Outcome::Piece(chunk.into()),
                 Some(false) => {
-                    long.discard(reader..=reader, out);
+                    long.discard(reader..=reader, cx.out);
                     Outcome::Reply(chunk.into())
                 }
                 None => Outcome::Undetermined,
             };
-            self.give_chunk(reader, outcome, out);
+            self.give_chunk(reader, outcome, cx.out);
         }
-        if self.requests.long.asked() > 0 {
-            self.requests.wake_by(self.now.mono);
+        if self.long.asked() > 0 {
+            self.wake_by(cx.node.now.mono);
         }
     }
 
-    fn give_chunk(&mut self, reader: Reader, outcome: Outcome, out: &mut Actions<S>) {
+    fn give_chunk<S: StateMachine>(&mut self, reader: Reader, outcome: Outcome, out: &mut Outbox<S>) {
         match reader {
             Reader::Client(request) => out.push(Action::Reply { request, outcome }),
             Reader::Peer(link, id) => self.answer_peer(link, id, outcome),
@@ -259,8 +269,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Refuses all waiting requests for reply chunks, because this node is stopping.
-    pub(super) fn refuse_chunks(&mut self, out: &mut Actions<S>) {
-        while let Some(reader) = self.requests.long.asked.pop_front() {
+    pub(super) fn refuse_chunks<S: StateMachine>(&mut self, out: &mut Outbox<S>) {
+        while let Some(reader) = self.long.asked.pop_front() {
             self.give_chunk(reader, Outcome::Refused(Refused::Stopping), out);
         }
     }
@@ -272,23 +282,22 @@ impl<S: StateMachine> Node<S> {
     /// reply ends the stream. If no client is waiting for the chunk, or this node does not stream replies, the
     /// peer is told to drop its view and `outcome` becomes `Undetermined`.
     #[cold]
-    pub(super) fn follow_chunks(
+    pub(super) fn follow_chunks<S: StateMachine>(
         &mut self,
         link: LinkId,
         theirs: u64,
         outcome: &mut Outcome,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let waiting =
-            self.requests.reads.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.asked.id);
-        let long = &mut self.requests.long;
+        let waiting = self.reads.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.asked.id);
+        let long = &mut self.long;
         match (&outcome, waiting) {
-            (Outcome::Piece(_), Some(id)) if self.options.replies_in_chunks => {
+            (Outcome::Piece(_), Some(id)) if cx.node.options.replies_in_chunks => {
                 _ = long.at_peers.insert(id, (link, theirs))
             }
             (Outcome::Piece(_), _) => {
                 *outcome = Outcome::Undetermined;
-                self.drop_at_peer(link, theirs, out);
+                self.drop_at_peer(link, theirs, cx);
             }
             (Outcome::Reply(_), Some(id)) => _ = long.at_peers.remove(&id),
             _ => {}
@@ -297,29 +306,34 @@ impl<S: StateMachine> Node<S> {
 
     /// Drops the streamed replies to the client requests in `ids`, whether their views are held here or at a
     /// peer.
-    pub(in crate::node) fn drop_chunks(&mut self, ids: RangeInclusive<RequestId>, out: &mut Actions<S>) {
-        self.requests.long.discard(Reader::Client(*ids.start())..=Reader::Client(*ids.end()), out);
-        while let Some((&id, &(link, theirs))) = self.requests.long.at_peers.range(ids.clone()).next() {
-            self.requests.long.at_peers.remove(&id);
-            self.drop_at_peer(link, theirs, out);
+    pub(in crate::node) fn drop_chunks<S: StateMachine>(
+        &mut self,
+        ids: RangeInclusive<RequestId>,
+        cx: &mut Context<'_, S>,
+    ) {
+        self.long.discard(Reader::Client(*ids.start())..=Reader::Client(*ids.end()), cx.out);
+        while let Some((&id, &(link, theirs))) = self.long.at_peers.range(ids.clone()).next() {
+            self.long.at_peers.remove(&id);
+            self.drop_at_peer(link, theirs, cx);
         }
     }
 
-    fn drop_at_peer(&mut self, link: LinkId, id: u64, out: &mut Actions<S>) {
+    fn drop_at_peer<S: StateMachine>(&mut self, link: LinkId, id: u64, cx: &mut Context<'_, S>) {
         let request = Forwarded { id, connection: 0, epoch: 0, budget: 0, request: Request::DropPieces };
-        self.send_forwards(link, false, vec![request], out);
+        self.send_forwards(link, false, vec![request], cx);
     }
 
     /// Drops the replies that were being streamed over the lost connection `link`, in either direction.
-    pub(super) fn drop_chunks_of_link(&mut self, link: LinkId, out: &mut Actions<S>) {
-        self.requests.long.discard(Reader::Peer(link, 0)..=Reader::Peer(link, u64::MAX), out);
-        self.requests.long.at_peers.retain(|_, (other, _)| *other != link);
+    pub(super) fn drop_chunks_of_link<S: StateMachine>(&mut self, link: LinkId, out: &mut Outbox<S>) {
+        self.long.discard(Reader::Peer(link, 0)..=Reader::Peer(link, u64::MAX), out);
+        self.long.at_peers.retain(|_, (other, _)| *other != link);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::Node;
     use crate::node::tests::lone::Lone;
     use crate::replica::testing::Tape;
 
@@ -329,7 +343,7 @@ mod tests {
             let mut long = LongReplies { keeps_old_data, checked_at: 99, ..LongReplies::default() };
             let reader = Reader::Peer(1, 1);
             long.views.insert(reader, Kept { view: Box::new(Vec::new()), taken_at: 0, is_of_write: true });
-            long.discard::<Tape>(reader..=reader, &mut Actions::new());
+            long.discard::<Tape>(reader..=reader, &mut Outbox::new());
             assert_eq!((long.checked_at, long.is_in_use()), (checked_at, false));
         }
     }
@@ -356,8 +370,11 @@ mod tests {
     fn set_views(node: &mut Node<Tape>, views: &[Row]) {
         node.requests.long.views.clear();
         for (id, &(age, bytes, is_of_write)) in (0..).zip(views) {
-            let kept =
-                Kept { view: Box::new(Retaining(bytes)), taken_at: node.turnover() - age, is_of_write };
+            let kept = Kept {
+                view: Box::new(Retaining(bytes)),
+                taken_at: node.requests.turnover(&mut lend!(node)) - age,
+                is_of_write,
+            };
             node.requests.long.views.insert(Reader::Peer(1, id), kept);
         }
     }
@@ -374,29 +391,29 @@ mod tests {
         ];
         let mut only = Lone::only();
         for (views, kept, keeps_old_data) in cases {
-            only.node.counters.log_bytes += 2 * OLD;
+            only.node.out.counters.log_bytes += 2 * OLD;
             set_views(&mut only.node, views);
-            let output = only.call(Node::bound_views);
+            let output = only.call(|node| node.requests.bound_views(&mut lend!(node)));
             let expected = kept.iter().map(|id| Reader::Peer(1, *id));
             assert!(only.node.requests.long.views.keys().copied().eq(expected), "{views:?}");
-            assert_eq!(only.node.keeps_old_data(), keeps_old_data);
+            assert_eq!(only.node.requests.keeps_old_data(), keeps_old_data);
             let warnings = views.len() - kept.len();
             assert_eq!((output.notes.len(), output.count_notes("gave up 1 long")), (warnings, warnings));
         }
-        only.call(|node, out| node.drop_chunks_of_link(1, out));
-        assert!(!only.node.keeps_old_data());
+        only.call(|node| node.requests.drop_chunks_of_link(1, &mut node.out));
+        assert!(!only.node.requests.keeps_old_data());
     }
 
     #[test]
     fn views_are_checked_again_after_a_sixteenth_of_the_budget_is_written() {
         let mut only = Lone::only();
-        only.node.counters.log_bytes += OLD;
-        only.call(Node::bound_views);
+        only.node.out.counters.log_bytes += OLD;
+        only.call(|node| node.requests.bound_views(&mut lend!(node)));
         set_views(&mut only.node, &[(OLD, u64::MAX, true)]);
         for (written, is_noticed) in [(LONG_REPLIES / 16 - 1, false), (1, true)] {
-            only.node.counters.log_bytes += written;
-            only.call(Node::bound_views);
-            assert_eq!(only.node.keeps_old_data(), is_noticed);
+            only.node.out.counters.log_bytes += written;
+            only.call(|node| node.requests.bound_views(&mut lend!(node)));
+            assert_eq!(only.node.requests.keeps_old_data(), is_noticed);
         }
     }
 
@@ -405,7 +422,7 @@ mod tests {
         for readers in [CHUNKS_PER_STEP, CHUNKS_PER_STEP + 1] {
             let mut only = Lone::only();
             only.node.requests.long.asked.extend(vec![Reader::Peer(1, 1); readers]);
-            only.call(Node::read_chunks);
+            only.call(|node| node.requests.read_chunks(&mut lend!(node)));
             assert_eq!(only.node.requests.expires_at() == Some(only.now()), readers > CHUNKS_PER_STEP);
         }
     }
@@ -419,10 +436,10 @@ mod tests {
         for (age, bytes, keeps_old_data) in
             [(SIZE / 4, SIZE + 1, false), (SIZE / 4 + 1, SIZE, false), (SIZE / 4 + 1, SIZE + 1, true)]
         {
-            only.node.counters.log_bytes += SIZE;
+            only.node.out.counters.log_bytes += SIZE;
             set_views(&mut only.node, &[(age, bytes, true)]);
             only.steps(Vec::new());
-            assert_eq!(only.node.keeps_old_data(), keeps_old_data);
+            assert_eq!(only.node.requests.keeps_old_data(), keeps_old_data);
         }
     }
 }

@@ -12,10 +12,11 @@ use alloc::vec::Vec;
 
 use super::receipts::{Fallback, LONG};
 use super::refusals::Refusals;
-use super::write_len;
+use super::{Requests, write_len};
 use crate::codec::forward::{Answered, Forwarded};
-use crate::node::{Actions, LinkId, Node, Phase};
-use crate::raft::{NodeId, Role, Term};
+use crate::node::context::Context;
+use crate::node::{LinkId, Phase};
+use crate::raft::{NodeId, Term};
 use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -101,41 +102,40 @@ impl Senders {
     }
 }
 
-impl super::Requests {
+impl Requests {
     #[inline]
     pub(in crate::node) fn is_delegated(&self, tag: Tag) -> bool {
         self.delegated.get(tag).is_some()
     }
-}
 
-impl<S: StateMachine> Node<S> {
     /// Handles a frame of requests that a peer has forwarded for `term`. The requests are refused unless this
     /// node is the leader in exactly that term.
     ///
     /// If `process` is given, the log entry of each write names that process and the write's id as its origin,
-    /// so that the peer recognizes the write when it applies the entry.
-    pub(in crate::node) fn forwarded(
+    /// so that the peer recognizes the write when it applies the entry. The requests are refused unless the peer's catalog
+    /// `is_current`.
+    pub(in crate::node) fn forwarded<S: StateMachine>(
         &mut self,
         (peer, link): (NodeId, LinkId),
-        term: Term,
-        process: Option<u64>,
+        (term, process): (Term, Option<u64>),
+        is_current: bool,
         requests: Vec<Forwarded>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let leads = self.role == Role::Leader
-            && (self.term == term || planted!("forward-of-an-earlier-term-is-taken"));
-        let refused = if self.phase == Phase::Stopping {
+        let leads =
+            cx.node.leads() && (cx.node.term == term || planted!("forward-of-an-earlier-term-is-taken"));
+        let refused = if cx.node.phase == Phase::Stopping {
             Some(Refused::Stopping)
         } else if leads {
             // Count this frame as a sign of life from the peer, because its heartbeat replies may be queued
             // behind many such frames.
-            self.inbox.push(replica::Event::Contact { peer });
+            cx.out.inbox.push(replica::Event::Contact { peer });
             None
         } else {
-            let other = self.leader.filter(|leader| *leader != self.config.raft.id);
+            let other = cx.node.leader.filter(|leader| *leader != cx.node.id());
             Some(other.map_or(Refused::NoLeader, Refused::NotLeader))
         };
-        let (mut upload, is_current) = (None, !self.has_old_catalog(peer));
+        let mut upload = None;
         for mut forwarded in requests {
             if let Request::Part { offset, len, bytes } = &forwarded.request {
                 upload = self.take_part(link, forwarded.id, [*offset, *len], bytes);
@@ -151,43 +151,45 @@ impl<S: StateMachine> Node<S> {
                 // Serve requests for reply chunks even if this node is not the leader any more. The view of the
                 // reply stays valid.
                 _ if matches!(forwarded.request, Request::NextPiece | Request::DropPieces) => {
-                    self.continue_for_peer(link, forwarded.id, &forwarded.request, out);
+                    self.continue_for_peer(link, forwarded.id, &forwarded.request, cx.out);
                 }
                 _ if forwarded.request == Request::Unblock => {
-                    self.unblock_peer(link, forwarded.id..=forwarded.id)
+                    self.unblock_peer(link, forwarded.id..=forwarded.id, cx.out)
                 }
                 Some(refused) => self.answer_peer(link, forwarded.id, Outcome::Refused(refused)),
-                None => self.take_over((peer, link), process, forwarded, is_whole && is_current),
+                None => self.take_over((peer, link), process, forwarded, is_whole && is_current, cx),
             }
         }
-        self.share_window();
+        self.share_window(cx.node);
     }
 
     /// Passes one forwarded request to this leader's replica, or refuses it. Unless the request `may_run`, it is
     /// refused with `Busy`: its separate upload is incomplete, or its sender has an outdated catalog.
     #[inline]
-    fn take_over(
+    fn take_over<S: StateMachine>(
         &mut self,
         (peer, link): (NodeId, LinkId),
         process: Option<u64>,
         forwarded: Forwarded,
         may_run: bool,
+        cx: &mut Context<'_, S>,
     ) {
         let Forwarded { id, connection, epoch, budget, mut request } = forwarded;
-        let (tag, bytes) = (self.requests.tag(), write_len(&request));
+        let (tag, bytes) = (cx.out.tag(), write_len(&request));
         let fallback = match request.bare() {
             Request::Read(_) => Some(Fallback::Reread),
             Request::Block { is_query: true, .. } => None,
             _ => process.map(|_| Fallback::Log),
         };
         let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0, fallback };
-        let mut refused = if may_run { self.check_request(&request) } else { Some(Refused::Busy) };
-        if (self.is_doubted() || self.is_unchecked()) && Self::needs_state(&request) {
+        let mut refused =
+            if may_run { self.check_request(&request, cx.scene()) } else { Some(Refused::Busy) };
+        if (cx.scene().is_doubted() || cx.scene().is_unchecked()) && request.needs_state() {
             // The sender tries again, here or at the next leader.
             refused = Some(Refused::Transferring);
         }
         if request.is_write()
-            && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
+            && let Some(sender) = self.senders.of(peer, cx.node.term, process.unwrap_or(link), tag)
         {
             // A write from an old connection can arrive after later writes from a new connection. Drop it,
             // because the sender may have concluded that it will never run, and may have sent it again.
@@ -201,19 +203,19 @@ impl<S: StateMachine> Node<S> {
                 request = request.traced(Origin { process, tag: id });
             }
         }
-        self.requests.delegated_bytes += bytes;
+        self.delegated_bytes += bytes;
         match refused {
             Some(refused) => self.end_delegated(delegated, Outcome::Refused(refused)),
             None => {
                 // Mix the sender into the client id, because connections at different nodes can have the same
                 // number.
                 let client = process.unwrap_or(link).rotate_right(16) ^ connection;
-                let deadline = self.now.mono.saturating_add(budget.min(MAX_BUDGET));
-                self.requests.delegated.insert(tag, delegated);
+                let deadline = cx.node.now.mono.saturating_add(budget.min(MAX_BUDGET));
+                self.delegated.insert(tag, delegated);
                 if bytes == 0 && request.is_block() {
-                    self.requests.blocked.of_peers.insert((link, id), tag);
+                    self.blocked.of_peers.insert((link, id), tag);
                 }
-                self.inbox.push(replica::Event::Request { tag, client, deadline, request });
+                cx.out.inbox.push(replica::Event::Request { tag, client, deadline, request });
             }
         }
     }
@@ -222,12 +224,12 @@ impl<S: StateMachine> Node<S> {
     /// refused too. A large reply is withheld if too many are already unconfirmed on the link (`receipts.rs`).
     #[inline]
     pub(super) fn end_delegated(&mut self, delegated: Delegated, mut outcome: Outcome) {
-        self.requests.delegated_bytes -= delegated.bytes;
+        self.delegated_bytes -= delegated.bytes;
         if delegated.bytes == 0 && delegated.is_write() {
-            self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
+            self.blocked.of_peers.remove(&(delegated.link, delegated.id));
         }
         if matches!(outcome, Outcome::Refused(_)) {
-            self.requests.senders.note_refusal(&delegated);
+            self.senders.note_refusal(&delegated);
         }
         if let (Outcome::Reply(reply), Some(fallback)) = (&outcome, delegated.fallback)
             && reply.len() >= LONG
@@ -241,8 +243,8 @@ impl<S: StateMachine> Node<S> {
     /// Fails all forwarded requests that are in the replica, because the node is halting. Writes get
     /// `Undetermined`, since they may still commit, and reads are refused.
     pub(super) fn end_all_delegated(&mut self) {
-        while let Some((tag, _)) = self.requests.delegated.first()
-            && let Some(delegated) = self.requests.delegated.remove(tag)
+        while let Some((tag, _)) = self.delegated.first()
+            && let Some(delegated) = self.delegated.remove(tag)
         {
             let outcome = if delegated.is_write() {
                 Outcome::Undetermined
@@ -255,6 +257,6 @@ impl<S: StateMachine> Node<S> {
 
     #[inline]
     pub(super) fn answer_peer(&mut self, link: LinkId, id: u64, outcome: Outcome) {
-        self.requests.answers.entry(link).or_default().push(Answered { id, outcome });
+        self.answers.entry(link).or_default().push(Answered { id, outcome });
     }
 }

@@ -4,10 +4,12 @@
 
 use alloc::vec::Vec;
 
+use super::Requests;
 use super::queue::Asked;
 use crate::codec::forward::{Answered, Forwarded};
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node};
+use crate::node::LinkId;
+use crate::node::context::{Context, Situation};
 use crate::raft::NodeId;
 use crate::replica::{self, Outcome, StateMachine, Tag};
 use crate::time::Micros;
@@ -16,46 +18,46 @@ use crate::time::Micros;
 /// reply that is larger gets a frame of its own.
 pub(in crate::node) const BATCH_BYTES: usize = 1 << 20;
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Converts a client request into the form in which it is forwarded under `id`, and schedules the check for
     /// its timeout. The deadline is sent as the remaining time, because the clocks of two nodes are unrelated.
     #[inline]
-    pub(super) fn forward(&mut self, id: Tag, asked: &Asked) -> Forwarded {
-        self.requests.wake_by(asked.deadline.saturating_add(self.grace()));
-        let (connection, budget) = (asked.id.connection, asked.deadline.saturating_sub(self.now.mono));
+    pub(super) fn forward(&mut self, id: Tag, asked: &Asked, node: &Situation) -> Forwarded {
+        self.wake_by(asked.deadline.saturating_add(self.grace(node)));
+        let (connection, budget) = (asked.id.connection, asked.deadline.saturating_sub(node.now.mono));
         Forwarded { id, connection, epoch: asked.epoch, budget, request: asked.request.clone() }
     }
 
     /// Returns how long a follower keeps waiting after the deadline of a forwarded request. The leader answers
     /// at the deadline at the latest, and its answer needs time to arrive.
-    pub(super) fn grace(&self) -> Micros {
-        self.config.raft.heartbeat_interval
+    pub(super) fn grace(&self, node: &Situation) -> Micros {
+        node.config.raft.heartbeat_interval
     }
 
     /// Sends `forwards` on `link` in order, in as few frames as `BATCH_BYTES` allows. With `is_traced`, the
     /// frames carry this process's id, which the leader puts into the log entries of the writes.
-    pub(super) fn send_forwards(
+    pub(super) fn send_forwards<S: StateMachine>(
         &mut self,
         link: LinkId,
         is_traced: bool,
         forwards: Vec<Forwarded>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let (term, process) = (self.term, self.process_number);
+        let (term, process) = (cx.node.term, cx.node.process_number);
         for requests in batches(forwards, Forwarded::packed_len) {
             let message = match is_traced {
                 true => PeerMessage::Submit { term, process, requests },
                 false => PeerMessage::Forward { term, requests },
             };
-            self.send_on(link, &message, out);
+            cx.out.send_on(link, &message);
         }
     }
 
     /// Sends the replies to forwarded requests that this step has collected, batched for each link.
-    pub(in crate::node) fn flush_answers(&mut self, out: &mut Actions<S>) {
-        let limit = self.config.max_frame_bytes().saturating_sub(crate::codec::peer::MAX_HEADER);
-        while let Some((link, mut answers)) = self.requests.answers.pop_first() {
-            if self.links.peer_of(link).is_none() {
+    pub(in crate::node) fn flush_answers<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let limit = cx.node.config.max_frame_bytes().saturating_sub(crate::codec::peer::MAX_HEADER);
+        while let Some((link, mut answers)) = self.answers.pop_first() {
+            if cx.links.peer_of(link).is_none() {
                 continue;
             }
             for answer in &mut answers {
@@ -66,30 +68,29 @@ impl<S: StateMachine> Node<S> {
                 }
             }
             for answers in batches(answers, Answered::packed_len) {
-                self.send_on(link, &PeerMessage::ForwardReply(answers), out);
+                cx.out.send_on(link, &PeerMessage::ForwardReply(answers));
             }
-            self.ask_for_receipt(link, out);
+            self.ask_for_receipt(link, cx.out);
         }
     }
 
     /// Handles a frame of the leader's replies to requests that this node has forwarded.
-    pub(in crate::node) fn answered(
+    pub(in crate::node) fn answered<S: StateMachine>(
         &mut self,
         (peer, link): (NodeId, LinkId),
         answers: Vec<Answered>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         // Count successful replies as a sign of life from the leader, because its heartbeats may be queued
         // behind many such frames. Refusals do not count, since a deposed leader sends those too.
-        if matches!(answers.first(), Some(Answered { outcome: Outcome::Reply(_), .. }))
-            && self.member.is_some()
+        if matches!(answers.first(), Some(Answered { outcome: Outcome::Reply(_), .. })) && cx.member.is_some()
         {
-            self.inbox.push(replica::Event::Contact { peer });
+            cx.out.inbox.push(replica::Event::Contact { peer });
         }
         for Answered { id, outcome } in answers {
-            if let Some(outcome) = self.write_answered(link, id, outcome, out) {
-                self.part_answered(link, id);
-                self.read_answered(link, id, outcome, out);
+            if let Some(outcome) = self.write_answered(link, id, outcome, cx) {
+                self.part_answered(link, id, cx);
+                self.read_answered(link, id, outcome, cx);
             }
         }
     }

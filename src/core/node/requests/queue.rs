@@ -3,8 +3,11 @@
 
 use alloc::collections::VecDeque;
 
+use super::Requests;
 use crate::budget;
-use crate::node::{Actions, Node, RequestId};
+use crate::node::RequestId;
+use crate::node::context::{Context, Situation};
+use crate::node::outbox::Outbox;
 use crate::replica::{Refused, Request, StateMachine};
 use crate::time::Micros;
 
@@ -14,7 +17,7 @@ const MAX_QUEUED: usize = 64 << 10;
 /// A request from one of this node's own clients, with its id, pipeline epoch and deadline.
 #[derive(Debug)]
 pub(in crate::node) struct Asked {
-    pub(in crate::node) id: RequestId,
+    pub(super) id: RequestId,
     pub(super) epoch: u32,
     pub(super) deadline: Micros,
     /// The time at which the request began its current wait, either in the queue or in the replica.
@@ -23,6 +26,10 @@ pub(in crate::node) struct Asked {
 }
 
 impl Asked {
+    pub(in crate::node) const fn request(&self) -> &Request {
+        &self.request
+    }
+
     /// Returns the number of bytes that this request counts against the queue's limit.
     ///
     /// The size is capped just above the congestion threshold. A huge request thus marks the node as congested,
@@ -108,20 +115,20 @@ impl Queue {
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Returns whether the queued requests take so much memory that the driver should stop reading large
     /// commands from client sockets. Such commands would only use up their timeout in the queue, or be refused
     /// once it is full.
-    pub fn is_congested(&self) -> bool {
-        self.queued_bytes() > self.memory_budget.soft(budget::CONGESTED)
+    pub(in crate::node) fn is_congested(&self, node: &Situation) -> bool {
+        self.queued_bytes() > node.memory_budget.soft(budget::CONGESTED)
     }
 
     pub(in crate::node) fn queued_bytes(&self) -> usize {
-        self.requests.writes.queue.bytes + self.requests.reads.queue.bytes
+        self.writes.queue.bytes + self.reads.queue.bytes
     }
 
     fn queues(&mut self) -> [&mut Queue; 2] {
-        [&mut self.requests.writes.queue, &mut self.requests.reads.queue]
+        [&mut self.writes.queue, &mut self.reads.queue]
     }
 
     fn take_queued(&mut self, take: impl Fn(&mut Queue) -> Option<Asked>) -> Option<Asked> {
@@ -131,36 +138,37 @@ impl<S: StateMachine> Node<S> {
     /// Refuses the newest requests with `Busy` while a queue exceeds its limits, and schedules a wake-up to
     /// expire the newly queued requests.
     #[inline]
-    pub(super) fn bound_queues(&mut self, out: &mut Actions<S>) {
+    pub(in crate::node) fn bound_queues<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let soonest = self.queues().map(|queue| queue.soonest.take().filter(|_| !queue.is_empty()));
         if let Some(deadline) = soonest.into_iter().flatten().min() {
-            self.requests.wake_by(deadline.min(self.now.mono.saturating_add(self.patience())));
-            let most = self.memory_budget.hard(budget::QUEUED);
+            self.wake_by(deadline.min(cx.node.now.mono.saturating_add(cx.node.patience())));
+            let most = cx.node.memory_budget.hard(budget::QUEUED);
             while let Some(asked) = self.take_queued(|it| it.pop_excess(most)) {
-                self.refuse(&asked, Refused::Busy, out);
+                self.refuse(&asked, Refused::Busy, cx.out);
             }
         }
     }
 
     /// Refuses the queued requests that have reached their deadline. If this node cannot reach a majority, also
     /// refuses the requests that have waited four election timeouts for a leader.
-    pub(super) fn expire_queued(&mut self, out: &mut Actions<S>) {
-        let (now, patience) = (self.now.mono, self.patience());
-        let (has_leader, hopeless_since) = (self.destination().is_some(), self.hopeless_since());
+    pub(super) fn expire_queued<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (now, patience) = (cx.node.now.mono, cx.node.patience());
+        let (has_leader, hopeless_since) =
+            (self.destination(cx.scene()).is_some(), cx.network.hopeless_since(cx.node, cx.scene().raft()));
         for which in 0..2 {
             for mut asked in core::mem::take(self.queues()[which]).requests {
                 if asked.request.is_write() {
-                    self.requests.writes.window.renew(&mut asked);
+                    self.writes.window.renew(&mut asked);
                 }
                 let given_up = hopeless_since.map(|since| since.max(asked.since).saturating_add(patience));
                 let end = given_up.map_or(asked.deadline, |at| at.min(asked.deadline));
                 if end > now {
-                    self.requests.wake_by(end);
+                    self.wake_by(end);
                     self.queues()[which].push(asked);
                 } else if asked.deadline <= now && !asked.request.is_write() {
-                    self.refuse(&asked, Refused::TimedOut, out);
+                    self.refuse(&asked, Refused::TimedOut, cx.out);
                 } else {
-                    self.refuse(&asked, if has_leader { Refused::Busy } else { Refused::NoLeader }, out);
+                    self.refuse(&asked, if has_leader { Refused::Busy } else { Refused::NoLeader }, cx.out);
                 }
             }
         }
@@ -168,8 +176,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Refuses all queued requests, and all writes that are waiting to be sent again, with the reason
     /// `refused`.
-    pub(in crate::node) fn refuse_queued(&mut self, refused: Refused, out: &mut Actions<S>) {
-        for asked in self.requests.writes.take_undone() {
+    pub(in crate::node) fn refuse_queued<S: StateMachine>(&mut self, refused: Refused, out: &mut Outbox<S>) {
+        for asked in self.writes.take_undone() {
             self.refuse(&asked, refused, out);
         }
         while let Some(asked) = self.take_queued(Queue::pop) {
@@ -204,9 +212,9 @@ mod tests {
     fn node_is_congested_once_both_queues_together_exceed_the_budget() {
         let node = &mut Lone::only().node;
         node.requests.writes.queue.push(asked(1, write_of_len(budget::CONGESTED)));
-        assert!(!node.is_congested());
+        assert!(!node.requests.is_congested(&node.situation));
         node.requests.reads.queue.push(asked(2, Request::Read("a".into())));
-        assert!(node.is_congested());
+        assert!(node.requests.is_congested(&node.situation));
     }
 
     #[test]
@@ -214,9 +222,12 @@ mod tests {
         let (mut only, huge) = (Lone::only(), write_of_len(2 * budget::CONGESTED));
         let count = budget::QUEUED / budget::CONGESTED;
         (1..=count).for_each(|number| only.node.requests.writes.queue.push(asked(number, huge.clone())));
-        assert_eq!(only.call(Node::bound_queues).replies, [(count as u64, refused(Refused::Busy))]);
-        only.call(|node, out| node.refuse_queued(Refused::Stopping, out));
-        assert_eq!(only.node.queued_bytes(), 0);
+        assert_eq!(
+            only.call(|node| node.requests.bound_queues(&mut lend!(node))).replies,
+            [(count as u64, refused(Refused::Busy))]
+        );
+        only.call(|node| node.requests.refuse_queued(Refused::Stopping, &mut node.out));
+        assert_eq!(only.node.requests.queued_bytes(), 0);
     }
 
     #[test]

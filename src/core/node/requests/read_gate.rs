@@ -9,7 +9,8 @@
 
 use alloc::vec::Vec;
 
-use crate::node::Node;
+use super::Requests;
+use crate::node::context::Context;
 use crate::raft::NodeId;
 use crate::replica::{StateMachine, Tag};
 
@@ -19,31 +20,30 @@ pub(in crate::node) struct ReadGate {
     is_closed: bool,
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Closes the gate until the writes that `peer` has forwarded before its restart have ended.
     #[cold]
-    pub(in crate::node) fn await_orphans(&mut self, peer: NodeId) {
+    pub(in crate::node) fn await_orphans<S: StateMachine>(&mut self, peer: NodeId, cx: &mut Context<'_, S>) {
         planted!("read-overtakes-an-orphan" => return);
-        let requests = &mut self.requests;
-        let orphans = requests.delegated.iter().filter(|(_, it)| requests.senders.has_sent(peer, it));
-        requests.gate.orphans.extend(orphans.map(|(tag, _)| tag));
-        self.set_read_gate();
+        let orphans = self.delegated.iter().filter(|(_, it)| self.senders.has_sent(peer, it));
+        self.gate.orphans.extend(orphans.map(|(tag, _)| tag));
+        self.set_read_gate(cx);
     }
 
     #[inline]
-    pub(in crate::node) fn tend_read_gate(&mut self) {
-        if self.requests.gate.is_closed || self.floor.holds_requests {
-            self.set_read_gate();
+    pub(in crate::node) fn tend_read_gate<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if self.gate.is_closed || cx.floor.holds_requests() {
+            self.set_read_gate(cx);
         }
     }
 
     #[cold]
-    fn set_read_gate(&mut self) {
-        let gate = &mut self.requests.gate;
-        gate.orphans.retain(|tag| self.requests.delegated.get(*tag).is_some());
-        gate.is_closed = self.floor.holds_requests || !gate.orphans.is_empty();
-        if let Some(member) = &mut self.member {
-            self.timers.is_replica_due |= member.replica.raft_mut().pause_reads(gate.is_closed);
+    fn set_read_gate<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let gate = &mut self.gate;
+        gate.orphans.retain(|tag| self.delegated.get(*tag).is_some());
+        gate.is_closed = cx.floor.holds_requests() || !gate.orphans.is_empty();
+        if let Some(member) = &mut cx.member {
+            cx.out.is_replica_due |= member.replica.raft_mut().pause_reads(gate.is_closed);
         }
     }
 }

@@ -15,11 +15,13 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::Destination;
 use super::queue::{Asked, Queue};
+use super::{Destination, Requests};
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node, Phase};
-use crate::raft::{ChangeRefused, MemberChange, Role, Term};
+use crate::node::context::{Context, Scene, Situation};
+use crate::node::outbox::Outbox;
+use crate::node::{LinkId, Phase, belonging};
+use crate::raft::{ChangeRefused, MemberChange, Term};
 use crate::replica::{self, Outcome, Refused, Request, StateMachine, Tag};
 use crate::tags::Tagged;
 use crate::time::Micros;
@@ -43,7 +45,7 @@ pub(in crate::node) struct Reads {
     /// The requests that are in this node's own replica, by tag.
     pub(super) local: Tagged<Asked>,
     /// The requests that were forwarded to the leader, by the tag that the leader's answer carries.
-    pub(in crate::node) sent: BTreeMap<Tag, Sent>,
+    pub(super) sent: BTreeMap<Tag, Sent>,
     /// The time until which reads are forwarded to the leader, because this node has been too slow to answer
     /// them.
     forwards_until: Option<Micros>,
@@ -56,7 +58,7 @@ pub(in crate::node) struct Reads {
 /// A read, or a request for the next chunk of its reply, that was forwarded on `link` in `term`.
 #[derive(Debug)]
 pub(in crate::node) struct Sent {
-    pub(in crate::node) asked: Asked,
+    pub(super) asked: Asked,
     pub(super) link: LinkId,
     pub(super) term: Term,
 }
@@ -110,22 +112,21 @@ fn is_query(asked: &Asked) -> bool {
     matches!(asked.request, Request::Read(_))
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Reports the keys that this follower's clients have read to the leader, so that the leader does not
     /// choose them for eviction. Reports are batched by `REPORT_KEYS` and `REPORT_INTERVAL`.
     #[inline]
-    pub(in crate::node) fn report_reads(&mut self, out: &mut Actions<S>) {
-        let Some(reads) = self.member.as_mut().map(|member| member.replica.unreported_reads()) else {
+    pub(in crate::node) fn report_reads<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Some(reads) = cx.member.as_mut().map(|member| member.replica.unreported_reads()) else {
             return;
         };
         if !reads.is_empty()
-            && (reads.len() >= REPORT_KEYS
-                || self.now.mono - self.requests.reads.reported_at >= REPORT_INTERVAL)
-            && let Some(leader) = self.leader.filter(|_| !planted!("reads-are-not-reported"))
+            && (reads.len() >= REPORT_KEYS || cx.node.now.mono - self.reads.reported_at >= REPORT_INTERVAL)
+            && let Some(leader) = cx.node.leader.filter(|_| !planted!("reads-are-not-reported"))
         {
             let report = PeerMessage::Reads(mem::take(reads));
-            self.requests.reads.reported_at = self.now.mono;
-            self.send(leader, &report, out);
+            self.reads.reported_at = cx.node.now.mono;
+            cx.out.send(cx.links, leader, &report);
         }
     }
 
@@ -134,130 +135,146 @@ impl<S: StateMachine> Node<S> {
     /// A leader handles all of them itself. A follower refuses admin requests, and refuses reads if forwarding
     /// is disabled. Otherwise it gives reads and barriers to its own replica. It forwards a read only while it
     /// is too slow, or if the read kills a script that is not running on this node.
-    pub(super) fn dispatch_reads(&mut self, to: Destination, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        if self.requests.reads.queue.is_empty() {
-            return;
+    ///
+    /// A leader stops at an upgrade or a change of the membership, and returns that request. The caller judges it, passes the
+    /// verdict to [`admit`](Self::admit), and calls this method again.
+    pub(in crate::node) fn dispatch_reads<S: StateMachine>(
+        &mut self,
+        to: Destination,
+        is_disk_full: bool,
+        cx: &mut Context<'_, S>,
+    ) -> Option<Asked> {
+        let now = cx.node.now.mono;
+        if self.reads.queue.is_empty() {
+            return None;
         }
-        if self
-            .requests
-            .reads
-            .forwards_until
-            .take_if(|until| *until <= now || to == Destination::Here)
-            .is_some()
-        {
-            self.requests.reads.retry_sent();
+        if self.reads.forwards_until.take_if(|until| *until <= now || to == Destination::Here).is_some() {
+            self.reads.retry_sent();
         }
-        let (mut forwards, mut held) = (Vec::new(), Vec::new());
-        while let Some(mut asked) = self.requests.reads.queue.pop() {
+        let mut forwards = Vec::new();
+        while let Some(mut asked) = self.reads.queue.pop() {
             match (to, &asked.request) {
-                (Destination::Here, &Request::Raise(wanted)) => match self.next_version(wanted) {
-                    Ok(version) => self.ask_replica(Asked { request: Request::Raise(version), ..asked }),
-                    Err(refused) => self.refuse(&asked, Refused::Raise(refused), out),
-                },
-                (Destination::Here, Request::Reconfigure(change)) => match self.holds_back(change) {
-                    Ok(true) => held.push(asked),
-                    Ok(false) => self.ask_replica(asked),
-                    Err(why) => self.end_change(asked, Outcome::Refused(why), out),
-                },
-                (Destination::Here, _) => self.ask_replica(asked),
+                (Destination::Here, Request::Raise(_) | Request::Reconfigure(_)) => return Some(asked),
+                (Destination::Here, _) => self.ask_replica(asked, cx.out),
                 (Destination::Link(_), Request::Read(_))
-                    if self.requests.reads.forwards_until.is_some() && self.is_long(&asked.request) =>
+                    if self.reads.forwards_until.is_some() && self.is_long(&asked.request, cx.node) =>
                 {
-                    self.requests.reads.queue.push_front(asked);
-                    self.requests.reads.keep_here(now.saturating_add(self.config.request_timeout));
+                    self.reads.queue.push_front(asked);
+                    self.reads.keep_here(now.saturating_add(cx.node.config.request_timeout));
                 }
                 (Destination::Link(link), Request::Read(query))
-                    if self.requests.reads.forwards_until.is_some()
-                        || (S::is_script(query)
-                            && self.replica().is_some_and(|it| it.is_kill_for_leader(query))) =>
+                    if self.reads.forwards_until.is_some()
+                        || cx.replica().is_some_and(|it| it.is_kill_for_leader(query)) =>
                 {
-                    let tag = self.requests.tag();
-                    forwards.push(self.forward(tag, &asked));
-                    self.counters.forwarded += 1;
-                    self.requests.reads.sent.insert(tag, Sent { asked, link, term: self.term });
+                    let tag = cx.out.tag();
+                    forwards.push(self.forward(tag, &asked, cx.node));
+                    cx.out.counters.forwarded += 1;
+                    self.reads.sent.insert(tag, Sent { asked, link, term: cx.node.term });
                 }
                 (Destination::Link(_), Request::Read(_)) => {
                     asked.since = now;
-                    self.requests.wake_by(now.saturating_add(self.slow_read_timeout()));
-                    self.ask_replica(asked);
+                    self.wake_by(now.saturating_add(self.slow_read_timeout(cx.node)));
+                    self.ask_replica(asked, cx.out);
                 }
                 // This node's disk is full and its reads are already too slow, so it cannot catch up with the
                 // log. A barrier cannot be forwarded, so fail it now.
-                (_, Request::Barrier)
-                    if self.space.is_full && self.requests.reads.forwards_until.is_some() =>
-                {
-                    self.refuse(&asked, Refused::TimedOut, out);
+                (_, Request::Barrier) if is_disk_full && self.reads.forwards_until.is_some() => {
+                    self.refuse(&asked, Refused::TimedOut, cx.out);
                 }
-                (_, Request::Barrier | Request::ReadIndex) => self.ask_replica(asked),
+                (_, Request::Barrier | Request::ReadIndex) => self.ask_replica(asked, cx.out),
                 // Admin requests are never forwarded, so they only work at the leader. Reads also end up here
                 // if forwarding is disabled.
-                _ => self.refuse(&asked, self.leader.map_or(Refused::NoLeader, Refused::NotLeader), out),
+                _ => {
+                    self.refuse(&asked, cx.node.leader.map_or(Refused::NoLeader, Refused::NotLeader), cx.out)
+                }
             }
         }
-        if !held.is_empty() {
-            self.requests.reads.queue.put_back(held);
-        }
         if let Destination::Link(link) = to {
-            self.send_forwards(link, false, forwards, out);
+            self.send_forwards(link, false, forwards, cx);
         }
+        None
+    }
+
+    /// Gives the replica the `request` that the node has made of an operator's, or ends that with the node's refusal.
+    #[cold]
+    pub(in crate::node) fn admit<S: StateMachine>(
+        &mut self,
+        asked: Asked,
+        request: Result<Request, Refused>,
+        cx: &mut Context<'_, S>,
+    ) {
+        match request {
+            Ok(request) => self.ask_replica(Asked { request, ..asked }, cx.out),
+            Err(why) => self.end_change(asked, Outcome::Refused(why), cx),
+        }
+    }
+
+    /// Queues an operator's requests again, because they must wait.
+    #[cold]
+    pub(in crate::node) fn put_back(&mut self, held: Vec<Asked>) {
+        self.reads.queue.put_back(held);
     }
 
     /// Puts a request into the local replica's inbox under a new tag, and remembers it until the replica
     /// answers.
     #[inline(always)]
-    pub(super) fn ask_replica(&mut self, asked: Asked) {
-        let (tag, client, deadline) = (self.requests.tag(), asked.id.connection, asked.deadline);
+    pub(super) fn ask_replica<S: StateMachine>(&mut self, asked: Asked, out: &mut Outbox<S>) {
+        let (tag, client, deadline) = (out.tag(), asked.id.connection, asked.deadline);
         // Fast path: clone a plain read inline, which avoids a call to the general `Request::clone`.
         let request = if let Request::Read(query) = &asked.request {
             Request::Read(query.clone())
         } else {
             asked.request.clone()
         };
-        self.inbox.push(replica::Event::Request { tag, client, deadline, request });
-        self.requests.reads.local.insert(tag, asked);
+        out.inbox.push(replica::Event::Request { tag, client, deadline, request });
+        self.reads.local.insert(tag, asked);
     }
 
     /// Handles the local replica's outcome for a read or an admin request. If a read or barrier failed because
     /// the leader is gone, it is queued again together with all other local queries, to keep their order.
     /// Otherwise the client is answered.
     #[inline]
-    pub(super) fn end_local_read(&mut self, asked: Asked, outcome: Outcome, out: &mut Actions<S>) {
-        if self.has_lost_leader(&outcome)
+    pub(super) fn end_local_read<S: StateMachine>(
+        &mut self,
+        asked: Asked,
+        outcome: Outcome,
+        cx: &mut Context<'_, S>,
+    ) {
+        if self.has_lost_leader(&outcome, cx.node)
             && matches!(asked.request, Request::Read(_) | Request::Barrier | Request::ReadIndex)
         {
-            self.requests.reads.queue.push(asked);
-            return self.requests.reads.retry_local();
+            self.reads.queue.push(asked);
+            return self.reads.retry_local();
         }
         if matches!(asked.request, Request::Reconfigure(_)) {
-            return self.end_change(asked, outcome, out);
+            return self.end_change(asked, outcome, cx);
         }
-        self.answer(&asked, outcome, out);
+        self.answer(&asked, outcome, cx.out);
     }
 
     /// Handles the outcome of a membership change. A refusal such as "node 6 is not a member" is a read of the
     /// membership: it waits for a round of heartbeats, and is then checked again. Otherwise a leader that wakes from a
     /// pause could deny a voter that its successor has added, and an operator would wipe that voter.
     #[cold]
-    fn end_change(&mut self, asked: Asked, outcome: Outcome, out: &mut Actions<S>) {
+    fn end_change<S: StateMachine>(&mut self, asked: Asked, outcome: Outcome, cx: &mut Context<'_, S>) {
         match (outcome, &asked.request) {
             (Outcome::Refused(Refused::Change(why)), _) if why.rests_on_the_membership() => {
-                let (tag, client, deadline) = (self.requests.tag(), asked.id.connection, asked.deadline);
-                self.inbox.push(replica::Event::Request {
+                let (tag, client, deadline) = (cx.out.tag(), asked.id.connection, asked.deadline);
+                cx.out.inbox.push(replica::Event::Request {
                     tag,
                     client,
                     deadline,
                     request: Request::ReadIndex,
                 });
-                self.requests.reads.local.insert(tag, asked);
+                self.reads.local.insert(tag, asked);
             }
             (Outcome::ReadIndex(_), Request::Reconfigure(change)) => {
                 let refusal =
-                    match self.replica().filter(|_| self.leads()).map(|it| it.raft().check_change(change)) {
+                    match cx.replica().filter(|_| cx.node.leads()).map(|it| it.raft().check_change(change)) {
                         // A repair removes its node and adds it again with a new disk. In between, a promotion gets
                         // a temporary refusal, so that the caller retries it.
                         Some(Err(ChangeRefused::NotMember(id)))
-                            if self.has_seat(id)
+                            if belonging::has_seat(id, cx.scene())
                                 && change.steps == [MemberChange::Promote(id)]
                                 && !planted!("repair-fails-a-promotion") =>
                         {
@@ -266,11 +283,11 @@ impl<S: StateMachine> Node<S> {
                         Some(Err(why)) => Refused::Change(why),
                         // Another change has come in between.
                         Some(Ok(_)) => Refused::Busy,
-                        None => self.leader.map_or(Refused::NoLeader, Refused::NotLeader),
+                        None => cx.node.leader.map_or(Refused::NoLeader, Refused::NotLeader),
                     };
-                self.refuse(&asked, refusal, out);
+                self.refuse(&asked, refusal, cx.out);
             }
-            (outcome, _) => self.answer(&asked, outcome, out),
+            (outcome, _) => self.answer(&asked, outcome, cx.out),
         }
     }
 
@@ -279,99 +296,103 @@ impl<S: StateMachine> Node<S> {
     ///
     /// If the leader is gone or stopping, all forwarded queries are retried. If the reply was too large for a
     /// frame (`Undetermined`) and large requests are enabled, they are retried on this node.
-    pub(super) fn read_answered(
+    pub(super) fn read_answered<S: StateMachine>(
         &mut self,
         link: LinkId,
         tag: Tag,
         mut outcome: Outcome,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        if matches!(outcome, Outcome::Piece(_)) || self.requests.long.is_any_at_peers() {
-            self.follow_chunks(link, tag, &mut outcome, out);
+        if matches!(outcome, Outcome::Piece(_)) || self.long.is_any_at_peers() {
+            self.follow_chunks(link, tag, &mut outcome, cx);
         }
-        let reads = &self.requests.reads;
+        let reads = &self.reads;
         let Some(sent) = reads.sent.get(&tag).filter(|sent| sent.link == link) else { return };
-        let is_stopping = outcome == Outcome::Refused(Refused::Stopping) && self.phase == Phase::Running;
-        if is_query(&sent.asked) && (is_stopping || self.has_lost_leader(&outcome)) {
+        let is_stopping = outcome == Outcome::Refused(Refused::Stopping) && cx.node.phase == Phase::Running;
+        if is_query(&sent.asked) && (is_stopping || self.has_lost_leader(&outcome, cx.node)) {
             // Stop forwarding, and retry in the local replica. The replica asks the former leader only once and
             // then waits for the next leader, so the retry cannot spin.
-            self.requests.reads.forwards_until = None;
-            self.requests.reads.retry_sent();
-        } else if is_query(&sent.asked) && outcome == Outcome::Undetermined && self.defers_heavy_work() {
-            self.requests.reads.keep_here(self.now.mono.saturating_add(self.config.request_timeout));
-        } else if let Some(sent) = self.requests.reads.sent.remove(&tag) {
-            self.answer(&sent.asked, outcome, out);
+            self.reads.forwards_until = None;
+            self.reads.retry_sent();
+        } else if is_query(&sent.asked) && outcome == Outcome::Undetermined && cx.node.defers_heavy_work() {
+            self.reads.keep_here(cx.node.now.mono.saturating_add(cx.node.config.request_timeout));
+        } else if let Some(sent) = self.reads.sent.remove(&tag) {
+            self.answer(&sent.asked, outcome, cx.out);
         }
     }
 
     /// Returns whether `outcome` refuses a read because the leader is gone. Returns `false` if this node is not
     /// running, since it would not retry the read.
     #[inline]
-    fn has_lost_leader(&self, outcome: &Outcome) -> bool {
+    fn has_lost_leader(&self, outcome: &Outcome, node: &Situation) -> bool {
         matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::NotLeader(_)))
-            && self.phase == Phase::Running
+            && node.phase == Phase::Running
     }
 
     /// Returns how long a read may wait in the local replica before it is forwarded to the leader.
-    fn slow_read_timeout(&self) -> Micros {
-        self.config.raft.election_timeout / 2
+    fn slow_read_timeout(&self, node: &Situation) -> Micros {
+        node.config.raft.election_timeout / 2
     }
 
     /// Switches a follower to forwarding its reads to the leader if its oldest local query has waited for too
     /// long. All local queries are then queued again, so that they stay in order.
-    pub(super) fn forward_slow_reads(&mut self) {
-        if self.role == Role::Leader || !self.config.forward || planted!("slow-reads-stay") {
+    pub(in crate::node) fn forward_slow_reads<S: StateMachine>(&mut self, scene: Scene<'_, S>) {
+        if scene.node.leads() || !scene.node.config.forward || planted!("slow-reads-stay") {
             return;
         }
         // Ignore reads that wait for a long script of their own connection. The script would run no faster at
         // the leader.
-        let is_long = |asked: &Asked| self.replica().is_some_and(|it| it.has_long_read(asked.id.connection));
-        let first = self.requests.reads.local.iter().find(|(_, it)| is_query(it) && !is_long(it));
+        let is_long = |asked: &Asked| scene.replica().is_some_and(|it| it.has_long_read(asked.id.connection));
+        let first = self.reads.local.iter().find(|(_, it)| is_query(it) && !is_long(it));
         let Some((_, first)) = first else { return };
         // Do not count time in which the replica was busy with expensive reads. They would run no faster at the
         // leader, and would delay its heartbeats.
-        let now = self.now.mono;
-        let busy = self.replica().filter(|_| !planted!("busy-follower-forwards-its-reads"));
+        let now = scene.node.now.mono;
+        let busy = scene.replica().filter(|_| !planted!("busy-follower-forwards-its-reads"));
         let since = first.since.max(busy.map_or(0, |it| it.busy_reading_until(now)));
-        let due = since.saturating_add(self.slow_read_timeout()).max(self.requests.reads.stays_until);
+        let due = since.saturating_add(self.slow_read_timeout(scene.node)).max(self.reads.stays_until);
         if due > now {
-            return self.requests.wake_by(due);
+            return self.wake_by(due);
         }
-        let timeout = self.config.raft.election_timeout;
-        self.requests.reads.forwards_until = Some(now.saturating_add(timeout.saturating_mul(SLOW_TIMEOUTS)));
-        self.requests.reads.retry_local();
+        let timeout = scene.node.config.raft.election_timeout;
+        self.reads.forwards_until = Some(now.saturating_add(timeout.saturating_mul(SLOW_TIMEOUTS)));
+        self.reads.retry_local();
     }
 
     /// Stops waiting for the forwarded reads whose link and term match `which`. Queries are queued for a retry.
     /// Requests for reply chunks fail with `Undetermined`, because only that peer had the reply.
-    pub(super) fn give_up_reads(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
-        let lost = self.requests.reads.take_sent(|sent| which(sent.link, sent.term));
+    pub(super) fn give_up_reads<S: StateMachine>(
+        &mut self,
+        which: impl Fn(LinkId, Term) -> bool,
+        out: &mut Outbox<S>,
+    ) {
+        let lost = self.reads.take_sent(|sent| which(sent.link, sent.term));
         let (queries, chunks): (Vec<_>, Vec<_>) = lost.into_iter().partition(is_query);
-        self.requests.reads.queue.put_back(queries);
+        self.reads.queue.put_back(queries);
         chunks.iter().for_each(|asked| self.answer(asked, Outcome::Undetermined, out));
     }
 
     /// Refuses the forwarded reads that the leader has not answered in time with `TimedOut`, and schedules the
     /// next check.
-    pub(super) fn expire_reads(&mut self, out: &mut Actions<S>) {
-        let (now, grace) = (self.now.mono, self.grace());
+    pub(super) fn expire_reads<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (now, grace) = (cx.node.now.mono, self.grace(cx.node));
         let end = |sent: &Sent| sent.asked.deadline.saturating_add(grace);
-        for asked in self.requests.reads.take_sent(|sent| end(sent) <= now) {
-            self.refuse(&asked, Refused::TimedOut, out);
+        for asked in self.reads.take_sent(|sent| end(sent) <= now) {
+            self.refuse(&asked, Refused::TimedOut, cx.out);
         }
-        if let Some(next) = self.requests.reads.sent.values().map(end).min() {
-            self.requests.wake_by(next);
+        if let Some(next) = self.reads.sent.values().map(end).min() {
+            self.wake_by(next);
         }
     }
 
     /// Refuses all forwarded reads, because this node is stopping. With `replica_too`, also refuses the reads
     /// in the local replica.
-    pub(super) fn end_reads(&mut self, replica_too: bool, out: &mut Actions<S>) {
-        for asked in self.requests.reads.take_sent(|_| true) {
-            self.refuse(&asked, Refused::Stopping, out);
+    pub(super) fn end_reads<S: StateMachine>(&mut self, replica_too: bool, cx: &mut Context<'_, S>) {
+        for asked in self.reads.take_sent(|_| true) {
+            self.refuse(&asked, Refused::Stopping, cx.out);
         }
-        while let Some((tag, _)) = self.requests.reads.local.first().filter(|_| replica_too) {
-            self.finish(tag, Outcome::Refused(Refused::Stopping), out);
+        while let Some((tag, _)) = self.reads.local.first().filter(|_| replica_too) {
+            self.finish(tag, Outcome::Refused(Refused::Stopping), cx);
         }
     }
 }

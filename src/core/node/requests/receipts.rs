@@ -11,9 +11,11 @@
 use alloc::collections::BTreeMap;
 use core::mem;
 
+use super::Requests;
 use crate::budget;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node};
+use crate::node::LinkId;
+use crate::node::outbox::Outbox;
 use crate::replica::{Outcome, Refused, StateMachine};
 
 /// The size in bytes from which a reply is subject to flow control. Smaller replies are already bounded by the
@@ -49,13 +51,13 @@ pub(super) struct Unread {
     unasked: usize,
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Applies flow control to a large reply of `len` bytes on `link`. Within the budget, counts the reply and
     /// returns `None`, and the caller sends it. Beyond the budget, returns the outcome to send instead, which
     /// makes the follower use its `fallback`.
     #[inline(never)]
     pub(super) fn withhold(&mut self, link: LinkId, len: usize, fallback: Fallback) -> Option<Outcome> {
-        let unread = self.requests.receipts.entry(link).or_default();
+        let unread = self.receipts.entry(link).or_default();
         if unread.bytes < budget::UNREAD_REPLIES {
             unread.bytes += len;
             unread.unasked += len;
@@ -69,10 +71,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Sends a ping on `link` if at least `INTERVAL` bytes of large replies were sent since the last such ping.
     /// Call this after all counted replies have been sent, so that the pong confirms them.
-    pub(super) fn ask_for_receipt(&mut self, link: LinkId, out: &mut Actions<S>) {
-        if let Some(unread) = self.requests.receipts.get_mut(&link).filter(|it| it.unasked >= INTERVAL) {
+    pub(super) fn ask_for_receipt<S: StateMachine>(&mut self, link: LinkId, out: &mut Outbox<S>) {
+        if let Some(unread) = self.receipts.get_mut(&link).filter(|it| it.unasked >= INTERVAL) {
             let ping = PeerMessage::Ping(RECEIPT | mem::take(&mut unread.unasked) as u64);
-            self.send_on(link, &ping, out);
+            out.send_on(link, &ping);
         }
     }
 
@@ -80,7 +82,7 @@ impl<S: StateMachine> Node<S> {
     /// `RECEIPT` flag are ignored.
     pub(in crate::node) fn take_receipt(&mut self, link: LinkId, number: u64) {
         if let bytes @ ..RECEIPT = number ^ RECEIPT
-            && let Some(unread) = self.requests.receipts.get_mut(&link)
+            && let Some(unread) = self.receipts.get_mut(&link)
         {
             unread.bytes = unread.bytes.saturating_sub(bytes as usize);
         }

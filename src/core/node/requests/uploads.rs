@@ -15,8 +15,10 @@ use core::mem;
 
 use bytes::Bytes;
 
+use super::Requests;
 use crate::codec::forward::Forwarded;
-use crate::node::{Actions, LinkId, Node, RequestId};
+use crate::node::context::Context;
+use crate::node::{LinkId, RequestId};
 use crate::replica::parts::{WINDOW, part_len};
 use crate::replica::{MAX_REQUEST, Outcome, Request, StateMachine, Tag};
 use crate::time::Micros;
@@ -44,35 +46,35 @@ fn part(id: Tag, offset: usize, len: usize, bytes: Bytes) -> Forwarded {
     Forwarded { id, connection: 0, epoch: 0, budget: 0, request }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Uploads further fragments of the first queued write to the leader, keeping at most `WINDOW` fragments
     /// unacknowledged. Returns whether the leader has acknowledged the whole command.
     #[cold]
-    pub(super) fn upload(&mut self, link: LinkId, out: &mut Actions<S>) -> bool {
-        let first = self.requests.writes.queue.front();
+    pub(super) fn upload<S: StateMachine>(&mut self, link: LinkId, cx: &mut Context<'_, S>) -> bool {
+        let first = self.writes.queue.front();
         let Some((write, command)) = first.and_then(|it| Some((it.id, it.request.command()?.clone()))) else {
             return true;
         };
-        self.give_up_upload(|it| (it.write, it.link) != (write, link), out);
-        let mut it = self.requests.uploads.own.take().unwrap_or_else(|| Upload {
+        self.give_up_upload(|it| (it.write, it.link) != (write, link), cx);
+        let mut it = self.uploads.own.take().unwrap_or_else(|| Upload {
             write,
             link,
-            id: self.requests.tag(),
+            id: cx.out.tag(),
             sent: 0,
             under_way: 0,
-            answered_at: self.now.mono,
+            answered_at: cx.node.now.mono,
         });
         while it.sent < command.len() && it.under_way < WINDOW {
-            let end = command.len().min(it.sent + part_len(&self.config.raft));
+            let end = command.len().min(it.sent + part_len(&cx.node.config.raft));
             self.send_forwards(
                 link,
                 false,
                 vec![part(it.id, it.sent, command.len(), command.slice(it.sent..end))],
-                out,
+                cx,
             );
             (it.sent, it.under_way) = (end, it.under_way + 1);
         }
-        self.requests.uploads.own.insert(it).under_way == 0
+        self.uploads.own.insert(it).under_way == 0
     }
 
     /// Removes the command from `write`, whose upload is complete. Returns the empty fragment that must
@@ -80,33 +82,35 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn claim_upload(&mut self, write: &mut Forwarded) -> Option<Forwarded> {
         let len = mem::take(write.request.command_mut()?).len();
-        Some(part(self.requests.uploads.own.take()?.id, len, len, Bytes::new()))
+        Some(part(self.uploads.own.take()?.id, len, len, Bytes::new()))
     }
 
     /// Abandons the current upload if its write is not at the front of the queue any more, for example after a
     /// timeout, so that the leader can free the buffer. Called once a second.
-    pub(in crate::node) fn housekeep_upload(&mut self, out: &mut Actions<S>) {
-        let first = self.requests.writes.queue.front().map(|write| write.id);
-        self.give_up_upload(|it| Some(it.write) != first, out);
+    pub(in crate::node) fn housekeep_upload<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let first = self.writes.queue.front().map(|write| write.id);
+        self.give_up_upload(|it| Some(it.write) != first, cx);
     }
 
     /// Abandons the current upload if `which` returns `true` for it. An empty fragment of length 0 tells the
     /// leader to free its buffer.
-    fn give_up_upload(&mut self, which: impl FnOnce(&mut Upload) -> bool, out: &mut Actions<S>) {
-        if let Some(it) =
-            self.requests.uploads.own.take_if(which).filter(|it| self.links.peer_of(it.link).is_some())
-        {
-            self.send_forwards(it.link, false, vec![part(it.id, 0, 0, Bytes::new())], out);
+    fn give_up_upload<S: StateMachine>(
+        &mut self,
+        which: impl FnOnce(&mut Upload) -> bool,
+        cx: &mut Context<'_, S>,
+    ) {
+        if let Some(it) = self.uploads.own.take_if(which).filter(|it| cx.links.peer_of(it.link).is_some()) {
+            self.send_forwards(it.link, false, vec![part(it.id, 0, 0, Bytes::new())], cx);
         }
     }
 
     /// Handles the leader's acknowledgement of an uploaded fragment. Deadlines are extended by the time since
     /// the previous acknowledgement, so that requests do not time out behind an upload that is making progress.
-    pub(super) fn part_answered(&mut self, link: LinkId, id: Tag) {
-        if let Some(it) = self.requests.uploads.own.as_mut().filter(|it| (it.link, it.id) == (link, id)) {
+    pub(super) fn part_answered<S: StateMachine>(&mut self, link: LinkId, id: Tag, cx: &mut Context<'_, S>) {
+        if let Some(it) = self.uploads.own.as_mut().filter(|it| (it.link, it.id) == (link, id)) {
             it.under_way = it.under_way.saturating_sub(1);
-            let time = self.now.mono - mem::replace(&mut it.answered_at, self.now.mono);
-            self.member.iter_mut().for_each(|member| member.replica.note_pause(time));
+            let time = cx.node.now.mono - mem::replace(&mut it.answered_at, cx.node.now.mono);
+            cx.member.iter_mut().for_each(|member| member.replica.note_pause(time));
         }
     }
 
@@ -124,8 +128,7 @@ impl<S: StateMachine> Node<S> {
         bytes: &[u8],
     ) -> Option<Bytes> {
         let len = usize::try_from(len).ok().filter(|len| *len <= MAX_REQUEST).unwrap_or(0);
-        let mut whole =
-            self.requests.uploads.received.remove(&link).filter(|_| offset > 0).unwrap_or_default();
+        let mut whole = self.uploads.received.remove(&link).filter(|_| offset > 0).unwrap_or_default();
         if bytes.is_empty() {
             return Some(if whole.len() == len { whole.into() } else { Bytes::new() });
         }
@@ -136,7 +139,7 @@ impl<S: StateMachine> Node<S> {
             && whole.try_reserve_exact(len - whole.len()).is_ok()
         {
             whole.extend_from_slice(bytes);
-            self.requests.uploads.received.insert(link, whole);
+            self.uploads.received.insert(link, whole);
         }
         self.answer_peer(link, id, Outcome::Reply(Bytes::new()));
         None
@@ -145,7 +148,8 @@ impl<S: StateMachine> Node<S> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::node::{Actions, Node};
+
     use crate::node::embedded::Config;
     use crate::replica::testing::Tape;
     use crate::time::Now;
@@ -163,9 +167,9 @@ mod tests {
             let config = Config::new(1, [(1, "a")], 7).named("shop").node;
             let mut node = Node::<Tape>::new(config, Now::new(0, 0), &mut Actions::new()).unwrap();
             for (offset, text) in fragments {
-                assert_eq!(node.take_part(1, 1, [*offset, 4], text.as_bytes()), None);
+                assert_eq!(node.requests.take_part(1, 1, [*offset, 4], text.as_bytes()), None);
             }
-            assert_eq!(node.take_part(1, 1, [4, 4], b""), Some(expected.into()), "{fragments:?}");
+            assert_eq!(node.requests.take_part(1, 1, [4, 4], b""), Some(expected.into()), "{fragments:?}");
         }
     }
 }

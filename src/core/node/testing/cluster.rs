@@ -126,9 +126,12 @@ impl<S: StateMachine> fmt::Debug for Cluster<S> {
         writeln!(f, "Cluster at {} µs, with {} messages on their way", self.now, self.flights().len())?;
         for (id, machine) in &self.machines {
             match (&machine.process, &machine.fault) {
-                (Some(Process { embedded, .. }), _) => {
-                    writeln!(f, "node {id}: {:?}, {:?}", embedded.node().phase, embedded.node().role())?
-                }
+                (Some(Process { embedded, .. }), _) => writeln!(
+                    f,
+                    "node {id}: {:?}, {:?}",
+                    embedded.node().situation.phase,
+                    embedded.node().role()
+                )?,
                 (None, Some(fault)) => writeln!(f, "node {id} has halted: {fault}")?,
                 (None, None) => writeln!(f, "node {id} is down")?,
             }
@@ -339,8 +342,8 @@ impl<S: StateMachine> Cluster<S> {
     pub fn leader(&self) -> Option<NodeId> {
         self.running()
             .filter(|node| node.leads())
-            .max_by_key(|node| node.term)
-            .map(|node| node.config.raft.id)
+            .max_by_key(|node| node.situation.term)
+            .map(|node| node.situation.config.raft.id)
     }
 
     /// Returns whether the node is running, meaning that it has not crashed, stopped or halted.

@@ -22,12 +22,15 @@ fn blocked_request_survives_a_failover_but_not_the_loss_of_the_majority() {
     world.run_for(SECOND / 10);
     world.crash(leader);
     world.run_for(10 * SECOND);
-    assert_eq!((outcomes(&world, follower, waiter), world.node(follower).blocked_clients()), (&[][..], 1));
+    assert_eq!(
+        (outcomes(&world, follower, waiter), world.node(follower).requests.blocked_clients()),
+        (&[][..], 1)
+    );
     world.isolate(follower, true);
     world.run_for(10 * SECOND);
     let ended = outcomes(&world, follower, waiter);
     assert!(matches!(ended, [Outcome::Undetermined | Outcome::Refused(Refused::NoLeader)]), "{ended:?}");
-    assert_eq!(world.node(follower).blocked_clients(), 0);
+    assert_eq!(world.node(follower).requests.blocked_clients(), 0);
 }
 
 #[test]
@@ -62,7 +65,7 @@ fn blocking_requests_are_refused_once_they_total_64_mib() {
         })
         .collect();
     assert_eq!(
-        (ended, world.node(1).blocked_clients()),
+        (ended, world.node(1).requests.blocked_clients()),
         ([Outcome::Refused(Refused::TooManyBlocked)].into(), 63)
     );
 }

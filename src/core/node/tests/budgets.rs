@@ -7,7 +7,7 @@ use crate::redis::pubsub::{Scope, Topic};
 /// Runs until `node` knows exactly `wanted` pub/sub channels. Returns the largest change of that number in a
 /// single step.
 fn greatest_change(world: &mut World, node: u64, wanted: usize) -> usize {
-    let known = |world: &World| world.node(node).audience().topics(Scope::Channel);
+    let known = |world: &World| world.node(node).listeners.audience().topics(Scope::Channel);
     let (mut most, end) = (0, world.now + 5_000_000);
     while known(world) != wanted {
         let before = known(world);

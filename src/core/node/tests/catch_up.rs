@@ -74,11 +74,11 @@ fn final_snapshot_chunk_does_not_start_an_incremental_load_job() {
     let (mut world, _, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let receiving = node.transfers.receiving.as_ref().expect("chunks come");
+    let receiving = node.files.receiving().expect("chunks come");
     let (number, len) = (receiving.number, receiving.snapshot.len);
-    let mut out = Actions::new();
-    node.chunk_written(number, len, &mut out);
-    assert!(out.iter().next().is_none());
+    node.take_actions();
+    node.files.chunk_written(number, len, &mut lend!(node));
+    assert!(node.take_actions().iter().next().is_none());
 }
 
 #[test]
@@ -86,16 +86,16 @@ fn restarted_snapshot_transfer_discards_the_partially_loaded_state() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let snapshot = node.transfers.receiving.as_ref().expect("chunks come").snapshot.clone();
-    let mut out = Actions::new();
-    node.write_chunk(snapshot, 0, Bytes::from_static(b"the first piece, once more"), &mut out);
-    assert!(matches!(out.iter().next(), Some(Action::Discard(Garbage::Leftovers(_)))));
-    let receiving = node.transfers.receiving.as_ref().expect("anew");
+    let snapshot = node.files.receiving().expect("chunks come").snapshot.clone();
+    node.take_actions();
+    node.files.write_chunk(snapshot, 0, Bytes::from_static(b"the first piece, once more"), &mut lend!(node));
+    assert!(matches!(node.take_actions().iter().next(), Some(Action::Discard(Garbage::Leftovers(_)))));
+    let receiving = node.files.receiving().expect("anew");
     assert_eq!((receiving.written, receiving.number), (0, 2));
     // A late write completion from the abandoned transfer (number 1) must not count as progress of the new
     // transfer.
-    node.chunk_written(1, 2048, &mut Actions::new());
-    assert_eq!(node.transfers.receiving.as_ref().map(|receiving| receiving.written), Some(0));
+    node.files.chunk_written(1, 2048, &mut lend!(node));
+    assert_eq!(node.files.receiving().map(|receiving| receiving.written), Some(0));
     run_until_alike(&mut world, away, leader);
 }
 
@@ -106,9 +106,7 @@ fn row_07_full_disk_leaves_no_gap_in_a_received_snapshot_file() {
     let (mut world, leader, away) = catching_up();
     // Stop at a point where five chunks are written but not yet loaded, and four more are waiting to be
     // written.
-    let written = |world: &World| {
-        world.node(away).transfers.receiving.as_ref().map_or(0, |receiving| receiving.written)
-    };
+    let written = |world: &World| world.node(away).files.receiving().map_or(0, |receiving| receiving.written);
     world.run_until(20_000_000, |world| written(world) == 13 * 256);
     world.machine(away).jobs_stall = true;
     world.run_for(1_000);
@@ -203,7 +201,7 @@ fn row_07_follower_with_a_full_disk_waits_for_space_instead_of_halting() {
         world.run_for(2_000_000);
         assert!(world.machines[&full].halted.is_none() && last(&world, full) < last(&world, leader));
         assert!(!world.machine(full).log_waits, "no write reaches the full disk");
-        assert_eq!(world.node(full).leader, Some(NodeId(leader)), "and it follows");
+        assert_eq!(world.node(full).situation.leader, Some(NodeId(leader)), "and it follows");
         world.machine(full).disk.full = false;
         run_until_alike(&mut world, full, leader);
     }
@@ -212,18 +210,18 @@ fn row_07_follower_with_a_full_disk_waits_for_space_instead_of_halting() {
 #[test]
 fn snapshot_transfer_ignores_a_reply_about_another_snapshot() {
     let (mut world, leader, away) = catching_up();
-    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
+    world.run_until(20_000_000, |world| !world.node(leader).files.sending().is_empty());
     world.machine(away).jobs_stall = true;
-    let sending = world.node(leader).transfers.sending.clone();
-    let (term, link) = (world.node(leader).term, world.link(leader, away));
+    let sending = world.node(leader).files.sending().clone();
+    let (term, link) = (world.node(leader).situation.term, world.link(leader, away));
     let snapshot = SnapshotId { last: LogId::new(0, 1), checksum: 1 };
     let progress = SnapshotProgress::Installed(1);
     world.inject(leader, link, &PeerMessage::Raft(Message::SnapshotReply { term, snapshot, progress }));
     world.run_for(1_000);
-    assert_eq!(world.node(leader).transfers.sending, sending);
+    assert_eq!(world.node(leader).files.sending(), &sending);
     world.machine(away).jobs_stall = false;
     run_until_alike(&mut world, away, leader);
-    assert!(world.node(leader).transfers.sending.is_empty(), "and the end of this one does");
+    assert!(world.node(leader).files.sending().is_empty(), "and the end of this one does");
 }
 
 /// Regression test: while the switch to a received snapshot was not yet durable, the node did not report the
@@ -252,7 +250,7 @@ fn row_19_snapshot_installation_is_not_mistaken_for_a_disk_rollback() {
     grow(&mut world, old);
     // The next leader does not know about that acknowledgement, and has to send the follower a snapshot.
     world.isolate(old, true);
-    world.run_until(10_000_000, |world| world.node(next).role == Role::Leader);
+    world.run_until(10_000_000, |world| world.node(next).situation.role == Role::Leader);
     world.machine(behind).disk_stalls = true;
     world.run_until(10_000_000, |world| world.node(behind).status().counters.snapshots_installed > 0);
     world.isolate(old, false);

@@ -52,7 +52,7 @@ fn finish(world: &mut World, node: u64, id: RequestId) -> Vec<u8> {
 fn slow_follower(world: &mut World) -> u64 {
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(follower).disk.full = true;
-    while !world.node(follower).is_disk_full() {
+    while !world.node(follower).gauges().is_disk_full() {
         world.write_through(leader, &[b'a'; 30 << 10]);
         world.run_for(100_000);
     }
@@ -111,7 +111,7 @@ fn follower_relays_the_reply_chunks_of_a_forwarded_read() {
     let id = begin(&mut world, follower, Request::Read(LONG));
     assert!(finish(&mut world, follower, id) == all);
     assert_eq!([leader, follower].map(|node| world.machines[&node].discarded_views), [1, 0]);
-    assert!(!world.node(follower).requests.long.is_any_at_peers());
+    assert!(!world.node(follower).requests.streams_from_peers());
 }
 
 #[test]

@@ -82,9 +82,9 @@ fn leader_keeps_the_leadership_when_all_disks_are_full() {
     let leader = world.leader();
     (1..=3).for_each(|id| world.machine(id).disk.full = true);
     fill(&mut world, leader);
-    let term = world.node(leader).term;
+    let term = world.node(leader).situation.term;
     world.run_for(60_000_000);
-    assert_eq!((world.leader(), world.node(leader).term), (leader, term));
+    assert_eq!((world.leader(), world.node(leader).situation.term), (leader, term));
     assert_eq!(write_16_kib(&mut world, leader), Outcome::Refused(Refused::DiskFull));
 }
 
@@ -100,11 +100,14 @@ fn health_report_shows_a_full_disk_even_while_small_writes_succeed() {
         world.node(1).reports().vitals[&NodeId(1)].lacks_segment
     };
     world.machine(1).disk.full = true;
-    while !world.node(1).lacks_segment() {
+    while !world.node(1).files.lacks_segment(world.node(1).scene()) {
         write_16_kib(&mut world, 1);
     }
     assert!(is_reported(&mut world));
-    assert!(matches!(world.write_through(1, b"short"), Outcome::Reply(_)) && !world.node(1).looks_full());
+    assert!(
+        matches!(world.write_through(1, b"short"), Outcome::Reply(_))
+            && !world.node(1).files.looks_full(world.node(1).scene())
+    );
     world.machine(1).disk.full = false;
     assert!(!is_reported(&mut world));
 }
@@ -192,7 +195,7 @@ fn follower_recovers_after_a_very_large_entry_fills_its_disk() {
     let write = world.ask(leader, Request::Write(vec![b'x'; long].into()));
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
     world.run_for(1_000_000);
-    assert!(world.machine(follower).log_waits && world.node(follower).space.is_full);
+    assert!(world.machine(follower).log_waits && world.node(follower).files.is_full());
     assert_eq!(world.query(follower, b"size"), world.query(leader, b"size"));
 
     world.machine(follower).disk.full = false;
@@ -210,7 +213,7 @@ fn pipelined_write_is_refused_after_an_earlier_write_times_out() {
         world.start(1);
         world.settle();
         world.machine(1).jobs_stall = true;
-        while world.node(1).space.waiting.is_empty() {
+        while world.node(1).held.len() == 0 {
             world.ask_in(1, 7, 0, Request::Write(vec![b'x'; 16 << 10].into()));
             world.round();
         }

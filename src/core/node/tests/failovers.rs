@@ -68,7 +68,7 @@ fn deposed_leader_forwards_its_pending_writes_and_reads_to_the_new_leader() {
 #[test]
 fn after_reconnecting_a_follower_resends_only_writes_the_leader_did_not_get() {
     let (mut world, leader, follower) = cluster();
-    let term = world.node(leader).term;
+    let term = world.node(leader).situation.term;
     let a = commit_unseen(&mut world, leader, follower);
     world.cut.insert((follower, leader));
     let b = world.write(follower, b"b");
@@ -76,13 +76,16 @@ fn after_reconnecting_a_follower_resends_only_writes_the_leader_did_not_get() {
     world.cut.clear();
     world.break_links(leader, follower);
     assert_ran_in_order(&mut world, follower, [a, b]);
-    assert_eq!((world.node(follower).status().counters.resent, world.node(follower).term), (1, term));
+    assert_eq!(
+        (world.node(follower).status().counters.resent, world.node(follower).situation.term),
+        (1, term)
+    );
 }
 
 #[test]
 fn leader_drops_a_forwarded_write_that_arrives_out_of_order() {
     let (mut world, leader, follower) = cluster();
-    let (term, link) = (world.node(leader).term, world.link(leader, follower));
+    let (term, link) = (world.node(leader).situation.term, world.link(leader, follower));
     for (id, command) in [(8, "later"), (7, "earlier")] {
         let write = Forwarded {
             id,
@@ -106,7 +109,7 @@ fn nodes_with_different_disks_get_different_process_ids() {
         world.machine(1).config.fresh_disk = DiskId(disk);
         world.start(1);
         world.settle();
-        world.node(1).process_number
+        world.node(1).situation.process_number
     });
     assert_ne!(origins[0], origins[1]);
 }
@@ -177,21 +180,21 @@ fn requests_survive_a_slow_election_but_are_refused_without_a_majority() {
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
     let a = world.write(follower, b"a");
     world.run_for(10 * TIMEOUT);
-    assert!(!world.node(follower).is_stranded());
+    assert!(!world.node(follower).gauges().is_stranded());
     (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
     assert_eq!(world.answer(follower, a), reply("1"));
     world.isolate(follower, true);
     world.run_for(3 * TIMEOUT);
     let began = world.now;
     assert_eq!(world.write_through(follower, b"b"), Outcome::Refused(Refused::NoLeader));
-    assert!(world.now - began <= 5 * TIMEOUT && !world.node(follower).is_stranded());
+    assert!(world.now - began <= 5 * TIMEOUT && !world.node(follower).gauges().is_stranded());
 }
 
 #[test]
 fn follower_partitioned_from_only_the_leader_refuses_writes_immediately() {
     let (mut world, leader, follower) = cluster();
     world.cut.extend([(leader, follower), (follower, leader)]);
-    world.run_until(8 * TIMEOUT, |world| world.node(follower).is_stranded());
+    world.run_until(8 * TIMEOUT, |world| world.node(follower).gauges().is_stranded());
     let write = world.write(follower, b"a");
     world.round();
     assert_eq!(world.machines[&follower].replies[&write], [Outcome::Refused(Refused::NoLeader)]);
@@ -201,7 +204,7 @@ fn follower_partitioned_from_only_the_leader_refuses_writes_immediately() {
         1
     );
     world.cut.clear();
-    world.run_until(TIMEOUT, |world| !world.node(follower).is_stranded());
+    world.run_until(TIMEOUT, |world| !world.node(follower).gauges().is_stranded());
     let write = world.ask_in(follower, 1, 1, Request::Write("a".into()));
     assert_eq!((world.answer(follower, write), world.leader()), (reply("1"), leader));
 }
@@ -229,7 +232,7 @@ fn process_stall_is_logged_once() {
 /// happens. The messages take ten election timeouts to arrive. Bytes keep trickling in, except during a stall
 /// of three timeouts.
 fn trickle(world: &mut World, directions: &[(u64, u64)]) {
-    let term = world.node(1).term;
+    let term = world.node(1).situation.term;
     let ends: Vec<_> = directions.iter().map(|&(from, to)| (to, world.link(to, from))).collect();
     world.held = directions.iter().map(|&(from, to)| world.link(from, to)).collect();
     let began = world.now;
@@ -241,7 +244,9 @@ fn trickle(world: &mut World, directions: &[(u64, u64)]) {
     }
     world.release();
     world.run_for(10_000);
-    assert!((1..=3).all(|id| world.node(id).term == term && world.node(id).leader.is_some()));
+    assert!(
+        (1..=3).all(|id| world.node(id).situation.term == term && world.node(id).situation.leader.is_some())
+    );
 }
 
 #[test]
@@ -284,13 +289,16 @@ fn draining_node_gives_up_leadership_without_refusing_writes() {
     let (mut world, leader, _) = cluster();
     world.tell(leader, Event::Drain);
     let a = world.write(leader, b"a");
-    world.run_until(TIMEOUT, |world| !world.node(leader).leads() && !world.node(leader).is_handing_over());
+    world.run_until(TIMEOUT, |world| {
+        !world.node(leader).leads()
+            && !world.node(leader).shutdown.is_handing_over(world.node(leader).scene())
+    });
     world.run_for(TIMEOUT);
-    let term = world.node(leader).term;
+    let term = world.node(leader).situation.term;
     world.ask(world.leader(), Request::Transfer(Some(NodeId(leader))));
     let b = world.write(leader, b"b");
     world.run_for(2 * TIMEOUT);
-    assert_eq!((world.node(leader).term, world.node(leader).leads()), (term + 2, false));
+    assert_eq!((world.node(leader).situation.term, world.node(leader).leads()), (term + 2, false));
     assert_ran_in_order(&mut world, leader, [a, b]);
 }
 
@@ -300,8 +308,8 @@ fn node_reports_isolation_when_it_has_no_leader_for_too_long() {
     let mut states_after = |is_isolated, time| {
         world.isolate(leader, is_isolated);
         world.run_for(time);
-        assert!(world.node(follower).can_serve() && !world.node(follower).is_cut_off());
-        (world.node(leader).can_serve(), world.node(leader).is_cut_off())
+        assert!(world.node(follower).gauges().can_serve() && !world.node(follower).gauges().is_cut_off());
+        (world.node(leader).gauges().can_serve(), world.node(leader).gauges().is_cut_off())
     };
     assert_eq!(states_after(true, 4_000_000), (false, false));
     assert_eq!(states_after(true, 3_000_000), (false, true));
@@ -313,9 +321,9 @@ fn node_reports_isolation_when_it_has_no_leader_for_too_long() {
 #[test]
 fn leadership_transfers_stop_when_all_nodes_are_draining() {
     let mut world = World::running(3);
-    let before = world.node(1).term;
+    let before = world.node(1).situation.term;
     (1..=3).for_each(|id| world.tell(id, Event::Drain));
     world.run_for(3_000_000);
-    let terms = world.node(1).term - before;
+    let terms = world.node(1).situation.term - before;
     assert!((1..=9).contains(&terms), "{terms} terms");
 }

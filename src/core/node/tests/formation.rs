@@ -37,7 +37,7 @@ fn restarted_founder_learns_from_one_peer_that_the_formation_is_complete() {
     world.run_for(100_000);
     assert_eq!(world.machines[&2].phase(), Some(Phase::Forming));
     world.isolate(2, false);
-    world.run_until(5_000_000, |world| world.node(2).links.link_of(NodeId(1)).is_some());
+    world.run_until(5_000_000, |world| world.node(2).network.links.link_of(NodeId(1)).is_some());
     assert_eq!(world.machines[&2].phase(), Some(Phase::Running));
 }
 
@@ -53,14 +53,18 @@ pub(in crate::node) fn trap_25_first_election_waits_until_all_nodes_persist_thei
     let formed = |world: &World, id| world.node(id).status().cluster.is_some();
     assert!(formed(&world, 1) && formed(&world, 2) && !formed(&world, 3));
     assert!(
-        (1..=2).all(|id| world.node(id).term == 0 && world.machines[&id].phase() == Some(Phase::Forming))
+        (1..=2)
+            .all(|id| world.node(id).situation.term == 0
+                && world.machines[&id].phase() == Some(Phase::Forming))
     );
     // Restarting a node while it waits for the third founder must not start an election either.
     world.crash(1);
     world.start(1);
     world.run_for(5_000_000);
     assert!(
-        (1..=2).all(|id| world.node(id).term == 0 && world.machines[&id].phase() == Some(Phase::Forming))
+        (1..=2)
+            .all(|id| world.node(id).situation.term == 0
+                && world.machines[&id].phase() == Some(Phase::Forming))
     );
     world.machine(3).jobs_stall = false;
     world.settle();

@@ -27,7 +27,7 @@ fn needing_a_snapshot(limit: Option<u64>) -> (World, u64, u64) {
 /// Like `needing_a_snapshot`, but the follower has just dropped its state to make room.
 fn reloading() -> (World, u64, u64) {
     let (mut world, leader, follower) = needing_a_snapshot(Some(1));
-    world.run_until(5_000_000, |world| world.node(follower).is_reloading());
+    world.run_until(5_000_000, |world| world.node(follower).gauges().is_reloading());
     assert_eq!(world.machines[&follower].jobs_done.last(), Some(&"verify snapshot"));
     (world, leader, follower)
 }
@@ -46,7 +46,7 @@ fn follower_without_memory_for_two_states_drops_its_own_once_the_file_is_verifie
     let (mut world, _, follower) = reloading();
     assert!(world.machines[&follower].notes.last().unwrap().contains("memory cannot hold two states"));
     assert_eq!(world.query(follower, b"all"), reply("a,a,a,"));
-    assert!(!world.node(follower).is_reloading());
+    assert!(!world.node(follower).gauges().is_reloading());
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn follower_that_has_dropped_its_state_halts_if_the_snapshot_has_another_positio
     let replica = world.machine(leader).node.take().unwrap().member.unwrap().replica;
     let (snapshot, node) =
         (replica.status().snapshot.unwrap(), world.machine(follower).node.as_mut().unwrap());
-    node.installed(snapshot, Ok(replica.into_state()), &mut Actions::new());
-    assert_eq!(node.fault.as_ref().map(Fault::exit_code), Some(Fault::BROKEN));
+    node.files.installed(snapshot, Ok(replica.into_state()), &mut lend!(node));
+    assert_eq!(node.out.fault().as_ref().map(Fault::exit_code), Some(Fault::BROKEN));
 }
 
 #[test]

@@ -177,18 +177,24 @@ impl Lone {
 /// The ways to act on the node.
 impl Lone {
     pub(in crate::node) fn now(&self) -> Micros {
-        self.node.now.mono
+        self.node.situation.now.mono
     }
 
     /// Calls methods of the node outside a step.
-    pub(in crate::node) fn call(&mut self, call: impl FnOnce(&mut Node<Tape>, &mut Actions<Tape>)) -> Output {
-        let mut actions = Actions::new();
-        call(&mut self.node, &mut actions);
+    pub(in crate::node) fn call(&mut self, call: impl FnOnce(&mut Node<Tape>)) -> Output {
+        call(&mut self.node);
+        let actions = self.node.take_actions();
         self.perform(actions)
     }
 
     pub(in crate::node) fn steps(&mut self, events: Vec<Event<Tape>>) -> Output {
-        self.call(|node, out| node.step_into(node.now, events, out))
+        self.step_at(self.node.situation.now, events)
+    }
+
+    pub(in crate::node) fn step_at(&mut self, now: Now, events: Vec<Event<Tape>>) -> Output {
+        let mut actions = Actions::new();
+        self.node.step_into(now, events, &mut actions);
+        self.perform(actions)
     }
 
     pub(in crate::node) fn step(&mut self, event: Event<Tape>) -> Output {
@@ -202,16 +208,18 @@ impl Lone {
 
     /// Lets `time` pass, and wakes the node.
     pub(in crate::node) fn after(&mut self, time: Micros) -> Output {
-        self.node.now.mono += time;
+        self.node.situation.now.mono += time;
         self.step(Event::Wake)
     }
 
     /// Lets `time` pass, and runs only the timers of requests. The node thus keeps its role and its leader.
     pub(in crate::node) fn expire_after(&mut self, time: Micros) -> Output {
-        self.node.now.mono += time;
-        self.call(|node, out| {
-            node.expire_requests(out);
-            node.dispatch(out);
+        self.node.situation.now.mono += time;
+        self.call(|node| {
+            node.expire_requests();
+            if node.requests.has_queued() {
+                node.dispatch();
+            }
         })
     }
 
@@ -227,7 +235,7 @@ impl Lone {
 
     /// Forwards a request to the node. All such requests are of one connection.
     pub(in crate::node) fn forward(&mut self, id: u64, request: Request) -> Output {
-        let (term, is_write) = (self.node.term, request.is_write());
+        let (term, is_write) = (self.node.situation.term, request.is_write());
         let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget: TIMEOUT, request }];
         self.receive(&match is_write {
             true => PeerMessage::Submit { term, process: 5, requests },
@@ -281,7 +289,7 @@ impl Lone {
             let mut events = self.write_log();
             events.extend(self.jobs.drain(..).map(|job| Event::JobDone(self.disk.finish(job))));
             let mut actions = Actions::new();
-            self.node.step_into(self.node.now, events, &mut actions);
+            self.node.step_into(self.node.situation.now, events, &mut actions);
             self.perform_into(actions, &mut output);
         }
         output

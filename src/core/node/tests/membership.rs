@@ -50,7 +50,8 @@ pub(super) fn stopping_leader_transfers_leadership_and_answers_pending_requests(
         assert_eq!(world.machines[&leader].replies[&name], [reply(number)]);
     }
     let others = (1..=3).filter(|id| *id != leader);
-    let next = others.clone().find(|id| world.node(*id).role == Role::Leader).expect("another one leads");
+    let next =
+        others.clone().find(|id| world.node(*id).situation.role == Role::Leader).expect("another one leads");
     world.crash(leader);
     assert_eq!(world.write_through(next, b"b"), reply("4"));
 }
@@ -160,7 +161,7 @@ fn wiped_founding_member_rejoins_after_being_added_again() {
         world.add(away, joiner(away, 2000, &[1, 2, 3]));
         world.start(away);
         world.run_for(10_000_000);
-        assert_eq!(world.node(away).leader, Some(NodeId(leader)), "node {away}");
+        assert_eq!(world.node(away).situation.leader, Some(NodeId(leader)), "node {away}");
         assert_eq!(world.write_through(away, b"a"), reply("1"));
     }
 }
@@ -300,11 +301,11 @@ fn node_waits_for_a_leader_before_trusting_a_peers_rejection() {
     let commit = world.node(node).replica().expect("a member").raft().status().commit;
     let stranger = PeerMessage::Refuse { text: "stranger".into(), severity: Severity::Stranger(commit) };
     let refuse = |world: &mut World| {
-        world.run_until(20_000_000, |world| world.node(node).links.link_of(NodeId(peer)).is_some());
+        world.run_until(20_000_000, |world| world.node(node).network.links.link_of(NodeId(peer)).is_some());
         world.refuse(node, peer, &stranger);
         world.run_for(1_000);
     };
-    let timeout = world.node(node).config.raft.election_timeout;
+    let timeout = world.node(node).situation.config.raft.election_timeout;
     refuse(&mut world);
     world.run_for(4 * timeout);
     refuse(&mut world);
@@ -418,12 +419,19 @@ pub(super) fn trap_25_leader_ignores_acknowledgements_from_a_peer_with_the_wrong
     // Make the leader believe that the remaining follower's connection comes from a different disk with the
     // same node id.
     let node = world.machine(leader).node.as_mut().expect("it runs");
-    let incarnation = node.links.incarnation(NodeId(other)).expect("they are connected");
-    node.links.set_incarnation(NodeId(other), Incarnation { disk: DiskId(99), ..incarnation });
+    let incarnation = node.network.links.incarnation(NodeId(other)).expect("they are connected");
+    node.network.links.set_incarnation(NodeId(other), Incarnation { disk: DiskId(99), ..incarnation });
     let name = world.write(leader, b"a");
     world.run_for(100_000);
     assert_eq!(world.machines[&leader].replies.get(&name), None);
-    world.machine(leader).node.as_mut().expect("it runs").links.set_incarnation(NodeId(other), incarnation);
+    world
+        .machine(leader)
+        .node
+        .as_mut()
+        .expect("it runs")
+        .network
+        .links
+        .set_incarnation(NodeId(other), incarnation);
     assert_eq!(world.answer(leader, name), reply("1"));
 }
 

@@ -16,7 +16,7 @@ fn with_a_long_log() -> World {
         let config = &mut world.machine(id).config;
         (config.snapshot_log_bytes, config.raft.trailing_bytes) = (Some(16 << 10), 0);
         world.start(id);
-        world.machine(id).node.as_mut().unwrap().options.entry_cost = Some(0);
+        world.machine(id).node.as_mut().unwrap().situation.options.entry_cost = Some(0);
     }
     world.settle();
     (0..10).for_each(|_| _ = world.write_through(world.leader(), &[b'a'; 1000]));
@@ -77,7 +77,7 @@ fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
     world.machine(leader).node.as_mut().unwrap().set_allowance(memory_budget);
     let write = world.write(leader, b"b");
     // A deletion at a full node must not time out, however long the snapshot takes.
-    world.run_for(2 * world.node(leader).config.request_timeout);
+    world.run_for(2 * world.node(leader).situation.config.request_timeout);
     assert!(world.node(leader).is_snapshot_pressing() && !world.machine(leader).replies.contains_key(&write));
     world.machine(leader).jobs_stall = false;
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
@@ -88,7 +88,7 @@ fn write_batching_does_not_wait_for_a_stalled_leader_disk() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.write_through(leader, b"a");
-    world.machine(leader).node.as_mut().unwrap().options.gathering = 60_000_000;
+    world.machine(leader).node.as_mut().unwrap().situation.options.gathering = 60_000_000;
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
     let [(_, first), (write, second)] = [b"b", b"c"].map(|command| {
         let write = world.write(leader, command);
@@ -148,7 +148,7 @@ fn heavy_entry_waits_for_a_snapshot_if_its_copies_might_not_fit() {
     let write = world.write(leader, b"toil 90000000");
     for (is_saving, tasks) in [(true, 0), (false, 1)] {
         world.machine(leader).jobs_stall = is_saving;
-        world.run_for(2 * world.node(leader).config.request_timeout);
+        world.run_for(2 * world.node(leader).situation.config.request_timeout);
         assert_eq!(
             (world.machine(leader).tasks.len(), world.machine(leader).replies.get(&write)),
             (tasks, None)

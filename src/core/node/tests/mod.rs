@@ -67,12 +67,13 @@ mod world;
 use bytes::Bytes;
 
 use self::world::World;
+use super::{Action, Actions, Config, Event, Fault, Node, Phase, Situation};
 use crate::codec::forward::Forwarded;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Action, Actions, Event, Fault, Phase};
 use crate::raft::{DiskId, LogId, Message, NodeId, Role, SnapshotId, SnapshotProgress};
-use crate::replica::{Garbage, Outcome, Refused, Request};
+use crate::replica::{Garbage, Outcome, Refused, Request, StateMachine};
 use crate::storage::FileName;
+use crate::time::Now;
 
 /// Runs `test` twice: it must pass normally, and fail while the planted bug named `bug` is enabled.
 fn holds_only_without(bug: &'static str, test: fn()) {
@@ -83,7 +84,7 @@ fn holds_only_without(bug: &'static str, test: fn()) {
 /// Fills the disk of `follower`, then commits more writes so that the follower lags behind the leader.
 fn fill_disk(world: &mut World, leader: u64, follower: u64) {
     world.machine(follower).disk.full = true;
-    while !world.node(follower).is_disk_full() {
+    while !world.node(follower).gauges().is_disk_full() {
         world.write_through(leader, &[b'a'; 30 << 10]);
         world.run_for(100_000);
     }
@@ -115,7 +116,7 @@ fn compacting_by_restart() -> World {
     for id in 1..=3 {
         world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
         world.start(id);
-        world.machine(id).node.as_mut().expect("it runs").options.entry_cost = Some(0);
+        world.machine(id).node.as_mut().expect("it runs").situation.options.entry_cost = Some(0);
     }
     world.settle();
     world
@@ -164,4 +165,18 @@ fn catching_up() -> (World, u64, u64) {
 
 fn count_of(world: &mut World, id: u64, job: &str) -> usize {
     world.machine(id).jobs_done.iter().filter(|name| **name == job).count()
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Returns a node that has not asked for anything yet.
+    pub(in crate::node) fn unstarted(config: Config, now: Now) -> Self {
+        Self::blank(Situation::new(config, now, S::PROGRAM, S::LEVEL))
+    }
+
+    /// Takes what the rooms have asked of the driver outside a step.
+    pub(in crate::node) fn take_actions(&mut self) -> Actions<S> {
+        let mut actions = Actions::new();
+        self.out.swap(&mut actions);
+        actions
+    }
 }

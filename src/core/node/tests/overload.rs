@@ -88,7 +88,7 @@ fn write_does_not_time_out_behind_writes_that_complete() {
             commit_once(&mut world);
         }
         assert_eq!(tally(&world, node, &writes), [writes.len(), 0, 0]);
-        assert!(world.now - began > 2 * world.node(node).config.request_timeout);
+        assert!(world.now - began > 2 * world.node(node).situation.config.request_timeout);
     }
 }
 

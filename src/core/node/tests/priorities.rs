@@ -34,15 +34,15 @@ fn until_leads(world: &mut World, id: u64, within: Micros) -> Micros {
 #[test]
 fn leadership_returns_to_the_highest_priority_voter_after_its_restart() {
     let mut world = led_by_first([2, 1, 0]);
-    let term = world.node(1).term;
+    let term = world.node(1).situation.term;
     world.crash(1);
     until_leads(&mut world, 2, 700_000);
-    assert_eq!(world.node(2).term, term + 1, "node 3 has not led in between");
+    assert_eq!(world.node(2).situation.term, term + 1, "node 3 has not led in between");
     world.start(1);
     assert!(until_leads(&mut world, 1, 8 * SECOND) > 5 * SECOND);
-    let term = world.node(1).term;
+    let term = world.node(1).situation.term;
     world.run_for(30 * SECOND);
-    assert_eq!((world.leader(), world.node(1).term), (1, term));
+    assert_eq!((world.leader(), world.node(1).situation.term), (1, term));
 }
 
 #[test]

@@ -164,14 +164,14 @@ pub(in crate::node) fn the_copy_ends_and_its_original_never_notices() {
         let leader = world.leader();
         let original = if leads { leader } else { world.follower() };
         write_on(&mut world, leader);
-        let term = world.node(leader).term;
+        let term = world.node(leader).situation.term;
         let copy = copy(&mut world, original);
         world.run_until(10_000_000, |world| world.machines[&copy].halted.is_some());
         let text = fence(&world, copy).unwrap();
         assert!(text.starts_with("a copy of this directory is running already as node"), "{text}");
         write_on(&mut world, leader);
         assert!((1..=3).all(|id| fence(&world, id).is_none()));
-        assert_eq!((world.leader(), world.node(leader).term), (leader, term));
+        assert_eq!((world.leader(), world.node(leader).situation.term), (leader, term));
     }
 }
 
@@ -195,7 +195,7 @@ fn restarted_peer_replaces_its_dead_connection() {
     restore(&mut world, 50, disk);
     world.run_for(5_000_000);
     assert_eq!(fence(&world, 50), None);
-    assert_eq!(world.node(50).leader, Some(NodeId(leader)), "it follows");
+    assert_eq!(world.node(50).situation.leader, Some(NodeId(leader)), "it follows");
 }
 
 /// Two nodes dial each other at the same time. One handshake is delayed, as after a lost packet, while the log
@@ -211,7 +211,7 @@ fn delayed_handshake_is_not_mistaken_for_a_disk_rollback() {
     world.round();
     for id in [leader, follower] {
         let now = world.now;
-        world.machine(id).node.as_mut().unwrap().links.redial_now(now);
+        world.machine(id).node.as_mut().unwrap().network.links.redial_now(now);
         world.tell(id, Event::Wake);
     }
     world.round();
@@ -263,7 +263,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
     world.write_through(leader, b"a");
     world.run_for(1_000_000);
     let link = world.link(follower, leader);
-    let (last, term) = (world.node(follower).status().raft.unwrap().last, world.node(leader).term);
+    let (last, term) = (world.node(follower).status().raft.unwrap().last, world.node(leader).situation.term);
     let stamp = Stamp { unix_ms: u64::MAX / 4, cluster_ms: u64::MAX / 4 };
     let id = LogId::new(term, last.index + 1);
     let entry = Entry { id, kind: EntryKind::Command, stamp, data: Bytes::from_static(b"new") };
@@ -280,7 +280,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
         world.tell(follower, Event::LinkFrame { link, frame: frame.clone() });
         world.run_for(1_000);
     }
-    assert_eq!(world.node(follower).links.link_of(NodeId(leader)), Some(link));
+    assert_eq!(world.node(follower).network.links.link_of(NodeId(leader)), Some(link));
     let told =
         world.machines[&follower].notes.iter().filter(|note| note.contains("entries of kind 77")).count();
     assert_eq!(told, 1, "a person is told, once");

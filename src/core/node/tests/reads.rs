@@ -27,7 +27,7 @@ fn reads_that_were_sent() -> (World, u64, [RequestId; 3]) {
 #[test]
 fn follower_forwards_all_pending_reads_once_the_oldest_has_waited_too_long() {
     let (world, follower, reads) = reads_that_were_sent();
-    let sent: Vec<_> = world.node(follower).requests.reads.sent.values().map(|sent| sent.asked.id).collect();
+    let sent: Vec<_> = world.node(follower).requests.forwarded_reads().map(|it| it.1).collect();
     assert_eq!(sent, reads);
 }
 
@@ -36,7 +36,7 @@ fn follower_forwards_all_pending_reads_once_the_oldest_has_waited_too_long() {
 #[test]
 fn retrying_a_forwarded_read_also_retries_later_reads_of_its_connection() {
     let (mut world, follower, [_, first, second]) = reads_that_were_sent();
-    let tags: Vec<u64> = world.node(follower).requests.reads.sent.keys().copied().collect();
+    let tags: Vec<u64> = world.node(follower).requests.forwarded_reads().map(|it| it.0).collect();
     let refused = Answered { id: tags[1], outcome: Outcome::Refused(Refused::NoLeader) };
     let old = Answered { id: tags[2], outcome: Outcome::Reply(Bytes::from_static(b"old")) };
     let leader = world.leader();

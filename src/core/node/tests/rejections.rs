@@ -45,7 +45,10 @@ fn row_18_handshake_from_another_cluster_is_rejected_without_halting_a_member() 
         world.run_for(1_000);
         let facts = world.node(other).facts().expect("it is formed");
         let facts = crate::codec::peer::Facts { cluster: Some(0xabc), disk: DiskId(9), ..facts };
-        let card = crate::codec::card::Card { cluster: facts.cluster, ..world.node(other).card(NodeId(id)) };
+        let card = crate::codec::card::Card {
+            cluster: facts.cluster,
+            ..world.node(other).belonging.card(NodeId(id), world.node(other).scene())
+        };
         world.inject_handshake(id, stranger, card, &PeerMessage::Hello(facts));
         world.run_for(1_000_000);
         assert_eq!(world.machines[&id].halted, None);
@@ -85,7 +88,7 @@ fn malformed_frame_closes_its_connection_and_the_cluster_keeps_working() {
 fn raft_message_before_the_handshake_is_rejected() {
     let mut world = World::running(3);
     let leader = world.leader();
-    let term = world.node(leader).term;
+    let term = world.node(leader).situation.term;
     let stranger = world.connect(leader);
     world.run_for(1_000);
     let vote = crate::raft::Message::Vote {
@@ -96,7 +99,7 @@ fn raft_message_before_the_handshake_is_rejected() {
     world.inject(leader, stranger, &PeerMessage::Raft(vote));
     world.run_for(10_000);
     assert_eq!(world.node(leader).status().counters.malformed_frames, 1);
-    assert_eq!(world.node(leader).term, term);
+    assert_eq!(world.node(leader).situation.term, term);
 }
 
 #[test]

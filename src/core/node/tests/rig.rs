@@ -12,7 +12,7 @@ use crate::codec::card::{Card, Enclosure, Memory};
 use crate::codec::frame::Frame;
 use crate::codec::letter::{Application, Content, Decision, Letter, Terms, Wish};
 use crate::codec::peer::{Facts, PeerMessage, Severity};
-use crate::node::{Action, Actions, Addresses, Config, Event, Fault, Job, LinkId, Node};
+use crate::node::{Action, Actions, Addresses, Belonging, Config, Event, Fault, Job, LinkId, Node};
 use crate::raft::{CLUSTER_VERSION, Change, DiskId, MemberChange, Message, NodeId, Version};
 use crate::replica::testing::Tape;
 use crate::replica::{Outcome, Request};
@@ -28,11 +28,11 @@ pub(in crate::node) type Setup = fn(&mut Node<Tape>);
 pub(in crate::node) fn plain(_: &mut Node<Tape>) {}
 
 pub(in crate::node) fn repairing(node: &mut Node<Tape>) {
-    node.options.repairs_itself = true;
+    node.situation.options.repairs_itself = true;
 }
 
 pub(in crate::node) fn never_founding(node: &mut Node<Tape>) {
-    node.options.may_found = false;
+    node.situation.options.may_found = false;
 }
 
 pub(in crate::node) fn addresses(id: u64) -> Addresses {
@@ -141,9 +141,9 @@ impl Rig {
             number: 0,
         };
         rig.perform(out);
-        if !rig.node.options.may_found {
+        if !rig.node.situation.options.may_found {
             // Such a node stands for one that a cluster has called.
-            rig.with(Node::give_up_founding);
+            rig.with(|node| node.tell_belonging(Belonging::give_up_founding));
             rig.step(Event::Wake);
         }
         rig
@@ -178,7 +178,7 @@ impl Rig {
     pub(in crate::node) fn elected(mut self) -> Self {
         self.followers = [2, 3].into();
         self.pass_until(Node::leads);
-        self.pass(self.node.config.raft.heartbeat_interval);
+        self.pass(self.node.situation.config.raft.heartbeat_interval);
         self.notes.clear();
         self.dials.clear();
         self
@@ -188,26 +188,26 @@ impl Rig {
     pub(in crate::node) fn follow(&mut self, leader: u64) {
         self.followers.clear();
         let commit = self.node.facts().map_or(0, |it| it.last);
-        let heartbeat = Message::Heartbeat { term: self.node.term + 1, round: 1, commit };
+        let heartbeat = Message::Heartbeat { term: self.node.situation.term + 1, round: 1, commit };
         self.receive(leader, &PeerMessage::Raft(heartbeat));
-        assert_eq!(self.node.leader, Some(NodeId(leader)));
+        assert_eq!(self.node.situation.leader, Some(NodeId(leader)));
     }
 
     /// Starts a new process on the same disk. `change` may change its settings.
     pub(in crate::node) fn restart(self, change: fn(&mut Config), setup: Setup) -> Self {
-        let mut config = self.node.config;
+        let mut config = self.node.situation.config;
         change(&mut config);
         Self::start(config, self.disk, setup)
     }
 
     pub(in crate::node) fn cluster(&self) -> u128 {
-        self.node.identity.and_then(|it| it.cluster).unwrap_or(CLUSTER)
+        self.node.situation.identity.and_then(|it| it.cluster).unwrap_or(CLUSTER)
     }
 
     /// Returns a member with the settings of the real node, and with an application that asks for nothing new.
     pub(in crate::node) fn member(&self, id: u64) -> Peer {
         let (node, disk, cluster) = (NodeId(id), disk(id), Some(self.cluster()));
-        let Card { name, settings, program, .. } = self.node.card(node);
+        let Card { name, settings, program, .. } = self.node.belonging.card(node, self.node.scene());
         let can_do = Version::new(self.version, self.node.can_do().machine);
         let last = self.node.facts().map_or(0, |it| it.last);
         Peer {
@@ -227,7 +227,7 @@ impl Rig {
                 disk,
                 cluster,
                 process: id,
-                term: self.node.term,
+                term: self.node.situation.term,
                 can_do,
                 address: addresses(id).peer,
                 is_leaving: false,
@@ -288,7 +288,7 @@ impl Rig {
         decision: Option<Decision>,
     ) -> LinkId {
         let id = peer.facts.node;
-        let link = self.node.links.link_of(id).unwrap_or_else(|| self.open(Some(id.0)));
+        let link = self.node.network.links.link_of(id).unwrap_or_else(|| self.open(Some(id.0)));
         self.greet(link, peer, &PeerMessage::Refuse { text: "no".into(), severity }, decision);
         link
     }
@@ -304,7 +304,7 @@ impl Rig {
     }
 
     pub(in crate::node) fn link(&self, peer: u64) -> LinkId {
-        self.node.links.link_of(NodeId(peer)).expect("the peer is connected")
+        self.node.network.links.link_of(NodeId(peer)).expect("the peer is connected")
     }
 
     pub(in crate::node) fn hang_up(&mut self, peer: u64) {
@@ -371,15 +371,15 @@ impl Rig {
 
     /// Moves the clock without waking the node.
     pub(in crate::node) fn skip(&mut self, time: Micros) {
-        let Now { mono, wall, .. } = self.node.now;
-        self.node.now = Now::new(mono + time, wall + time / 1_000);
+        let Now { mono, wall, .. } = self.node.situation.now;
+        self.node.situation.now = Now::new(mono + time, wall + time / 1_000);
     }
 
     /// Lets `time` pass, and wakes the node whenever it has asked for that.
     pub(in crate::node) fn pass(&mut self, time: Micros) {
-        let end = self.node.now.mono + time;
-        while self.node.now.mono < end {
-            self.skip(self.wake.min(end).saturating_sub(self.node.now.mono));
+        let end = self.node.situation.now.mono + time;
+        while self.node.situation.now.mono < end {
+            self.skip(self.wake.min(end).saturating_sub(self.node.situation.now.mono));
             self.wake = Micros::MAX;
             self.step(Event::Wake);
         }
@@ -387,26 +387,23 @@ impl Rig {
 
     #[track_caller]
     pub(in crate::node) fn pass_until(&mut self, is_done: fn(&Node<Tape>) -> bool) {
-        let end = self.node.now.mono + 10_000_000;
+        let end = self.node.situation.now.mono + 10_000_000;
         while !is_done(&self.node) {
-            assert!(self.node.now.mono < end, "{:?} {:#?}", self.halted, self.notes);
+            assert!(self.node.situation.now.mono < end, "{:?} {:#?}", self.halted, self.notes);
             self.pass(100_000);
         }
     }
 
     /// Steps the node with `event`, and then with all that its disk and its followers answer.
     pub(in crate::node) fn step(&mut self, event: Event<Tape>) {
-        let out = self.node.step(self.node.now, event);
+        let out = self.node.step(self.node.situation.now, event);
         self.perform(out);
     }
 
     /// Calls a method of the node between two steps. What that queues for the replica waits for the next step.
-    pub(in crate::node) fn with<R>(
-        &mut self,
-        method: impl FnOnce(&mut Node<Tape>, &mut Actions<Tape>) -> R,
-    ) -> R {
-        let mut out = Actions::new();
-        let result = method(&mut self.node, &mut out);
+    pub(in crate::node) fn with<R>(&mut self, method: impl FnOnce(&mut Node<Tape>) -> R) -> R {
+        let result = method(&mut self.node);
+        let out = self.node.take_actions();
         self.perform(out);
         result
     }
@@ -418,7 +415,7 @@ impl Rig {
                 events.extend(self.perform_one(action));
             }
             let Some(event) = events.pop_front() else { return };
-            out = self.node.step(self.node.now, event);
+            out = self.node.step(self.node.situation.now, event);
         }
     }
 
@@ -434,8 +431,11 @@ impl Rig {
             Action::Send { link, frame } => {
                 let frame = payload(&frame);
                 if let (PeerMessage::Raft(message), _) = PeerMessage::open(&frame).unwrap() {
-                    self.node.links.peer_of(link).filter(|it| self.followers.contains(&it.0))?;
-                    return Some(arrival(link, &PeerMessage::Raft(consent(&message, self.node.now.wall)?)));
+                    self.node.network.links.peer_of(link).filter(|it| self.followers.contains(&it.0))?;
+                    return Some(arrival(
+                        link,
+                        &PeerMessage::Raft(consent(&message, self.node.situation.now.wall)?),
+                    ));
                 }
                 self.sent.push((link, frame));
             }

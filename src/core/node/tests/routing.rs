@@ -47,7 +47,7 @@ fn follower_read_waits_for_a_new_leader_if_the_leader_is_partitioned() {
     world.isolate(leader, true);
     let read = world.ask(follower, Request::Read(Bytes::from_static(b"all")));
     assert_eq!(world.answer(follower, read), reply("a,"));
-    assert_ne!(world.node(follower).leader, Some(NodeId(leader)));
+    assert_ne!(world.node(follower).situation.leader, Some(NodeId(leader)));
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn write_forwarded_to_a_partitioned_leader_is_applied_exactly_once() {
     assert_eq!(world.answer(follower, write), reply("1"));
     world.machine(leader).disk_stalls = false;
     world.run_until(20_000_000, |world| {
-        let now = |id: u64| world.node(id).leader;
+        let now = |id: u64| world.node(id).situation.leader;
         now(follower).is_some_and(|l| l != NodeId(leader)) && now(follower) == now(other)
     });
     world.isolate(leader, false);
@@ -138,7 +138,7 @@ fn refused_write_makes_the_rest_of_its_pipeline_fail() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     // Lower the entry size limit only on the leader, so that the follower forwards the oversized write.
-    world.machine(leader).node.as_mut().unwrap().config.raft.max_entry_bytes = 2 << 10;
+    world.machine(leader).node.as_mut().unwrap().situation.config.raft.max_entry_bytes = 2 << 10;
     for id in [leader, follower] {
         let first = world.ask_in(id, 7, 0, Request::Write(Bytes::from(vec![b'x'; 3 << 10])));
         let second = world.ask_in(id, 7, 0, Request::Write(Bytes::from_static(b"small")));
@@ -169,7 +169,7 @@ fn requests_in_one_step_are_batched_into_one_log_write() {
 fn leader_refuses_a_write_that_was_forwarded_in_an_earlier_term() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
-    let (term, link) = (world.node(leader).term, world.link(leader, follower));
+    let (term, link) = (world.node(leader).situation.term, world.link(leader, follower));
     let request = Request::Write(Bytes::from_static(b"late"));
     let late = Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request };
     world.inject(leader, link, &PeerMessage::Forward { term: term - 1, requests: vec![late.clone()] });
@@ -187,7 +187,7 @@ fn leader_refuses_the_rest_of_a_forwarded_pipeline_after_one_refusal() {
     (1..=3).for_each(|id| world.start(id));
     world.settle();
     let (leader, follower) = (world.leader(), world.follower());
-    let (term, link) = (world.node(leader).term, world.link(leader, follower));
+    let (term, link) = (world.node(leader).situation.term, world.link(leader, follower));
     let mut forward = |id, epoch, len| {
         let request = Request::Write(Bytes::from(vec![b'x'; len]));
         let one = Forwarded { id, connection: 1, epoch, budget: 1_000_000, request };

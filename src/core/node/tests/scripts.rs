@@ -91,7 +91,7 @@ fn assert_items(world: &mut World, node: u64, items: &str) {
 #[test]
 fn reads_and_heartbeats_go_on_while_writes_wait_for_a_long_script() {
     let (mut world, leader, follower) = cluster();
-    let term = world.node(leader).term;
+    let term = world.node(leader).situation.term;
     write(&mut world, follower, 1, "a");
     let long = write(&mut world, follower, 1, "script L");
     let script = started(&mut world, leader);
@@ -101,7 +101,7 @@ fn reads_and_heartbeats_go_on_while_writes_wait_for_a_long_script() {
     finish(&mut world, leader, script);
     assert_eq!([world.answer(follower, long), world.answer(leader, later)], [reply("2"), reply("3")]);
     assert_items(&mut world, follower, "a,L1,b,");
-    assert_eq!(world.node(leader).term, term);
+    assert_eq!(world.node(leader).situation.term, term);
 }
 
 #[test]

@@ -75,8 +75,9 @@ fn row_14_leader_replaces_its_missing_or_truncated_snapshot_file() {
 #[test]
 fn leader_logs_when_a_follower_rejects_a_valid_snapshot() {
     let (mut world, leader, away) = catching_up();
-    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
-    let (term, link, snapshot) = (world.node(leader).term, world.link(leader, away), newest(&world, leader));
+    world.run_until(20_000_000, |world| !world.node(leader).files.sending().is_empty());
+    let (term, link, snapshot) =
+        (world.node(leader).situation.term, world.link(leader, away), newest(&world, leader));
     let reply = Message::SnapshotReply { term, snapshot, progress: SnapshotProgress::Corrupt };
     world.inject(leader, link, &PeerMessage::Raft(reply));
     run_until_alike(&mut world, away, leader);
@@ -126,9 +127,7 @@ fn row_07_follower_rewrites_snapshot_chunks_after_a_failed_fsync() {
 /// Returns the cluster, the leader, the follower and the older snapshot.
 fn overtaken() -> (World, u64, u64, SnapshotId) {
     let (mut world, leader, away) = catching_up();
-    let written = |world: &World| {
-        world.node(away).transfers.receiving.as_ref().map_or(0, |receiving| receiving.written)
-    };
+    let written = |world: &World| world.node(away).files.receiving().map_or(0, |receiving| receiving.written);
     world.run_until(20_000_000, |world| written(world) > 1000);
     world.machine(away).jobs_stall = true;
     let sent = newest(&world, leader);
@@ -187,12 +186,12 @@ fn leader_can_send_different_snapshots_to_two_followers_concurrently() {
         grow(&mut world, leader);
         world.start(id);
         world.run_until(20_000_000, |world| {
-            world.node(id).transfers.receiving.as_ref().is_some_and(|receiving| receiving.written > 1000)
+            world.node(id).files.receiving().is_some_and(|receiving| receiving.written > 1000)
         });
         world.machine(id).jobs_stall = true;
         world.run_for(1000);
     }
-    let sent = &world.node(leader).transfers.sending;
+    let sent = &world.node(leader).files.sending();
     assert!(sent[&NodeId(away[0])].last < sent[&NodeId(away[1])].last);
     for &id in &away {
         world.machine(id).jobs_stall = false;
@@ -216,7 +215,7 @@ fn tests_detect_planted_bugs_in_rewriting_lost_snapshot_chunks() {
 #[test]
 fn installing_a_snapshot_invalidates_all_client_side_caches() {
     let (mut world, leader, away) = catching_up();
-    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
+    world.run_until(20_000_000, |world| !world.node(leader).files.sending().is_empty());
     let interest = crate::redis::pubsub::Interest::Track { prefixes: Vec::new(), skips_own: false };
     world.tell(away, Event::Observe { connection: 7, interest });
     // Allow only one election timeout. A node that lags for longer invalidates all caches anyway, which would

@@ -49,19 +49,19 @@ fn cluster_version_upgrade_needs_all_members_connected_and_up_to_date() {
     let leader = world.leader();
     let old = NodeId(world.follower());
     let node = world.machine(leader).node.as_mut().unwrap();
-    let incarnation = node.links.incarnation(old).unwrap();
+    let incarnation = node.network.links.incarnation(old).unwrap();
     let announcement = Announcement { can_do: Version::FIRST, ..incarnation.announcement };
-    node.links.set_incarnation(old, Incarnation { announcement, ..incarnation });
+    node.network.links.set_incarnation(old, Incarnation { announcement, ..incarnation });
     let refused = Outcome::Refused(Refused::Raise(RaiseRefused::Outdated(old, Version::FIRST)));
     assert_eq!(upgrade(&mut world), refused);
-    world.machine(leader).node.as_mut().unwrap().links.set_incarnation(old, incarnation);
+    world.machine(leader).node.as_mut().unwrap().network.links.set_incarnation(old, incarnation);
 
     let away = [1, 2, 3].into_iter().find(|id| *id != leader && *id != old.0).unwrap();
     world.isolate(away, true);
     world.run_for(10_000);
     assert_eq!(upgrade(&mut world), Outcome::Refused(Refused::Raise(RaiseRefused::Absent(NodeId(away)))));
     world.isolate(away, false);
-    world.run_until(10_000_000, |world| world.node(leader).links.link_of(NodeId(away)).is_some());
+    world.run_until(10_000_000, |world| world.node(leader).network.links.link_of(NodeId(away)).is_some());
 
     assert_eq!(upgrade(&mut world), Outcome::Raised(NEWEST));
     world.run_for(1_000_000);
@@ -77,7 +77,7 @@ fn follower_halts_before_storing_an_unsupported_cluster_version() {
     let mut world = World::running(3);
     world.run_for(1_000_000);
     let (leader, follower) = (world.leader(), world.follower());
-    let (last, term) = (world.node(follower).status().raft.unwrap().last, world.node(leader).term);
+    let (last, term) = (world.node(follower).status().raft.unwrap().last, world.node(leader).situation.term);
     let stamp = Stamp { unix_ms: u64::MAX / 4, cluster_ms: u64::MAX / 4 };
     let data = Version::new(99, 0).to_cbor().into();
     let entry = Entry { id: LogId::new(term, last.index + 1), kind: EntryKind::Version, stamp, data };
@@ -123,7 +123,7 @@ fn data_directory_format_is_upgraded_at_the_next_snapshot() {
         world.crash(away);
         assert_eq!(identity_version(&world, leader), [1, 0], "the raise is in the log, which says enough");
         for id in [leader, 6 - leader - away] {
-            world.machine(id).node.as_mut().unwrap().config.raft.trailing_bytes = 0;
+            world.machine(id).node.as_mut().unwrap().situation.config.raft.trailing_bytes = 0;
             world.tell(id, Event::TakeSnapshot);
         }
         world.run_for(500_000);
@@ -181,7 +181,7 @@ fn old_cluster_upgrades_within_a_joint_configuration() {
         let change = Change { auto_leave: false, ..Change::all(steps.into()) };
         let request = Request::Reconfigure(change);
         let node = world.machine(leader).node.as_mut().unwrap();
-        node.inbox.push(crate::replica::Event::Request {
+        node.out.inbox.push(crate::replica::Event::Request {
             tag: u64::MAX,
             client: 0,
             deadline: u64::MAX,
@@ -192,7 +192,7 @@ fn old_cluster_upgrades_within_a_joint_configuration() {
     (1..=3).for_each(|id| world.start(id));
     world.settle();
     assert_eq!(world.write_through(1, b"b"), reply("2"));
-    assert!(world.node(1).roster.configuration.is_joint() && world.node(1).version() == FLOOR);
+    assert!(world.node(1).network.roster().configuration.is_joint() && world.node(1).version() == FLOOR);
 }
 
 #[test]

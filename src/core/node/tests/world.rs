@@ -172,10 +172,13 @@ impl World {
     pub(super) fn settle(&mut self) {
         self.run_until(30_000_000, |world| {
             let running = || world.machines.values().filter_map(|m| m.node.as_ref());
-            let leader =
-                running().find(|node| node.role == Role::Leader).map(|node| (node.term, node.config.raft.id));
+            let leader = running()
+                .find(|node| node.situation.role == Role::Leader)
+                .map(|node| (node.situation.term, node.situation.config.raft.id));
             leader.is_some_and(|(term, id)| {
-                running().all(|n| n.term == term && n.leader == Some(id) && !n.floor.is_below())
+                running().all(|n| {
+                    n.situation.term == term && n.situation.leader == Some(id) && !n.floor.is_below()
+                })
             })
         });
     }
@@ -220,8 +223,9 @@ impl World {
     }
 
     pub(super) fn leader(&self) -> u64 {
-        let leads = |m: &&Machine| m.node.as_ref().is_some_and(|node| node.role == Role::Leader);
-        let node = |m: &Machine| m.node.as_ref().map(|node| (node.term, node.config.raft.id.0));
+        let leads = |m: &&Machine| m.node.as_ref().is_some_and(|node| node.situation.role == Role::Leader);
+        let node =
+            |m: &Machine| m.node.as_ref().map(|node| (node.situation.term, node.situation.config.raft.id.0));
         self.machines.values().filter(leads).filter_map(node).max().expect("somebody leads").1
     }
 
@@ -314,7 +318,12 @@ impl World {
 
     /// Lets `peer` send the `refusal` on its connection to node `id`.
     pub(super) fn refuse(&mut self, id: u64, peer: u64, refusal: &PeerMessage) {
-        self.inject_handshake(id, self.link(id, peer), self.node(peer).card(NodeId(id)), refusal);
+        self.inject_handshake(
+            id,
+            self.link(id, peer),
+            self.node(peer).belonging.card(NodeId(id), self.node(peer).scene()),
+            refusal,
+        );
     }
 
     fn deliver(&mut self, id: u64, link: LinkId, frame: &Frame) {
@@ -324,7 +333,7 @@ impl World {
 
     /// Returns the id of the connection that node `id` uses to reach `peer`.
     pub(super) fn link(&self, id: u64, peer: u64) -> LinkId {
-        self.node(id).links.link_of(NodeId(peer)).expect("they are connected")
+        self.node(id).network.links.link_of(NodeId(peer)).expect("they are connected")
     }
 
     /// Returns the open connections that `from` has dialled to `to`.
@@ -510,7 +519,9 @@ impl World {
     fn report(&self) -> String {
         let mut report = String::new();
         for (id, machine) in &self.machines {
-            let phase = machine.node.as_ref().map(|node| (node.phase, node.role, node.term, node.leader));
+            let phase = machine.node.as_ref().map(|node| {
+                (node.situation.phase, node.situation.role, node.situation.term, node.situation.leader)
+            });
             report += &format!("node {id}: {phase:?} {:?}\n", machine.halted);
             for note in machine.notes.iter().rev().take(8).rev() {
                 report += &format!("    {note}\n");
@@ -569,6 +580,6 @@ impl Machine {
     }
 
     pub(super) fn phase(&self) -> Option<Phase> {
-        self.node.as_ref().map(|node| node.phase)
+        self.node.as_ref().map(|node| node.situation.phase)
     }
 }

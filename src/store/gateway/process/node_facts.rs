@@ -39,18 +39,19 @@ impl Process {
     /// loading. Call this after each step of the node, before any connection is stepped.
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
-        (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
+        (self.version, self.can_do, self.disk_full) =
+            (node.version(), node.can_do(), node.gauges().looks_full());
         self.oldest_level = S::OLDEST_LEVEL;
-        (self.topic_bytes, self.node.tracked) = (node.topic_bytes(), node.tracked());
+        (self.topic_bytes, self.node.tracked) = (node.gauges().topic_bytes(), node.gauges().tracked());
         (self.node.subscribers, self.node.awaited_keys) =
-            (node.subscribed_connections(), node.awaited_topics());
-        self.node.has_keyspace_audience = node.audience().hears_keyspace();
-        self.topics = crate::redis::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
+            (node.gauges().subscribed_connections(), node.gauges().awaited_topics());
+        self.node.has_keyspace_audience = node.gauges().audience().hears_keyspace();
+        self.topics = crate::redis::pubsub::Scope::ALL.map(|scope| node.gauges().audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
             self.access.adopt(replica.catalog());
         }
-        if node.defers_heavy_work()
+        if node.gauges().defers_heavy_work()
             && (self.command_limits.is_none()
                 || self.guards.command_limits_at != self.access.catalog().changed())
         {
@@ -62,9 +63,10 @@ impl Process {
             self.reports = node.reports().clone();
             self.node.asked_names.learn(&self.reports);
         }
-        (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
+        (self.stranded, self.blocked_clients) =
+            (node.gauges().is_stranded(), node.gauges().blocked_clients());
         (self.cut_off, self.node.leads, self.node.keeps_old_data) =
-            (node.is_cut_off(), node.leads(), node.keeps_old_data());
+            (node.gauges().is_cut_off(), node.leads(), node.gauges().keeps_old_data());
         self.follow_loading(node);
     }
 
@@ -72,10 +74,10 @@ impl Process {
     pub(super) fn follow_loading<S: StateMachine>(&mut self, node: &Node<S>) {
         let was_outdated = self.may_miss_users();
         self.loading = node.is_recovering()
-            || node.is_reloading()
-            || node.awaits_catalog()
+            || node.gauges().is_reloading()
+            || node.gauges().awaits_catalog()
             || self.sharding.has_old_table;
-        self.node.lacks_users = node.lacks_catalog();
+        self.node.lacks_users = node.gauges().lacks_catalog();
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }

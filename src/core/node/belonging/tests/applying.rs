@@ -30,12 +30,15 @@ fn moved() -> Rig {
 }
 
 fn apply(rig: &mut Rig) {
-    rig.with(|node, out| node.tend_application(out));
+    rig.with(|node| {
+        let sequel = node.belonging.tend_application(&mut talks!(node));
+        node.follow(sequel);
+    });
 }
 
 /// Lets a follower notice that its leader is silent.
 fn lose_leader(rig: &mut Rig) {
-    rig.pass_until(|node| node.leader.is_none());
+    rig.pass_until(|node| node.situation.leader.is_none());
 }
 
 fn answer(rig: &mut Rig, from: u64, decision: Decision) {
@@ -49,14 +52,17 @@ fn answer(rig: &mut Rig, from: u64, decision: Decision) {
 #[test]
 fn empty_node_dials_the_leader_that_a_member_of_its_chosen_cluster_names() {
     let mut rig = joining();
-    assert_says(&rig.node.obstacle(), "not all listed peers have answered");
+    assert_says(&rig.node.belonging.obstacle(&rig.node.situation), "not all listed peers have answered");
     rig.refuse(&rig.member(2), Severity::Stranger(9), None);
     rig.refuse(&rig.member(3), Severity::Stranger(9), None);
-    assert_says(&rig.node.obstacle(), "its peers have data, but no leader");
+    assert_says(&rig.node.belonging.obstacle(&rig.node.situation), "its peers have data, but no leader");
     let mut peer = rig.member(2);
     peer.card.leader = Some((NodeId(5), "n5".into()));
     let link = rig.call(&peer);
-    assert_says(&rig.node.obstacle(), "no leader has answered yet; if all listed peers");
+    assert_says(
+        &rig.node.belonging.obstacle(&rig.node.situation),
+        "no leader has answered yet; if all listed peers",
+    );
     assert_eq!(rig.dials.last(), Some(&(5, "n5".into())));
     assert_eq!(rig.take_letters(link), [], "an empty node applies only in handshakes");
 }
@@ -66,9 +72,9 @@ fn answer_of_a_follower_outdates_its_own_earlier_answer_but_not_that_of_another_
     let mut rig = leaving();
     answer(&mut rig, 2, Decision::Wait("it is busy".into()));
     answer(&mut rig, 3, Decision::Refused(Refused::NotLeader(NodeId(2))));
-    assert_eq!(rig.node.obstacle(), "asked node 2: it is busy");
+    assert_eq!(rig.node.belonging.obstacle(&rig.node.situation), "asked node 2: it is busy");
     answer(&mut rig, 2, Decision::Refused(Refused::NotLeader(NodeId(3))));
-    assert_eq!(rig.node.obstacle(), "no leader has answered yet");
+    assert_eq!(rig.node.belonging.obstacle(&rig.node.situation), "no leader has answered yet");
 }
 
 #[test]
@@ -86,9 +92,12 @@ fn member_applies_to_its_leader_and_without_a_leader_to_all_peers() {
 fn member_dials_its_listed_peers_only_when_it_has_long_had_no_leader() {
     let mut rig = leaving();
     lose_leader(&mut rig);
-    assert_eq!(rig.node.helpers(), []);
-    rig.skip(rig.node.config.request_timeout);
-    assert_eq!(rig.node.helpers(), [1, 2, 3].map(|id| (NodeId(id), addresses(id).peer)));
+    assert_eq!(rig.node.belonging.helpers(&mut talks!(rig.node)), []);
+    rig.skip(rig.node.situation.config.request_timeout);
+    assert_eq!(
+        rig.node.belonging.helpers(&mut talks!(rig.node)),
+        [1, 2, 3].map(|id| (NodeId(id), addresses(id).peer))
+    );
 }
 
 #[test]
@@ -105,7 +114,7 @@ fn obstacle_is_logged_after_three_seconds_and_then_every_thirty() {
 fn warning_says_what_a_member_applies_for() {
     let mut lost = Rig::following(plain);
     lose_leader(&mut lost);
-    lost.skip(lost.node.config.request_timeout);
+    lost.skip(lost.node.situation.config.request_timeout);
     apply(&mut lost);
     for (mut rig, aim) in [(leaving(), "leave"), (moved(), "store its new address in"), (lost, "reach")] {
         rig.skip(3_000_000);
@@ -131,21 +140,24 @@ fn final_answer_halts_an_applicant_unless_a_leader_still_counts_it_as_a_member()
 #[test]
 fn member_stops_asking_for_its_address_once_the_leader_has_settled_that() {
     let mut rig = moved();
-    assert_eq!((rig.node.lack(), rig.node.outdated_address()), (Some(Lack::Address), Some("n1")));
+    assert_eq!(
+        (rig.node.belonging.lack(rig.node.scene()), rig.node.belonging.outdated_address(rig.node.scene())),
+        (Some(Lack::Address), Some("n1"))
+    );
     answer(&mut rig, 2, Decision::Settled);
-    assert_eq!(rig.node.application(), None);
+    assert_eq!(rig.node.belonging.application(&rig.node.promises, rig.node.scene()), None);
 }
 
 #[test]
 fn new_series_of_applications_forgets_the_last_refusal() {
     let mut rig = leaving();
     answer(&mut rig, 2, Decision::Refused(Refused::DiskFull));
-    assert_eq!(rig.node.belonging.applying.refusal, Some(Refused::DiskFull));
-    assert_says(&rig.node.obstacle(), "asked node 2");
-    rig.node.belonging.applying.restart();
+    assert_eq!(rig.node.belonging.last_refusal(), Some(Refused::DiskFull));
+    assert_says(&rig.node.belonging.obstacle(&rig.node.situation), "asked node 2");
+    rig.node.belonging.apply_anew();
     assert_eq!(rig.node.belonging.applying.due_at, Some(0));
-    assert_eq!(rig.node.belonging.applying.refusal, None);
-    assert_eq!(rig.node.obstacle(), "no leader has answered yet");
+    assert_eq!(rig.node.belonging.last_refusal(), None);
+    assert_eq!(rig.node.belonging.obstacle(&rig.node.situation), "no leader has answered yet");
 }
 
 #[test]
@@ -203,20 +215,22 @@ fn dial_that_is_closed_without_an_answer_counts_as_silence() {
         let link = rig.open(Some(id));
         rig.step(Event::LinkClosed { link, error: None });
     }
-    assert_says(&rig.node.obstacle(), "no member has answered");
+    assert_says(&rig.node.belonging.obstacle(&rig.node.situation), "no member has answered");
 }
 
 #[test]
 fn application_says_how_long_its_series_has_lasted_and_is_repeated_after_an_eighth_of_that() {
     let mut rig = leaving();
-    let waited = |rig: &Rig| rig.node.application().unwrap().terms.waited;
+    let waited = |rig: &Rig| {
+        rig.node.belonging.application(&rig.node.promises, rig.node.scene()).unwrap().terms.waited
+    };
     answer(&mut rig, 2, Decision::Refused(Refused::DiskFull));
     rig.skip(800_000);
     apply(&mut rig);
     let applying = &rig.node.belonging.applying;
     assert_eq!(
         (waited(&rig), applying.due_at, applying.refusal),
-        (800_000, Some(rig.node.now.mono + 100_000), None)
+        (800_000, Some(rig.node.situation.now.mono + 100_000), None)
     );
     for is_leaving in [false, true] {
         rig.node.belonging.standing.set_leaving(is_leaving);
@@ -228,7 +242,7 @@ fn application_says_how_long_its_series_has_lasted_and_is_repeated_after_an_eigh
 #[test]
 fn follower_whose_log_has_its_removal_believes_the_final_answer() {
     let mut rig = leaving();
-    alloc::sync::Arc::make_mut(&mut rig.node.roster).configuration.members.remove(&NodeId(1));
+    rig.node.network.roster_mut().configuration.members.remove(&NodeId(1));
     answer(&mut rig, 2, Decision::Removed);
     assert_says(&rig.halted, "was removed");
 }
@@ -262,7 +276,7 @@ fn applicant_tells_another_empty_node_that_it_applies() {
         rig.refuse(&rig.member(id), Severity::Stranger(9), None);
     }
     let mut peer = rig.founder(2);
-    peer.facts.founders = rig.node.founding().hash();
+    peer.facts.founders = rig.node.belonging.founding().hash();
     let link = rig.call(&peer);
     assert!(matches!(rig.handshake(link), Some((_, enclosure)) if enclosure.application.is_some()));
 }

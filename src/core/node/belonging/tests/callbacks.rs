@@ -9,7 +9,7 @@ use crate::node::tests::rig::Peer;
 const NOT_REACHED: &str = "has not reached this node";
 
 fn call_back(rig: &mut Rig, application: &Application) -> Decision {
-    rig.with(|node, out| node.call_back(application, &application.address, out))
+    rig.with(|node| node.belonging.call_back(application, &application.address, &mut talks!(node)))
 }
 
 fn callbacks(rig: &Rig) -> Vec<u64> {
@@ -23,9 +23,9 @@ fn new_node_is_added_once_it_has_answered_a_dial_and_is_then_dialled_as_a_member
     let call = rig.call(&peer);
     assert_says(&rig.refusal(call), "Stranger");
     assert_says(&rig.handshake(call).unwrap().1.decision, NOT_REACHED);
-    assert!(!rig.node.roster.configuration.members.contains_key(&NodeId(4)));
+    assert!(!rig.node.network.roster().configuration.members.contains_key(&NodeId(4)));
     let proof = rig.welcome(&peer);
-    assert!(rig.node.roster.configuration.names(NodeId(4), peer.facts.disk));
+    assert!(rig.node.network.roster().configuration.names(NodeId(4), peer.facts.disk));
     assert_eq!(rig.take_letters(proof).len(), 1);
     assert_eq!(rig.closed, [call, proof]);
     assert_eq!(rig.dials, [(4, "n4".into()), (4, "n4".into())]);
@@ -44,10 +44,10 @@ fn member_moves_only_after_its_own_process_has_answered_at_the_new_address() {
     assert_eq!(rig.dials, [(3, "new".into())]);
     assert_says(&rig.take_letters(rig.link(3)), NOT_REACHED);
     let link = rig.welcome(&peer);
-    assert_eq!(rig.node.answered_at(&copy), None);
+    assert_eq!(rig.node.belonging.answered_at(&copy, rig.node.scene()), None);
     rig.receive_letter(link, Content::Application(peer.application));
     let moved = Member { peer_address: "new".into(), client_address: "new client".into(), ..member(3) };
-    assert_eq!(rig.node.roster.configuration.members[&NodeId(3)], moved);
+    assert_eq!(rig.node.network.roster().configuration.members[&NodeId(3)], moved);
 }
 
 #[test]
@@ -58,11 +58,11 @@ fn leader_lets_its_followers_check_its_own_new_address_in_turns() {
         call_back(&mut rig, &application);
         assert_eq!(rig.take_letters(rig.link(follower)), [Content::CallMe("new".into())]);
     }
-    assert_eq!(rig.node.answered_at(&application), None);
+    assert_eq!(rig.node.belonging.answered_at(&application, rig.node.scene()), None);
     let mut peer = rig.member(2);
     peer.card.dialled = Some((NodeId(1), "new".into()));
     rig.call(&peer);
-    assert_eq!(rig.node.answered_at(&application), Some("new"));
+    assert_eq!(rig.node.belonging.answered_at(&application, rig.node.scene()), Some("new"));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn leader_that_no_follower_can_check_believes_its_address() {
     let application = Application { address: "new".into(), ..rig.member(1).application };
     rig.hang_up(2);
     rig.hang_up(3);
-    assert_eq!(rig.node.answered_at(&application), Some("new"));
+    assert_eq!(rig.node.belonging.answered_at(&application, rig.node.scene()), Some("new"));
 }
 
 #[test]
@@ -98,7 +98,10 @@ fn applicant_that_has_answered_keeps_its_place_against_another_disk_with_its_id(
     unsettle(&mut rig);
     let proof = rig.welcome(&peer);
     assert_says(&call_back(&mut rig, &other), "applies too");
-    assert_eq!([&peer.application, &other].map(|it| rig.node.answered_at(it)), [Some("n4"), None]);
+    assert_eq!(
+        [&peer.application, &other].map(|it| rig.node.belonging.answered_at(it, rig.node.scene())),
+        [Some("n4"), None]
+    );
     assert_says(&call_back(&mut rig, &peer.application), NOT_REACHED);
     assert!(rig.closed.contains(&proof), "the leader wants another address of this applicant");
 }
@@ -113,10 +116,10 @@ fn leader_stops_calling_five_seconds_after_the_last_application() {
     rig.step(Event::DialFailed { peer: NodeId(4) });
     for (time, left) in [(4_999_999, &[3, 4][..]), (1, &[])] {
         rig.skip(time);
-        rig.with(|node, out| node.end_callbacks(out));
+        rig.with(|node| node.belonging.end_callbacks(&mut talks!(node)));
         assert_eq!(callbacks(&rig), left);
     }
-    assert!(!rig.node.links.is_dialling(NodeId(4)));
+    assert!(!rig.node.network.links.is_dialling(NodeId(4)));
 }
 
 #[test]
@@ -129,7 +132,7 @@ fn deposed_leader_lets_its_applicants_go() {
     assert!(!rig.closed.contains(&proof));
     rig.follow(2);
     assert!(rig.closed.contains(&proof));
-    assert!(rig.node.links.peers().eq([2, 3].map(NodeId)));
+    assert!(rig.node.network.links.peers().eq([2, 3].map(NodeId)));
 }
 
 #[test]
@@ -155,7 +158,7 @@ fn leader_keeps_no_link_to_a_stranger_that_answers_at_the_address_of_a_member() 
     let mut rig = Rig::leading(plain);
     rig.hang_up(3);
     reserve_seats(&mut rig, &[3]);
-    rig.node.links.redial_now(0);
+    rig.node.network.links.redial_now(0);
     rig.step(Event::Wake);
     let mut peer = rig.applicant(3);
     peer.application.terms.repairs = false;
@@ -189,16 +192,16 @@ fn applicant_with_a_longer_log_is_a_guest_unless_a_current_leader_awaits_it() {
 fn only_the_leader_dials_a_node_that_has_a_seat() {
     let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[4]);
-    assert_eq!(rig.node.expected_nodes(), [(NodeId(4), "n4".into())]);
+    assert_eq!(rig.node.belonging.expected_nodes(rig.node.scene()), [(NodeId(4), "n4".into())]);
     rig.follow(2);
-    assert_eq!(rig.node.expected_nodes(), []);
+    assert_eq!(rig.node.belonging.expected_nodes(rig.node.scene()), []);
 }
 
 #[test]
 fn first_call_back_follows_at_once_on_a_dial_of_the_stored_address() {
     let mut rig = Rig::leading(plain);
     rig.hang_up(3);
-    rig.node.links.redial_now(0);
+    rig.node.network.links.redial_now(0);
     rig.step(Event::Wake);
     let application = Application { address: "new".into(), ..rig.member(3).application };
     call_back(&mut rig, &application);
@@ -237,11 +240,11 @@ fn applicant_that_has_answered_is_added_as_soon_as_the_leader_is_free() {
     let peer = rig.applicant(4);
     rig.call(&peer);
     // For a while, the leader has applied no entry of its term.
-    rig.node.term += 1;
+    rig.node.situation.term += 1;
     rig.welcome(&peer);
     rig.pass(50_000);
-    assert_eq!(rig.node.roster.configuration.members.len(), 3);
-    rig.node.term -= 1;
+    assert_eq!(rig.node.network.roster().configuration.members.len(), 3);
+    rig.node.situation.term -= 1;
     rig.pass(super::super::PAUSE);
-    assert!(rig.node.roster.configuration.names(NodeId(4), peer.facts.disk));
+    assert!(rig.node.network.roster().configuration.names(NodeId(4), peer.facts.disk));
 }

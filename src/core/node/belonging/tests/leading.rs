@@ -1,14 +1,14 @@
 //! Tests of a leader's steps for the nodes that apply, and for the changes of an operator.
 
-use super::super::PAUSE;
-use super::super::admission::RIVALRY;
-use super::super::records::{BARS, Bars};
 use super::*;
 use crate::codec::letter::{Content, Wish};
+use crate::node::belonging::admission::RIVALRY;
+use crate::node::belonging::records::{BARS, Bars};
+use crate::node::belonging::{PAUSE, has_seat};
 use crate::node::tests::rig::Peer;
-use crate::node::{Event, Phase};
-use crate::raft::MemberChange::{AddLearner, Demote, Promote, Remove};
-use crate::raft::{Change, ChangeRefused, DiskId, MAX_MEMBERS, MemberChange, Version};
+use crate::node::{Event, Node, Phase};
+use crate::raft::MemberChange::{self, AddLearner, Demote, Promote, Remove};
+use crate::raft::{Change, ChangeRefused, DiskId, MAX_MEMBERS, Version};
 use crate::replica::{self, Refused, Request};
 
 const UNDER_WAY: &str = "the leader changes the membership";
@@ -36,7 +36,7 @@ fn has_bars(rig: &Rig) -> bool {
 fn without_node_3() -> Rig {
     let mut rig = Rig::leading(plain);
     rig.hang_up(3);
-    rig.pass(rig.node.config.raft.election_timeout);
+    rig.pass(rig.node.situation.config.raft.election_timeout);
     rig
 }
 
@@ -63,10 +63,10 @@ fn leader_decides_nothing_while_the_membership_or_the_catalog_may_still_change()
     let causes: [fn(&mut Rig); 5] = [
         unsettle,
         // The leader has applied no entry of its term.
-        |rig| rig.node.term += 1,
+        |rig| rig.node.situation.term += 1,
         |rig| assert_eq!(rig.ask(Request::Reconfigure(Change::one(add_learner(4)))), None),
         |rig| assert_says(&consider(rig, &leaving(rig.member(2))), UNDER_WAY),
-        |rig| rig.node.phase = Phase::Stopping,
+        |rig| rig.node.situation.phase = Phase::Stopping,
     ];
     for cause in causes {
         let mut rig = Rig::leading(plain);
@@ -97,9 +97,9 @@ fn member_whose_removal_cannot_be_made_is_not_barred() {
     let [needed, absent] = [2, 3].map(|id| leaving(rig.member(id)));
     let too_few = ChangeRefused::CouldNotCommit { reachable: 1, needed: 2 };
     assert_eq!(consider(&mut rig, &needed), Decision::Refused(Refused::Change(too_few)));
-    rig.node.space.is_full = true;
+    rig.node.files.set_full();
     assert_eq!(consider(&mut rig, &absent), Decision::Refused(Refused::DiskFull));
-    assert!(rig.node.inbox.is_empty());
+    assert!(rig.node.out.inbox.is_empty());
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn follower_reports_a_named_node_with_the_id_of_the_leader_at_another_address() 
     let mut report = |change: fn(&mut Application)| {
         let mut application = twin(&rig, 2);
         change(&mut application);
-        let decision = rig.with(|node, out| node.report_twin(&application, out));
+        let decision = rig.with(|node| node.belonging.report_twin(&application, &mut talks!(node)));
         let passed_on = Vec::from_iter(decision.is_some().then_some(Content::Application(application)));
         assert_eq!(rig.take_letters(rig.link(2)), passed_on);
         decision
@@ -161,7 +161,7 @@ fn repair_replaces_the_disk_and_ends_only_when_the_new_disk_acknowledges_entries
         rig.welcome(&peer);
         rig.welcome(&peer);
         rig.pass(2 * PAUSE);
-        assert_says(&rig.node.led_repair(), "it catches up with the log");
+        assert_says(&rig.node.belonging.led_repair(rig.node.scene()), "it catches up with the log");
         rig.followers.insert(3);
         rig.pass(200_000);
         let mut expected = vec![
@@ -173,7 +173,7 @@ fn repair_replaces_the_disk_and_ends_only_when_the_new_disk_acknowledges_entries
         expected.push("the repair of node 3 has ended".into());
         rig.notes.retain(|it| it.starts_with("node 3") || it.starts_with("the repair"));
         assert_eq!(rig.notes, expected);
-        assert_eq!(rig.node.roster.configuration.is_voter(NodeId(3)), wish == Wish::Voter);
+        assert_eq!(rig.node.network.roster().configuration.is_voter(NodeId(3)), wish == Wish::Voter);
     }
 }
 
@@ -183,12 +183,12 @@ fn health_report_says_what_a_repair_waits_for_and_ignores_the_seat_of_a_new_node
     let seat = Seat { node: NodeId(4), lost: Member { disk: DiskId(0), ..member(4) }, has_vote: true };
     let record = Seats::default().with(seat).encode(rig.cluster());
     assert!(store(&mut rig, SEATS, &record));
-    rig.with(|node, out| node.tend_applicants(out));
-    assert_eq!(rig.node.led_repair(), None);
+    rig.with(Node::tend_applicants);
+    assert_eq!(rig.node.belonging.led_repair(rig.node.scene()), None);
     reserve_seats(&mut rig, &[3]);
-    assert_says(&rig.node.led_repair(), "it does not answer");
+    assert_says(&rig.node.belonging.led_repair(rig.node.scene()), "it does not answer");
     rig.call(&rig.applicant(3));
-    assert_says(&rig.node.led_repair(), "the leader replaces its disk");
+    assert_says(&rig.node.belonging.led_repair(rig.node.scene()), "the leader replaces its disk");
 }
 
 #[test]
@@ -196,11 +196,11 @@ fn repairs_go_on_one_step_at_a_time_and_after_the_change_of_an_operator() {
     let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[2, 3]);
     let request = Request::Reconfigure(Change::one(add_learner(4)));
-    rig.node.inbox.push(replica::Event::Request { tag: 0, client: 0, deadline: 0, request });
-    rig.with(|node, out| node.tend_applicants(out));
-    assert_eq!(rig.node.inbox.drain(..).count(), 1);
-    rig.with(|node, out| node.tend_applicants(out));
-    assert_eq!(rig.node.inbox.len(), 1);
+    rig.node.out.inbox.push(replica::Event::Request { tag: 0, client: 0, deadline: 0, request });
+    rig.with(Node::tend_applicants);
+    assert_eq!(rig.node.out.inbox.drain(..).count(), 1);
+    rig.with(Node::tend_applicants);
+    assert_eq!(rig.node.out.inbox.len(), 1);
     rig.step(Event::Wake);
     assert_eq!(rig.notes, ["the repair of node 2 has ended", "the repair of node 3 has ended"]);
 }
@@ -210,10 +210,12 @@ fn failed_step_is_not_logged_and_is_followed_by_a_pause() {
     let mut rig = Rig::leading(plain);
     let application = leaving(rig.member(3));
     consider(&mut rig, &application);
-    let Some(replica::Event::Request { tag, .. }) = rig.node.inbox.pop() else { panic!("no step has begun") };
-    assert!(rig.with(|node, out| node.end_step(tag, &Outcome::Undetermined, out)));
+    let Some(replica::Event::Request { tag, .. }) = rig.node.out.inbox.pop() else {
+        panic!("no step has begun")
+    };
+    assert!(rig.with(|node| node.belonging.end_step(tag, &Outcome::Undetermined, &mut talks!(node))));
     assert_eq!(rig.notes, [""; 0]);
-    assert_eq!(rig.node.belonging.leading.due_at, Some(rig.node.now.mono + PAUSE));
+    assert_eq!(rig.node.belonging.leading.due_at, Some(rig.node.situation.now.mono + PAUSE));
 }
 
 #[test]
@@ -237,7 +239,7 @@ fn change_that_cannot_be_made_bars_nobody_unless_it_is_forced_and_the_bar_can_be
         let mut rig = without_node_3();
         rig.change(add_learner(4));
         let change = Change { force, ..Change::all(steps) };
-        assert_eq!(rig.node.holds_back(&change), expected, "{change:?}");
+        assert_eq!(rig.node.belonging.holds_back(&change, &mut talks!(rig.node)), expected, "{change:?}");
         rig.step(Event::Wake);
         assert_eq!(has_bars(&rig), expected == Ok(true), "{change:?}");
     }
@@ -248,7 +250,7 @@ fn removal_by_an_operator_ends_the_repair_of_a_node_that_is_no_member_at_the_mom
     let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[4]);
     rig.change(Remove(NodeId(4)));
-    assert!(!rig.node.has_seat(NodeId(4)) && has_bars(&rig));
+    assert!(!has_seat(NodeId(4), rig.node.scene()) && has_bars(&rig));
 }
 
 #[test]
@@ -259,12 +261,15 @@ fn change_of_an_operator_waits_for_a_record_that_is_being_stored() {
         let mut rig = Rig::leading(plain);
         reserve_seats(&mut rig, &[4]);
         cause(&mut rig);
-        let queued = rig.node.inbox.len();
+        let queued = rig.node.out.inbox.len();
         for id in [3, 4] {
-            assert_eq!(rig.node.holds_back(&Change::one(Remove(NodeId(id)))), Ok(true));
+            assert_eq!(
+                rig.node.belonging.holds_back(&Change::one(Remove(NodeId(id))), &mut talks!(rig.node)),
+                Ok(true)
+            );
         }
-        assert_eq!(rig.node.inbox.len(), queued, "the seat is not freed yet");
-        assert_eq!(rig.node.belonging.leading.due_at, Some(rig.node.now.mono + PAUSE));
+        assert_eq!(rig.node.out.inbox.len(), queued, "the seat is not freed yet");
+        assert_eq!(rig.node.belonging.leading.due_at, Some(rig.node.situation.now.mono + PAUSE));
     }
 }
 
@@ -272,17 +277,20 @@ fn change_of_an_operator_waits_for_a_record_that_is_being_stored() {
 fn leader_pauses_between_two_bars_and_begins_none_while_it_stops() {
     let mut rig = Rig::leading(plain);
     let begins_bar = |rig: &mut Rig, id| {
-        assert_eq!(rig.node.holds_back(&Change::one(Demote(NodeId(id)))), Ok(true));
-        !rig.node.inbox.is_empty()
+        assert_eq!(
+            rig.node.belonging.holds_back(&Change::one(Demote(NodeId(id))), &mut talks!(rig.node)),
+            Ok(true)
+        );
+        !rig.node.out.inbox.is_empty()
     };
     assert!(begins_bar(&mut rig, 2));
     rig.step(Event::Wake);
     rig.skip(PAUSE - 1);
     assert!(!begins_bar(&mut rig, 3));
     rig.skip(1);
-    rig.node.phase = Phase::Stopping;
+    rig.node.situation.phase = Phase::Stopping;
     assert!(!begins_bar(&mut rig, 3));
-    rig.node.phase = Phase::Running;
+    rig.node.situation.phase = Phase::Running;
     assert!(begins_bar(&mut rig, 3));
 }
 
@@ -291,13 +299,14 @@ fn permanent_learner_is_not_promoted_until_its_handshake_says_otherwise() {
     let mut rig = Rig::leading(plain);
     let is_refused = |rig: &mut Rig, id| {
         let refusal = Refused::Change(ChangeRefused::PermanentLearner(NodeId(id)));
-        rig.node.holds_back(&Change::one(Promote(NodeId(id)))) == Err(refusal)
+        rig.node.belonging.holds_back(&Change::one(Promote(NodeId(id))), &mut talks!(rig.node))
+            == Err(refusal)
     };
     let mut peer = rig.member(3);
     peer.card.is_learner = true;
     rig.call(&peer);
     for id in 1..2 * MAX_MEMBERS as u64 {
-        rig.node.note_learner(NodeId(100 + id), true);
+        rig.node.belonging.note_learner(NodeId(100 + id), true, lend!(rig.node).scene());
     }
     assert!(is_refused(&mut rig, 101));
     // The table is full, so it forgets the nodes that are no members.
@@ -310,9 +319,9 @@ fn permanent_learner_is_not_promoted_until_its_handshake_says_otherwise() {
 #[test]
 fn follower_is_no_settled_leader() {
     let mut rig = Rig::leading(plain);
-    assert!(rig.node.is_settled_leader());
-    rig.node.role = crate::raft::Role::Follower;
-    assert!(!rig.node.is_settled_leader());
+    assert!(rig.node.belonging.is_settled_leader(rig.node.scene()));
+    rig.node.situation.role = crate::raft::Role::Follower;
+    assert!(!rig.node.belonging.is_settled_leader(rig.node.scene()));
 }
 
 #[test]
@@ -322,7 +331,7 @@ fn leader_closes_the_link_of_a_guest_with_a_seat_so_that_it_can_dial_that_node()
     guest.facts.last += 9;
     let link = rig.call(&guest);
     reserve_seats(&mut rig, &[4]);
-    rig.with(|node, out| node.tend_applicants(out));
+    rig.with(Node::tend_applicants);
     assert_eq!(rig.closed, [link]);
 }
 
@@ -331,7 +340,7 @@ fn leader_with_a_seat_is_not_ready_until_it_has_ended_its_own_repair() {
     let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[1]);
     assert_says(&rig.node.why_not_ready(), "it waits for its vote");
-    rig.with(|node, out| node.tend_applicants(out));
+    rig.with(Node::tend_applicants);
     rig.step(Event::Wake);
     assert_eq!(rig.node.why_not_ready(), None);
 }
@@ -339,21 +348,27 @@ fn leader_with_a_seat_is_not_ready_until_it_has_ended_its_own_repair() {
 #[test]
 fn new_leader_holds_a_removal_back_until_it_knows_the_bars() {
     let mut rig = Rig::leading(plain);
-    rig.node.term += 1;
-    assert_eq!(rig.node.holds_back(&Change::one(Remove(NodeId(3)))), Ok(true));
-    assert!(rig.node.inbox.is_empty());
+    rig.node.situation.term += 1;
+    assert_eq!(
+        rig.node.belonging.holds_back(&Change::one(Remove(NodeId(3))), &mut talks!(rig.node)),
+        Ok(true)
+    );
+    assert!(rig.node.out.inbox.is_empty());
 }
 
 #[test]
 fn repair_pauses_while_the_change_of_an_operator_is_held_back() {
     let mut rig = Rig::leading(plain);
     reserve_seats(&mut rig, &[2]);
-    rig.node.phase = Phase::Stopping;
-    assert_eq!(rig.node.holds_back(&Change::one(Demote(NodeId(3)))), Ok(true));
-    rig.node.phase = Phase::Running;
+    rig.node.situation.phase = Phase::Stopping;
+    assert_eq!(
+        rig.node.belonging.holds_back(&Change::one(Demote(NodeId(3))), &mut talks!(rig.node)),
+        Ok(true)
+    );
+    rig.node.situation.phase = Phase::Running;
     for steps in [0, 1] {
-        rig.with(|node, out| node.tend_applicants(out));
-        assert_eq!(rig.node.inbox.len(), steps);
+        rig.with(Node::tend_applicants);
+        assert_eq!(rig.node.out.inbox.len(), steps);
     }
 }
 

@@ -48,7 +48,7 @@ fn member_of_a_cluster_ends_a_founding_unless_the_directory_is_being_written() {
             rig.call(&rig.founder(3));
         }
         sign(&mut rig);
-        assert_eq!(rig.node.is_outsider(), !is_writing);
+        assert_eq!(rig.node.belonging.is_outsider(rig.node.scene()), !is_writing);
         assert_eq!(rig.count_notes("the cluster exists already"), usize::from(!is_writing));
     }
 }
@@ -58,11 +58,11 @@ fn member_is_an_outsider_while_most_peers_do_not_know_it() {
     let mut rig = Rig::following(plain);
     for (id, is_outsider) in [(2, false), (3, true)] {
         rig.refuse(&rig.member(id), Severity::Stranger(0), None);
-        assert_eq!(rig.node.is_outsider(), is_outsider);
+        assert_eq!(rig.node.belonging.is_outsider(rig.node.scene()), is_outsider);
     }
     assert_says(&rig.node.why_not_ready(), "it is not a member, as far as it knows");
     rig.call(&rig.member(3));
-    assert!(!rig.node.is_outsider());
+    assert!(!rig.node.belonging.is_outsider(rig.node.scene()));
 }
 
 #[test]
@@ -92,7 +92,10 @@ fn refusal_is_logged_only_with_advice_that_fits_this_node() {
         // A card of another cluster keeps the refusal from having any other consequence.
         let card = Card { name: Some("bank".into()), cluster: Some(THEIRS), ..rig.member(2).card };
         rig.notes.clear();
-        rig.with(|node, out| node.refused(&card, (text.into(), severity), None, out));
+        rig.with(|node| {
+            let sequel = node.belonging.refused(&card, (text.into(), severity), None, &mut talks!(node));
+            node.follow(sequel);
+        });
         rig.notes.concat()
     };
     let (stranger, replaced, quoted) =
@@ -117,7 +120,8 @@ fn proof_from_a_newer_build_than_release_0_1_0_halts_a_member_at_once() {
 fn leader_names_the_address_in_its_settings() {
     let mut rig = Rig::leading(plain).restart(move_away, plain);
     rig.call(&rig.member(2));
-    assert_eq!(rig.elected().node.card(NodeId(2)).leader, Some((NodeId(1), "n9".into())));
+    let node = rig.elected().node;
+    assert_eq!(node.belonging.card(NodeId(2), node.scene()).leader, Some((NodeId(1), "n9".into())));
 }
 
 #[test]
@@ -126,8 +130,8 @@ fn address_in_a_card_is_a_hint_only_from_a_peer_that_means_this_node_and_its_clu
     let mut is_taken = |change: fn(&mut Card)| {
         let mut card = Card { address: "new".into(), ..rig.member(3).card };
         change(&mut card);
-        rig.with(|node, out| node.take_hints(&card, out));
-        rig.node.links.knows_address(NodeId(3), &card.address)
+        rig.with(|node| node.belonging.take_hints(&card, &mut talks!(node)));
+        rig.node.network.links.knows_address(NodeId(3), &card.address)
     };
     assert!(!is_taken(|it| it.cluster = None));
     assert!(!is_taken(|it| it.dialled = Some((NodeId(2), "n1".into()))));
@@ -147,7 +151,10 @@ fn follower_names_the_address_of_its_leader_and_not_that_of_an_earlier_node_with
         (earlier.facts.disk, earlier.card.address) = (disk(99), "old".into());
         let link = rig.call(&earlier);
         assert!(rig.refusal(link).is_some());
-        assert_eq!(rig.node.card(NodeId(3)).leader, Some((NodeId(2), named.into())));
+        assert_eq!(
+            rig.node.belonging.card(NodeId(3), rig.node.scene()).leader,
+            Some((NodeId(2), named.into()))
+        );
     }
 }
 
@@ -172,8 +179,8 @@ fn node_that_another_machine_has_replaced_halts_and_names_that_machine() {
 #[test]
 fn follower_names_no_leader_whose_address_it_does_not_know() {
     let mut rig = Rig::following(plain);
-    rig.node.leader = Some(NodeId(9));
-    assert_eq!(rig.node.card(NodeId(3)).leader, None);
+    rig.node.situation.leader = Some(NodeId(9));
+    assert_eq!(rig.node.belonging.card(NodeId(3), rig.node.scene()).leader, None);
 }
 
 #[test]
@@ -195,7 +202,7 @@ fn empty_node_says_whether_it_waits_for_founders_for_an_operator_or_for_its_own_
 #[test]
 fn founder_that_gives_up_dials_its_peers_at_once() {
     let mut rig = Rig::empty(3, plain);
-    rig.with(|node, out| node.give_up_founding(out));
+    rig.with(|node| node.belonging.give_up_founding(&mut talks!(node)));
     rig.step(Event::Wake);
     assert_eq!(rig.dials, [(2, "n2".into()), (3, "n3".into())]);
 }
@@ -203,5 +210,6 @@ fn founder_that_gives_up_dials_its_peers_at_once() {
 #[test]
 fn node_that_has_not_read_its_directory_is_no_outsider() {
     let config = Config::new(NodeId(4), settings(3).founders, disk(4), 42);
-    assert!(!Node::<Tape>::blank(config, Now::new(0, 0)).is_outsider());
+    let node = Node::<Tape>::unstarted(config, Now::new(0, 0));
+    assert!(!node.belonging.is_outsider(node.scene()));
 }

@@ -93,7 +93,7 @@ fn move_away(config: &mut Config) {
 
 /// Passes `application` to the node. A step that this begins runs when the node is next stepped.
 fn consider(rig: &mut Rig, application: &Application) -> Decision {
-    rig.with(|node, out| node.consider(application, out))
+    rig.with(|node| node.belonging.consider(application, &mut talks!(node)))
 }
 
 /// Asks the leader to store a record in the catalog, and returns whether it has done so at once.

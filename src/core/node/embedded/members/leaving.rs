@@ -50,7 +50,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// Returns whether this node has ended because it has left its cluster, or was removed.
     #[doc(hidden)]
     pub const fn is_removed(&self) -> bool {
-        self.node.belonging.is_removed
+        self.node.belonging.is_removed()
     }
 
     pub(in crate::node::embedded) fn has_left(&self) -> bool {
@@ -62,7 +62,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let result = if self.is_removed() { Ok(Outcome::Reconfigured(self.applied())) } else { Err(error) };
         let Leaving { callers, .. } = core::mem::replace(&mut self.members.leaving, Leaving::new());
         self.early.extend(callers.into_iter().map(|tag| Action::Done { tag, result: result.clone() }));
-        self.node.belonging.standing.set_leaving(false);
+        self.node.belonging.set_leaving(false);
         if self.stage == Stage::Leaving {
             self.stage = Stage::Serving;
         }
@@ -72,20 +72,20 @@ impl<S: StateMachine, T> Embedded<S, T> {
     /// time of the next look.
     pub(super) fn tend_leaving(&mut self) -> Option<Micros> {
         if self.stage != Stage::Leaving {
-            self.node.belonging.standing.set_leaving(false);
+            self.node.belonging.set_leaving(false);
             return None;
         }
         let (now, patience) = (self.now.mono, self.finishing_time());
         let waited = now - *self.members.leaving.since.get_or_insert(now);
         if !self.members.leaving.has_applied && (!self.has_calls() || waited >= patience) {
             self.members.leaving.has_applied = true;
-            self.node.belonging.applying.restart();
+            self.node.belonging.apply_anew();
         }
         // A node that starts over in a repair forgets that it leaves, so this is repeated.
         let has_applied = self.members.leaving.has_applied;
-        self.node.belonging.standing.set_leaving(has_applied);
+        self.node.belonging.set_leaving(has_applied);
         let is_late = waited >= self.call_timeout;
-        let error = match self.node.belonging.applying.refusal.filter(|_| has_applied) {
+        let error = match self.node.belonging.last_refusal().filter(|_| has_applied) {
             // A new leader needs a moment to hear from its followers.
             Some(why @ Refused::Change(ChangeRefused::CouldNotCommit { .. })) if waited > 2 * patience => {
                 CallError::Refused(why)

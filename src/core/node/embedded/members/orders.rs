@@ -17,6 +17,7 @@ use crate::codec::card::Enclosure;
 use crate::codec::letter::{Content, Order, Receipt};
 use crate::codec::peer::{MAX_HEADER, PeerMessage};
 use crate::node::LinkId;
+use crate::node::belonging::has_seat;
 use crate::node::embedded::{Action, Embedded, Stage, refusal};
 use crate::raft::{
     Change, ChangeRefused, DEFAULT_PRIORITY, Member, MemberChange, NodeId, Priority, Term, TransferFailed,
@@ -194,10 +195,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn advance_order(&mut self, open: &mut OpenOrder<T>) -> Option<Receipt> {
         let (now, node) = (self.now.mono, &self.node);
         let deadline = *open.deadline.get_or_insert(now.saturating_add(self.call_timeout));
-        let is_lost =
-            |link| node.links.peer_of(link).is_none() || (node.term != open.term && node.leader().is_some());
-        let is_overdue = deadline.saturating_add(node.config.raft.election_timeout) <= now;
-        let is_deposed = !node.leads() || node.term != open.term;
+        let is_lost = |link| {
+            node.network.links.peer_of(link).is_none()
+                || (node.situation.term != open.term && node.leader().is_some())
+        };
+        let is_overdue = deadline.saturating_add(node.situation.config.raft.election_timeout) <= now;
+        let is_deposed = !node.leads() || node.situation.term != open.term;
         match open.progress {
             Progress::Sent(_, link) if is_overdue || link.is_some_and(is_lost) => {
                 self.conclude(open, Receipt::Undetermined)
@@ -223,13 +226,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     fn attempt_order(&mut self, open: &mut OpenOrder<T>, deadline: Micros) -> Result<(), Refused> {
-        let (leader, term) = (self.node.leader().ok_or(Refused::NoLeader)?, self.node.term);
+        let (leader, term) = (self.node.leader().ok_or(Refused::NoLeader)?, self.node.situation.term);
         if let Order::Priority(id, priority) = open.order {
             return self.attempt_priority(open, (id, priority), deadline);
         }
         if !self.node.leads() {
-            let route = self.node.links.route_to(leader).ok_or(Refused::NoLeader)?;
-            if !self.node.config.forward {
+            let route = self.node.network.links.route_to(leader).ok_or(Refused::NoLeader)?;
+            if !self.node.situation.config.forward {
                 return Err(Refused::NotLeader(leader));
             }
             let (id, timeout) = (self.next_number(), deadline - self.now.mono);
@@ -246,7 +249,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Order::Change(change) => {
                 // A repair has taken the node out for a moment. The attempt ends that repair, and so has an effect.
                 open.is_in_doubt |=
-                    matches!(*change.steps, [MemberChange::Remove(id)] if self.node.has_seat(id));
+                    matches!(*change.steps, [MemberChange::Remove(id)] if has_seat(id, self.node.scene()));
                 Request::Reconfigure(change)
             }
             Order::Transfer(to) => Request::Transfer(to),
@@ -271,7 +274,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         }
         let (node, is_default) = (&self.node, priority == DEFAULT_PRIORITY);
         // The default needs no record, so it also clears the priority of a node that has left.
-        if !(is_default || node.roster.configuration.members.contains_key(&id) || node.has_seat(id)) {
+        if !(is_default
+            || node.network.roster().configuration.members.contains_key(&id)
+            || has_seat(id, node.scene()))
+        {
             return Err(Refused::Change(ChangeRefused::NotMember(id)));
         }
         let value = if is_default { String::new() } else { format!("{priority}") };
@@ -300,7 +306,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 open.refusal = why;
                 match why {
                     Refused::NotLeader(named) => {
-                        was_sent && open.term != self.node.term || Some(named) != self.node.leader()
+                        was_sent && open.term != self.node.situation.term || Some(named) != self.node.leader()
                     }
                     Refused::Change(why) => why.is_temporary(),
                     Refused::Transfer(TransferFailed::UnderWay(_)) => open.is_in_doubt,
@@ -339,13 +345,13 @@ impl<S: StateMachine, T> Embedded<S, T> {
         };
         let is_done = match (&open.order, open.steps(), open.refusal) {
             (Order::Transfer(to), ..) => {
-                let has_moved = to.map_or(node.term > open.term, |to| node.leader() == Some(to));
+                let has_moved = to.map_or(node.situation.term > open.term, |to| node.leader() == Some(to));
                 return has_moved.then_some(Receipt::Transferred);
             }
             (Order::Raise(_), _, Refused::Raise(RaiseRefused::Newest(version))) => {
                 return Some(Receipt::Raised(version));
             }
-            (_, [Step::Remove(id)], _) if *id == node.config.raft.id => {
+            (_, [Step::Remove(id)], _) if *id == node.situation.config.raft.id => {
                 raft.was_removed() || self.is_removed()
             }
             (Order::AddLearner { address, .. }, _, Refused::Change(Is::AlreadyMember(id))) => {
@@ -365,8 +371,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     /// Asks the node at `address` for its disk, and returns the reason why it cannot be added now.
     fn greet(&mut self, id: NodeId, address: String) -> Refused {
-        if self.node.roster.configuration.members.contains_key(&id) {
-            let is_certain = self.node.is_settled_leader();
+        if self.node.network.roster().configuration.members.contains_key(&id) {
+            let is_certain = self.node.belonging.is_settled_leader(self.node.scene());
             return if is_certain {
                 Refused::Change(ChangeRefused::AlreadyMember(id))
             } else {
@@ -374,7 +380,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
             };
         }
         if let Some(facts) = self.node.facts() {
-            let enclosure = Enclosure { card: self.node.card(id), application: None, decision: None };
+            let enclosure = Enclosure {
+                card: self.node.belonging.card(id, self.node.scene()),
+                application: None,
+                decision: None,
+            };
             let hello = self.node.seal_handshake(&PeerMessage::Hello(facts), &enclosure);
             self.probe(id, address, hello);
         }

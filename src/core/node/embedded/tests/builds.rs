@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::RUNNING;
 use super::*;
+use crate::node::Belonging;
 use crate::replica::{Context, Eviction, ReplicaRestorer, Restorer};
 use crate::storage::{BackupReader, DiskOp, DiskReply, FileName};
 use crate::typed::{Model, Typed, decode_reply, encode_checked};
@@ -272,12 +273,18 @@ fn each_of_several_readers_is_admitted_in_its_turn() {
 fn gate_closes_while_the_node_stores_a_verdict_or_the_evidence_of_a_rollback() {
     for is_rolled_back in [false, true] {
         let (mut hosts, notes) = sharing(false);
-        let (node, out) = (&mut hosts[1].node, &mut node::Actions::new());
+        let node = &mut hosts[1].node;
         if is_rolled_back {
-            let (disk, promise) = (node.identity.unwrap().disk, crate::raft::Promise::of_log(99));
-            node.check_promise(NodeId(2), (crate::raft::DiskId(2), 1), disk, promise, out);
+            let (disk, promise) = (node.situation.identity.unwrap().disk, crate::raft::Promise::of_log(99));
+            node.promises.check_promise(
+                NodeId(2),
+                (crate::raft::DiskId(2), 1),
+                disk,
+                promise,
+                &mut lend!(node),
+            );
         } else {
-            node.condemn(FileName::Diverged { index: 1 }, out);
+            node.out.condemn(FileName::Diverged { index: 1 });
         }
         hosts[1].tend_gate();
         assert_eq!(notes.lock().unwrap().join(", "), "open 1, close");
@@ -291,7 +298,7 @@ fn another_program_is_kept_apart_unless_both_nodes_are_members() {
     card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
     for (id, cluster, is_apart) in [(1, None, true), (2, Some(7), true), (1, Some(7), false)] {
         card.cluster = cluster;
-        assert_eq!(hosts[id].node.other_program(&card).is_some(), is_apart);
+        assert_eq!(hosts[id].node.belonging.other_program(&card, hosts[id].node.scene()).is_some(), is_apart);
     }
 }
 
@@ -316,9 +323,13 @@ fn answer_of_another_program_counts_as_silence() {
     hosts.run_for(0);
     card.program = crate::replica::Outline::new(&["Sell"], &["stock"]);
     let node = &mut hosts[2].node;
-    node.give_up_founding(&mut node::Actions::new());
-    node.meet(&card, Some(&address(1)), &mut node::Actions::new());
-    assert_ne!(node.card(NodeId(1)).program, crate::replica::Outline::default());
-    assert!(node.obstacle().starts_with("no member has answered"), "{}", node.obstacle());
+    node.tell_belonging(Belonging::give_up_founding);
+    node.tell_belonging(|it, talks| it.hear(&card, Some(&address(1)), talks));
+    assert_ne!(node.belonging.card(NodeId(1), node.scene()).program, crate::replica::Outline::default());
+    assert!(
+        node.belonging.obstacle(&node.situation).starts_with("no member has answered"),
+        "{}",
+        node.belonging.obstacle(&node.situation)
+    );
     assert!(node.warnings().concat().contains("node 1 runs another program"));
 }

@@ -2,7 +2,7 @@
 
 use super::health::{changed, reported};
 use super::*;
-use crate::node::{Actions, Diagnosis, Obstacle, Phase, RepairReport, Vitals};
+use crate::node::{Diagnosis, Obstacle, Phase, RepairReport, Vitals};
 
 #[test]
 fn peer_is_silent_from_two_missed_reports_on() {
@@ -74,15 +74,15 @@ fn half_of_the_voters_are_too_few_but_only_a_full_disk_is_blamed() {
 }
 
 fn report(node: &mut Node<Tape>) -> Vec<PeerMessage> {
-    let mut out = Actions::new();
-    node.report_vitals(Box::default(), &mut out);
-    messages(out)
+    node.take_actions();
+    node.report_vitals(Box::default());
+    messages(node.take_actions())
 }
 
 #[test]
 fn node_whose_files_are_missing_must_not_stop() {
     let machine = &mut Hosts::of(1)[1];
-    machine.node.space.lacks_directory = true;
+    machine.node.files.set_lacks_directory(true);
     report(&mut machine.node);
     assert_eq!(machine.health().needed.unwrap(), "its files are missing");
 }
@@ -91,7 +91,7 @@ fn node_whose_files_are_missing_must_not_stop() {
 fn unanswered_ping_is_repeated_after_ten_seconds() {
     let node = &mut Hosts::of(2)[1].node;
     let pings = [0, 9_999_999, 1].map(|time| {
-        node.now.mono += time;
+        node.situation.now.mono += time;
         report(node).iter().any(|it| matches!(it, PeerMessage::Ping(_)))
     });
     assert_eq!(pings, [true, false, true]);
@@ -108,7 +108,11 @@ fn stall_of_a_process_is_an_incident_and_so_is_the_beginning_of_a_stall_of_its_d
         (0, 0, 900_000, None),
     ] {
         let before = node.reports().incidents.len();
-        node.take_vitals(NodeId(2), Vitals { stall_us, cpu_us, sync_us, ..Vitals::default() });
+        node.watch.take_vitals(
+            NodeId(2),
+            Vitals { stall_us, cpu_us, sync_us, ..Vitals::default() },
+            &mut lend!(node),
+        );
         let all = &node.reports().incidents;
         assert_eq!((all.len() > before).then(|| all[0].1.as_str()), incident);
     }
@@ -192,36 +196,36 @@ fn reports_of_a_peer_end_with_its_connection() {
 fn own_stall_does_not_count_as_the_silence_of_a_peer() {
     let node = &mut Hosts::of(2)[1].node;
     for (stall, unheard) in [(0, vec![NodeId(2)]), (2_000_000, vec![])] {
-        node.now.mono += 2_000_000;
-        node.watch.stall = stall;
+        node.situation.now.mono += 2_000_000;
+        node.watch.note_stall(stall);
         assert_eq!(own_report(node).unheard, unheard);
     }
 }
 
 #[test]
 fn peers_hear_at_once_of_a_stop_and_the_own_report_at_once_of_damage() {
-    let (node, mut out) = (&mut Hosts::of(2)[1].node, Actions::new());
+    let node = &mut Hosts::of(2)[1].node;
     let healthy = own_report(node);
     assert!(!healthy.is_unready && !healthy.lacks_memory);
     node.watch.note_damage(NodeId(1), "vote".into());
-    node.report_stop(&mut out);
+    node.watch.report_stop(&mut lend!(node));
     let last = Vitals { is_unready: true, damaged_files: vec!["vote".into()], ..healthy };
-    assert_eq!(messages(out), [PeerMessage::Vitals(last.into())]);
-    node.space.is_full = true;
+    assert_eq!(messages(node.take_actions()), [PeerMessage::Vitals(last.into())]);
+    node.files.set_full();
     assert!(own_report(node).is_unready);
 }
 
 #[test]
 fn reports_of_peers_are_ignored_until_the_first_own_report() {
-    let mut node = Node::<Tape>::blank(founder(1, 2).node, Now::new(0, 0));
-    node.take_vitals(NodeId(2), Vitals::default());
+    let mut node = Node::<Tape>::unstarted(founder(1, 2).node, Now::new(0, 0));
+    node.watch.take_vitals(NodeId(2), Vitals::default(), &mut lend!(node));
     assert!(node.reports().vitals.is_empty());
 }
 
 #[test]
 fn each_election_is_an_incident_with_its_likely_cause() {
     let node = &mut Hosts::of(2)[1].node;
-    node.watch.handed_over_in = 14;
+    node.watch.note_handover(14);
     for (leader, term, cause) in [
         (2, 10, "node 1 had lost its majority"),
         (2, 11, "node 2 had lost its majority"),
@@ -230,15 +234,15 @@ fn each_election_is_an_incident_with_its_likely_cause() {
         (1, 14, "node 2 handed over"),
     ] {
         let before = node.reports().incidents.len();
-        node.note_election(NodeId(leader), term);
-        node.note_election(NodeId(leader), term);
+        node.watch.note_election(NodeId(leader), term, lend!(node).scene());
+        node.watch.note_election(NodeId(leader), term, lend!(node).scene());
         let all = &node.reports().incidents;
         assert_eq!(
             (all.len(), &all[0].1),
             (before + 1, &format!("node {leader} leads in term {term}: {cause}"))
         );
     }
-    (20..60).for_each(|term| node.note_election(NodeId(1), term));
+    (20..60).for_each(|term| node.watch.note_election(NodeId(1), term, lend!(node).scene()));
     assert_eq!(node.reports().incidents.len(), 32);
 }
 
@@ -247,9 +251,13 @@ fn only_the_headroom_of_a_peer_that_is_heard_limits_a_write() {
     for (id, silence, tape) in [(2, 0, "refused,"), (2, 1_900_000, "take 2,"), (1, 0, "take 2,")] {
         let mut hosts = Hosts::of(2);
         let node = &mut hosts[1].node;
-        node.take_vitals(NodeId(id), Vitals { headroom: Some((1 << 20, 0)), ..Vitals::default() });
+        node.watch.take_vitals(
+            NodeId(id),
+            Vitals { headroom: Some((1 << 20, 0)), ..Vitals::default() },
+            &mut lend!(node),
+        );
         if silence > 0 {
-            node.now.mono += silence;
+            node.situation.now.mono += silence;
             report(node);
         }
         hosts.now += silence;
@@ -261,21 +269,21 @@ fn only_the_headroom_of_a_peer_that_is_heard_limits_a_write() {
 #[test]
 fn node_that_drains_reports_that_it_is_not_ready() {
     let node = &mut Hosts::of(1)[1].node;
-    node.draining.get_or_insert_default();
+    node.shutdown.drain();
     assert!(own_report(node).is_unready);
 }
 
 #[test]
 fn report_has_the_position_and_the_troubles_of_its_node() {
     let node = &mut Hosts::of(1)[1].node;
-    node.space.lacks_descriptors = true;
-    node.config.max_sessions = 0;
-    node.watch.stall = 7;
-    node.memory_budget.pressure = crate::budget::Pressure::Critical;
+    node.files.set_lacks_descriptors(true);
+    node.situation.config.max_sessions = 0;
+    node.watch.note_stall(7);
+    node.situation.memory_budget.pressure = crate::budget::Pressure::Critical;
     let (report, last) = (own_report(node), node.replica().unwrap().applied());
     assert_eq!((report.term, report.leader), (last.term, Some(NodeId(1))));
     assert_eq!((report.last, report.applied), (last.index, last.index));
-    assert_eq!((report.version, report.stall_us, node.watch.stall), (node.version().cluster, 7, 0));
+    assert_eq!((report.version, report.stall_us, node.watch.stall()), (node.version().cluster, 7, 0));
     assert!(report.is_unready && report.ailment.unwrap().starts_with("cannot open a file"));
     assert!(report.warnings.concat().contains("no client can open another"));
     assert!(report.lacks_memory && node.reports().first_leader_at.is_some());
@@ -286,9 +294,9 @@ fn report_has_the_shorter_of_the_last_two_round_trips() {
     let node = &mut Hosts::of(2)[1].node;
     for time in [5, 9, 7] {
         let Some(&PeerMessage::Ping(number)) = report(node).first() else { panic!("no ping is sent") };
-        node.now.mono += time;
-        node.take_pong(NodeId(2), number);
-        assert_eq!(node.reports().heard_at[&NodeId(2)], node.now.mono);
+        node.situation.now.mono += time;
+        node.watch.take_pong(NodeId(2), number, &node.situation);
+        assert_eq!(node.reports().heard_at[&NodeId(2)], node.situation.now.mono);
     }
     assert_eq!(own_report(node).round_trips_us, [(NodeId(2), 7)].into());
 }
@@ -319,8 +327,8 @@ fn new_peer_that_never_answers_is_silent_until_its_first_report() {
     let node = &mut Hosts::of(2)[1].node;
     node.watch.forget(NodeId(2));
     report(node);
-    node.now.mono += 2_000_000;
+    node.situation.now.mono += 2_000_000;
     assert_eq!(own_report(node).unheard, [NodeId(2)]);
-    node.take_vitals(NodeId(2), Vitals::default());
+    node.watch.take_vitals(NodeId(2), Vitals::default(), &mut lend!(node));
     assert_eq!(own_report(node).unheard, []);
 }

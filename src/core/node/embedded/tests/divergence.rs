@@ -5,7 +5,6 @@ use super::health::Database;
 use super::*;
 use crate::codec::letter::{Claim, Content};
 use crate::node::Actions;
-use crate::node::files::checkups::Checkups;
 use crate::node::files::job::Work;
 use crate::raft::LogIndex;
 use crate::replica::{Fingerprint, Range, Recheck, Sample};
@@ -24,7 +23,7 @@ fn written() -> (Sums, LogIndex) {
 
 fn claim(node: &mut SumNode, id: u64, index: LogIndex, content: u64) {
     let claim = Claim { fingerprint: Fingerprint::of_content(content, 0), ..Claim::default() };
-    node.fingerprint_claimed(NodeId(id), index, claim, &mut Actions::new());
+    node.divergence.fingerprint_claimed(NodeId(id), index, claim, &mut lend!(node));
 }
 
 /// Lets the states of the nodes 1 and 2 be compared at `index`.
@@ -35,11 +34,11 @@ fn compare(node: &mut SumNode, index: LogIndex, agree: bool) {
 
 /// Lets node 2 claim other replies for the entry at `index`.
 fn contradict_reply(node: &mut SumNode, index: LogIndex) {
-    node.replies_claimed(NodeId(2), (index - 1, index), 7, &mut Actions::new());
+    node.divergence.replies_claimed(NodeId(2), (index - 1, index), 7, &mut lend!(node));
 }
 
 fn differences<S: StateMachine>(node: &Node<S>) -> String {
-    node.differences().collect()
+    node.divergence.differences(node.scene()).collect()
 }
 
 fn letters(out: Actions<Typed<Sum>>) -> Vec<Content> {
@@ -65,11 +64,11 @@ fn alignment_ends_the_differences_before_its_index_whenever_they_are_reported() 
         node.divergence = Default::default();
         claim(node, 1, 100, 1);
         if is_late {
-            node.forget_differences(100, &mut Actions::new());
+            node.divergence.forget_differences(100, &mut lend!(node));
             compare(node, index, false);
         } else {
             compare(node, index, false);
-            node.forget_differences(100, &mut Actions::new());
+            node.divergence.forget_differences(100, &mut lend!(node));
         }
         assert_eq!(node.divergence.lasting().len(), usize::from(index >= 100), "{index} {is_late}");
     }
@@ -78,10 +77,13 @@ fn alignment_ends_the_differences_before_its_index_whenever_they_are_reported() 
 #[test]
 fn leader_announces_an_alignment_and_forgets_what_it_has_not_hashed_since() {
     let (mut hosts, index) = written();
-    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    let node = &mut hosts[1].node;
     node.divergence.recall(&[(NodeId(2), index)]);
-    node.announce_alignment(&mut out);
-    assert_eq!((letters(out), differences(node)), (vec![Content::Aligned(index)], String::new()));
+    node.divergence.announce_alignment(&mut lend!(node));
+    assert_eq!(
+        (letters(node.take_actions()), differences(node)),
+        (vec![Content::Aligned(index)], String::new())
+    );
 }
 
 #[test]
@@ -89,12 +91,12 @@ fn replies_count_only_for_entries_after_an_alignment() {
     let (mut hosts, index) = written();
     hosts[1].node.divergence.give_up_fingerprints();
     let node = &mut hosts[1].node;
-    node.forget_differences(index - 1, &mut Actions::new());
+    node.divergence.forget_differences(index - 1, &mut lend!(node));
     contradict_reply(node, index);
     assert!(differences(node).starts_with("differs from node 2 in its replies"));
     assert_eq!(node.divergence.lasting(), []);
     claim(node, 1, index, 1);
-    node.forget_differences(index, &mut Actions::new());
+    node.divergence.forget_differences(index, &mut lend!(node));
     contradict_reply(node, index);
     assert_eq!(differences(node), "");
 }
@@ -102,16 +104,19 @@ fn replies_count_only_for_entries_after_an_alignment() {
 #[test]
 fn other_replies_start_a_comparison_of_states_and_stop_nothing() {
     let (mut hosts, index) = written();
-    let (node, mut out) = (&mut hosts[1].node, Actions::new());
-    node.replies_claimed(NodeId(2), (index - 1, index), 7, &mut out);
-    assert_eq!((letters(out), differences(node)), (vec![Content::Compare(index)], String::new()));
+    let node = &mut hosts[1].node;
+    node.divergence.replies_claimed(NodeId(2), (index - 1, index), 7, &mut lend!(node));
+    assert_eq!(
+        (letters(node.take_actions()), differences(node)),
+        (vec![Content::Compare(index)], String::new())
+    );
 }
 
 #[test]
 fn other_replies_of_a_database_without_fingerprints_outlast_a_restart() {
     let (mut hosts, index) = written();
     let node = &mut hosts[1].node;
-    node.disk.copies = Some(Box::default());
+    node.pretend_database(None);
     contradict_reply(node, index);
     assert_eq!(node.divergence.lasting(), [(NodeId(2), index)]);
     assert!(differences(node).starts_with("differs from node 2 in its replies"));
@@ -132,7 +137,8 @@ fn fingerprints_are_kept_for_eight_indexes() {
 /// Lets node 1 take a view of its state, and returns that as a sample of an older index.
 fn sample(hosts: &mut Sums) -> Sample {
     let (now, index) = (hosts.clock(), hosts[1].applied());
-    hosts[1].node.fingerprint_at(index, &mut Actions::new());
+    let node = &mut hosts[1].node;
+    node.divergence.fingerprint_at(index, &mut lend!(node));
     for _ in 0..3 {
         for action in hosts[1].step(now) {
             if let Action::Run(task) = action {
@@ -164,18 +170,21 @@ fn leader_rests_between_two_comparisons_in_proportion_to_their_cost() {
         let node = &mut hosts[1].node;
         node.divergence = Default::default();
         if has_database {
-            node.disk.copies = Some(Box::default());
-            node.checkups = Some(Checkups::of(Arc::new(Database::default())));
+            node.pretend_database(Some(Arc::new(Database::default())));
         }
         sample.fingerprint = cost.map(|it| Fingerprint::of_content(1, it * 1_000));
-        node.sample_hashed(&sample, &mut Actions::new());
+        node.divergence.sample_hashed(&sample, &mut lend!(node));
         node.divergence.peer_connected(NodeId(2), has_restarted);
         for (time, expected) in [(rest - 1, vec![]), (1, vec![Content::Compare(index)])] {
-            let mut out = Actions::new();
-            node.now.mono += time;
-            node.timers.is_replica_due = false;
-            node.ask_for_fingerprints(&mut out);
-            assert_eq!((node.timers.is_replica_due, letters(out)), (time == 1, expected), "{rest}");
+            node.take_actions();
+            node.situation.now.mono += time;
+            node.out.is_replica_due = false;
+            node.divergence.ask_for_fingerprints(&mut lend!(node));
+            assert_eq!(
+                (node.out.is_replica_due, letters(node.take_actions())),
+                (time == 1, expected),
+                "{rest}"
+            );
         }
     }
 }
@@ -183,11 +192,11 @@ fn leader_rests_between_two_comparisons_in_proportion_to_their_cost() {
 #[test]
 fn node_without_fingerprints_takes_no_sample_and_names_its_digest() {
     let mut hosts = Hosts::of(2);
-    let (index, mut out) = (hosts[1].applied(), Actions::new());
+    let index = hosts[1].applied();
     let node = &mut hosts[1].node;
-    node.fingerprint_at(index, &mut out);
-    assert!(!node.timers.is_replica_due);
-    node.digest_claimed(NodeId(2), index, 7, &mut out);
+    node.divergence.fingerprint_at(index, &mut lend!(node));
+    assert!(!node.out.is_replica_due);
+    node.divergence.digest_claimed(NodeId(2), index, 7, &mut lend!(node));
     assert!(differences(node).starts_with("differs from node 2 in the digest"));
 }
 
@@ -197,15 +206,15 @@ fn housekeeping_adds_the_latest_replies_to_the_results_for_a_replay() {
     let results = |node: &SumNode| node.replica().unwrap().recheck.results().clone();
     let node = &mut hosts[1].node;
     let before = results(node);
-    node.housekeep_builds(&mut Actions::new());
+    node.housekeep_builds();
     assert_ne!(results(node), before);
 }
 
 /// Runs the housekeeping of the comparisons, and returns the claims that it sends.
 fn housekeep<S: StateMachine>(node: &mut Node<S>) -> Vec<PeerMessage> {
-    let mut out = Actions::new();
-    node.housekeep_comparisons(&mut out);
-    messages(out)
+    node.take_actions();
+    node.divergence.housekeep_comparisons(&mut lend!(node));
+    messages(node.take_actions())
 }
 
 #[test]
@@ -239,21 +248,22 @@ fn claims_about_the_next_entry_are_answered_as_soon_as_it_is_applied() {
     let (mut hosts, index) = written();
     hosts[1].node.divergence.give_up_fingerprints();
     contradict_reply(&mut hosts[1].node, index + 1);
-    hosts[1].node.digest_claimed(NodeId(2), index + 1, 7, &mut Actions::new());
-    assert_eq!(hosts[1].node.counters.disagreements, 0);
+    let node = &mut hosts[1].node;
+    node.divergence.digest_claimed(NodeId(2), index + 1, 7, &mut lend!(node));
+    assert_eq!(hosts[1].node.out.counters.disagreements, 0);
     assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
-    assert_eq!(hosts[1].node.counters.disagreements, 2);
+    assert_eq!(hosts[1].node.out.counters.disagreements, 2);
 }
 
 #[test]
 fn digest_of_a_peer_that_is_gone_does_not_help_to_halt_a_node() {
     let mut hosts = Hosts::of(3);
     let (index, node) = (hosts[1].applied(), &mut hosts[1].node);
-    node.digest_claimed(NodeId(2), index, 7, &mut Actions::new());
+    node.divergence.digest_claimed(NodeId(2), index, 7, &mut lend!(node));
     node.divergence.peer_lost(NodeId(2));
     for (peer, is_condemned) in [(3, false), (2, true)] {
-        node.digest_claimed(NodeId(peer), index, 7, &mut Actions::new());
-        assert_eq!(node.verdict.is_some(), is_condemned);
+        node.divergence.digest_claimed(NodeId(peer), index, 7, &mut lend!(node));
+        assert_eq!(node.out.verdict().is_some(), is_condemned);
     }
 }
 
@@ -263,21 +273,21 @@ fn difference_from_a_former_member_is_forgotten() {
     node.divergence.recall(&[(NodeId(2), 5), (NodeId(9), 5)]);
     housekeep(node);
     assert_eq!(node.divergence.lasting(), [(NodeId(2), 5)]);
-    node.digest_claimed(NodeId(9), node.replica().unwrap().applied().index, 7, &mut Actions::new());
+    node.divergence.digest_claimed(NodeId(9), node.replica().unwrap().applied().index, 7, &mut lend!(node));
     assert!(!differences(node).contains("node 9"));
 }
 
 fn ask(node: &mut SumNode) -> Vec<Content> {
-    let mut out = Actions::new();
-    node.ask_for_fingerprints(&mut out);
-    letters(out)
+    node.take_actions();
+    node.divergence.ask_for_fingerprints(&mut lend!(node));
+    letters(node.take_actions())
 }
 
 #[test]
 fn only_the_leader_asks_for_fingerprints_and_only_while_it_lacks_any() {
     let (mut hosts, index) = written();
     assert_eq!(ask(&mut hosts[2].node), []);
-    let (node, mut out) = (&mut hosts[1].node, Actions::new());
+    let node = &mut hosts[1].node;
     compare(node, index, true);
     assert_eq!(ask(node), []);
     node.divergence.peer_lost(NodeId(2));
@@ -289,8 +299,9 @@ fn only_the_leader_asks_for_fingerprints_and_only_while_it_lacks_any() {
         was_repaired: false,
     };
     assert_eq!(ask(node), [Content::Compare(index), own.clone()]);
-    node.repeat_fingerprint(&mut out);
-    assert_eq!(letters(out), [own]);
+    node.take_actions();
+    node.divergence.repeat_fingerprint(&mut lend!(node));
+    assert_eq!(letters(node.take_actions()), [own]);
 }
 
 /// Makes `node` await the replay of the index 100, at which its state had the fingerprint 0.
@@ -309,9 +320,12 @@ fn node_is_not_ready_until_it_has_compared_its_replay_and_logs_a_change_once() {
     assert_eq!(node.why_not_ready().unwrap(), "it compares its state with that from before its restart");
     await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
     for warnings in [1, 0] {
-        let mut out = Actions::new();
-        node.store_results(&mut out);
-        assert_eq!(out.iter().filter(|it| matches!(it, node::Action::Warn(_))).count(), warnings);
+        node.take_actions();
+        node.divergence.store_results(&mut lend!(node));
+        assert_eq!(
+            node.take_actions().iter().filter(|it| matches!(it, node::Action::Warn(_))).count(),
+            warnings
+        );
     }
 }
 
@@ -323,15 +337,15 @@ fn changed_replay_is_accepted_once_a_majority_of_unchanged_peers_has_the_same_la
     {
         await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
         compare(node, index, true);
-        assert!(node.changed_replay().is_some());
+        assert!(node.divergence.changed_replay(node.scene()).is_some());
         let claim = (Fingerprint::of_content(content, 0), has_changed);
-        node.fingerprint_claimed(
+        node.divergence.fingerprint_claimed(
             NodeId(3),
             index,
             Claim { fingerprint: claim.0, has_changed: claim.1, ..Claim::default() },
-            &mut Actions::new(),
+            &mut lend!(node),
         );
-        assert_eq!(node.changed_replay().is_none(), is_accepted, "{index}");
+        assert_eq!(node.divergence.changed_replay(node.scene()).is_none(), is_accepted, "{index}");
     }
 }
 
@@ -352,8 +366,8 @@ fn file_of_results_is_created_again_after_it_was_deleted() {
 fn leader_asks_for_no_fingerprints_while_it_stops_cannot_hash_or_holds_a_copy() {
     let obstacles: [fn(&mut Sums); 4] = [
         |_| {},
-        |it| it[1].node.phase = node::Phase::Stopping,
-        |it| it[1].node.disk.copies = Some(Box::default()),
+        |it| it[1].node.situation.phase = node::Phase::Stopping,
+        |it| it[1].node.pretend_database(None),
         |it| _ = sample(it),
     ];
     let asks = obstacles.map(|obstacle| {
@@ -372,7 +386,7 @@ fn leader_repeats_its_question_without_a_rest_if_it_has_its_own_fingerprint() {
     sample.index = index;
     sample.pause = 1_000_000_000;
     let node = &mut hosts[1].node;
-    node.sample_hashed(&sample, &mut Actions::new());
+    node.divergence.sample_hashed(&sample, &mut lend!(node));
     assert_eq!(ask(node).first(), Some(&Content::Compare(index)));
     assert!(!node.replica().unwrap().has_copy());
 }
@@ -382,12 +396,12 @@ fn database_that_has_given_up_its_fingerprint_takes_no_sample_for_a_peer_either(
     let (mut hosts, index) = written();
     let sample = sample(&mut hosts);
     let node = &mut hosts[1].node;
-    node.disk.copies = Some(Box::default());
-    node.checkups = Some(Checkups::of(Arc::new(Database::default())));
-    node.sample_hashed(&sample, &mut Actions::new());
-    node.timers.is_replica_due = false;
-    node.fingerprint_at(index, &mut Actions::new());
-    assert!(!node.timers.is_replica_due);
+    node.pretend_database(None);
+    node.pretend_database(Some(Arc::new(Database::default())));
+    node.divergence.sample_hashed(&sample, &mut lend!(node));
+    node.out.is_replica_due = false;
+    node.divergence.fingerprint_at(index, &mut lend!(node));
+    assert!(!node.out.is_replica_due);
 }
 
 #[test]
@@ -396,13 +410,13 @@ fn results_are_written_one_at_a_time_and_again_after_a_failure() {
     for (index, has_failed, expected) in
         [(5, false, (1, 0)), (6, false, (0, 0)), (6, true, (1, 1)), (6, true, (1, 0))]
     {
-        let mut out = Actions::new();
+        node.take_actions();
         if has_failed {
-            node.results_written(Err(DiskError::Io(None, 5)), &mut out);
+            node.divergence.results_written(Err(DiskError::Io(None, 5)), &mut lend!(node));
         }
         node.divergence.recall(&[(NodeId(2), index)]);
-        node.store_results(&mut out);
-        assert_eq!(jobs_and_warnings(&out), expected);
+        node.divergence.store_results(&mut lend!(node));
+        assert_eq!(jobs_and_warnings(&node.take_actions()), expected);
     }
 }
 
@@ -417,7 +431,7 @@ fn results_get_ever_newer_generations_even_after_a_restart() {
         assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
         hosts.run_for(1_000_000);
         let file = ReadResults(hosts.disk(1).bytes(FileName::Results).into());
-        let (generation, _) = file.newest(&hosts[1].node.identity.unwrap()).unwrap();
+        let (generation, _) = file.newest(&hosts[1].node.situation.identity.unwrap()).unwrap();
         assert!(generation > last);
         last = generation;
     }
@@ -433,10 +447,14 @@ fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_repli
     housekeep(node);
     contradict_reply(node, index);
     for boots in [0, 1] {
-        let (mut incarnation, mut out) = (node.links.incarnation(NodeId(2)).unwrap(), Actions::new());
+        let mut incarnation = node.network.links.incarnation(NodeId(2)).unwrap();
+        node.take_actions();
         incarnation.boots += boots;
-        node.accept_peer(90 + boots, &facts, incarnation, &mut out);
-        assert!(matches!(messages(out)[..], [.., PeerMessage::Digest { .. }, PeerMessage::Letter(_)]));
+        node.accept_peer(90 + boots, &facts, incarnation);
+        assert!(matches!(
+            messages(node.take_actions())[..],
+            [.., PeerMessage::Digest { .. }, PeerMessage::Letter(_)]
+        ));
         assert!(matches!(housekeep(node)[..], [PeerMessage::Replies { .. }]));
         assert_eq!(differences(node).is_empty(), boots == 1);
     }
@@ -444,11 +462,14 @@ fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_repli
 
 #[test]
 fn alignment_accepts_a_changed_replay_and_is_stored_at_once() {
-    let (node, mut out) = (&mut Sums::founded(1)[1].node, Actions::new());
+    let node = &mut Sums::founded(1)[1].node;
     await_replay(node).add_state(100, Fingerprint::of_content(1, 0));
     node.divergence.recall(&[(NodeId(2), 99)]);
-    node.announce_alignment(&mut out);
-    assert_eq!((node.changed_replay(), jobs_and_warnings(&out)), (None, (1, 0)));
+    node.divergence.announce_alignment(&mut lend!(node));
+    assert_eq!(
+        (node.divergence.changed_replay(node.scene()), jobs_and_warnings(&node.take_actions())),
+        (None, (1, 0))
+    );
 }
 
 #[test]
@@ -456,21 +477,21 @@ fn replies_before_an_alignment_are_not_announced_again() {
     let (mut hosts, index) = written();
     let node = &mut hosts[1].node;
     node.divergence = Default::default();
-    node.forget_differences(index - 1, &mut Actions::new());
+    node.divergence.forget_differences(index - 1, &mut lend!(node));
     assert!(matches!(housekeep(node)[..], [PeerMessage::Replies { after, .. }] if after == index - 1));
 }
 
 #[test]
 fn difference_of_states_is_stored_as_soon_as_it_is_found() {
-    let (node, mut out) = (&mut Sums::founded(2)[1].node, Actions::new());
+    let node = &mut Sums::founded(2)[1].node;
     claim(node, 1, 100, 1);
-    node.fingerprint_claimed(
+    node.divergence.fingerprint_claimed(
         NodeId(2),
         100,
         Claim { fingerprint: Fingerprint::of_content(2, 0), ..Claim::default() },
-        &mut out,
+        &mut lend!(node),
     );
-    assert_eq!(jobs_and_warnings(&out).0, 1);
+    assert_eq!(jobs_and_warnings(&node.take_actions()).0, 1);
 }
 
 #[test]
@@ -482,7 +503,7 @@ fn answer_to_an_announced_range_of_replies_is_compared() {
         panic!("no replies are announced")
     };
     for hash_of_peer in [hash, !hash] {
-        node.replies_claimed(NodeId(2), (after, last), hash_of_peer, &mut Actions::new());
+        node.divergence.replies_claimed(NodeId(2), (after, last), hash_of_peer, &mut lend!(node));
         assert_eq!(differences(node).is_empty(), hash_of_peer == hash);
     }
 }

@@ -6,7 +6,7 @@ use crate::storage::FileName;
 fn scrub(hosts: &mut Hosts) {
     let count = hosts[1].node.start_scrub().unwrap();
     hosts.step(1);
-    hosts.run_until(|hosts| hosts[1].node.counters.scrubs == count);
+    hosts.run_until(|hosts| hosts[1].node.out.counters.scrubs == count);
 }
 
 #[test]
@@ -25,9 +25,9 @@ fn scrub_finds_each_kind_of_damaged_file_and_the_node_replaces_it() {
         let file = hosts.disk(1).names().filter(is_kind).last().unwrap();
         hosts.disk(1).spoil(file, |bytes| bytes.fill(0xaa));
         scrub(&mut hosts);
-        hosts.run_until(|hosts| hosts[1].node.damaged_files().count() == 0);
+        hosts.run_until(|hosts| hosts[1].node.files.damaged_files().count() == 0);
         scrub(&mut hosts);
-        assert_eq!(hosts[1].node.counters.damaged_files, 1, "{file}");
+        assert_eq!(hosts[1].node.out.counters.damaged_files, 1, "{file}");
         let disk = hosts.crash(1);
         hosts.start(founder(1, 1), disk);
         assert_eq!(hosts.call(1, Call::Read("all".into())), reply("a,"), "{file}");
@@ -39,8 +39,8 @@ fn regular_scrub_begins_in_the_second_half_of_its_interval() {
     let mut hosts = Hosts::of(1);
     hosts[1].node.scrub_every(Some(8_000_000));
     hosts.run_for(3_999_999 - hosts.now);
-    assert_eq!(hosts[1].node.counters.scrubs, 0);
-    hosts.run_until(|hosts| hosts[1].node.counters.scrubs == 1);
+    assert_eq!(hosts[1].node.out.counters.scrubs, 0);
+    hosts.run_until(|hosts| hosts[1].node.out.counters.scrubs == 1);
     assert!(hosts.now < 9_500_000);
 }
 
@@ -48,8 +48,8 @@ fn regular_scrub_begins_in_the_second_half_of_its_interval() {
 fn scrub_that_is_requested_during_another_follows_it() {
     let mut hosts = Hosts::of(1);
     assert_eq!(hosts[1].node.start_scrub(), Some(1));
-    let mut out = node::Actions::new();
-    hosts[1].node.continue_scrub(&mut out);
+    let node = &mut hosts[1].node;
+    node.files.continue_scrub(&mut lend!(node));
     assert_eq!(hosts[1].node.start_scrub(), Some(2));
     hosts.start(founder(2, 2), MemoryDisk::default());
     assert_eq!(hosts[2].node.start_scrub(), None, "the node has not read its disk");
@@ -60,12 +60,12 @@ fn node_gets_its_vote_back_with_an_empty_or_a_damaged_disk() {
     for is_wiped in [true, false] {
         let mut hosts = Hosts::<Tape>::started((1..=3).map(|id| repairing(id, 3)));
         assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
-        let disk_of = |hosts: &Hosts| hosts[1].node.roster.configuration.members[&NodeId(3)].disk;
+        let disk_of = |hosts: &Hosts| hosts[1].node.network.roster().configuration.members[&NodeId(3)].disk;
         let (old, mut disk) = (disk_of(&hosts), hosts.crash(3));
         disk.spoil(FileName::Vote, |bytes| bytes.fill(0xaa));
         hosts.start(repairing(3, 3), if is_wiped { MemoryDisk::default() } else { disk });
         hosts.run_until(Hosts::are_ready);
-        assert!(disk_of(&hosts) != old && hosts[1].node.roster.configuration.is_voter(NodeId(3)));
+        assert!(disk_of(&hosts) != old && hosts[1].node.network.roster().configuration.is_voter(NodeId(3)));
         assert_eq!(hosts.call(3, Call::Read("all".into())), reply("a,"));
     }
 }
@@ -88,7 +88,7 @@ fn snapshot_that_meets_a_damaged_identity_has_it_written_again() {
     assert!(matches!(hosts.finish(1), Err(CallError::NotSaved(_))));
     hosts[1].snapshot(2);
     assert!(hosts.finish(2).is_ok());
-    assert_eq!((hosts[1].node.counters.damaged_files, hosts.ended.len()), (1, 0));
+    assert_eq!((hosts[1].node.out.counters.damaged_files, hosts.ended.len()), (1, 0));
 }
 
 #[test]
@@ -109,12 +109,12 @@ fn node_that_gives_up_a_rolled_back_state_refuses_its_reads_and_tells_its_watche
 #[test]
 fn former_sole_voter_that_has_outgrown_its_rollback_stays_fenced_after_a_restart() {
     let mut hosts = Hosts::of(1);
-    let mut out = node::Actions::new();
+
     let (node, witness) = (&mut hosts[1].node, (crate::raft::DiskId(2), 1));
     // The node has this much by now, but has started with less.
-    let (disk, promise) = (node.identity.unwrap().disk, node.replica().unwrap().raft().promise());
-    node.check_promise(NodeId(2), witness, disk, promise, &mut out);
-    for action in out {
+    let (disk, promise) = (node.situation.identity.unwrap().disk, node.replica().unwrap().raft().promise());
+    node.promises.check_promise(NodeId(2), witness, disk, promise, &mut lend!(node));
+    for action in node.take_actions() {
         let node::Action::Job(job) = action else { continue };
         hosts.disk(1).finish(job);
     }

@@ -226,9 +226,10 @@ fn later_restore_of_the_same_backup_goes_beyond_the_earlier_one() {
 
 /// Lets a caller with the `disk` and the build `version` greet node 1 in plain text as node 2. Returns whether it is answered.
 fn is_plain_caller_answered(hosts: &mut Hosts, disk: Option<crate::raft::DiskId>, version: u16) -> bool {
-    let (facts, card) = (hosts[2].node.facts().unwrap(), hosts[2].node.card(NodeId(1)));
+    let (facts, card) =
+        (hosts[2].node.facts().unwrap(), hosts[2].node.belonging.card(NodeId(1), hosts[2].node.scene()));
     let hello = PeerMessage::Hello(crate::codec::peer::Facts { disk: disk.unwrap_or(facts.disk), ..facts });
-    let announcement = Announcement::of_this_build(hosts[2].node.name_process(), 0);
+    let announcement = Announcement::of_this_build(hosts[2].node.situation.name_process(), 0);
     let enclosure = crate::codec::card::Enclosure { card, application: None, decision: None };
     let frame = Announcement { can_do: Version::new(version, 0), ..announcement }.seal(&hello, &enclosure);
     let (now, machine) = (hosts.clock(), &mut hosts[1]);

@@ -3,7 +3,6 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::node::files::checkups::Checkups;
 use crate::node::{Diagnosis, Reports, Status, Vitals};
 use crate::replica::{Condition, Context, Damaged, ReadClosure, SharedDatabase, StateError, View};
 
@@ -44,10 +43,10 @@ fn lost_voter_makes_the_others_needed_and_causes_a_warning_once_that_lasts() {
 #[test]
 fn node_that_lacks_a_file_is_not_ready_and_says_why() {
     let lacks: [fn(&mut Node<Tape>); 4] = [
-        |it| it.space.lacks_directory = true,
-        |it| it.space.lacks_database = true,
-        |it| it.space.is_refilling = true,
-        |it| it.space.lacks_descriptors = true,
+        |it| it.files.set_lacks_directory(true),
+        |it| it.files.set_lacks_database(true),
+        |it| it.files.set_is_refilling(true),
+        |it| it.files.set_lacks_descriptors(true),
     ];
     let reasons = lacks.map(|lack| {
         let machine = &mut Hosts::of(1)[1];
@@ -170,12 +169,12 @@ impl SharedDatabase for Database {
 #[test]
 fn database_is_scrubbed_once_after_a_start_and_its_damage_ends_the_leadership() {
     let (mut hosts, database) = (Hosts::of(3), Arc::new(Database::default()));
-    hosts[1].node.checkups = Some(Checkups::of(database.clone()));
+    hosts[1].node.pretend_database(Some(database.clone()));
     hosts.run_for(3_000_000);
     assert_eq!((database.slices.lock().unwrap().clone(), hosts[1].node.leads()), (vec![0, 1, 2], true));
     database.condition.lock().unwrap().damage = Some(Damaged("page 7".into()));
     hosts.run_for(3_000_000);
-    assert_eq!((hosts[1].node.leads(), hosts[1].node.counters.damaged_files), (false, 1));
+    assert_eq!((hosts[1].node.leads(), hosts[1].node.out.counters.damaged_files), (false, 1));
     assert!(hosts[1].health().to_string().contains("has a damaged database: page 7"));
     hosts.run_until(|hosts| hosts[2].health().to_string().contains("the database of node 1 is damaged"));
 }
@@ -194,7 +193,7 @@ fn trouble_in_the_cluster_is_shown_from_the_second_report_on() {
 #[test]
 fn node_with_a_full_disk_is_not_ready() {
     let machine = &mut Hosts::of(1)[1];
-    machine.node.space.is_full = true;
+    machine.node.files.set_full();
     assert_eq!(machine.health().not_ready.unwrap(), "its disk is full");
 }
 
@@ -203,7 +202,7 @@ fn node_warns_when_its_last_session_is_in_use() {
     let mut hosts = Hosts::of(1);
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
     for (most, is_short) in [(2, false), (1, true)] {
-        hosts[1].node.config.max_sessions = most;
+        hosts[1].node.situation.config.max_sessions = most;
         assert_eq!(hosts[1].health().to_string().contains("no client can open another"), is_short);
     }
 }
@@ -243,9 +242,9 @@ fn follower_whose_leader_is_gone_is_not_ready() {
     hosts.run_for(0);
     assert!(hosts[2].health().not_ready.unwrap().starts_with("it reaches no leader"));
     let node = &mut hosts[2].node;
-    for time in [0, 3 * node.config.raft.election_timeout] {
-        node.now.mono += time;
-        node.sighted(NodeId(3), true, &mut node::Actions::new());
+    for time in [0, 3 * node.situation.config.raft.election_timeout] {
+        node.situation.now.mono += time;
+        node.network.sighted(NodeId(3), true, &node.situation, &mut node.out);
     }
     assert_eq!(node.why_not_ready().unwrap(), "only other nodes reach the leader");
 }
@@ -253,12 +252,12 @@ fn follower_whose_leader_is_gone_is_not_ready() {
 #[test]
 fn node_that_loses_its_directory_offers_to_write_it_again_only_if_it_can() {
     let node = &mut Hosts::of(1)[1].node;
-    node.space.lacks_directory = true;
+    node.files.set_lacks_directory(true);
     let can_refill = |node: &Node<Tape>| node.warnings().concat().contains("create it again, empty");
     assert!(can_refill(node));
-    node.disk.copies = Some(Box::default());
+    node.pretend_database(None);
     assert!(!can_refill(node));
-    node.checkups = Some(Checkups::of(Arc::new(Database::default())));
+    node.pretend_database(Some(Arc::new(Database::default())));
     assert!(can_refill(node));
 }
 
@@ -272,16 +271,17 @@ fn ailment_is_logged_at_its_beginning_and_at_its_end_and_explains_a_full_disk() 
         (false, "files can be opened again"),
         (false, ""),
     ] {
-        let mut out = node::Actions::new();
-        node.space.lacks_descriptors = lacks_descriptors;
-        node.log_ailment(&mut out);
-        match out.iter().as_slice() {
+        node.take_actions();
+        node.files.set_lacks_descriptors(lacks_descriptors);
+        node.watch.log_ailment(node.files.ailment(node.scene()), &mut node.out);
+        match node.take_actions().iter().as_slice() {
             [node::Action::Note(note) | node::Action::Warn(note)] => {
                 assert!(!line.is_empty() && note.0.starts_with(line))
             }
             other => assert!(line.is_empty() && other.is_empty()),
         }
-        let is_explained = [Full, Hangs].map(|it| node.describe_trouble(it).contains("no file descriptor"));
+        let is_explained = [Full, Hangs]
+            .map(|it| node.files.describe_trouble(it, node.scene()).contains("no file descriptor"));
         assert_eq!(is_explained, [lacks_descriptors, false]);
     }
 }
@@ -291,6 +291,6 @@ fn node_that_stops_says_so_although_no_cluster_has_added_it() {
     let mut hosts = Hosts::of(1);
     hosts.start(founder(2, 1), MemoryDisk::default());
     hosts.run_for(0);
-    hosts[2].node.phase = node::Phase::Stopping;
+    hosts[2].node.situation.phase = node::Phase::Stopping;
     assert_eq!(hosts[2].node.why_not_ready().unwrap(), "it stops");
 }

@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 
 use super::*;
+use crate::node::Situation;
 use crate::node::testing::Cluster;
 
 /// Each method that starts a call other than a plain one, with the tags 1 to 7.
@@ -130,7 +131,7 @@ fn requested_snapshot_covers_all_that_was_applied() {
 fn requested_snapshot_fails_only_with_a_failure_after_the_request() {
     let mut hosts = Hosts::of(1);
     hosts[1].snapshot(1);
-    hosts[1].node.counters.snapshots_failed += 1;
+    hosts[1].node.out.counters.snapshots_failed += 1;
     hosts[1].snapshot(2);
     assert!(matches!(hosts.finish(1), Err(CallError::NotSaved(_))));
     assert!(matches!(hosts.finish(2), Ok(Outcome::Applied(_))));
@@ -210,11 +211,11 @@ fn backup_is_handed_over_within_a_step() {
 fn node_awaits_the_catalog_until_it_has_applied_the_newest_amendment() {
     let node = &mut Hosts::of(1)[1].node;
     let applied = node.replica().unwrap().applied();
-    node.await_amendment(Some(applied));
-    assert!(!node.awaits_catalog());
-    node.await_amendment(Some(crate::raft::LogId { index: applied.index + 1, ..applied }));
-    node.await_amendment(Some(applied));
-    assert!(node.awaits_catalog());
+    node.amendments.await_amendment(Some(applied));
+    assert!(!node.amendments.awaits_catalog(node.scene()));
+    node.amendments.await_amendment(Some(crate::raft::LogId { index: applied.index + 1, ..applied }));
+    node.amendments.await_amendment(Some(applied));
+    assert!(node.amendments.awaits_catalog(node.scene()));
 }
 
 #[test]
@@ -225,34 +226,37 @@ fn empty_node_lacks_the_catalog_unless_it_can_only_be_a_founder() {
         hosts.start(config, MemoryDisk::default());
     }
     hosts.run_for(0);
-    assert_eq!([1, 2, 3, 4].map(|id| hosts[id].node.lacks_catalog()), [false, true, false, true]);
+    assert_eq!([1, 2, 3, 4].map(|id| hosts[id].node.gauges().lacks_catalog()), [false, true, false, true]);
     assert!(hosts[2].health().to_string().starts_with("not ready: its directory is empty"));
     hosts.crash(3);
     hosts.crash(4);
     hosts.muted.clear();
     hosts[1].add_learner(1, NodeId(2), address(2));
     hosts.run_until(|hosts| hosts[2].applied() > 0);
-    assert!(!hosts[2].node.lacks_catalog());
+    assert!(!hosts[2].node.gauges().lacks_catalog());
 }
 
 #[test]
 fn newest_amendment_is_none_until_the_catalog_has_changed() {
     let mut hosts = Hosts::of(1);
-    assert_eq!(hosts[1].node.newest_amendment(), None);
+    assert_eq!(hosts[1].node.amendments.newest_amendment(hosts[1].node.scene()), None);
     hosts[1].set_priority(1, NodeId(1), 3);
     assert!(hosts.finish(1).is_ok());
-    assert_eq!(hosts[1].node.newest_amendment(), hosts[1].node.replica().map(|it| it.applied()));
+    assert_eq!(
+        hosts[1].node.amendments.newest_amendment(hosts[1].node.scene()),
+        hosts[1].node.replica().map(|it| it.applied())
+    );
 }
 
 #[test]
 fn new_member_awaits_no_amendment_that_only_another_cluster_has_named() {
     let node = &mut Hosts::of(2)[1].node;
-    let mut peer = node.links.incarnation(NodeId(2)).unwrap();
+    let mut peer = node.network.links.incarnation(NodeId(2)).unwrap();
     peer.announcement.amendment = Some(crate::raft::LogId { term: 9, index: 99 });
-    node.links.set_incarnation(NodeId(2), peer);
-    node.await_amendment(peer.announcement.amendment);
-    node.await_amendments_of(7);
-    assert!(!node.awaits_catalog());
+    node.network.links.set_incarnation(NodeId(2), peer);
+    node.amendments.await_amendment(peer.announcement.amendment);
+    node.amendments.await_amendments_of(7, node.belonging.founding(), lend!(node).scene());
+    assert!(!node.amendments.awaits_catalog(node.scene()));
 }
 
 #[test]
@@ -260,7 +264,7 @@ fn node_gets_its_random_number_its_supervisor_and_the_options_that_suit_a_progra
     let mut config = Config::new(1, [(1, "a:1")], 7 << 64 | 9).named("shop");
     config.options = config.options.heavy_work(Some(1)).chunked_replies(true);
     let machine = Embedded::<Tape>::new(config, Supervisor::LOCKSTEP, Now::new(0, 0)).unwrap();
-    let Node { config, options, is_embedded, .. } = &machine.node;
+    let Situation { config, options, is_embedded, .. } = &machine.node.situation;
     assert_eq!((config.fresh_disk.0, config.raft.seed), (7 << 64 | 9, 9));
     assert_eq!((options, *is_embedded, machine.is_lockstep()), (&node::Options::embedded(), true, true));
 }

@@ -262,7 +262,7 @@ fn driver_is_told_once_to_listen_and_only_after_the_disk_is_read() {
 #[test]
 fn late_connection_to_another_known_address_serves_the_dial_under_its_own_address() {
     let ((mut machine, link), peer) = (with_slow_attempt(), NodeId(2));
-    let links = &mut machine.node.links;
+    let links = &mut machine.node.network.links;
     links.set_peers([(peer, "old")].into_iter(), &Default::default(), None, 0);
     links.dial_at(peer, "new", 0);
     links.due(0);
@@ -271,8 +271,8 @@ fn late_connection_to_another_known_address_serves_the_dial_under_its_own_addres
     assert!(machine.events.is_empty(), "the new address gets its own attempt first");
     machine.tend_dials(&mut Vec::new());
     assert!(matches!(machine.events[..], [Event::LinkOpened { link: opened, .. }] if opened == link));
-    assert!(machine.node.links.opened(link, Some(peer), 0));
-    assert_eq!(machine.node.links.dialled_address(link), Some("old"));
+    assert!(machine.node.network.links.opened(link, Some(peer), 0));
+    assert_eq!(machine.node.network.links.dialled_address(link), Some("old"));
 }
 
 #[test]

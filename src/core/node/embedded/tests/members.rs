@@ -1,6 +1,7 @@
 //! Tests of orders, of leaving, and of the alignment of states.
 
 use super::*;
+use crate::node::belonging::Sequel;
 use crate::raft::{Change, ChangeRefused, DEFAULT_PRIORITY, MemberChange};
 
 fn change(step: MemberChange) -> Call {
@@ -8,7 +9,7 @@ fn change(step: MemberChange) -> Call {
 }
 
 fn voters(hosts: &Hosts, id: u64) -> Vec<u64> {
-    hosts[id].node.roster.configuration.voters.iter().map(|it| it.0).collect()
+    hosts[id].node.network.roster().configuration.voters.iter().map(|it| it.0).collect()
 }
 
 #[track_caller]
@@ -33,7 +34,7 @@ fn order_whose_receipt_is_lost_succeeds_once_its_effect_is_seen() {
         hosts[2].call(1, change(step));
         hosts.step(2);
         // The follower's link ends before the leader can answer.
-        let link = hosts[2].node.links.link_of(NodeId(1)).unwrap();
+        let link = hosts[2].node.network.links.link_of(NodeId(1)).unwrap();
         hosts[2].closed(link, "reset");
         assert!(matches!(hosts.finish(1), Ok(Outcome::Reconfigured(_))));
         assert_eq!(voters(&hosts, 1), [1, 2, 3, 4]);
@@ -70,7 +71,7 @@ fn abort_leaves_an_order_that_was_sent_undetermined() {
 #[test]
 fn follower_that_may_not_forward_names_the_leader() {
     let mut hosts = Hosts::of(2);
-    hosts[2].node.config.forward = false;
+    hosts[2].node.situation.config.forward = false;
     hosts[2].call(1, change(MemberChange::Demote(NodeId(2))));
     assert_eq!(hosts.at_once(1), Some(refused(Refused::NotLeader(NodeId(1)))));
 }
@@ -122,7 +123,7 @@ fn learner_is_added_only_if_it_answers_at_its_address_under_its_id() {
         hosts[1].add_learner(1, NodeId(id), address(at));
         let members = if error.is_none() { 2 } else { 1 };
         assert_eq!(hosts.finish(1).err(), error, "{id} at {at}");
-        assert_eq!(hosts[1].node.roster.configuration.members.len(), members);
+        assert_eq!(hosts[1].node.network.roster().configuration.members.len(), members);
         assert_eq!(hosts.now < TIMEOUT, at == 2, "only silence is awaited for the whole timeout");
     }
 }
@@ -200,8 +201,10 @@ fn alignment_changes_nothing_unless_the_leader_can_spare_each_follower() {
 #[test]
 fn alignment_that_is_interrupted_says_that_states_may_have_changed() {
     type Interruption = fn(&mut Embedded<Tape>);
-    let cases: [(Interruption, _); 2] =
-        [(Embedded::stop, "this node"), (|it| it.node.counters.snapshots_failed += 1, "node 1 cannot save")];
+    let cases: [(Interruption, _); 2] = [
+        (Embedded::stop, "this node"),
+        (|it| it.node.out.counters.snapshots_failed += 1, "node 1 cannot save"),
+    ];
     for (interrupt, reason) in cases {
         let mut hosts = Hosts::of(3);
         hosts[1].align_states(1);
@@ -219,7 +222,7 @@ fn node_that_lists_one_member_joins_as_it_wishes() {
         config.is_learner = is_learner;
         hosts.start(config, MemoryDisk::default());
         hosts.run_for(3_000_000);
-        assert_eq!(hosts[1].node.roster.configuration.role(NodeId(3)), role);
+        assert_eq!(hosts[1].node.network.roster().configuration.role(NodeId(3)), role);
         assert!(hosts[3].health().is_ready());
     }
 }
@@ -230,7 +233,8 @@ fn leader_that_learns_of_its_removal_during_a_transfer_halts_when_that_has_ended
     hosts.muted.insert(2);
     hosts[1].call(1, Call::Other(Request::Transfer(Some(NodeId(2)))));
     hosts.run_for(0);
-    hosts[1].node.halt_as_removed();
+    let node = &mut hosts[1].node;
+    node.follow(Sequel::Removed);
     hosts.step(1);
     assert_eq!(hosts.ended.get(&1), None);
     hosts.run_for(1_000_000);
@@ -271,7 +275,7 @@ fn alignment_gives_up_a_follower_that_the_other_voters_need() {
 fn fault_of_a_node_that_wants_to_leave_is_not_taken_for_its_removal() {
     let mut hosts = Hosts::of(1);
     hosts[1].leave(1);
-    hosts[1].node.fault = Some(node::Fault::Diverged { index: 1 });
+    hosts[1].node.out.halt(node::Fault::Diverged { index: 1 });
     assert_eq!(hosts.finish(1), Err(CallError::Undetermined));
     assert_eq!(hosts.ended[&1], Err(node::Fault::Diverged { index: 1 }));
 }

@@ -5,7 +5,7 @@ use crate::codec::announcement::Announcement;
 use crate::codec::card::{Card, Enclosure};
 use crate::codec::letter::{Content, Letter, Receipt};
 use crate::codec::peer::MAX_HEADER;
-use crate::node::belonging::PAUSE;
+use crate::node::belonging::{PAUSE, has_seat};
 use crate::raft::{
     Change, ChangeRefused, DEFAULT_PRIORITY, DiskId, Member, MemberChange, TransferFailed, Version,
 };
@@ -21,7 +21,7 @@ fn demotion() -> Order {
 
 /// Returns the link to the only peer of `machine`.
 fn link(machine: &Embedded<Tape>) -> LinkId {
-    machine.node.links.open().next().unwrap().1
+    machine.node.network.links.open().next().unwrap().1
 }
 
 /// Takes the letters that `machine` has sent to its only peer.
@@ -113,13 +113,16 @@ fn upgrade_fails_if_the_leader_knows_no_newer_version() {
 fn order_in_doubt_succeeds_without_another_attempt_once_its_node_sees_the_effect() {
     type Effect = fn(&mut Node<Tape>);
     let cases: [(Order, Effect); 3] = [
-        (Order::Transfer(None), |it| it.term += 1),
-        (Order::Transfer(Some(NodeId(2))), |it| it.leader = Some(NodeId(2))),
-        (change(MemberChange::Remove(NodeId(2))), |it| it.belonging.is_removed = true),
+        (Order::Transfer(None), |it| it.situation.term += 1),
+        (Order::Transfer(Some(NodeId(2))), |it| it.situation.leader = Some(NodeId(2))),
+        (change(MemberChange::Remove(NodeId(2))), |it| {
+            it.belonging.halt_as_removed(&mut talks!(it));
+            it.out.take_fault();
+        }),
     ];
     let machine = &mut Hosts::of(2)[2];
     for (order, effect) in cases {
-        machine.node.leader = Some(NodeId(1));
+        machine.node.situation.leader = Some(NodeId(1));
         begin_in_doubt(machine, order);
         assert_eq!(after(machine, 0), None);
         effect(&mut machine.node);
@@ -140,7 +143,7 @@ fn transfer_waits_for_another_only_if_that_may_be_its_own_earlier_attempt() {
 #[test]
 fn follower_repeats_an_order_after_a_pause_with_the_rest_of_its_timeout() {
     let (machine, order) = (&mut Hosts::of(2)[2], Order::AddLearner { id: NodeId(3), address: address(3) });
-    let (number, term) = (machine.last_number, machine.node.term);
+    let (number, term) = (machine.last_number, machine.node.situation.term);
     let attempt = |id, timeout| [Content::Order { id: number + id, term, timeout, order: order.clone() }];
     begin(machine, order.clone());
     assert_eq!(letters(machine), attempt(1, TIMEOUT));
@@ -155,7 +158,7 @@ fn order_follows_a_redirection_only_if_the_leader_or_the_term_is_new() {
     for (named, terms, is_final) in [(1, 0, true), (3, 0, false), (1, 1, false)] {
         let (machine, why) = (&mut Hosts::of(2)[2], Refused::NotLeader(NodeId(named)));
         begin(machine, demotion());
-        machine.node.term += terms;
+        machine.node.situation.term += terms;
         assert_eq!(answer(machine, Receipt::Refused(why)), is_final.then(|| refused(why)));
     }
 }
@@ -164,12 +167,12 @@ fn order_follows_a_redirection_only_if_the_leader_or_the_term_is_new() {
 fn order_ends_at_its_timeout_but_a_receipt_may_take_another_election_timeout() {
     let machine = &mut Hosts::of(2)[2];
     begin(machine, demotion());
-    after(machine, TIMEOUT + machine.node.config.raft.election_timeout - 1);
+    after(machine, TIMEOUT + machine.node.situation.config.raft.election_timeout - 1);
     assert_eq!(after(machine, 0), None);
     after(machine, 1);
     assert_eq!(after(machine, 0), Some(Err(CallError::Undetermined)));
 
-    machine.node.leader = None;
+    machine.node.situation.leader = None;
     begin(machine, demotion());
     assert_eq!([TIMEOUT - 1, 1].map(|time| after(machine, time)), [None, Some(refused(Refused::NoLeader))]);
 }
@@ -182,7 +185,7 @@ fn receive_order(machine: &mut Embedded<Tape>, id: u64, term: u64) {
 #[test]
 fn order_of_a_peer_is_refused_unless_this_node_leads_in_its_term() {
     let mut hosts = Hosts::of(2);
-    let term = hosts[1].node.term;
+    let term = hosts[1].node.situation.term;
     for (id, term) in [(1, term - 1), (2, term)] {
         receive_order(&mut hosts[id], 7, term);
         after(&mut hosts[id], 0);
@@ -196,7 +199,7 @@ fn order_of_a_peer_is_refused_unless_this_node_leads_in_its_term() {
 fn orders_of_peers_are_limited() {
     let machine = &mut Hosts::of(2)[1];
     for id in 0..=1024 {
-        receive_order(machine, id, machine.node.term);
+        receive_order(machine, id, machine.node.situation.term);
     }
     after(machine, 0);
     assert_eq!(letters(machine), [Content::Receipt { id: 1024, receipt: Receipt::Refused(Refused::Busy) }]);
@@ -273,9 +276,9 @@ fn order_of_an_earlier_term_is_repeated_only_once_the_new_leader_is_known() {
     let machine = &mut Hosts::of(2)[2];
     begin(machine, demotion());
     letters(machine);
-    machine.node.term += 1;
+    machine.node.situation.term += 1;
     for (leader, attempts) in [(None, 0), (Some(NodeId(1)), 0), (Some(NodeId(1)), 1)] {
-        machine.node.leader = leader;
+        machine.node.situation.leader = leader;
         assert_eq!((after(machine, PAUSE), letters(machine).len()), (None, attempts));
     }
 }
@@ -284,22 +287,22 @@ fn order_of_an_earlier_term_is_repeated_only_once_the_new_leader_is_known() {
 fn node_that_a_repair_has_taken_out_can_get_a_priority_and_be_removed() {
     let mut hosts = Hosts::of(1);
     let (node, mut amendment) = (&hosts[1].node, crate::replica::Amendment::default());
-    let seat = format!("{:032x}\n9\n9\nvoter\nnode:9\n", node.identity.unwrap().cluster.unwrap());
+    let seat = format!("{:032x}\n9\n9\nvoter\nnode:9\n", node.situation.identity.unwrap().cluster.unwrap());
     amendment.set(node.replica().unwrap().catalog(), b"repair", seat.as_bytes());
     assert!(hosts.call(1, Call::Other(amendment.into_request())).is_ok());
     hosts[1].set_priority(1, NodeId(9), DEFAULT_PRIORITY + 1);
     assert!(hosts.finish(1).is_ok());
     hosts[1].begin_order(2, change(MemberChange::Remove(NodeId(9))));
-    assert!(hosts.finish(2).is_ok() && !hosts[1].node.has_seat(NodeId(9)));
+    assert!(hosts.finish(2).is_ok() && !has_seat(NodeId(9), hosts[1].node.scene()));
 }
 
 #[test]
 fn deposed_leader_sends_a_peer_to_the_next_leader_whatever_has_delayed_its_order() {
     let machine = &mut Hosts::of(2)[1];
-    receive_order(machine, 7, machine.node.term);
+    receive_order(machine, 7, machine.node.situation.term);
     after(machine, 0);
     confirm(machine, Outcome::Refused(Refused::Transferring));
-    machine.node.term += 1;
+    machine.node.situation.term += 1;
     after(machine, 0);
     assert_eq!(letters(machine), [Content::Receipt { id: 7, receipt: Receipt::Refused(Refused::NoLeader) }]);
 }

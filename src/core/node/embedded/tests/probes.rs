@@ -82,12 +82,12 @@ fn refusal_ends_a_leave_once_it_is_unlikely_to_pass() {
     ] {
         machine.leave(1);
         tend_members(machine, 0);
-        machine.node.belonging.applying.refusal = Some(why);
+        machine.node.belonging.note_refusal(why);
         if time > 0 {
             assert_eq!(endings(tend_members(machine, time - 1)), []);
         }
         assert_eq!(endings(tend_members(machine, time.min(1))), [(1, refused(why))]);
-        assert_eq!(machine.node.application(), None);
+        assert_eq!(machine.node.belonging.application(&machine.node.promises, machine.node.scene()), None);
     }
 }
 
@@ -108,8 +108,11 @@ fn leave_that_times_out_is_undetermined_only_if_the_node_has_applied() {
 fn leader_that_leaves_probes_nobody_and_withdraws_its_application_at_a_stop() {
     let machine = &mut Hosts::of(2)[1];
     machine.leave(1);
-    assert!(probed(machine, 0).is_empty() && machine.node.application().is_some());
+    assert!(
+        probed(machine, 0).is_empty()
+            && machine.node.belonging.application(&machine.node.promises, machine.node.scene()).is_some()
+    );
     machine.stop();
     tend_members(machine, 0);
-    assert_eq!(machine.node.application(), None);
+    assert_eq!(machine.node.belonging.application(&machine.node.promises, machine.node.scene()), None);
 }

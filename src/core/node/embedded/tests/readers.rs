@@ -55,23 +55,23 @@ struct Judged {
 
 fn judge<S: StateMachine>(node: &mut Node<S>, requests: impl IntoIterator<Item = Request>) -> Judged {
     let event = |request| replica::Event::Request { tag: u64::MAX, client: 0, deadline: TIMEOUT, request };
-    node.inbox = requests.into_iter().map(event).collect();
-    let mut out = node::Actions::new();
-    node.check_readers(PROGRAM, &mut out);
+    node.out.inbox = requests.into_iter().map(event).collect();
+    node.take_actions();
+    node.check_readers(PROGRAM);
     let id = |it| if let PeerMessage::CanRead { id, .. } = it { Some(id) } else { None };
     Judged {
-        passed: node.inbox.drain(..).count(),
-        held: node.space.waiting.drain(..).count(),
-        questions: messages(out).into_iter().filter_map(id).collect(),
+        passed: node.out.inbox.drain(..).count(),
+        held: node.held.clear(),
+        questions: messages(node.take_actions()).into_iter().filter_map(id).collect(),
     }
 }
 
 /// Lets node 2 of two voters approve a `variant`.
 fn approve(node: &mut Node<Tape>, variant: u16) {
     let id = judge(node, [write(variant)]).questions[0];
-    assert!(node.builds.readers.is_holding);
-    node.builds.readers.take_answer(NodeId(2), id, None);
-    assert!(!node.builds.readers.is_holding);
+    assert!(node.readers.is_holding());
+    node.readers.take_answer(NodeId(2), id, None);
+    assert!(!node.readers.is_holding());
     assert_eq!(judge(node, [write(variant)]), Judged { passed: 1, held: 0, questions: vec![] });
 }
 
@@ -79,16 +79,16 @@ fn approve(node: &mut Node<Tape>, variant: u16) {
 fn undecided_write_holds_back_later_writes_but_no_read() {
     let node = &mut Hosts::of(2)[1].node;
     approve(node, 1);
-    node.space.have_waited = false;
+    node.held.take_check();
     let judged = judge(node, [write(1), write(2), write(1), Request::Read("all".into())]);
     assert_eq!((judged.passed, judged.held, judged.questions.len()), (2, 2, 1));
-    assert!(node.space.have_waited, "the held writes must be checked against refusals of their pipeline");
+    assert!(node.held.take_check(), "the held writes must be checked against refusals of their pipeline");
 }
 
 #[test]
 fn stopping_leader_refuses_an_undecided_write() {
     let node = &mut Hosts::of(2)[1].node;
-    node.phase = node::Phase::Stopping;
+    node.situation.phase = node::Phase::Stopping;
     let judged = judge(node, [write(1)]);
     assert_eq!((judged.passed, judged.held), (0, 0));
 }
@@ -120,11 +120,11 @@ fn long_command_is_asked_about_only_when_it_waits_behind_no_other() {
     for (lens, questions) in [([4_097, 4_096], 2), ([2, 4_097], 1)] {
         let commands = [command(1, lens[0]), command(2, lens[1])];
         for requests in [batch(commands.clone()), commands.map(Request::Write).into()] {
-            node.builds.readers.forget();
+            node.readers.forget();
             assert_eq!(judge(node, requests).questions.len(), questions, "{lens:?}");
         }
     }
-    node.builds.readers.forget();
+    node.readers.forget();
     let requests = [vec![write(3)], batch([1, 2].map(|it| command(it, 4_097)))].concat();
     assert_eq!(judge(node, requests).questions.len(), 1);
 }
@@ -148,10 +148,10 @@ fn approval_outlasts_that_of_another_command() {
 fn silent_voter_is_awaited_for_two_seconds_after_a_veto_and_asked_again_after_ten() {
     let node = &mut Sums::founded(3)[1].node;
     let id = judge(node, [write(1)]).questions[0];
-    node.builds.readers.take_answer(NodeId(2), id, Some("unknown".into()));
+    node.readers.take_answer(NodeId(2), id, Some("unknown".into()));
     for seconds in 1..=10 {
-        node.housekeep_builds(&mut node::Actions::new());
-        assert!(!node.builds.readers.is_holding);
+        node.housekeep_builds();
+        assert!(!node.readers.is_holding());
         let (judged, is_new) = (judge(node, [write(1)]), seconds == 10);
         assert_eq!((judged.held == 1, !judged.questions.is_empty()), (seconds == 1 || is_new, is_new));
     }
@@ -161,9 +161,9 @@ fn silent_voter_is_awaited_for_two_seconds_after_a_veto_and_asked_again_after_te
 fn veto_of_all_voters_is_forgotten_after_two_seconds() {
     let node = &mut Sums::founded(2)[1].node;
     let id = judge(node, [write(1)]).questions[0];
-    node.builds.readers.take_answer(NodeId(2), id, Some("unknown".into()));
+    node.readers.take_answer(NodeId(2), id, Some("unknown".into()));
     for (held, questions) in [(0, vec![]), (1, vec![id])] {
-        node.housekeep_builds(&mut node::Actions::new());
+        node.housekeep_builds();
         assert_eq!(judge(node, [write(1)]), Judged { passed: 0, held, questions });
     }
 }
@@ -173,8 +173,8 @@ fn open_question_is_repeated_only_after_a_link_has_changed() {
     let node = &mut Hosts::of(2)[1].node;
     let questions = judge(node, [write(1)]).questions;
     assert!(judge(node, [write(1)]).questions.is_empty());
-    node.builds.readers.ask_again();
-    assert!(!node.builds.readers.is_holding);
+    node.readers.ask_again();
+    assert!(!node.readers.is_holding());
     assert_eq!(judge(node, [write(1)]).questions, questions);
 }
 
@@ -189,9 +189,9 @@ fn command_without_a_skeleton_does_not_pass_for_an_approved_one() {
 #[test]
 fn other_disk_with_the_id_of_a_voter_is_not_asked() {
     let node = &mut Hosts::of(3)[1].node;
-    let mut stranger = node.links.incarnation(NodeId(3)).unwrap();
+    let mut stranger = node.network.links.incarnation(NodeId(3)).unwrap();
     stranger.disk.0 += 1;
-    node.links.set_incarnation(NodeId(3), stranger);
+    node.network.links.set_incarnation(NodeId(3), stranger);
     assert_eq!(judge(node, [write(1)]).questions.len(), 1);
 }
 
@@ -202,9 +202,9 @@ fn approvals_outlast_a_new_link_but_not_a_new_process() {
     let node = &mut hosts[1].node;
     approve(node, 1);
     for (boots, passed) in [(0, 1), (1, 0)] {
-        let mut incarnation = node.links.incarnation(NodeId(2)).unwrap();
+        let mut incarnation = node.network.links.incarnation(NodeId(2)).unwrap();
         incarnation.boots += boots;
-        node.accept_peer(90 + boots, &facts, incarnation, &mut node::Actions::new());
+        node.accept_peer(90 + boots, &facts, incarnation);
         assert_eq!(judge(node, [write(1)]).passed, passed);
     }
 }
@@ -213,10 +213,10 @@ fn approvals_outlast_a_new_link_but_not_a_new_process() {
 fn question_is_asked_again_after_a_link_has_ended_and_after_a_link_has_opened() {
     let mut hosts = Hosts::of(3);
     let facts = hosts[3].node.facts().unwrap();
-    let (node, out) = (&mut hosts[1].node, &mut node::Actions::new());
+    let node = &mut hosts[1].node;
     judge(node, [write(1)]);
-    node.close_link(node.links.link_of(NodeId(3)).unwrap(), out);
+    node.close_link(node.network.links.link_of(NodeId(3)).unwrap());
     assert_eq!(judge(node, [write(1)]).questions.len(), 1);
-    node.accept_peer(90, &facts, node.links.incarnation(NodeId(3)).unwrap(), out);
+    node.accept_peer(90, &facts, node.network.links.incarnation(NodeId(3)).unwrap());
     assert_eq!(judge(node, [write(1)]).questions.len(), 2);
 }

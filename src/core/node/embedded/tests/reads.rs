@@ -117,7 +117,7 @@ fn recess_grows_with_the_wait_of_a_starved_reader() {
 
 /// Lets the reader `tag` join a barrier, and returns the number of the request that is sent for it.
 fn join(machine: &mut Embedded<Tape>, tag: u64) -> u64 {
-    machine.node.options.gathering = 0;
+    machine.node.situation.options.gathering = 0;
     machine.join_barrier(tag);
     machine.send_barrier();
     machine.last_number
@@ -299,7 +299,7 @@ fn reader_waits_behind_a_larger_group_only_if_the_last_barrier_was_quick() {
         end_barrier(machine, first, Outcome::Applied(7));
         machine.join_barrier(2);
         let second = join(machine, 3);
-        machine.node.options.gathering = 1_000;
+        machine.node.situation.options.gathering = 1_000;
         machine.join_barrier(4);
         machine.send_barrier();
         assert_eq!(machine.last_number, second + barriers);
@@ -311,7 +311,7 @@ fn node_expects_the_readers_of_a_shared_barrier_back_for_two_steps() {
     let machine = &mut Hosts::of(1)[1];
     machine.join_barrier(1);
     let number = join(machine, 2);
-    machine.node.options.gathering = 1_000;
+    machine.node.situation.options.gathering = 1_000;
     end_barrier(machine, number, Outcome::Applied(7));
     for is_gathering in [true, false] {
         machine.send_barrier();

@@ -59,9 +59,9 @@ fn driver_may_sleep_for_more_writes_only_while_no_read_is_in_sight() {
 fn align(machine: &mut Embedded<Tape>, time: Micros) -> Option<String> {
     let mut out = Vec::new();
     machine.now.mono += time;
-    machine.node.now = machine.now;
+    machine.node.situation.now = machine.now;
     machine.tend_aligning(&mut out);
-    machine.node.tend_overwriting(&mut machine.node_actions);
+    machine.node.divergence.tend_overwriting(&mut lend!(machine.node));
     machine.tend_aligning(&mut out);
     endings(out).pop().map(|it| it.1.unwrap_err().to_string())
 }
@@ -123,7 +123,7 @@ fn only_a_leader_gets_several_calls_as_one_request() {
 #[test]
 fn calls_are_gathered_neither_in_lockstep_nor_during_a_stop() {
     let machine = &mut Hosts::of(1)[1];
-    machine.node.options.gathering = 7;
+    machine.node.situation.options.gathering = 7;
     machine.supervise(Supervisor::LOCKSTEP);
     assert_eq!(machine.longest_gathering(), 0);
     assert_eq!(machine.wake_for_pulse(), None, "a report would disturb the count of messages too");
@@ -158,7 +158,7 @@ fn snapshot_is_requested_again_only_after_a_pause() {
 fn alignment_ends_if_its_node_leads_in_another_term() {
     let machine = &mut Hosts::of(3)[1];
     machine.align_states(1);
-    machine.node.term += 1;
+    machine.node.situation.term += 1;
     assert!(align(machine, 0).unwrap().contains("node 1 does not lead"));
 }
 

@@ -7,10 +7,11 @@ use crate::replica::Damaged;
 
 /// Runs one checkup, without a step of the replica.
 fn check(lone: &mut Lone) -> Output {
-    let mut start = || lone.call(|node, out| node.check_database(&mut Vitals::default(), out)).jobs;
+    let mut start =
+        || lone.call(|node| node.files.check_database(&mut Vitals::default(), &mut node.out)).jobs;
     assert_eq!([start(), start()], [vec!["check database"], vec![]], "one checkup runs at a time");
     let job = lone.run_job("check database");
-    lone.call(|node, out| node.job_done(job, out))
+    lone.call(|node| node.job_done(job))
 }
 
 #[test]
@@ -30,7 +31,10 @@ fn deleted_database_is_written_again_and_takes_no_writes_meanwhile() {
     for is_missing in [true, false] {
         database.condition.lock().unwrap().is_missing = is_missing;
         check(&mut only);
-        assert_eq!((asks_for_snapshot(&mut only), only.node.is_disk_full()), (is_missing, is_missing));
+        assert_eq!(
+            (asks_for_snapshot(&mut only), only.node.gauges().is_disk_full()),
+            (is_missing, is_missing)
+        );
     }
 }
 
@@ -40,21 +44,24 @@ fn replaces_database(mut lone: Lone, reporting: usize, damaged: Option<NodeId>) 
     // A node takes reports only after it has made its own.
     lone.step(Event::Vitals(Box::default()));
     add_database(&mut lone).condition.lock().unwrap().damage = Some(Damaged("page 7".into()));
-    for peer in Vec::from_iter(lone.node.links.peers().take(reporting)) {
+    for peer in Vec::from_iter(lone.node.network.links.peers().take(reporting)) {
         let has_damaged_database = damaged == Some(peer);
-        let vitals = Vitals { leader: lone.node.leader, has_damaged_database, ..Vitals::default() };
-        lone.link = lone.node.links.link_of(peer).unwrap();
+        let vitals = Vitals { leader: lone.node.situation.leader, has_damaged_database, ..Vitals::default() };
+        lone.link = lone.node.network.links.link_of(peer).unwrap();
         lone.receive(&PeerMessage::Vitals(vitals.into()));
     }
-    let advice =
-        if lone.node.options.repairs_itself { "it replaces the database" } else { "replace the node" };
-    assert_eq!((check(&mut lone).count_notes(advice), &lone.node.fault), (1, &None));
+    let advice = if lone.node.situation.options.repairs_itself {
+        "it replaces the database"
+    } else {
+        "replace the node"
+    };
+    assert_eq!((check(&mut lone).count_notes(advice), lone.node.out.fault()), (1, &None));
     check(&mut lone);
-    lone.node.fault.is_some()
+    lone.node.out.fault().is_some()
 }
 
 fn repairing(mut lone: Lone) -> Lone {
-    lone.node.options.repairs_itself = true;
+    lone.node.situation.options.repairs_itself = true;
     lone
 }
 
@@ -91,12 +98,12 @@ fn damage_is_counted_once_and_appears_in_the_next_health_report() {
     *add_database(&mut only).condition.lock().unwrap() =
         Condition { engine: "v1".into(), damage, ..Condition::default() };
     check(&mut only);
-    assert!(only.node.timers.is_replica_due, "a leader must hand over without waiting for an event");
+    assert!(only.node.out.is_replica_due, "a leader must hand over without waiting for an event");
     check(&mut only);
     let mut own = Vitals::default();
-    only.call(|node, out| node.check_database(&mut own, out));
+    only.call(|node| node.files.check_database(&mut own, &mut node.out));
     assert_eq!((own.engine.as_deref(), own.has_damaged_database), (Some("v1"), true));
-    assert_eq!(only.node.counters.damaged_files, 1);
+    assert_eq!(only.node.out.counters.damaged_files, 1);
 }
 
 #[test]
@@ -107,7 +114,8 @@ fn first_checkup_starts_a_scrub_unless_scrubs_are_off() {
         only.node.scrub_every(interval);
         for begins in [interval.is_some(), false] {
             check(&mut only);
-            assert_eq!(only.node.timers.scrub_at.take().is_some(), begins);
+            assert_eq!(only.node.files.next_slice_at().is_some(), begins);
+            only.node.files.scrubs.slice_at = None;
         }
     }
 }

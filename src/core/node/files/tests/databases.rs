@@ -31,7 +31,7 @@ fn query_runs_in_a_lane_and_frozen_readers_without_a_query_are_dropped() {
 #[test]
 fn failed_query_halts_the_node_and_its_reply_stays_unsent() {
     let mut only = only(Readers::Live);
-    assert!(only.node.shared_database().is_some());
+    assert!(only.node.files.shared_database().is_some());
     assert_eq!(only.ask(1, read()).jobs, ["queries"]);
     fail("statement", false);
     let output = only.finish_job("queries");
@@ -57,11 +57,12 @@ fn database_that_a_batch_finds_damaged_is_kept_for_its_repair() {
     let mut only = only(Readers::None);
     begin_batch(&mut only);
     // The only voter could not be repaired.
-    (only.node.roster, only.node.options.repairs_itself) = (Arc::default(), true);
+    *only.node.network.roster_mut() = Default::default();
+    only.node.situation.options.repairs_itself = true;
     fail("statement", true);
     let job = only.run_job("batch");
-    assert_eq!(only.call(|node, out| node.job_done(job, out)).discards, 0);
-    assert!(only.node.fault.is_some() && only.node.startup.database.is_some());
+    assert_eq!(only.call(|node| node.job_done(job)).discards, 0);
+    assert!(only.node.out.fault().is_some() && only.node.startup.database().is_some());
 }
 
 #[test]
@@ -82,9 +83,9 @@ fn database_of_a_newer_format_halts_the_node_before_it_reads_its_directory() {
 fn import_of_a_corrupt_snapshot_halts_the_node() {
     let mut only = only(Readers::None);
     let error = LoadError::Corrupt { file: FileName::SpareSnapshot, what: "is torn" };
-    only.call(|node, out| node.imported(snapshot(9, 9).id, Err(error), out));
+    only.call(|node| node.files.imported(snapshot(9, 9).id, Err(error), &mut lend!(node)));
     assert!(
-        matches!(only.node.fault, Some(Fault::Directory(text)) if text.contains("start this node again"))
+        matches!(only.node.out.fault(), Some(Fault::Directory(text)) if text.contains("start this node again"))
     );
 }
 
@@ -97,10 +98,10 @@ fn copy_is_counted_and_its_failure_is_logged_with_the_cause() {
         if !is_readable {
             fail("read", false);
         }
-        only.node.disk.copies.as_mut().unwrap().reserve.free_before = 9;
+        only.node.files.disk.copies.as_mut().unwrap().reserve.free_before = 9;
         let (point, export) = only.node.replica().unwrap().export().unwrap();
         let (mut copy, mut last) =
-            (SaveCopy::new(SaveSnapshot::new(&only.node.identity.unwrap(), point, export)), None);
+            (SaveCopy::new(SaveSnapshot::new(&only.node.situation.identity.unwrap(), point, export)), None);
         while let Some(op) = copy.next(last) {
             last = Some(if is_full {
                 Err(DiskError::NoSpace(FileName::SpareSnapshot))
@@ -108,8 +109,8 @@ fn copy_is_counted_and_its_failure_is_logged_with_the_cause() {
                 only.disk.perform(op)
             });
         }
-        let output = only.call(|node, out| node.copy_saved(copy, out));
-        let (counters, copies) = (only.node.counters, only.node.disk.copies.unwrap());
+        let output = only.call(|node| node.files.copy_saved(copy, &mut lend!(node)));
+        let (counters, copies) = (only.node.out.counters, only.node.files.disk.copies.unwrap());
         let counts = (counters.snapshots_saved, counters.snapshots_failed);
         if let Some(warning) = warning {
             assert_eq!((counts, output.count_notes(warning), copies.offered), ((0, 1), 1, None));

@@ -73,7 +73,7 @@ fn full_disk_in_an_fsync_is_told_apart_from_one_in_a_write() {
     let mut job = only.jobs.remove(0);
     run(&mut job, &mut only.disk, true);
     only.step(Event::JobDone(job));
-    assert!(matches!(only.node.disk.save_error, Some(DiskError::NotSynced(_))));
+    assert!(matches!(only.node.files.disk.save_error, Some(DiskError::NotSynced(_))));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn full_disk_is_logged_when_it_first_refuses_a_segment_and_when_that_ends() {
     drop_spares(&mut only);
     for (is_full, warnings, all_clears) in [(true, 1, 0), (true, 0, 0), (false, 0, 1)] {
         only.disk.full = is_full;
-        only.call(Node::housekeep_disk);
+        only.call(|node| node.files.housekeep_disk(&mut lend!(node)));
         only.steps(Vec::new());
         let output = only.settle();
         assert_eq!(output.count_notes("could not create the log's next segment"), warnings);
@@ -94,11 +94,11 @@ fn full_disk_is_logged_when_it_first_refuses_a_segment_and_when_that_ends() {
 fn state_that_was_unfit_for_a_snapshot_is_tried_again_once_it_has_changed() {
     let mut only = Lone::only();
     let is_retried = |only: &mut Lone| {
-        only.call(Node::housekeep_disk);
+        only.call(|node| node.files.housekeep_disk(&mut lend!(node)));
         asks_for_snapshot(only)
     };
     assert!(!is_retried(&mut only));
-    only.node.disk.view_error = Some("a value is too deep".into());
+    only.node.files.disk.view_error = Some("a value is too deep".into());
     assert_eq!([is_retried(&mut only), is_retried(&mut only)], [true, false]);
     commit(&mut only, write("a"));
     assert!(is_retried(&mut only));
@@ -112,9 +112,9 @@ fn segment_that_cannot_be_read_for_a_follower_counts_as_damaged() {
     let mut only = Lone::only();
     let segment = newest_segment(&only);
     only.disk.spoil(segment, |bytes| bytes.fill(0xaa));
-    only.call(|node, out| node.read_entries(NodeId(2), (1, 2), 1_000, out));
+    only.call(|node| node.files.read_entries(NodeId(2), (1, 2), 1_000, &mut lend!(node)));
     only.finish_job("read entries");
-    assert_eq!(Vec::from_iter(only.node.damaged_files()), [segment]);
+    assert_eq!(Vec::from_iter(only.node.files.damaged_files()), [segment]);
 }
 
 #[test]
@@ -139,8 +139,11 @@ fn backup_has_the_applied_state_whether_it_is_taken_at_once_or_in_a_visit() {
 fn idle_mark_is_written_once_after_a_second_without_log_writes() {
     let mut only = Lone::only();
     commit(&mut only, write("a"));
-    assert_eq!([(); 3].map(|()| only.call(Node::housekeep_disk).log_writes), [0, 1, 0]);
-    assert!(!only.node.disk.is_quiet());
+    assert_eq!(
+        [(); 3].map(|()| only.call(|node| node.files.housekeep_disk(&mut lend!(node))).log_writes),
+        [0, 1, 0]
+    );
+    assert!(!only.node.files.disk.is_quiet());
 }
 
 /// Returns a node whose first segment is obsolete as soon as its pending log write completes.
@@ -167,7 +170,7 @@ fn obsolete_segment_becomes_a_spare_unless_segments_are_archived() {
 fn log_that_is_kept_for_followers_is_given_up_once_a_snapshot_has_found_the_disk_full() {
     for save_error in [None, Some(DiskError::NoSpace(FileName::SpareSnapshot))] {
         let ((mut only, segment), is_kept) = (with_an_obsolete_segment(), save_error.is_none());
-        (only.node.disk.copies, only.node.disk.save_error) = (Some(Box::default()), save_error);
+        (only.node.files.disk.copies, only.node.files.disk.save_error) = (Some(Box::default()), save_error);
         only.settle();
         assert_eq!(only.disk.names().any(|it| it == segment), is_kept);
     }
@@ -182,7 +185,7 @@ fn io_error_in_a_job_halts_the_node_even_after_a_full_disk() {
         only.fail_job("upkeep", &DiskError::NoSpace(FileName::Spare(1)));
         // The next housekeeping starts the upkeep again.
         only.after(1_000_000);
-        only.call(|node, out| node.remove_spare_snapshot(out));
+        only.call(|node| node.files.remove_spare_snapshot(&mut node.out));
         only.step(Event::TakeSnapshot);
         let error = DiskError::Io(None, 5);
         assert_eq!(only.fail_job(name, &error).end, Some(Err(Fault::Disk(error))), "{name}");
@@ -193,7 +196,7 @@ fn io_error_in_a_job_halts_the_node_even_after_a_full_disk() {
 fn end_of_a_save_releases_the_older_snapshot_of_an_absent_follower_even_on_a_full_disk() {
     for is_full in [false, true] {
         let mut only = Lone::only();
-        only.node.transfers.sending.insert(NodeId(2), snapshot(1, 9).id);
+        only.node.files.transfers.sending.insert(NodeId(2), snapshot(1, 9).id);
         only.step(Event::TakeSnapshot);
         let output = if is_full {
             only.fail_job("save snapshot", &DiskError::NoSpace(FileName::SpareSnapshot))
@@ -201,15 +204,18 @@ fn end_of_a_save_releases_the_older_snapshot_of_an_absent_follower_even_on_a_ful
             only.finish_job("save snapshot")
         };
         assert_eq!(output.count_notes("could not save a snapshot"), usize::from(is_full));
-        assert_eq!((only.node.transfers.sending.len(), only.node.status().saves.last_failed), (0, is_full));
+        assert_eq!(
+            (only.node.files.transfers.sending.len(), only.node.status().saves.last_failed),
+            (0, is_full)
+        );
     }
 }
 
 #[test]
 fn log_writes_are_counted_with_their_entries_and_bytes() {
     let mut only = Lone::only();
-    only.node.counters = Default::default();
+    only.node.out.counters = Default::default();
     only.steps(vec![piped(1, write_of_len(500)), piped(2, write_of_len(500))]);
-    let counters = only.node.counters;
+    let counters = only.node.out.counters;
     assert_eq!((counters.log_batches, counters.log_entries, counters.log_bytes / 1_000), (1, 2, 1));
 }

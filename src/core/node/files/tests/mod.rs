@@ -15,13 +15,13 @@ mod databases;
 mod jobs;
 mod reserve;
 mod scrubs;
+mod setup;
 mod space;
 mod transfers;
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use super::checkups::Checkups;
 use crate::node::tests::lone::*;
 use crate::node::{Event, Node};
 use crate::raft::{LogId, NodeId, SnapshotId, SnapshotMeta};
@@ -63,7 +63,7 @@ impl SharedDatabase for Database {
 
 fn add_database(lone: &mut Lone) -> Arc<Database> {
     let database = Arc::new(Database::default());
-    lone.node.checkups = Some(Checkups::of(database.clone()));
+    lone.node.pretend_database(Some(database.clone()));
     database
 }
 
@@ -100,5 +100,5 @@ fn drop_spares(lone: &mut Lone) {
 
 /// Returns whether the node has just told its replica to save a snapshot, and takes that back.
 fn asks_for_snapshot(lone: &mut Lone) -> bool {
-    lone.node.inbox.drain(..).any(|it| matches!(it, replica::Event::TakeSnapshot))
+    lone.node.out.inbox.drain(..).any(|it| matches!(it, replica::Event::TakeSnapshot))
 }

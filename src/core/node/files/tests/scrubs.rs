@@ -4,24 +4,26 @@ use super::*;
 use crate::storage::Damage;
 
 fn find(lone: &mut Lone, file: FileName, is_missing: bool) -> Output {
-    lone.call(|node, out| node.damage_found(&Damage { file, is_missing, what: "is damaged".into() }, out))
+    lone.call(|node| {
+        node.files.damage_found(&Damage { file, is_missing, what: "is damaged".into() }, &mut lend!(node))
+    })
 }
 
 /// Runs the housekeeping of scrubs, and returns whether all damaged files have been replaced.
 fn is_replaced(lone: &mut Lone) -> bool {
-    lone.call(Node::housekeep_scrubs);
-    lone.node.damaged_files().count() == 0
+    lone.call(|node| node.files.housekeep_scrubs(&mut lend!(node)));
+    lone.node.files.damaged_files().count() == 0
 }
 
 #[test]
 fn shorter_interval_brings_the_next_scrub_forward() {
     let mut only = Lone::only();
-    only.node.scrubs.read_at = only.now();
+    only.node.files.scrubs.read_at = only.now();
     for (interval, time, begins) in [(1_000_000, 0, false), (1, 0, false), (1, 1, true)] {
         only.node.scrub_every(Some(interval));
-        only.node.now.mono += time;
-        only.call(Node::housekeep_scrubs);
-        assert_eq!(only.node.timers.scrub_at.is_some(), begins);
+        only.node.situation.now.mono += time;
+        only.call(|node| node.files.housekeep_scrubs(&mut lend!(node)));
+        assert_eq!(only.node.files.next_slice_at().is_some(), begins);
     }
 }
 
@@ -35,7 +37,7 @@ fn scrub_takes_a_fortieth_of_the_time_of_a_busy_node_and_all_that_of_an_idle_one
         if is_busy {
             only.ask(1, read());
         }
-        only.node.now.mono += reading;
+        only.node.situation.now.mono += reading;
         let output = only.finish_job(only.jobs[0].name());
         assert_eq!(output.jobs.is_empty(), rest > 0);
         if rest > 0 {
@@ -51,9 +53,9 @@ fn node_takes_no_writes_until_a_deleted_file_that_a_restart_needs_is_back() {
     {
         let mut only = Lone::only();
         find(&mut only, file, is_missing);
-        assert_eq!(only.node.lacks_files(), is_needed, "{file}");
+        assert_eq!(only.node.files.lacks_files(), is_needed, "{file}");
         only.settle();
-        assert!(is_replaced(&mut only) && !only.node.lacks_files());
+        assert!(is_replaced(&mut only) && !only.node.files.lacks_files());
     }
 }
 
@@ -107,13 +109,16 @@ fn health_report_notices_a_deleted_file_and_the_next_one_names_it() {
     let report = |only: &mut Lone| only.step(Event::Vitals(Box::default())).jobs;
     assert_eq!([report(&mut only), report(&mut only)], [vec!["check names"], vec![]]);
     only.finish_job("check names");
-    assert!(only.node.is_disk_full());
+    assert!(only.node.gauges().is_disk_full());
     report(&mut only);
     assert_eq!(only.node.reports().vitals[&NodeId(1)].damaged_files, ["vote"]);
     assert_eq!(only.ask(1, write("a")).replies, [(1, refused(Refused::DiskFull))]);
     only.settle();
-    assert_eq!(only.call(Node::housekeep_scrubs).notes, ["the damaged file vote has been replaced"]);
-    assert!(!only.node.is_disk_full());
+    assert_eq!(
+        only.call(|node| node.files.housekeep_scrubs(&mut lend!(node))).notes,
+        ["the damaged file vote has been replaced"]
+    );
+    assert!(!only.node.gauges().is_disk_full());
 }
 
 #[test]
@@ -130,7 +135,7 @@ fn damage_is_reported_once_together_with_its_remedy() {
             [format!("{file} is damaged; {remedy}; check this disk")]
         );
         assert_eq!(find(&mut only, file, false).notes, [""; 0]);
-        assert_eq!(only.node.counters.damaged_files, 1);
+        assert_eq!(only.node.out.counters.damaged_files, 1);
     }
 }
 
@@ -138,8 +143,11 @@ fn damage_is_reported_once_together_with_its_remedy() {
 #[test]
 fn no_file_is_written_again_while_the_directory_is_gone() {
     let mut only = Lone::only();
-    only.node.space.lacks_directory = true;
-    assert_eq!((find(&mut only, FileName::Vote, true).log_writes, only.node.damaged_files().count()), (0, 0));
+    only.node.files.space.lacks_directory = true;
+    assert_eq!(
+        (find(&mut only, FileName::Vote, true).log_writes, only.node.files.damaged_files().count()),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -155,9 +163,9 @@ fn damaged_spare_is_removed_and_never_becomes_a_segment() {
 fn identity_that_could_not_be_written_again_is_tried_at_the_next_housekeeping() {
     let mut only = Lone::only();
     find(&mut only, FileName::Identity, false);
-    assert_eq!(only.call(Node::housekeep_scrubs).jobs, [""; 0]);
+    assert_eq!(only.call(|node| node.files.housekeep_scrubs(&mut lend!(node))).jobs, [""; 0]);
     only.fail_job("rewrite identity", &DiskError::NoSpace(FileName::Identity));
-    assert_eq!(only.call(Node::housekeep_scrubs).jobs, ["rewrite identity"]);
+    assert_eq!(only.call(|node| node.files.housekeep_scrubs(&mut lend!(node))).jobs, ["rewrite identity"]);
 }
 
 #[test]
@@ -166,10 +174,10 @@ fn scrub_in_progress_counts_as_the_regular_one_and_its_age_counts_from_its_end()
     only.node.scrub_every(Some(1));
     only.node.start_scrub();
     only.after(10);
-    only.call(Node::housekeep_scrubs);
+    only.call(|node| node.files.housekeep_scrubs(&mut lend!(node)));
     only.settle();
-    only.node.now.mono += 7;
+    only.node.situation.now.mono += 7;
     let mut own = crate::node::Vitals::default();
-    only.node.report_scrubs(&mut own);
+    only.node.files.report_scrubs(&mut own, &only.node.out.counters, &only.node.situation);
     assert_eq!((own.scrubs, own.scrub_age_us), (1, 7));
 }

@@ -19,7 +19,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::letter::Content;
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, LinkId, Node};
+use crate::node::LinkId;
+use crate::node::context::{Context, Scene};
 use crate::raft::{CLUSTER_VERSION, NodeId, Version, is_majority};
 use crate::replica::{self, Demands, Outcome, Program, Refused, Request, StateMachine};
 
@@ -58,7 +59,14 @@ pub(in crate::node) struct Readers {
     /// The questions, by a hash of their command's demands.
     questions: BTreeMap<u64, Question>,
     /// Whether writes wait for an answer. Clearing this lets them be judged again.
-    pub(in crate::node) is_holding: bool,
+    is_holding: bool,
+}
+
+/// A write that must not enter the log now.
+pub(in crate::node) enum Stopped<S: StateMachine> {
+    Refused(replica::Tag, Outcome),
+    /// The write waits for the voters, or behind a write that does.
+    Held(replica::Event<S>),
 }
 
 enum Verdict {
@@ -85,7 +93,18 @@ impl Readers {
         self.is_holding = false;
     }
 
-    pub(super) fn housekeep(&mut self) {
+    #[inline]
+    pub(in crate::node) const fn is_holding(&self) -> bool {
+        self.is_holding
+    }
+
+    /// Lets the waiting writes be judged again, because the node stops.
+    pub(in crate::node) const fn release(&mut self) {
+        self.is_holding = false;
+    }
+
+    /// Runs once a second.
+    pub(in crate::node) fn housekeep(&mut self) {
         self.questions.retain(|_, it| {
             it.seconds += 1;
             it.seconds < if it.awaited.is_empty() { 2 } else { QUESTION_SECONDS }
@@ -112,68 +131,64 @@ fn unreadable(nodes: impl Iterator<Item = NodeId>, why: &str) -> Verdict {
     Verdict::Unreadable(format!("{nodes} cannot read the command: {why}"))
 }
 
-impl<S: StateMachine> Node<S> {
-    /// Refuses the unreadable writes in the replica's inbox. Holds back the first undecided write and all after it.
-    pub(in crate::node) fn check_readers(&mut self, program: Program, out: &mut Actions<S>) {
-        planted!("unreadable-command-is-appended" => return);
+impl Readers {
+    /// Takes the unreadable writes out of the replica's inbox, and also the first undecided write and all after it.
+    /// `is_delegated` says whether a peer has forwarded the write with a tag.
+    pub(in crate::node) fn screen_writes<S: StateMachine>(
+        &mut self,
+        program: Program,
+        is_split: bool,
+        is_delegated: impl Fn(replica::Tag) -> bool,
+        cx: &mut Context<'_, S>,
+    ) -> Vec<Stopped<S>> {
+        planted!("unreadable-command-is-appended" => return Vec::new());
         // Until a new leader has applied its log, it does not know the version, and goes by the strictest rules.
-        let is_current = self.replica().is_some_and(|it| it.applied().term == self.term);
-        let cluster_version = if is_current { self.version().cluster } else { CLUSTER_VERSION };
-        if self.builds.readers.cluster_version != cluster_version {
-            self.builds.readers = Readers { cluster_version, ..Readers::default() };
+        let is_current = cx.replica().is_some_and(|it| it.applied().term == cx.node.term);
+        let cluster_version = if is_current { cx.scene().version().cluster } else { CLUSTER_VERSION };
+        if self.cluster_version != cluster_version {
+            *self = Self { cluster_version, ..Self::default() };
         }
-        let (mut inbox, mut endings, mut holds) = (mem::take(&mut self.inbox), Vec::new(), false);
+        let (mut inbox, mut endings, mut holds) = (mem::take(&mut cx.out.inbox), Vec::new(), false);
         let taken = Vec::from_iter(inbox.extract_if(.., |event| {
             let replica::Event::Request { tag, request, .. } = event else { return false };
             if !request.is_write() {
                 return false;
             }
-            let outcome = match self.judge_write(program, *tag, request, holds, out) {
+            let verdict = if is_split && request.needs_state() && !planted!("split-cluster-takes-writes") {
+                Verdict::Split
+            } else {
+                self.judge_write(program, request, || is_delegated(*tag), holds, cx)
+            };
+            let outcome = match verdict {
                 Verdict::Readable if !holds => return false,
                 Verdict::Unreadable(text) => Some(Outcome::Unreadable(text.into())),
                 Verdict::Split => Some(Outcome::Refused(Refused::Split)),
-                Verdict::Undecided if !self.is_running() => Some(Outcome::Refused(Refused::Stopping)),
+                Verdict::Undecided if !cx.node.is_running() => Some(Outcome::Refused(Refused::Stopping)),
                 Verdict::Readable | Verdict::Undecided => None,
             };
             holds |= outcome.is_none();
-            endings.push(outcome.map(|it| (*tag, it)));
+            endings.push(outcome.map(|it| Stopped::Refused(*tag, it)));
             true
         }));
-        self.inbox = inbox;
-        self.space.have_waited |= !taken.is_empty();
-        for (event, ending) in taken.into_iter().zip(endings) {
-            match ending {
-                Some((tag, outcome)) => self.finish(tag, outcome, out),
-                None => self.space.waiting.push(event),
-            }
-        }
-        if holds {
-            self.builds.readers.is_holding = true;
-            self.space.is_held = true;
-            self.bound_waiting_writes(out);
-        }
+        cx.out.inbox = inbox;
+        self.is_holding |= holds;
+        taken.into_iter().zip(endings).map(|(event, ending)| ending.unwrap_or(Stopped::Held(event))).collect()
     }
 
     /// Judges a write, which `is_early` if it waits behind another anyway.
-    fn judge_write(
+    fn judge_write<S: StateMachine>(
         &mut self,
         program: Program,
-        tag: replica::Tag,
         request: &Request,
+        is_delegated: impl FnOnce() -> bool,
         is_early: bool,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) -> Verdict {
-        if self.divergence.trust.is_split()
-            && Self::needs_state(request)
-            && !planted!("split-cluster-takes-writes")
-        {
-            return Verdict::Split;
-        }
         if let Request::Batch(batch) = request {
             let mut verdict = Verdict::Readable;
             for member in &batch.members {
                 let is_early = is_early || matches!(verdict, Verdict::Undecided);
-                match self.judge_command(program, &member.payload, is_early, out) {
+                match self.judge_command(program, &member.payload, is_early, cx) {
                     Verdict::Readable => {}
                     Verdict::Undecided => verdict = Verdict::Undecided,
                     refusal @ (Verdict::Unreadable(_) | Verdict::Split) => return refusal,
@@ -183,111 +198,113 @@ impl<S: StateMachine> Node<S> {
         }
         let Some(command) = request.command_within() else { return Verdict::Readable };
         // Another build has made this command, and may allow values that a skeleton does not show.
-        if self.requests.is_delegated(tag)
-            && let Err(why) = (program.check)(command, self.builds.readers.version())
+        if is_delegated()
+            && let Err(why) = (program.check)(command, self.version())
         {
-            return unreadable([self.config.raft.id].into_iter(), &why);
+            return unreadable([cx.node.id()].into_iter(), &why);
         }
-        self.judge_command(program, command, is_early, out)
+        self.judge_command(program, command, is_early, cx)
     }
 
     #[inline]
-    fn judge_command(
+    fn judge_command<S: StateMachine>(
         &mut self,
         program: Program,
         command: &[u8],
         is_early: bool,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) -> Verdict {
         let skeleton = (program.skeleton)(command);
         let position = skeleton.unwrap_or(0) as usize % SKELETONS;
-        if skeleton.is_some() && self.builds.readers.skeletons.get(position) == Some(&skeleton) {
+        if skeleton.is_some() && self.skeletons.get(position) == Some(&skeleton) {
             return Verdict::Readable;
         }
-        let demands = match (program.demands)(command, self.builds.readers.version()) {
+        let demands = match (program.demands)(command, self.version()) {
             Ok(demands) => demands,
-            Err(why) => return unreadable([self.config.raft.id].into_iter(), &why),
+            Err(why) => return unreadable([cx.node.id()].into_iter(), &why),
         };
-        let readers = &mut self.builds.readers;
-        if !demands.all.iter().all(|it| readers.approved.contains(it)) {
-            return self.consult_voters(command, demands, is_early, out);
+        if !demands.all.iter().all(|it| self.approved.contains(it)) {
+            return self.consult_voters(command, demands, is_early, cx);
         }
         if demands.follow_from_skeleton {
-            readers.skeletons.resize(SKELETONS, None);
-            readers.skeletons[position] = skeleton;
+            self.skeletons.resize(SKELETONS, None);
+            self.skeletons[position] = skeleton;
         }
         Verdict::Readable
     }
 
     /// Asks the voters about a command with new `demands`, or counts their answers.
     #[cold]
-    fn consult_voters(
+    fn consult_voters<S: StateMachine>(
         &mut self,
         command: &[u8],
         demands: Demands,
         is_early: bool,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) -> Verdict {
         let id = demands.all.iter().fold(0, |hash, it| xxh3_64_with_seed(&it.to_le_bytes(), hash));
-        let is_crowded = self.builds.readers.questions.len() >= EARLY_QUESTIONS;
-        let question = match self.builds.readers.questions.remove(&id) {
+        let is_crowded = self.questions.len() >= EARLY_QUESTIONS;
+        let question = match self.questions.remove(&id) {
             Some(question) => question,
             None if is_early && (is_crowded || demands.sample_len > EARLY_BYTES) => {
                 return Verdict::Undecided;
             }
-            None => self.ask_voters(id, &command[..demands.sample_len], out),
+            None => self.ask_voters(id, &command[..demands.sample_len], cx),
         };
         // A voter that hangs must not keep the other writes waiting.
         let is_over = question.awaited.is_empty() || question.seconds > 1;
-        let is_vetoed = self.is_ahead_of_cluster() && !(is_over && question.others.is_empty());
-        let readers = &mut self.builds.readers;
-        if !is_vetoed && is_majority(&self.roster.configuration, |it| question.readers.contains(&it)) {
-            if readers.approved.len() >= MAX_DEMANDS {
-                readers.approved.clear();
+        let is_vetoed = self.is_ahead_of_cluster(cx.scene()) && !(is_over && question.others.is_empty());
+        if !is_vetoed && is_majority(&cx.network.roster().configuration, |it| question.readers.contains(&it))
+        {
+            if self.approved.len() >= MAX_DEMANDS {
+                self.approved.clear();
             }
-            readers.approved.extend(demands.all);
+            self.approved.extend(demands.all);
             return Verdict::Readable;
         }
         let verdict = match question.others.values().next() {
             Some(why) if is_over => unreadable(question.others.keys().copied(), why),
             Some(_) | None => Verdict::Undecided,
         };
-        readers.questions.insert(id, question);
+        self.questions.insert(id, question);
         verdict
     }
 
     /// Returns whether this build has a higher feature level than the cluster, as during a rolling upgrade.
-    fn is_ahead_of_cluster(&self) -> bool {
-        self.can_do().machine > self.version().machine
+    fn is_ahead_of_cluster<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
+        scene.node.can_do().machine > scene.version().machine
     }
 
-    fn ask_voters(&mut self, id: u64, command: &[u8], out: &mut Actions<S>) -> Question {
+    fn ask_voters<S: StateMachine>(&mut self, id: u64, command: &[u8], cx: &mut Context<'_, S>) -> Question {
         let message = PeerMessage::CanRead {
             id,
-            cluster_version: self.builds.readers.cluster_version,
+            cluster_version: self.cluster_version,
             command: Bytes::copy_from_slice(command),
         };
-        let voters = self.links.open().map(|(peer, _)| peer);
+        let voters = cx.links.open().map(|(peer, _)| peer);
         let awaited: Vec<_> = voters
-            .filter(|peer| self.roster.configuration.is_voter(*peer) || self.is_ahead_of_cluster())
-            .filter(|peer| self.is_known_member(*peer))
+            .filter(|peer| {
+                cx.network.roster().configuration.is_voter(*peer) || self.is_ahead_of_cluster(cx.scene())
+            })
+            .filter(|peer| cx.scene().is_known_member(*peer))
             .collect();
         for peer in &awaited {
-            self.send(*peer, &message, out);
+            cx.out.send(cx.links, *peer, &message);
         }
-        Question { awaited, readers: [self.config.raft.id].into(), others: BTreeMap::new(), seconds: 0 }
+        Question { awaited, readers: [cx.node.id()].into(), others: BTreeMap::new(), seconds: 0 }
     }
 
     /// Answers a leader's question whether this build can read `command`.
-    pub(in crate::node) fn answer_question(
+    pub(in crate::node) fn answer_question<S: StateMachine>(
         &mut self,
         link: LinkId,
         id: u64,
         cluster_version: u16,
         command: &[u8],
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let problem = S::PROGRAM.and_then(|it| (it.check)(command, Version::new(cluster_version, 0)).err());
-        self.send_letter(link, Content::Readable { id, problem }, out);
+        let problem =
+            cx.node.program.and_then(|it| (it.check)(command, Version::new(cluster_version, 0)).err());
+        cx.out.send_letter(link, Content::Readable { id, problem });
     }
 }

@@ -9,10 +9,10 @@
 
 use alloc::collections::VecDeque;
 
-use super::{Claims, Kind};
+use super::{Claims, Divergence, Kind};
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, Node};
-use crate::raft::{LogIndex, NodeId, Role};
+use crate::node::context::{Context, Scene};
+use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
 use crate::storage::FileName;
 
@@ -78,82 +78,81 @@ impl Digests {
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Divergence {
     /// Records `sample`, and announces it if a peer has announced the same index or the leader's interval has passed.
-    pub(super) fn sample_digest(&mut self, sample: Sample, out: &mut Actions<S>) {
-        let digests = &mut self.divergence.digests;
+    pub(super) fn sample_digest<S: StateMachine>(&mut self, sample: Sample, cx: &mut Context<'_, S>) {
+        let digests = &mut self.digests;
         digests.sample(sample);
-        if digests.claims.awaits(sample.index, self.config.raft.id)
-            || (self.role == Role::Leader && digests.due(ANNOUNCE_INTERVAL).is_some())
+        if digests.claims.awaits(sample.index, cx.node.id())
+            || (cx.node.leads() && digests.due(ANNOUNCE_INTERVAL).is_some())
         {
-            self.announce_digest(sample, out);
+            self.announce_digest(sample, cx);
         }
     }
 
     /// Announces this node's newest digest, unless it has done so already.
-    pub(super) fn announce_newest_digest(&mut self, out: &mut Actions<S>) {
-        if let Some(sample) = self.divergence.digests.due(1) {
-            self.announce_digest(sample, out);
+    pub(super) fn announce_newest_digest<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if let Some(sample) = self.digests.due(1) {
+            self.announce_digest(sample, cx);
         }
     }
 
-    fn announce_digest(&mut self, sample: Sample, out: &mut Actions<S>) {
-        let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
+    fn announce_digest<S: StateMachine>(&mut self, sample: Sample, cx: &mut Context<'_, S>) {
+        let (own, digests) = (cx.node.id(), &mut self.digests);
         digests.claims.record(sample.index, own, sample.digest);
         if digests.announced.is_none_or(|it| it.index < sample.index) {
             digests.announced = Some(sample);
         }
-        self.broadcast(&PeerMessage::Digest { index: sample.index, digest: sample.digest }, out);
-        self.compare_digests(sample, out);
+        cx.out.broadcast(cx.links, &PeerMessage::Digest { index: sample.index, digest: sample.digest });
+        self.compare_digests(sample, cx);
     }
 
     /// Repeats this node's newest claim to `peer`, which has just connected. In an idle cluster, a node that has
     /// restarted would otherwise not be compared before the next write.
-    pub(in crate::node) fn repeat_digest(&mut self, peer: NodeId, out: &mut Actions<S>) {
-        let digests = &self.divergence.digests;
+    pub(in crate::node) fn repeat_digest<S: StateMachine>(&mut self, peer: NodeId, cx: &mut Context<'_, S>) {
+        let digests = &self.digests;
         if let Some(sample) = digests.announced.filter(|it| it.index == digests.last_index()) {
-            self.send(peer, &PeerMessage::Digest { index: sample.index, digest: sample.digest }, out);
+            cx.out.send(cx.links, peer, &PeerMessage::Digest { index: sample.index, digest: sample.digest });
         }
     }
 
     /// Handles a digest that a peer has announced: answers with this node's own digest, and compares the digests.
-    pub(in crate::node) fn digest_claimed(
+    pub(in crate::node) fn digest_claimed<S: StateMachine>(
         &mut self,
         peer: NodeId,
         index: LogIndex,
         digest: u128,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let (own, digests) = (self.config.raft.id, &mut self.divergence.digests);
+        let (own, digests) = (cx.node.id(), &mut self.digests);
         digests.claims.record(index, peer, digest);
         let Some(sample) = digests.at(index) else { return };
         if digests.claims.awaits(index, own) {
-            return self.announce_digest(sample, out);
+            return self.announce_digest(sample, cx);
         }
-        self.compare_digests(sample, out);
+        self.compare_digests(sample, cx);
     }
 
     /// Notes which peers differ from this node's `sample`, and halts this node if a majority of the voters do.
-    fn compare_digests(&mut self, sample: Sample, out: &mut Actions<S>) {
+    fn compare_digests<S: StateMachine>(&mut self, sample: Sample, cx: &mut Context<'_, S>) {
         let Sample { index, digest, blank } = sample;
         let mut is_contradicted = false;
-        for (peer, agrees) in self.divergence.digests.claims.compare(index, self.config.raft.id) {
-            self.note_comparison(Kind::Digest, peer, index, agrees, out);
+        for (peer, agrees) in self.digests.claims.compare(index, cx.node.id()) {
+            self.note_comparison(Kind::Digest, peer, index, agrees, cx);
             is_contradicted |= !agrees;
         }
         // A comparison of the states themselves can end in a repair.
-        if self.can_compare_states() && self.version().doubts_states() {
+        if self.can_compare_states(cx.node) && cx.scene().version().doubts_states() {
             if is_contradicted {
-                self.suspect_states(out);
+                self.suspect_states(cx);
             }
             return;
         }
-        let Some(theirs) = self.divergence.digests.of_majority(index, &self.roster.configuration.voters)
-        else {
+        let Some(theirs) = self.digests.of_majority(index, &cx.network.roster().configuration.voters) else {
             return;
         };
-        if theirs != digest && digest != blank && (theirs != blank || self.is_zero_a_digest()) {
-            self.condemn(FileName::Diverged { index }, out);
+        if theirs != digest && digest != blank && (theirs != blank || self.is_zero_a_digest(cx.scene())) {
+            cx.out.condemn(FileName::Diverged { index });
         }
     }
 
@@ -161,16 +160,17 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Two conditions must hold. This process has founded the cluster, so no upgrade can have added its digest. And
     /// the replies of this node differ from those of the majority too.
-    fn is_zero_a_digest(&self) -> bool {
-        let voters = &self.roster.configuration.voters;
-        let differs = |id: &&NodeId| self.divergence.differences.contains_key(&(Kind::Replies, **id));
-        self.startup.has_founded && 2 * voters.iter().filter(differs).count() > voters.len()
+    fn is_zero_a_digest<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
+        let voters = &scene.network.roster().configuration.voters;
+        let differs = |id: &&NodeId| self.differences.contains_key(&(Kind::Replies, **id));
+        scene.node.has_founded && 2 * voters.iter().filter(differs).count() > voters.len()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::sync::Arc;
+    use crate::node::Node;
+    use crate::raft::Role;
 
     use super::*;
     use crate::node::{Addresses, Config};
@@ -234,23 +234,23 @@ mod tests {
     fn node() -> Node<Tape> {
         let addresses = Addresses { peer: "a:1".into(), client: "a:2".into() };
         let config = Config::new(NodeId(1), [(NodeId(1), addresses)].into(), DiskId(7), 42);
-        let mut node = Node::<Tape>::blank(config, Now::new(0, 0));
-        Arc::make_mut(&mut node.roster).configuration.voters = (1..=4).map(NodeId).collect();
+        let mut node = Node::<Tape>::unstarted(config, Now::new(0, 0));
+        node.network.roster_mut().configuration.voters = (1..=4).map(NodeId).collect();
         node
     }
 
     /// Returns whether the node halts if so many peers claim `digest`, and so many have other replies.
     fn halts(digest: u128, claims: u64, other_replies: u64, has_founded: bool) -> bool {
         let mut node = node();
-        node.startup.has_founded = has_founded;
+        node.situation.has_founded = has_founded;
         for id in 2..2 + claims {
             node.divergence.digests.claims.record(10, NodeId(id), digest);
         }
         node.divergence
             .differences
             .extend((2..2 + other_replies).map(|id| ((Kind::Replies, NodeId(id)), 10)));
-        node.compare_digests(sample(10), &mut Actions::new());
-        node.verdict == Some(FileName::Diverged { index: 10 })
+        node.divergence.compare_digests(sample(10), &mut lend!(node));
+        node.out.verdict() == Some(FileName::Diverged { index: 10 })
     }
 
     #[test]
@@ -269,8 +269,8 @@ mod tests {
         for id in 2..=4 {
             node.divergence.digests.claims.record(10, NodeId(id), 8);
         }
-        node.compare_digests(Sample { index: 10, digest: 0, blank: 0 }, &mut Actions::new());
-        assert_eq!(node.verdict, None);
+        node.divergence.compare_digests(Sample { index: 10, digest: 0, blank: 0 }, &mut lend!(node));
+        assert_eq!(node.out.verdict(), None);
     }
 
     #[test]
@@ -281,8 +281,8 @@ mod tests {
             (Role::Follower, ANNOUNCE_INTERVAL, false),
         ] {
             let mut node = node();
-            node.role = role;
-            node.sample_digest(sample(index), &mut Actions::new());
+            node.situation.role = role;
+            node.divergence.sample_digest(sample(index), &mut lend!(node));
             assert_eq!(node.divergence.digests.announced.is_some(), is_announced);
         }
     }

@@ -11,11 +11,13 @@
 //! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the node's state is doubted |
 //!
 //! `trust.rs` decides which states are doubted, `doubts.rs` acts on that, and `overwriting.rs` repairs them.
+//! `results.rs` keeps the evidence across restarts.
 
 mod digests;
 mod doubts;
 mod overwriting;
 mod replies;
+pub(in crate::node) mod results;
 mod states;
 mod trust;
 
@@ -25,9 +27,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::codec::letter::Content;
+use crate::node::context::{Context, Scene, Situation};
 use crate::node::options::Advice;
-use crate::node::{Actions, Node};
-use crate::raft::{LogIndex, MAX_MEMBERS, NodeId, Role};
+use crate::raft::{LogIndex, MAX_MEMBERS, NodeId};
 use crate::replica::StateMachine;
 
 /// The number of positions in the log for which claims are kept.
@@ -80,7 +82,8 @@ pub(in crate::node) struct Divergence {
     digests: digests::Digests,
     replies: replies::Ranges,
     states: states::States,
-    pub(in crate::node) trust: trust::Trust,
+    trust: trust::Trust,
+    stored: results::Stored,
     overwriting: overwriting::Overwriting,
     /// The number of snapshots that have replaced the state, and the index of the last.
     switches: u64,
@@ -119,6 +122,17 @@ impl Divergence {
         self.states.retry_at = crate::time::Micros::MAX;
     }
 
+    /// Returns whether this node's state was found to be wrong.
+    pub(in crate::node) const fn is_wrong(&self) -> bool {
+        self.trust.doubted_at().is_some()
+    }
+
+    /// Returns whether the cluster takes no writes, because no state has a majority.
+    #[inline]
+    pub(in crate::node) const fn is_split(&self) -> bool {
+        self.trust.is_split()
+    }
+
     /// Returns the differences that a restart must not forget.
     pub(in crate::node) fn lasting(&self) -> Vec<(NodeId, LogIndex)> {
         let states = self.differences.iter().filter(|((kind, _), _)| *kind == Kind::State);
@@ -152,110 +166,122 @@ fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Divergence {
     /// Samples and announces the hashes that are due, if this step has applied entries.
     #[inline]
-    pub(in crate::node) fn compare_after_step(&mut self, out: &mut Actions<S>) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn compare_after_step<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Some(member) = &mut cx.member else { return };
         let index = member.replica.context().index;
-        if index == self.divergence.digests.last_index() || member.replica.is_state_lost() {
+        if index == self.digests.last_index() || member.replica.is_state_lost() {
             return;
         }
-        if S::PROGRAM.is_some() {
-            self.follow_replacement(out);
+        if cx.node.program.is_some() {
+            self.follow_replacement(cx);
         }
-        let Some(member) = &mut self.member else { return };
+        let Some(member) = &mut cx.member else { return };
         let (digest, blank) = (member.replica.digest(), member.replica.blank_digest());
         member.replica.choose_reply_hashing(digest);
         // The replies go first, because a verdict on a digest can depend on them.
         if member.replica.reply_hashes().is_some() {
-            self.announce_replies(None, out);
+            self.announce_replies(None, cx);
         }
-        self.sample_digest(digests::Sample { index, digest, blank }, out);
+        self.sample_digest(digests::Sample { index, digest, blank }, cx);
     }
 
     /// Runs once a second, so that states are also compared in a cluster with few writes.
-    pub(in crate::node) fn housekeep_comparisons(&mut self, out: &mut Actions<S>) {
-        self.forget_former_members();
-        self.housekeep_replies(out);
-        self.begin_repairs(out);
-        if self.role == Role::Leader {
-            self.announce_newest_digest(out);
+    pub(in crate::node) fn housekeep_comparisons<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.forget_former_members(cx.scene());
+        self.housekeep_replies(cx);
+        self.begin_repairs(cx);
+        if cx.node.leads() {
+            self.announce_newest_digest(cx);
         }
     }
 
-    pub(in crate::node) fn forget_former_members(&mut self) {
-        let members = &self.roster.configuration.members;
-        self.divergence.differences.retain(|(_, peer), _| members.contains_key(peer));
+    pub(in crate::node) fn forget_former_members<S: StateMachine>(&mut self, scene: Scene<'_, S>) {
+        let members = &scene.network.roster().configuration.members;
+        self.differences.retain(|(_, peer), _| members.contains_key(peer));
     }
 
     /// Ends the warnings of all members, because each has taken the state of this leader.
-    pub(in crate::node) fn announce_alignment(&mut self, out: &mut Actions<S>) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn announce_alignment<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Some(member) = &mut cx.member else { return };
         member.replica.accept_state();
         let index = member.replica.applied().index;
-        self.tell_all(Content::Aligned(index), out);
-        self.forget_differences(index, out);
+        self.tell_all(Content::Aligned(index), cx);
+        self.forget_differences(index, cx);
     }
 
     /// Forgets what has differed before an alignment at `index`. The states are then compared again.
-    pub(in crate::node) fn forget_differences(&mut self, index: LogIndex, out: &mut Actions<S>) {
-        self.divergence.aligned = index;
+    pub(in crate::node) fn forget_differences<S: StateMachine>(
+        &mut self,
+        index: LogIndex,
+        cx: &mut Context<'_, S>,
+    ) {
+        self.aligned = index;
         // States at `index` itself are from after the alignment, and an idle cluster would not compare them again.
-        let is_hashed = self.divergence.states.claim(index, self.config.raft.id).is_some();
-        self.divergence
-            .differences
+        let is_hashed = self.states.claim(index, cx.node.id()).is_some();
+        self.differences
             .retain(|(kind, _), seen| *seen > index || (*seen == index && *kind == Kind::State && is_hashed));
-        self.divergence.states.is_urgent = true;
-        self.divergence.trust.start_at(index);
-        self.follow_trust(out);
+        self.states.is_urgent = true;
+        self.trust.start_at(index);
+        self.follow_trust(cx);
     }
 
     /// Begins or ends the warning that the state of `peer` differs.
-    fn note_comparison(
+    fn note_comparison<S: StateMachine>(
         &mut self,
         kind: Kind,
         peer: NodeId,
         index: LogIndex,
         agrees: bool,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let differences = &mut self.divergence.differences;
+        let differences = &mut self.differences;
         if agrees && differences.get(&(kind, peer)).is_some_and(|seen| *seen <= index) {
             differences.remove(&(kind, peer));
-        } else if !agrees && index >= self.divergence.aligned {
-            self.note_difference(kind, peer, index, out);
+        } else if !agrees && index >= self.aligned {
+            self.note_difference(kind, peer, index, cx);
         }
     }
 
     /// Counts that this node differs from the member `peer` at `index`, and logs that unless it is known already.
     #[cold]
-    fn note_difference(&mut self, kind: Kind, peer: NodeId, index: LogIndex, out: &mut Actions<S>) {
-        let known = self.divergence.differences.get(&(kind, peer)).copied();
-        if known >= Some(index) || !self.is_known_member(peer) {
+    fn note_difference<S: StateMachine>(
+        &mut self,
+        kind: Kind,
+        peer: NodeId,
+        index: LogIndex,
+        cx: &mut Context<'_, S>,
+    ) {
+        let known = self.differences.get(&(kind, peer)).copied();
+        if known >= Some(index) || !cx.scene().is_known_member(peer) {
             return;
         }
-        self.divergence.differences.insert((kind, peer), index);
-        self.counters.disagreements += 1;
+        self.differences.insert((kind, peer), index);
+        cx.out.counters.disagreements += 1;
         if known.is_none() {
-            out.warn(format!("this node {}", self.describe_difference(kind, peer, index)));
+            cx.out.warn(format!("this node {}", self.describe_difference(kind, peer, index, cx.node)));
         }
     }
 
-    fn describe_difference(&self, kind: Kind, peer: NodeId, index: LogIndex) -> String {
+    fn describe_difference(&self, kind: Kind, peer: NodeId, index: LogIndex, node: &Situation) -> String {
         // Most databases show their state only in their replies.
-        let kind = if kind == Kind::State && !self.has_fingerprints() { Kind::Replies } else { kind };
-        describe(kind, peer, index, self.options.advice)
+        let kind = if kind == Kind::State && !self.has_fingerprints(node) { Kind::Replies } else { kind };
+        describe(kind, peer, index, node.options.advice)
     }
 
     /// Describes each difference from a peer or from this node's own past, as the rest of a sentence that begins with this node.
-    pub(in crate::node) fn differences(&self) -> impl Iterator<Item = String> + '_ {
+    pub(in crate::node) fn differences<S: StateMachine>(
+        &self,
+        scene: Scene<'_, S>,
+    ) -> impl Iterator<Item = String> + use<S> {
         let peers = self
-            .divergence
             .differences
             .iter()
-            .map(|(&(kind, peer), &index)| self.describe_difference(kind, peer, index));
-        self.changed_replay().into_iter().chain(self.describe_split()).chain(peers)
+            .map(|(&(kind, peer), &index)| self.describe_difference(kind, peer, index, scene.node));
+        Vec::from_iter(self.changed_replay(scene).into_iter().chain(self.describe_split()).chain(peers))
+            .into_iter()
     }
 }
 

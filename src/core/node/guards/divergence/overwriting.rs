@@ -7,9 +7,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use crate::node::{Action, Actions, Node, Note};
+use super::Divergence;
+use crate::node::Counters;
+use crate::node::context::{Context, Scene};
 use crate::raft::{LogIndex, NodeId, Term, is_majority};
-use crate::replica::{self, Request, StateMachine};
+use crate::replica::{Request, StateMachine};
 use crate::time::Micros;
 
 /// The time after a failed repair before the next begins.
@@ -67,38 +69,132 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn new<S: StateMachine>(node: &Node<S>, only: Option<Vec<NodeId>>) -> Self {
+    fn new(only: Option<Vec<NodeId>>, term: Term, counters: &Counters) -> Self {
         let fresh = Watched(u64::MAX, 0);
         Self {
-            term: node.term,
+            term,
             only,
             done: Vec::new(),
             turn: None,
             commit: fresh,
             sent_bytes: fresh,
-            failed_snapshots: node.counters.snapshots_failed,
+            failed_snapshots: counters.snapshots_failed,
             looks_at: 0,
         }
     }
+}
 
-    /// Returns the followers to overwrite, if the leader `node` can overwrite each of them.
-    fn check<S: StateMachine>(&self, node: &Node<S>) -> Result<Vec<NodeId>, String> {
-        let (own, members) = (node.config.raft.id, &node.roster.configuration);
-        if !node.leads() || node.term != self.term {
+impl Divergence {
+    /// Starts to overwrite all other members, in place of any repair.
+    pub(in crate::node) fn order_alignment<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.give_up_overwriting("", cx);
+        self.overwriting = Overwriting {
+            attempt: Some(Attempt::new(None, cx.node.term, &cx.out.counters)),
+            ..Overwriting::default()
+        };
+    }
+
+    /// Returns the result of that order, or `None` while the work goes on.
+    pub(in crate::node) fn alignment_result(&mut self) -> Option<Result<(), String>> {
+        let Overwriting { attempt, result, .. } = &mut self.overwriting;
+        // A node that repairs its own disk forgets the order.
+        result.take().or_else(|| attempt.is_none().then(|| Err("this node has given up its state".into())))
+    }
+
+    /// Starts to overwrite the nodes that the last comparison has found wrong. Runs once a second.
+    pub(super) fn begin_repairs<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let Overwriting { attempt, result, rests_until } = &self.overwriting;
+        let is_free = attempt.is_none() && result.is_none() && *rests_until <= cx.node.now.mono;
+        let outliers = self.trust.outliers().iter().copied();
+        let outliers = Vec::from_iter(outliers.filter(|it| cx.links.link_of(*it).is_some()));
+        if is_free && cx.node.leads() && !outliers.is_empty() && !planted!("differing-state-is-not-repaired")
+        {
+            for peer in &outliers {
+                cx.out.warn(format!(
+                    "this leader overwrites the state of node {peer}, which differs from its own"
+                ));
+            }
+            self.overwriting.attempt = Some(Attempt::new(Some(outliers), cx.node.term, &cx.out.counters));
+        }
+    }
+
+    /// Goes on with the overwriting. A leader takes a step for each heartbeat, so this needs no timer.
+    #[inline]
+    pub(in crate::node) fn tend_overwriting<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (now, leads) = (cx.node.now.mono, cx.node.leads());
+        let Some(mut attempt) = self.overwriting.attempt.take_if(|it| it.looks_at <= now || !leads) else {
+            return;
+        };
+        cx.out.is_replica_due = true;
+        attempt.looks_at = now + PAUSE;
+        let (progress, is_ordered) = (self.advance(&mut attempt, cx), attempt.only.is_none());
+        match progress {
+            Ok(false) => self.overwriting.attempt = Some(attempt),
+            Ok(true) if is_ordered => {
+                self.overwriting.result = Some(Ok(()));
+                self.announce_alignment(cx);
+            }
+            Ok(true) => {
+                self.end_repairs(&attempt.done, cx.scene());
+                cx.out.note("the nodes that differed have the state of this leader".into());
+            }
+            Err(why) => {
+                self.overwriting.attempt = Some(attempt);
+                self.give_up_overwriting(&why, cx);
+                if !is_ordered && leads {
+                    self.overwriting.rests_until = now + RETRY;
+                    cx.out.warn_once(format!("this leader could not repair a state: {why}"));
+                }
+            }
+        }
+    }
+
+    pub(in crate::node) fn give_up_overwriting<S: StateMachine>(
+        &mut self,
+        why: &str,
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some(Attempt { only, turn, done, .. }) = self.overwriting.attempt.take() else {
+            return;
+        };
+        if let Some(member) = &mut cx.member {
+            member.replica.raft_mut().overwrite(None);
+        }
+        self.end_repairs(&done, cx.scene());
+        let effect =
+            if turn.is_none() { "no state was changed" } else { "only some nodes may have the new state" };
+        self.overwriting.result = only.is_none().then(|| Err(format!("{effect}: {why}")));
+    }
+
+    /// Lets the states be compared again, after the nodes `done` have got this leader's state.
+    fn end_repairs<S: StateMachine>(&mut self, done: &[NodeId], scene: Scene<'_, S>) {
+        let applied = scene.replica().map_or(0, |it| it.applied().index);
+        self.trust.note_overwritten(done, applied);
+        self.states.suspect();
+    }
+
+    /// Returns the followers to overwrite, if this leader can overwrite each of them.
+    fn followers_of<S: StateMachine>(
+        &self,
+        attempt: &Attempt,
+        cx: &mut Context<'_, S>,
+    ) -> Result<Vec<NodeId>, String> {
+        let (own, members) = (cx.node.id(), &cx.network.roster().configuration);
+        if !cx.node.leads() || cx.node.term != attempt.term {
             return Err(format!(
                 "node {own} does not lead; if its state is the right one, transfer the leadership to it"
             ));
-        } else if !node.is_running() {
+        } else if !cx.node.is_running() {
             return Err("this node stops; start it".into());
-        } else if node.counters.snapshots_failed > self.failed_snapshots {
+        } else if cx.out.counters.snapshots_failed > attempt.failed_snapshots {
             return Err(format!("node {own} cannot save a snapshot; see its health"));
-        } else if self.only.is_some() && node.is_doubted() {
+        } else if attempt.only.is_some() && cx.scene().is_doubted() {
             return Err(format!("the state of node {own} is doubted itself"));
         }
-        let is_meant = |id: &NodeId| *id != own && self.only.as_ref().is_none_or(|it| it.contains(id));
+        let is_meant = |id: &NodeId| *id != own && attempt.only.as_ref().is_none_or(|it| it.contains(id));
         let followers = Vec::from_iter(members.members.keys().copied().filter(is_meant));
         for &peer in &followers {
-            if node.links.link_of(peer).is_none() {
+            if cx.links.link_of(peer).is_none() {
                 return Err(format!(
                     "node {peer} is not connected; start it, or remove it if it is gone for good"
                 ));
@@ -110,140 +206,53 @@ impl Attempt {
     }
 
     /// Returns whether all followers have the state, or why they cannot get it.
-    fn advance<S: StateMachine>(&mut self, node: &mut Node<S>, out: &mut Actions<S>) -> Result<bool, String> {
-        let followers = self.check(node)?;
-        if self.only.is_none() && node.is_doubted() {
-            node.accept_own_state(out);
+    fn advance<S: StateMachine>(
+        &mut self,
+        attempt: &mut Attempt,
+        cx: &mut Context<'_, S>,
+    ) -> Result<bool, String> {
+        let followers = self.followers_of(attempt, cx)?;
+        if attempt.only.is_none() && cx.scene().is_doubted() {
+            self.accept_own_state(cx);
         }
-        let longest_stall = node.config.raft.election_timeout.saturating_mul(STALL_TIMEOUTS);
+        let longest_stall = cx.node.config.raft.election_timeout.saturating_mul(STALL_TIMEOUTS);
         let (now, replica) =
-            (node.now.mono, &mut node.member.as_mut().ok_or("this node has no state")?.replica);
+            (cx.node.now.mono, &mut cx.member.as_mut().ok_or("this node has no state")?.replica);
         let (applied, raft) = (replica.applied().index, replica.raft_mut());
         let status = raft.status();
         let has = |peer, index| raft.matched().all(|(id, matched)| id != peer || matched >= index);
-        match self.turn {
+        match attempt.turn {
             Some(Turn::Installing(peer, index)) if has(peer, index) => {
                 raft.overwrite(None);
-                self.done.push(peer);
-                self.turn = Some(Turn::CatchingUp(peer, status.commit));
+                attempt.done.push(peer);
+                attempt.turn = Some(Turn::CatchingUp(peer, status.commit));
             }
             Some(Turn::Installing(peer, index) | Turn::CatchingUp(peer, index)) if !has(peer, index) => {
                 let bytes = raft.tend_overwrite(applied).ok_or_else(|| {
                     format!("node {peer} cannot load the snapshot; see its log, and start the same build on all nodes")
                 })?;
-                if self.sent_bytes.age(bytes, now) > PATIENCE {
+                if attempt.sent_bytes.age(bytes, now) > PATIENCE {
                     return Err(format!("node {peer} makes no progress; see its health"));
                 }
                 if status.commit >= status.last.index.max(index) {
-                    self.commit.1 = now;
+                    attempt.commit.1 = now;
                 }
-                if self.commit.age(status.commit, now) > longest_stall {
+                if attempt.commit.age(status.commit, now) > longest_stall {
                     return Err(format!("the voters commit nothing without node {peer}; see their health"));
                 }
                 if status.last.index < index {
-                    let (tag, deadline) = (node.requests.tag(), now.saturating_add(longest_stall));
-                    node.inbox.push(replica::Event::Request {
-                        tag,
-                        client: 0,
-                        deadline,
-                        request: Request::MARKER,
-                    });
+                    cx.out.submit(Request::MARKER, now.saturating_add(longest_stall));
                 }
             }
             Some(_) | None => {
-                let Some(peer) = followers.into_iter().find(|it| !self.done.contains(it)) else {
+                let Some(peer) = followers.into_iter().find(|it| !attempt.done.contains(it)) else {
                     return Ok(true);
                 };
-                self.turn = Some(Turn::Installing(peer, raft.overwrite(Some(peer))));
-                self.commit.1 = now;
-                self.sent_bytes.1 = now;
+                attempt.turn = Some(Turn::Installing(peer, raft.overwrite(Some(peer))));
+                attempt.commit.1 = now;
+                attempt.sent_bytes.1 = now;
             }
         }
         Ok(false)
-    }
-}
-
-impl<S: StateMachine> Node<S> {
-    /// Starts to overwrite all other members, in place of any repair.
-    pub(in crate::node) fn order_alignment(&mut self) {
-        self.give_up_overwriting("");
-        self.divergence.overwriting =
-            Overwriting { attempt: Some(Attempt::new(self, None)), ..Overwriting::default() };
-    }
-
-    /// Returns the result of that order, or `None` while the work goes on.
-    pub(in crate::node) fn alignment_result(&mut self) -> Option<Result<(), String>> {
-        let Overwriting { attempt, result, .. } = &mut self.divergence.overwriting;
-        // A node that repairs its own disk forgets the order.
-        result.take().or_else(|| attempt.is_none().then(|| Err("this node has given up its state".into())))
-    }
-
-    /// Starts to overwrite the nodes that the last comparison has found wrong. Runs once a second.
-    pub(super) fn begin_repairs(&mut self, out: &mut Actions<S>) {
-        let Overwriting { attempt, result, rests_until } = &self.divergence.overwriting;
-        let is_free = attempt.is_none() && result.is_none() && *rests_until <= self.now.mono;
-        let outliers = self.divergence.trust.outliers().iter().copied();
-        let outliers = Vec::from_iter(outliers.filter(|it| self.links.link_of(*it).is_some()));
-        if is_free && self.leads() && !outliers.is_empty() && !planted!("differing-state-is-not-repaired") {
-            for peer in &outliers {
-                out.warn(format!(
-                    "this leader overwrites the state of node {peer}, which differs from its own"
-                ));
-            }
-            self.divergence.overwriting.attempt = Some(Attempt::new(self, Some(outliers)));
-        }
-    }
-
-    /// Goes on with the overwriting. A leader takes a step for each heartbeat, so this needs no timer.
-    #[inline]
-    pub(in crate::node) fn tend_overwriting(&mut self, out: &mut Actions<S>) {
-        let (now, leads) = (self.now.mono, self.leads());
-        let Some(mut attempt) =
-            self.divergence.overwriting.attempt.take_if(|it| it.looks_at <= now || !leads)
-        else {
-            return;
-        };
-        self.timers.is_replica_due = true;
-        attempt.looks_at = now + PAUSE;
-        let (progress, is_ordered) = (attempt.advance(self, out), attempt.only.is_none());
-        match progress {
-            Ok(false) => self.divergence.overwriting.attempt = Some(attempt),
-            Ok(true) if is_ordered => {
-                self.divergence.overwriting.result = Some(Ok(()));
-                self.announce_alignment(out);
-            }
-            Ok(true) => {
-                self.end_repairs(&attempt.done);
-                out.push(Action::Note(Note("the nodes that differed have the state of this leader".into())));
-            }
-            Err(why) => {
-                self.divergence.overwriting.attempt = Some(attempt);
-                self.give_up_overwriting(&why);
-                if !is_ordered && leads {
-                    self.divergence.overwriting.rests_until = now + RETRY;
-                    self.notices.warn_once(format!("this leader could not repair a state: {why}"), out);
-                }
-            }
-        }
-    }
-
-    pub(in crate::node) fn give_up_overwriting(&mut self, why: &str) {
-        let Some(Attempt { only, turn, done, .. }) = self.divergence.overwriting.attempt.take() else {
-            return;
-        };
-        if let Some(member) = &mut self.member {
-            member.replica.raft_mut().overwrite(None);
-        }
-        self.end_repairs(&done);
-        let effect =
-            if turn.is_none() { "no state was changed" } else { "only some nodes may have the new state" };
-        self.divergence.overwriting.result = only.is_none().then(|| Err(format!("{effect}: {why}")));
-    }
-
-    /// Lets the states be compared again, after the nodes `done` have got this leader's state.
-    fn end_repairs(&mut self, done: &[NodeId]) {
-        let applied = self.replica().map_or(0, |it| it.applied().index);
-        self.divergence.trust.note_overwritten(done, applied);
-        self.divergence.states.suspect();
     }
 }

@@ -13,10 +13,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::trust::Comparison;
-use super::{Kind, POSITIONS};
+use super::{Divergence, Kind, POSITIONS};
 use crate::codec::letter::{Claim, Content, Letter};
 use crate::codec::peer::PeerMessage;
-use crate::node::{Actions, Node};
+use crate::node::context::{Context, Situation};
 use crate::raft::{LogIndex, NodeId, is_majority};
 use crate::replica::{Fingerprint, Sample, StateMachine};
 use crate::time::Micros;
@@ -79,122 +79,123 @@ impl States {
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Divergence {
     /// Returns whether this node can hash its state.
-    pub(super) fn has_fingerprints(&self) -> bool {
-        S::PROGRAM.is_some() && (!self.has_database() || self.shared_database().is_some())
+    pub(super) fn has_fingerprints(&self, node: &Situation) -> bool {
+        node.program.is_some() && (!node.has_database || node.has_shared_database)
     }
 
     /// Starts a comparison as soon as the leader has rested, because replies or digests have differed.
-    pub(super) fn suspect_states(&mut self, out: &mut Actions<S>) {
-        let is_new = !self.divergence.states.is_suspect;
-        self.divergence.states.suspect();
+    pub(super) fn suspect_states<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let is_new = !self.states.is_suspect;
+        self.states.suspect();
         if is_new {
-            self.ask_for_fingerprints(out);
+            self.ask_for_fingerprints(cx);
         }
     }
 
     /// Returns whether a comparison of states can follow a difference of replies.
-    pub(super) fn can_compare_states(&self) -> bool {
-        self.has_fingerprints() && self.divergence.states.retry_at <= self.now.mono
+    pub(super) fn can_compare_states(&self, node: &Situation) -> bool {
+        self.has_fingerprints(node) && self.states.retry_at <= node.now.mono
     }
 
     /// Starts the next comparison if this node leads, and has rested. Runs once a second.
-    pub(in crate::node) fn ask_for_fingerprints(&mut self, out: &mut Actions<S>) {
-        let may_ask = self.leads()
-            && self.is_running()
-            && self.has_fingerprints()
+    pub(in crate::node) fn ask_for_fingerprints<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let may_ask = cx.node.leads()
+            && cx.node.is_running()
+            && self.has_fingerprints(cx.node)
             && !planted!("states-are-not-compared");
-        let Some(replica) = self.replica().filter(|it| may_ask && !it.has_copy()) else { return };
-        let (index, own, now) = (replica.status().last.index, self.config.raft.id, self.now.mono);
+        let Some(replica) = cx.replica().filter(|it| may_ask && !it.has_copy()) else { return };
+        let (index, own, now) = (replica.status().last.index, cx.node.id(), cx.node.now.mono);
         let is_quick = replica.is_quick_to_compare() || replica.is_doubted();
-        let takes_part = self.divergence.states.needs_leader(index, now) || is_quick;
-        let states = &self.divergence.states;
+        let takes_part = self.states.needs_leader(index, now) || is_quick;
+        let states = &self.states;
         let rest = states.cost.saturating_mul(if states.is_urgent { SHORT_REST } else { REST });
         // The cost of a database is an estimate, which no stall raises. It can be an hour.
-        let longest = if self.has_database() { Micros::MAX } else { LONGEST_REST };
+        let longest = if cx.node.has_database { Micros::MAX } else { LONGEST_REST };
         let has_rested = now - states.compared_at >= rest.min(longest);
-        let mut nodes = self.links.open().map(|(peer, _)| peer).chain(takes_part.then_some(own));
+        let mut nodes = cx.links.open().map(|(peer, _)| peer).chain(takes_part.then_some(own));
         let is_complete = nodes.all(|it| states.claim(index, it).is_some());
         drop(nodes);
         if !is_complete && states.retry_at <= now && (has_rested || states.claim(index, own).is_some()) {
-            self.divergence.states.is_urgent = false;
-            self.tell_all(Content::Compare(index), out);
+            self.states.is_urgent = false;
+            self.tell_all(Content::Compare(index), cx);
             if takes_part {
-                self.fingerprint_at(index, out);
+                self.fingerprint_at(index, cx);
             }
         }
     }
 
-    pub(super) fn tell_all(&mut self, content: Content, out: &mut Actions<S>) {
-        self.broadcast(&PeerMessage::Letter(Box::new(Letter(content))), out);
+    pub(super) fn tell_all<S: StateMachine>(&mut self, content: Content, cx: &mut Context<'_, S>) {
+        cx.out.broadcast(cx.links, &PeerMessage::Letter(Box::new(Letter(content))));
     }
 
     /// Tells all peers the fingerprint of the state at `index`, now or when it is known.
-    pub(in crate::node) fn fingerprint_at(&mut self, index: LogIndex, out: &mut Actions<S>) {
-        if let Some(&claim) =
-            self.divergence.states.claims.get(&index).and_then(|it| it.get(&self.config.raft.id))
-        {
-            self.announce_claim(index, claim, out);
-        } else if self.has_fingerprints()
-            && self.divergence.states.retry_at <= self.now.mono
-            && let Some(member) = &mut self.member
+    pub(in crate::node) fn fingerprint_at<S: StateMachine>(
+        &mut self,
+        index: LogIndex,
+        cx: &mut Context<'_, S>,
+    ) {
+        if let Some(&claim) = self.states.claims.get(&index).and_then(|it| it.get(&cx.node.id())) {
+            self.announce_claim(index, claim, cx);
+        } else if self.has_fingerprints(cx.node)
+            && self.states.retry_at <= cx.node.now.mono
+            && let Some(member) = &mut cx.member
         {
             member.replica.ask_for_sample(index);
-            self.timers.is_replica_due = true;
+            cx.out.is_replica_due = true;
         }
     }
 
     /// Repeats this node's newest fingerprint, because a peer has connected. In an idle cluster, two followers would
     /// otherwise keep an old warning about each other.
-    pub(in crate::node) fn repeat_fingerprint(&mut self, out: &mut Actions<S>) {
-        let mut claims = self.divergence.states.claims.iter().rev();
-        if let Some((index, claim)) =
-            claims.find_map(|(at, all)| Some((*at, *all.get(&self.config.raft.id)?)))
-        {
-            self.announce_claim(index, claim, out);
+    pub(in crate::node) fn repeat_fingerprint<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let mut claims = self.states.claims.iter().rev();
+        if let Some((index, claim)) = claims.find_map(|(at, all)| Some((*at, *all.get(&cx.node.id())?))) {
+            self.announce_claim(index, claim, cx);
         }
     }
 
     /// Handles the end of the job that has hashed `sample`.
-    pub(in crate::node) fn sample_hashed(&mut self, sample: &Sample, out: &mut Actions<S>) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn sample_hashed<S: StateMachine>(
+        &mut self,
+        sample: &Sample,
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some(member) = &mut cx.member else { return };
         member.replica.sample_done(sample);
-        if sample.fingerprint.is_none() && self.has_database() {
-            self.divergence.states.retry_at = self.now.mono.saturating_add(LONGEST_REST);
+        if sample.fingerprint.is_none() && cx.node.has_database {
+            self.states.retry_at = cx.node.now.mono.saturating_add(LONGEST_REST);
             return;
         }
-        let (fingerprint, states) = (sample.fingerprint.unwrap_or_default(), &mut self.divergence.states);
-        states.hashed_at = self.now.mono;
-        states.compared_at = self.now.mono;
+        let (fingerprint, states) = (sample.fingerprint.unwrap_or_default(), &mut self.states);
+        states.hashed_at = cx.node.now.mono;
+        states.compared_at = cx.node.now.mono;
         states.cost = sample.pause.max(fingerprint.work) / 1_000;
         states.is_suspect = false;
-        let trust = &self.divergence.trust;
+        let trust = &self.trust;
         // A repair says nothing about a view that was taken before it.
-        let was_repaired = trust.was_repaired() && sample.index >= self.divergence.replaced_at;
-        self.announce_claim(sample.index, Claim { fingerprint, was_repaired, ..Claim::default() }, out);
+        let was_repaired = trust.was_repaired() && sample.index >= self.replaced_at;
+        self.announce_claim(sample.index, Claim { fingerprint, was_repaired, ..Claim::default() }, cx);
     }
 
-    fn announce_claim(&mut self, index: LogIndex, claim: Claim, out: &mut Actions<S>) {
-        let has_changed = self.replica().is_some_and(|it| it.recheck.changed().is_some());
-        let is_doubted = self.divergence.trust.doubted_at().is_some();
+    fn announce_claim<S: StateMachine>(&mut self, index: LogIndex, claim: Claim, cx: &mut Context<'_, S>) {
+        let has_changed = cx.replica().is_some_and(|it| it.recheck.changed().is_some());
+        let is_doubted = self.trust.doubted_at().is_some();
         let Claim { fingerprint, was_repaired, .. } = claim;
-        self.tell_all(
-            Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired },
-            out,
-        );
-        self.fingerprint_claimed(self.config.raft.id, index, Claim { has_changed, is_doubted, ..claim }, out);
+        self.tell_all(Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired }, cx);
+        self.fingerprint_claimed(cx.node.id(), index, Claim { has_changed, is_doubted, ..claim }, cx);
     }
 
     /// Records the `claim` of `node`, which may be this node, and compares this node's state at `index` with all others.
-    pub(in crate::node) fn fingerprint_claimed(
+    pub(in crate::node) fn fingerprint_claimed<S: StateMachine>(
         &mut self,
         node: NodeId,
         index: LogIndex,
         claim: Claim,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let (own, leads, states) = (self.config.raft.id, self.leads(), &mut self.divergence.states);
+        let (own, leads, states) = (cx.node.id(), cx.node.leads(), &mut self.states);
         let claims = states.claims.entry(index).or_default();
         let is_new = claims.insert(node, claim).is_none();
         let claims = claims.clone();
@@ -203,7 +204,7 @@ impl<S: StateMachine> Node<S> {
         }
         let Some(ours) = claims.get(&own) else {
             if leads && is_new {
-                states.compared_at = self.now.mono;
+                states.compared_at = cx.node.now.mono;
                 states.cost = states.cost.max(claim.fingerprint.work / 1_000);
                 if claim.has_changed || claim.is_doubted || claims.values().any(|it| !it.agrees_with(&claim))
                 {
@@ -214,28 +215,28 @@ impl<S: StateMachine> Node<S> {
         };
         let mut witnesses = Vec::new();
         for (&peer, theirs) in &claims {
-            self.note_comparison(Kind::State, peer, index, theirs.agrees_with(ours), out);
+            self.note_comparison(Kind::State, peer, index, theirs.agrees_with(ours), cx);
             if theirs.agrees_with(ours) && !theirs.has_changed && peer != own {
                 witnesses.push(peer);
             }
         }
         // Whatever the replay has changed is gone, or was only the wording of a reply.
-        let members = &self.roster.configuration;
+        let members = &cx.network.roster().configuration;
         let is_leader_witness =
-            self.leader.is_some_and(|it| witnesses.contains(&it) && !claims[&it].is_doubted);
-        if let Some(member) = &mut self.member
+            cx.node.leader.is_some_and(|it| witnesses.contains(&it) && !claims[&it].is_doubted);
+        if let Some(member) = &mut cx.member
             && member.replica.recheck.changed().is_some_and(|it| it.last <= index)
             && (is_leader_witness || is_majority(members, |it| witnesses.contains(&it)))
         {
             member.replica.accept_state();
         }
-        if self.version().doubts_states() {
+        if cx.scene().version().doubts_states() {
             let is_complete =
-                self.links.open().all(|(id, _)| claims.contains_key(&id) || !members.is_voter(id));
+                cx.links.open().all(|(id, _)| claims.contains_key(&id) || !members.is_voter(id));
             let comparison =
-                Comparison { index, claims: &claims, members, own, leader: self.leader, is_complete };
-            self.divergence.trust.judge(&comparison);
+                Comparison { index, claims: &claims, members, own, leader: cx.node.leader, is_complete };
+            self.trust.judge(&comparison);
         }
-        self.follow_trust(out);
+        self.follow_trust(cx);
     }
 }

@@ -41,7 +41,7 @@ impl Comparison<'_> {
 
 /// What a node has concluded from the comparisons of states.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Trust {
+pub(super) struct Trust {
     /// The index at which this node's state was found to be wrong.
     doubted_at: Option<LogIndex>,
     /// The lowest index whose claims still count.
@@ -54,7 +54,7 @@ pub(in crate::node) struct Trust {
 }
 
 impl Trust {
-    pub(in crate::node) const fn doubted_at(&self) -> Option<LogIndex> {
+    pub(super) const fn doubted_at(&self) -> Option<LogIndex> {
         self.doubted_at
     }
 
@@ -62,12 +62,12 @@ impl Trust {
         self.was_repaired
     }
 
-    pub(in crate::node) const fn is_split(&self) -> bool {
+    pub(super) const fn is_split(&self) -> bool {
         self.split.is_some()
     }
 
     /// Takes over the doubt of an earlier process. The next comparison ends or confirms it.
-    pub(in crate::node) const fn recall(&mut self, doubted_at: Option<LogIndex>) {
+    pub(super) const fn recall(&mut self, doubted_at: Option<LogIndex>) {
         self.doubted_at = doubted_at;
     }
 

@@ -11,18 +11,24 @@
 //! A node whose state is on disk first reads the database's records (`database.rs`). In place of stages 2 and 3, it
 //! compares them with the log (`fit_database`).
 
+use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 use super::{Startup, State};
+use crate::node::context::{Context, Scene};
 use crate::node::files::database::home;
 use crate::node::files::job::Work;
+use crate::node::outbox::Outbox;
 use crate::node::repair::is_only_voter;
-use crate::node::{Action, Actions, Fault, Job, Node};
-use crate::raft::{Recovered, SnapshotMeta};
-use crate::replica::{Range, Replay, ReplicaRestorer, RestoreError, Restored, Start, StateMachine};
+use crate::node::{Fault, Job};
+use crate::raft::{self, Recovered, SnapshotMeta};
+use crate::replica::{
+    Handed, Imported, Range, Recheck, Replay, ReplicaRestorer, RestoreError, Restored, Start, StateError,
+    StateMachine,
+};
 use crate::storage::{
-    DiskError, EarlyLoad, FileName, Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened,
+    ClusterId, DiskError, EarlyLoad, FileName, Identity, LoadError, LoadSnapshot, Mend, OpenError,
     ReadPromises, Reapply, ReapplyError, Recovery,
 };
 
@@ -32,96 +38,115 @@ const KEPT_LOG: u64 = 4 << 20;
 impl<S: StateMachine> Startup<S> {
     /// Starts the job that repairs what a crash left in the data directory. The directory has passed every
     /// check by now, so it is safe to modify.
-    fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
+    fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Outbox<S>) {
         self.repairing = Some((recovered, state));
-        out.push(Action::Job(Job::new(Work::Mend(mend))));
+        out.start(Work::Mend(mend));
     }
-}
 
-impl<S: StateMachine> Node<S> {
+    /// Handles the end of the job that reads the database's records, and goes on with the data directory.
+    pub(in crate::node) fn records_read(
+        &mut self,
+        database: Handed<S>,
+        read: Result<(), StateError>,
+        cx: &mut Context<'_, S>,
+    ) {
+        match read {
+            Err(error) => cx.out.halt(Fault::State(error.to_string())),
+            Ok(()) if database.is_too_new() => {
+                cx.out.halt(Fault::Raft(raft::Fault::Outdated { version: None }));
+            }
+            Ok(()) => self.open_directory(cx),
+        }
+        self.database = Some(Box::new(database));
+    }
+
+    /// Returns whether this node repairs itself, and its database is new, damaged or its own. `cluster` is that of the
+    /// directory, if it is known.
+    pub(in crate::node) fn may_replace_database(
+        &self,
+        cluster: Option<ClusterId>,
+        scene: Scene<'_, S>,
+    ) -> bool {
+        let is_own = |database: &Handed<S>| {
+            let owner = database.cluster_of(scene.node.id());
+            database.is_new()
+                || database.is_damaged()
+                || (owner.is_some() && (cluster.is_none() || cluster == owner))
+                || planted!("repair-takes-any-database")
+        };
+        scene.node.options.repairs_itself
+            && scene.may_have_peers()
+            && self.database.as_deref().is_some_and(is_own)
+    }
+
+    /// Keeps the database of a `job` that has ended after its node has found a loss. The job's results are ignored.
+    pub(in crate::node) fn take_database_back(&mut self, job: Job<S>) {
+        planted!("busy-database-is-dropped" => return);
+        self.keep_database(match *job.work {
+            Work::Batch(batch) => batch.into_database(),
+            Work::Import(_, load) => load.take().ok().and_then(Result::ok).map(Imported::into_database),
+            _ => None,
+        });
+    }
+
+    /// Keeps the `database` for the node's next start in place.
+    pub(in crate::node) fn keep_database(&mut self, database: Option<S>) {
+        if let Some((hand, database)) = self.hand.zip(database) {
+            self.database = Some(Box::new(hand(database)));
+        }
+    }
+
+    /// Starts again with the database. Halts if its last job has failed.
+    pub(in crate::node) fn reopen_database(&mut self, out: &mut Outbox<S>) {
+        let Some(database) = self.database.take() else {
+            let text = "the database has failed during this node's repair, and was not replaced; start this node again \
+                        to go on with its repair";
+            return out.halt(Fault::Directory(text.into()));
+        };
+        out.start(Work::ReadRecords(*database, Ok(())));
+    }
+
     /// Starts the jobs that read the data directory.
-    pub(in crate::node) fn open_directory(&self, out: &mut Actions<S>) {
-        let config = &self.config;
+    pub(in crate::node) fn open_directory(&self, cx: &mut Context<'_, S>) {
+        let config = &cx.node.config;
         let kept = config.snapshot_log_bytes.map_or(KEPT_LOG, |it| KEPT_LOG.min(it / 4)) as usize;
         // Checkpoints are frequent, so the log after the last checkpoint fits into memory.
-        let kept = if self.has_database() { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
+        let kept = if cx.node.has_database { usize::MAX } else { kept.max(config.raft.trailing_bytes) };
         let recovery = Recovery::new(config.storage()).keeping(kept);
-        if S::PROGRAM.is_some() {
-            out.push(Action::Job(Job::new(Work::ReadResults(Default::default()))));
+        if cx.node.program.is_some() {
+            cx.out.start(Work::ReadResults(Default::default()));
         }
-        out.push(Action::Job(Job::new(Work::Recover(recovery))));
-        out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
-        if !self.has_database() {
-            out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
-        }
-    }
-
-    /// Handles the result of recovery. An empty directory enters cluster formation, an existing directory goes
-    /// on to load its state, and an error halts the node.
-    pub(in crate::node) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
-        if let Some(Err(why)) = S::PROGRAM.map(|it| (it.check_state)(self.supervisor)) {
-            return self.fault = Some(Fault::Directory(why));
-        }
-        match opened {
-            Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
-            Err(error) if error.is_loss() && self.may_replace_database(None) => {
-                self.apply_on_trial(error.finding(), out)
-            }
-            Err(error) if error.is_loss() && self.has_database() => {
-                let text = self.options.advice.explain(&error);
-                self.fault = Some(Fault::Directory(format!(
-                    "{text}; an empty directory needs a new database, and self-repair a new one or the node's own"
-                )));
-            }
-            Err(error) if error.is_loss() => {
-                self.lose_disk(error.finding(), Fault::Directory(self.options.advice.explain(&error)))
-            }
-            Err(error) => self.fault = Some(Fault::Directory(self.options.advice.explain(&error))),
-            Ok(Opened::Unformed(identity)) => {
-                if let Some(Err(text)) = self.startup.database.as_ref().map(|it| it.fits_empty_directory()) {
-                    if !self.may_replace_database(None) {
-                        return self.fault = Some(Fault::Directory(text));
-                    }
-                    self.await_own_cluster("the data directory is empty, but the database has data", out);
-                }
-                self.begin_forming(identity, out);
-            }
-            Ok(Opened::Formed { identity, recovered, mut mend, notes }) => {
-                let has_new_state = self.startup.database.as_ref().is_some_and(|it| it.is_new());
-                match mend.verdict.filter(|_| !planted!("restart-forgets-a-verdict")) {
-                    Some(FileName::Diverged { .. }) if has_new_state => mend.lift_verdict(),
-                    Some(verdict) => return self.fault = Some(self.fault_of(verdict)),
-                    None => {}
-                }
-                for note in notes {
-                    out.warn(note);
-                }
-                self.identity = Some(identity);
-                if self.has_database() {
-                    return self.fit_database(&identity, recovered, mend, out);
-                }
-                self.startup.loading = Some((recovered, mend));
-                self.load_state(out);
-            }
+        cx.out.start(Work::Recover(recovery));
+        cx.out.start(Work::ReadPromises(ReadPromises::new()));
+        if !cx.node.has_database {
+            cx.out.start(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())));
         }
     }
 
-    /// Compares the state on disk with the recovered log. If they do not fit, the node halts or repairs itself.
+    /// Compares the state on disk with the recovered log. If they do not fit, the node halts, or this returns the
+    /// finding with which it repairs itself.
     /// If the database must import the log's snapshot, starts a job that verifies the file first.
-    fn fit_database(&mut self, identity: &Identity, recovered: Recovered, mend: Mend, out: &mut Actions<S>) {
-        let Some(database) = &self.startup.database else { return };
-        let repairs =
-            self.may_replace_database(identity.cluster) && !is_only_voter(identity.node, &recovered);
+    pub(in crate::node) fn fit_database(
+        &mut self,
+        identity: &Identity,
+        recovered: Recovered,
+        mend: Mend,
+        cx: &mut Context<'_, S>,
+    ) -> Option<String> {
+        let database = self.database.as_ref()?;
+        let repairs = self.may_replace_database(identity.cluster, cx.scene())
+            && !is_only_voter(identity.node, &recovered);
         match (database.plan(home(identity), &recovered, repairs), recovered.snapshot.clone()) {
-            (Err(misfit), _) if repairs => self.apply_on_trial(misfit.finding, out),
-            (Err(misfit), _) => self.fault = Some(Fault::Directory(misfit.message())),
+            (Err(misfit), _) if repairs => return Some(misfit.finding),
+            (Err(misfit), _) => cx.out.halt(Fault::Directory(misfit.message())),
             (Ok(Start::Import), Some(snapshot)) => {
-                self.load_snapshot(identity, snapshot, (recovered, mend), out)
+                self.load_snapshot(identity, snapshot, (recovered, mend), cx)
             }
             (Ok(Start::Import | Start::Resume), _) => {
-                self.startup.repair(recovered, State::Snapshot(None), mend, out)
+                self.repair(recovered, State::Snapshot(None), mend, cx.out)
             }
         }
+        None
     }
 
     /// Starts the job that loads `snapshot`, and keeps what recovery has `found` until the job ends.
@@ -130,12 +155,12 @@ impl<S: StateMachine> Node<S> {
         identity: &Identity,
         snapshot: SnapshotMeta,
         found: (Recovered, Mend),
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
         let file = FileName::snapshot(snapshot.id.last);
-        let load = LoadSnapshot::new(identity, snapshot, file, self.restorer());
-        self.startup.loading = Some(found);
-        out.push(Action::Job(Job::new(Work::Load(load))));
+        let load = LoadSnapshot::new(identity, snapshot, file, cx.node.restorer());
+        self.loading = Some(found);
+        cx.out.start(Work::Load(load));
     }
 
     /// Handles the end of the job that loads the newest snapshot in parallel with recovery. The job may or may
@@ -143,58 +168,76 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn loaded_early(
         &mut self,
         early: EarlyLoad<ReplicaRestorer<S>>,
-        out: &mut Actions<S>,
+        recheck: impl FnOnce(Range) -> Recheck,
+        cx: &mut Context<'_, S>,
     ) {
-        self.startup.early = Some(early);
-        self.load_state(out);
+        self.early = Some(early);
+        self.load_state(recheck, cx);
+    }
+
+    /// Goes on with the log of a state in memory, which recovery has found.
+    pub(in crate::node) fn log_found(
+        &mut self,
+        recovered: Recovered,
+        mend: Mend,
+        recheck: impl FnOnce(Range) -> Recheck,
+        cx: &mut Context<'_, S>,
+    ) {
+        self.loading = Some((recovered, mend));
+        self.load_state(recheck, cx);
     }
 
     /// Obtains the snapshot state on which the recovered log builds. Uses the result of the early load if it is
     /// the right snapshot, and starts a load job otherwise. Does nothing until both recovery and the early load
     /// have ended.
-    fn load_state(&mut self, out: &mut Actions<S>) {
-        let Startup { loading, early, .. } = &mut self.startup;
+    fn load_state(&mut self, recheck: impl FnOnce(Range) -> Recheck, cx: &mut Context<'_, S>) {
+        let Startup { loading, early, .. } = &mut *self;
         let Some((recovered, mend)) = loading.take_if(|_| early.is_some()) else { return };
-        let (Some(early), Some(identity)) = (early.take(), self.identity) else { return };
+        let (Some(early), Some(identity)) = (early.take(), cx.node.identity) else { return };
         let Some(snapshot) = recovered.snapshot.clone() else {
-            return self.apply_skipped(recovered, None, mend, out);
+            return self.apply_skipped(recovered, None, mend, recheck, cx);
         };
         if let Some(restored) = early.take(&identity, &snapshot) {
-            return self.apply_skipped(recovered, Some(restored), mend, out);
+            return self.apply_skipped(recovered, Some(restored), mend, recheck, cx);
         }
         // The early load did not produce the snapshot that the log refers to. Either that snapshot is
         // unreadable, and this job will report why, or the node crashed after saving a newer snapshot but
         // before the log referred to it.
-        self.load_snapshot(&identity, snapshot, (recovered, mend), out);
+        self.load_snapshot(&identity, snapshot, (recovered, mend), cx);
     }
 
     /// Handles the result of loading the snapshot that recovery found. If the snapshot cannot be loaded, the
     /// node halts.
-    pub(in crate::node) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
-        let Some((recovered, mend)) = self.startup.loading.take() else { return };
+    pub(in crate::node) fn loaded(
+        &mut self,
+        loaded: Result<Restored<S>, LoadError>,
+        recheck: impl FnOnce(Range) -> Recheck,
+        cx: &mut Context<'_, S>,
+    ) {
+        let Some((recovered, mend)) = self.loading.take() else { return };
         match loaded {
-            Ok(restored) => self.apply_skipped(recovered, Some(restored), mend, out),
-            Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
+            Ok(restored) => self.apply_skipped(recovered, Some(restored), mend, recheck, cx),
+            Err(LoadError::Disk(error @ DiskError::Io(..))) => cx.out.halt(Fault::Disk(error)),
             Err(LoadError::Restore(RestoreError::Version(_))) => {
-                self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
+                cx.out.halt(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
             }
             Err(LoadError::Restore(error)) => {
-                self.fault = Some(Fault::Directory(format!(
+                cx.out.halt(Fault::Directory(format!(
                     "the snapshot file is intact, but this build cannot load it: {error}; nothing was changed; start \
                      the build that wrote it, or correct this build: a new field needs #[serde(default)], and an old \
                      field must stay. To go back to an older build, first start and stop the newer one with skip_serializing_if \
                      on its new field"
                 )));
             }
-            Err(error @ LoadError::InDatabase) => self.fault = Some(Fault::Directory(error.to_string())),
+            Err(error @ LoadError::InDatabase) => cx.out.halt(Fault::Directory(error.to_string())),
             Err(error) => {
                 let (id, finding) =
-                    (self.config.raft.id, format!("the snapshot before the log cannot be loaded: {error}"));
-                self.fault = Some(Fault::Directory(format!(
+                    (cx.node.id(), format!("the snapshot before the log cannot be loaded: {error}"));
+                cx.out.halt(Fault::Directory(format!(
                     "{finding}; remove node {id} from the cluster and add it again with an empty directory"
                 )));
                 if error.is_loss() {
-                    self.note_loss(finding);
+                    cx.out.note_loss(finding);
                 }
             }
         }
@@ -207,43 +250,42 @@ impl<S: StateMachine> Node<S> {
         recovered: Recovered,
         restored: Option<Restored<S>>,
         mut mend: Mend,
-        out: &mut Actions<S>,
+        recheck: impl FnOnce(Range) -> Recheck,
+        cx: &mut Context<'_, S>,
     ) {
         let Some(skipped) = mend.skipped.take() else {
-            return self.startup.repair(recovered, State::Snapshot(restored), mend, out);
+            return self.repair(recovered, State::Snapshot(restored), mend, cx.out);
         };
         let snapshot = recovered.snapshot.as_ref();
         let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
         match Replay::new(snapshot, restored) {
             Ok(replay) => {
                 let last = recovered.entries.last_id().map_or(skipped.last, |it| it.index);
-                let recheck = self.begin_recheck(Range { after: replay.applied().index, last });
-                let job = Reapply::new(skipped, replay, configuration, recheck, self.memory_budget.limit);
-                out.push(Action::Job(Job::new(Work::Reapply(job))))
+                let recheck = recheck(Range { after: replay.applied().index, last });
+                let job = Reapply::new(skipped, replay, configuration, recheck, cx.node.memory_budget.limit);
+                cx.out.start(Work::Reapply(job))
             }
-            Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
+            Err(error) => cx.out.halt(Fault::Directory(error.to_string())),
         }
-        self.startup.loading = Some((recovered, mend));
+        self.loading = Some((recovered, mend));
     }
 
-    /// Handles the result of applying the beginning of a long log, and starts the repair job.
-    pub(in crate::node) fn reapplied(&mut self, job: Reapply<S>, out: &mut Actions<S>) {
-        let Some((recovered, mend)) = self.startup.loading.take() else { return };
+    /// Handles the result of applying the beginning of a long log, and starts the repair job. Returns the error
+    /// if the log could not be read again.
+    pub(in crate::node) fn reapplied(&mut self, job: Reapply<S>, out: &mut Outbox<S>) -> Option<OpenError> {
+        let (recovered, mend) = self.loading.take()?;
         let entry = job.replay().refused_entry();
         match job.take() {
-            Ok(replayed) => self.startup.repair(recovered, State::Replayed(replayed), mend, out),
-            Err(ReapplyError::Log(error)) => self.recovered(Err(error), out),
-            Err(ReapplyError::Entry(fault)) => self.halt_at_entry(fault, entry, out),
+            Ok(replayed) => self.repair(recovered, State::Replayed(replayed), mend, out),
+            Err(ReapplyError::Log(error)) => return Some(error),
+            Err(ReapplyError::Entry(fault)) => out.halt_at_entry(fault, entry),
         }
+        None
     }
 
-    /// Handles the result of the repair job. On success the directory looks as it would after a clean shutdown,
-    /// and the replica starts.
-    pub(in crate::node) fn repaired(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
-        let Some((recovered, state)) = self.startup.repairing.take() else { return };
-        match log {
-            Ok(log) => self.start_replica(recovered, state, log, out),
-            Err(error) => self.fault = Some(Fault::Disk(error)),
-        }
+    /// Returns what the replica starts from, because the repair job has ended. The directory then looks as it would after a
+    /// clean shutdown.
+    pub(in crate::node) const fn take_repaired(&mut self) -> Option<(Recovered, State<S>)> {
+        self.repairing.take()
     }
 }

@@ -6,17 +6,21 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::vec::{self, Vec};
+use alloc::vec;
+use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
 
 use super::Subscriptions;
 use crate::budget::{self, Work};
-use crate::node::{Action, Actions, Node};
+use crate::node::Action;
+use crate::node::context::Context;
+use crate::node::outbox::Outbox;
+use crate::node::redis::Listeners;
 use crate::raft::LogIndex;
 use crate::redis::pubsub::{Delivery, Message, Published, Scope, Topic, matches, next_candidate};
-use crate::replica::{Garbage, Outcome, StateMachine, Tag};
+use crate::replica::{Garbage, StateMachine, Tag};
 
 /// The work budget for delivering messages in one step, as a multiple of `Config::step_work`. The budget is
 /// larger than that of commands, because each step costs one socket write per subscriber, however few messages
@@ -85,7 +89,7 @@ impl Subscriptions {
     /// The first call delivers the message to the subscribers of its channel. Each further call tries one
     /// pattern, and delivers the message if the pattern matches. When no pattern is left, the message is
     /// removed from the queue.
-    fn deliver_next<S: StateMachine>(&mut self, out: &mut Actions<S>) {
+    fn deliver_next<S: StateMachine>(&mut self, out: &mut Outbox<S>) {
         let Undelivered { items, bytes, tried, work, .. } = &mut self.undelivered;
         let Some(&mut (index, Item::Messages(ref mut rest))) = items.front_mut() else { return };
         let Some(message) = rest.as_slice().first() else { return };
@@ -120,32 +124,38 @@ impl Subscriptions {
     }
 }
 
-impl<S: StateMachine> Node<S> {
-    /// Takes the messages that the replica's last step has published, and starts to deliver them. If a snapshot
+impl Listeners {
+    /// Takes the messages that the replica's last step has published, and returns whether there are any. If a snapshot
     /// has replaced the state, messages may have been skipped, so all subscribers are disconnected first.
     #[inline]
-    pub(in crate::node) fn take_messages(&mut self, out: &mut Actions<S>) {
-        let Some(member) = &mut self.member else { return };
+    pub(in crate::node) fn take_messages<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) -> bool {
+        let Some(member) = &mut cx.member else { return false };
         let (switches, messages) = (member.replica.switches(), member.replica.take_messages());
         if mem::replace(&mut self.subscriptions.switches, switches) != switches
             && !planted!("subscriber-outlives-a-gap")
         {
-            self.dismiss_subscribers(out);
+            self.dismiss_subscribers(cx.out);
         }
-        if !messages.is_empty() {
-            self.deliver_all(messages, out);
+        let are_any = !messages.is_empty();
+        if are_any {
+            self.queue_messages(messages, cx.out);
         }
+        are_any
     }
 
-    /// Delivers a message that belongs to no log entry, behind the messages that are already queued.
-    pub(in crate::node) fn announce_message(&mut self, message: Message, out: &mut Actions<S>) {
+    /// Queues a message that belongs to no log entry, behind the messages that are already queued.
+    pub(in crate::node) fn announce_message<S: StateMachine>(
+        &mut self,
+        message: Message,
+        out: &mut Outbox<S>,
+    ) {
         let published = Published { index: LogIndex::MAX, messages: alloc::vec![message], has_gap: false };
-        self.deliver_all(alloc::vec![published], out);
+        self.queue_messages(alloc::vec![published], out);
     }
 
-    /// Queues `messages`, which are grouped by log entry, and delivers as many as the work budget allows. An
+    /// Queues `messages`, which are grouped by log entry. An
     /// entry whose messages have a gap, or number more than `MESSAGES_OF_ENTRY`, disconnects all subscribers instead.
-    fn deliver_all(&mut self, messages: Vec<Published>, out: &mut Actions<S>) {
+    fn queue_messages<S: StateMachine>(&mut self, messages: Vec<Published>, out: &mut Outbox<S>) {
         let undelivered = &mut self.subscriptions.undelivered;
         let mut are_too_many = false;
         for Published { index, messages: mut all, has_gap } in messages {
@@ -161,13 +171,12 @@ impl<S: StateMachine> Node<S> {
         if are_too_many {
             self.drop_messages(TOO_MANY, out);
         }
-        self.deliver(out);
     }
 
     /// Drops all queued messages and disconnects all subscribers, and logs `why`. Queued
     /// barriers are kept, since their requests still need a reply.
     #[cold]
-    fn drop_messages(&mut self, why: &str, out: &mut Actions<S>) {
+    fn drop_messages<S: StateMachine>(&mut self, why: &str, out: &mut Outbox<S>) {
         let it = &mut self.subscriptions.undelivered;
         let (barriers, messages) = it.items.drain(..).partition(|(_, item)| matches!(item, Item::Barrier(_)));
         (it.items, it.bytes, it.tried) = (barriers, 0, None);
@@ -178,42 +187,60 @@ impl<S: StateMachine> Node<S> {
 
     /// Handles a barrier that the replica has completed at `index`. A client's barrier is answered once all
     /// earlier messages have been delivered. The node's own barriers, which check that it is up to date, need
-    /// no reply.
+    /// no reply. Returns whether the caller must answer the barrier now.
     #[cold]
-    pub(in crate::node) fn pass_barrier(&mut self, tag: Tag, index: LogIndex, out: &mut Actions<S>) {
+    pub(in crate::node) fn pass_barrier(&mut self, tag: Tag, index: LogIndex) -> bool {
         if self.tracking.as_mut().is_some_and(|it| it.confirm(tag)) || self.subscriptions.confirm(tag) {
-            return;
+            return false;
         }
-        match self.subscriptions.undelivered.is_empty() {
-            true => self.finish(tag, Outcome::Applied(index), out),
-            false => self.subscriptions.undelivered.items.push_back((index, Item::Barrier(tag))),
+        let undelivered = &mut self.subscriptions.undelivered;
+        if !undelivered.is_empty() {
+            undelivered.items.push_back((index, Item::Barrier(tag)));
         }
+        undelivered.is_empty()
     }
 
-    /// Delivers queued messages and answers queued barriers in order, until the queue is empty or the step's
+    /// Renews the work budget at the start of a step.
+    #[inline]
+    pub(in crate::node) fn begin_step(&mut self) {
+        self.subscriptions.undelivered.work.begin_step(0);
+    }
+
+    #[inline]
+    pub(in crate::node) const fn undelivered(&self) -> &Undelivered {
+        &self.subscriptions.undelivered
+    }
+
+    /// Delivers queued messages in order, until the queue is empty or the step's
     /// work budget is spent. If the remaining messages exceed the memory budget, they are dropped.
+    ///
+    /// Stops at a queued barrier, and returns its tag and its index. The caller answers it, and calls this method again.
     #[inline(never)]
-    pub(super) fn deliver(&mut self, out: &mut Actions<S>) {
-        let mut most = self.config.step_work.saturating_mul(SHARE);
+    pub(in crate::node) fn deliver<S: StateMachine>(
+        &mut self,
+        cx: &mut Context<'_, S>,
+    ) -> Option<(Tag, LogIndex)> {
+        let mut most = cx.node.config.step_work.saturating_mul(SHARE);
         planted!("messages-are-delivered-at-once" => most = u64::MAX);
         loop {
             let undelivered = &mut self.subscriptions.undelivered;
             match undelivered.items.front() {
                 None => {
                     undelivered.largest = 0;
-                    return undelivered.items.shrink_to(1024);
+                    undelivered.items.shrink_to(1024);
+                    return None;
                 }
                 Some(&(index, Item::Barrier(tag))) => {
                     undelivered.items.pop_front();
-                    self.finish(tag, Outcome::Applied(index), out);
+                    return Some((tag, index));
                 }
-                Some(_) if undelivered.work.spent() < most => self.subscriptions.deliver_next(out),
-                Some(_) if undelivered.counted() > self.memory_budget.hard(budget::MESSAGES) => {
-                    self.drop_messages(TOO_FAST, out)
+                Some(_) if undelivered.work.spent() < most => self.subscriptions.deliver_next(cx.out),
+                Some(_) if undelivered.counted() > cx.node.memory_budget.hard(budget::MESSAGES) => {
+                    self.drop_messages(TOO_FAST, cx.out)
                 }
                 Some(_) => {
                     self.subscriptions.has_work = true;
-                    return;
+                    return None;
                 }
             }
         }
@@ -230,9 +257,13 @@ mod tests {
         let channel = Topic::new(Scope::Channel, b"news");
         let messages = ["a", "b"].map(|it| Message { channel: channel.clone(), payload: it.into() });
         for (has_gap, delivered, dismissed) in [(false, messages.to_vec(), vec![]), (true, vec![], vec![7])] {
-            let output = Lone::only().call(|node, out| {
-                node.listen(7, channel.clone(), true, out);
-                node.deliver_all(vec![Published { index: 9, messages: messages.to_vec(), has_gap }], out);
+            let output = Lone::only().call(|node| {
+                node.listeners.listen(7, channel.clone(), true, &mut node.out);
+                node.listeners.queue_messages(
+                    vec![Published { index: 9, messages: messages.to_vec(), has_gap }],
+                    &mut node.out,
+                );
+                node.deliver();
             });
             let arrived = Vec::from_iter(output.deliveries.into_iter().map(|(_, it)| it.message));
             assert_eq!((arrived, output.dismissed), (delivered, dismissed));

@@ -5,11 +5,11 @@ mod tracking;
 
 use bytes::Bytes;
 
+use crate::node::Event;
 use crate::node::tests::lone::*;
-use crate::node::{Event, Node};
 use crate::redis::pubsub::Interest;
 use crate::replica::{Outcome, Request};
 
 fn observe(lone: &mut Lone, connection: u64, interest: Interest) -> Output {
-    lone.call(|node, out| node.observe(connection, interest, out))
+    lone.call(|node| node.listeners.observe(connection, interest, &mut lend!(node)))
 }

@@ -25,7 +25,7 @@ fn with_subscriber(mut lone: Lone) -> Lone {
 }
 
 fn subscribers(lone: &Lone) -> u64 {
-    lone.node.audience().subscribers(Scope::Channel, b"news")
+    lone.node.listeners.audience().subscribers(Scope::Channel, b"news")
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn leaving_subscriber_is_not_counted_but_still_gets_messages() {
     assert_eq!(only.step(announce(channel("news"), 1)).deliveries[0].0, [7, 8, 9]);
     for (connection, count, connections) in [(7, 1, 2), (8, 1, 1), (9, 0, 0)] {
         only.step(listen(connection, channel("news"), false));
-        assert_eq!((subscribers(&only), only.node.subscribed_connections()), (count, connections));
+        assert_eq!((subscribers(&only), only.node.listeners.subscribed_connections()), (count, connections));
     }
 }
 
@@ -57,9 +57,9 @@ fn cleanup_goes_on_at_the_time_that_the_node_has_asked_for() {
     let mut only = Lone::only();
     only.steps((0..1_100).map(|number| listen(7, channel(&format!("{number}")), true)).collect());
     let at = only.step(Event::ConnectionClosed { connection: 7 }).wake_at.unwrap();
-    assert_eq!(only.node.audience().topics(Scope::Channel), 1_100 - 1_024);
+    assert_eq!(only.node.listeners.audience().topics(Scope::Channel), 1_100 - 1_024);
     only.after(at - only.now());
-    assert!(only.node.audience().is_empty());
+    assert!(only.node.listeners.audience().is_empty());
 }
 
 #[test]
@@ -79,21 +79,26 @@ fn connection_that_subscribes_beyond_the_limit_for_topics_is_closed() {
     let huge = Topic { scope: Scope::Channel, name: vec![0; MAX_TOPIC_BYTES - counted(b"")].into() };
     let topics =
         [(7, huge, true), (8, channel("a"), true), (9, channel("b"), true), (8, channel("a"), false)];
-    let output = only.call(|node, out| {
+    let output = only.call(|node| {
         for (connection, topic, listens) in topics {
-            node.listen(connection, topic, listens, out);
+            node.listeners.listen(connection, topic, listens, &mut node.out);
         }
     });
-    assert_eq!((output.dismissed, only.node.topic_bytes()), (vec![9], MAX_TOPIC_BYTES));
+    assert_eq!((output.dismissed, only.node.listeners.topic_bytes()), (vec![9], MAX_TOPIC_BYTES));
 }
 
 #[test]
 fn subscribers_are_closed_after_six_election_timeouts_without_a_leader() {
     let mut follower = with_subscriber(Lone::follower());
-    follower.node.leader = None;
+    follower.node.situation.leader = None;
     for (time, dismissed) in [(0, vec![]), (6 * ELECTION, vec![]), (1, vec![7])] {
-        follower.node.now.mono += time;
-        assert_eq!(follower.call(Node::check_subscribers).dismissed, dismissed);
+        follower.node.situation.now.mono += time;
+        assert_eq!(
+            follower
+                .call(|node| node.listeners.check_subscribers(node.files.is_full(), &mut lend!(node)))
+                .dismissed,
+            dismissed
+        );
     }
 }
 
@@ -104,7 +109,9 @@ fn subscribers_are_closed_once_five_barriers_in_a_row_have_not_completed() {
         // The first check only notes how far the node has applied the log.
         let closing = (0..10).find(|_| {
             lone.steps(Vec::new());
-            lone.call(Node::check_subscribers).dismissed == [7]
+            lone.call(|node| node.listeners.check_subscribers(node.files.is_full(), &mut lend!(node)))
+                .dismissed
+                == [7]
         });
         assert_eq!(closing, expected);
     }
@@ -132,7 +139,7 @@ fn step_delivers_messages_until_it_has_spent_four_times_its_work_budget() {
     let cost = 300 + 300 + 100 + (50 + 50);
     for (step_work, delivered) in [(2 * cost / 4, 2), (2 * cost / 4 + 1, 3)] {
         let mut only = with_subscriber(Lone::only());
-        only.node.config.step_work = step_work;
+        only.node.situation.config.step_work = step_work;
         let output = only.steps((0..4).map(|_| announce(channel("news"), 100 - "news".len())).collect());
         assert_eq!((output.deliveries.len(), output.wake_at), (delivered, Some(only.now())));
         assert_eq!(only.after(0).deliveries.len(), 4 - delivered);
@@ -143,12 +150,12 @@ fn step_delivers_messages_until_it_has_spent_four_times_its_work_budget() {
 fn barrier_waits_for_earlier_messages_and_writes_wait_for_more_than_four_mebibytes() {
     for (excess, held) in [(0, 0), (1, 1)] {
         let mut only = with_subscriber(Lone::only());
-        only.node.config.step_work = 0;
+        only.node.situation.config.step_work = 0;
         only.step(announce(channel("news"), MESSAGES_BEHIND - "news".len() - 128 + excess));
         assert_eq!(only.ask(1, Request::Barrier).replies, []);
         only.ask(2, write("a"));
-        assert_eq!(only.node.space.waiting.len(), held);
-        only.node.config.step_work = u64::MAX;
+        assert_eq!(only.node.held.len(), held);
+        only.node.situation.config.step_work = u64::MAX;
         let output = only.after(0);
         assert!(matches!((&output.deliveries[..], &output.replies[..]), ([_], [(1, Outcome::Applied(_))])));
         assert_eq!(only.settle().replies, [(2, reply("1"))]);
@@ -158,7 +165,7 @@ fn barrier_waits_for_earlier_messages_and_writes_wait_for_more_than_four_mebibyt
 #[test]
 fn subscribers_are_closed_if_the_messages_beside_the_largest_exceed_their_budget() {
     let mut only = with_subscriber(Lone::only());
-    only.node.config.step_work = 0;
+    only.node.situation.config.step_work = 0;
     let budget = crate::budget::MESSAGES - "news".len() - 128;
     for len in [budget, budget] {
         assert_eq!(only.step(announce(channel("news"), len)).dismissed, []);

@@ -17,8 +17,8 @@ fn tracking(mut lone: Lone) -> Lone {
 
 /// Returns the number of registrations, that of distinct keys, and their bytes.
 fn table(lone: &Lone) -> (usize, usize, usize) {
-    let tracked = lone.node.tracked();
-    (tracked.items, tracked.keys, lone.node.tracking.as_ref().unwrap().bytes)
+    let tracked = lone.node.listeners.tracked();
+    (tracked.items, tracked.keys, lone.node.listeners.tracking.as_ref().unwrap().bytes)
 }
 
 #[test]
@@ -58,14 +58,14 @@ fn all_caches_are_invalidated_once_no_barrier_has_confirmed_the_state_for_one_an
     let bound = ELECTION * 3 / 2;
     let mut follower = tracking(Lone::follower());
     let check_after = |follower: &mut Lone, time| {
-        follower.node.now.mono += time;
-        follower.call(Node::check_freshness).invalidated
+        follower.node.situation.now.mono += time;
+        follower.call(|node| node.listeners.check_freshness(&mut lend!(node))).invalidated
     };
     assert_eq!(check_after(&mut follower, 1_000), []);
-    let probe = follower.node.requests.tags_used();
+    let probe = follower.node.out.tags_used();
     assert_eq!(check_after(&mut follower, bound / 6), []);
     // Only the first of the two barriers completes, so the state counts as of its start.
-    follower.call(|node, out| node.pass_barrier(probe, 0, out));
+    follower.call(|node| assert!(!node.listeners.pass_barrier(probe, 0)));
     assert_eq!(check_after(&mut follower, bound - bound / 6 - 1), []);
     assert_eq!(check_after(&mut follower, 1), [(7, None), (8, None)]);
 }
@@ -80,5 +80,11 @@ fn barrier_of_a_client_is_answered_while_others_track_keys() {
 #[test]
 fn node_that_forgets_what_its_clients_cache_closes_their_connections() {
     let mut only = tracking(Lone::only());
-    assert_eq!((only.call(Node::dismiss_tracking).dismissed, only.node.tracked().clients), (vec![7, 8], 0));
+    assert_eq!(
+        (
+            only.call(|node| node.listeners.dismiss_tracking(&mut node.out)).dismissed,
+            only.node.listeners.tracked().clients
+        ),
+        (vec![7, 8], 0)
+    );
 }

@@ -11,9 +11,11 @@ use core::ops::RangeBounds;
 use bytes::Bytes;
 
 use crate::codec::forward::Forwarded;
-use crate::node::requests::Destination;
+use crate::node::context::{Context, Situation};
+use crate::node::outbox::Outbox;
 use crate::node::requests::queue::Asked;
-use crate::node::{Actions, LinkId, Node, RequestId};
+use crate::node::requests::{Destination, Requests};
+use crate::node::{LinkId, RequestId};
 use crate::replica::{self, Outcome, Request, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -56,11 +58,11 @@ impl Blocked {
     }
 }
 
-impl<S: StateMachine> Node<S> {
+impl Requests {
     /// Returns the number of this node's clients that are waiting in a blocking command.
     #[inline]
-    pub fn blocked_clients(&self) -> usize {
-        self.requests.blocked.own.len()
+    pub(in crate::node) fn blocked_clients(&self) -> usize {
+        self.blocked.own.len()
     }
 
     /// Sends a blocking command from the write queue to the leader, and marks it as in flight without a
@@ -69,42 +71,41 @@ impl<S: StateMachine> Node<S> {
     /// The command carries the total time that its client has waited. The leader serves the longest wait first,
     /// so a command that is sent again after a failover keeps its position.
     #[inline(never)]
-    pub(in crate::node::requests) fn send_blocked(
+    pub(in crate::node::requests) fn send_blocked<S: StateMachine>(
         &mut self,
         mut asked: Asked,
         to: Destination,
         forwards: &mut Vec<Forwarded>,
-        out: &mut Actions<S>,
+        cx: &mut Context<'_, S>,
     ) {
-        let (tag, now) = (self.requests.tag(), self.now.mono);
-        let Some(own) = self.requests.blocked.own.get_mut(&asked.id).filter(|own| !own.is_withdrawn) else {
-            return self.answer(&asked, Outcome::Reply(Bytes::new()), out);
+        let (tag, now) = (cx.out.tag(), cx.node.now.mono);
+        let Some(own) = self.blocked.own.get_mut(&asked.id).filter(|own| !own.is_withdrawn) else {
+            return self.answer(&asked, Outcome::Reply(Bytes::new()), cx.out);
         };
         own.tag = tag;
         if let Request::Block { waited, .. } = &mut asked.request {
             *waited = waited.saturating_add(now - core::mem::replace(&mut asked.since, now));
         }
         let (connection, budget, request) =
-            (asked.id.connection, self.config.request_timeout, asked.request.clone());
+            (asked.id.connection, cx.node.config.request_timeout, asked.request.clone());
         if to != Destination::Here {
-            let epoch = self.requests.writes.epoch_of(&asked);
+            let epoch = self.writes.epoch_of(&asked);
             forwards.push(Forwarded { id: tag, connection, epoch, budget, request });
-            self.counters.forwarded += 1;
+            cx.out.counters.forwarded += 1;
         } else {
             let deadline = now.saturating_add(budget);
-            self.inbox.push(replica::Event::Request { tag, client: connection, deadline, request });
+            cx.out.inbox.push(replica::Event::Request { tag, client: connection, deadline, request });
         }
-        self.requests
-            .writes
+        self.writes
             .enter(crate::node::requests::writes::State::Open(tag), Asked { deadline: NEVER, ..asked });
     }
 
     /// Gives a blocking command a new deadline after the leader has refused it. The command had no deadline
     /// while it was in flight, and gets one request timeout to reach the next leader.
     #[cold]
-    pub(in crate::node::requests) fn renew_deadline(&self, asked: &mut Asked) {
+    pub(in crate::node::requests) fn renew_deadline(&self, asked: &mut Asked, node: &Situation) {
         if asked.deadline == NEVER && asked.request.is_block() {
-            asked.deadline = self.now.mono.saturating_add(self.config.request_timeout);
+            asked.deadline = node.now.mono.saturating_add(node.config.request_timeout);
         }
     }
 
@@ -114,19 +115,23 @@ impl<S: StateMachine> Node<S> {
     /// Each command gets a deadline instead, in case the leader never answers. A command that is still queued
     /// is only marked, and is answered when it leaves the queue.
     #[cold]
-    pub(in crate::node) fn withdraw(&mut self, ids: impl RangeBounds<RequestId>, out: &mut Actions<S>) {
+    pub(in crate::node) fn withdraw<S: StateMachine>(
+        &mut self,
+        ids: impl RangeBounds<RequestId>,
+        cx: &mut Context<'_, S>,
+    ) {
         let mut tags = Vec::new();
-        for (_, own) in self.requests.blocked.own.range_mut(ids).filter(|(_, own)| !own.is_withdrawn) {
+        for (_, own) in self.blocked.own.range_mut(ids).filter(|(_, own)| !own.is_withdrawn) {
             own.is_withdrawn = true;
             tags.push(own.tag);
         }
         let (deadline, mut forwards) =
-            (self.now.mono.saturating_add(self.config.request_timeout), Vec::new());
-        let Some(to) = self.requests.writes.destination() else { return };
+            (cx.node.now.mono.saturating_add(cx.node.config.request_timeout), Vec::new());
+        let Some(to) = self.writes.destination() else { return };
         for tag in tags {
-            let Some(asked) = self.requests.writes.get_mut(tag) else { continue };
+            let Some(asked) = self.writes.get_mut(tag) else { continue };
             asked.deadline = deadline;
-            self.requests.wake_by(deadline.saturating_add(self.grace()));
+            self.wake_by(deadline.saturating_add(self.grace(cx.node)));
             match to {
                 Destination::Link(_) => {
                     forwards.push(Forwarded {
@@ -138,48 +143,49 @@ impl<S: StateMachine> Node<S> {
                     });
                 }
                 Destination::Here | Destination::Elsewhere(_) => {
-                    self.inbox.push(replica::Event::Unblock { tag })
+                    cx.out.inbox.push(replica::Event::Unblock { tag })
                 }
             }
-            planted!("timeout-does-not-await-the-leader" => self.finish(tag, Outcome::Reply(Bytes::new()), out));
+            planted!("timeout-does-not-await-the-leader" => _ = self.finish(tag, Outcome::Reply(Bytes::new()), cx));
         }
         if let Destination::Link(link) = to
-            && self.links.peer_of(link).is_some()
+            && cx.links.peer_of(link).is_some()
         {
-            self.send_forwards(link, false, forwards, out);
+            self.send_forwards(link, false, forwards, cx);
         }
     }
 
     /// Cancels all blocking commands if this node had no reachable leader at two consecutive once-a-second
     /// checks. Their clients then get an error, and can try another node.
-    pub(in crate::node) fn housekeep_blocked(&mut self, out: &mut Actions<S>) {
-        let is_cut_off = self.destination().is_none();
-        if core::mem::replace(&mut self.requests.blocked.was_cut_off, is_cut_off) && is_cut_off {
-            self.withdraw(.., out);
+    pub(in crate::node) fn housekeep_blocked<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let is_cut_off = self.destination(cx.scene()).is_none();
+        if core::mem::replace(&mut self.blocked.was_cut_off, is_cut_off) && is_cut_off {
+            self.withdraw(.., cx);
         }
     }
 
     /// Ends the blocking commands that the peer on `link` has forwarded with an id in `ids`.
     #[cold]
-    pub(in crate::node::requests) fn unblock_peer(
+    pub(in crate::node::requests) fn unblock_peer<S: StateMachine>(
         &mut self,
         link: LinkId,
         ids: core::ops::RangeInclusive<u64>,
+        out: &mut Outbox<S>,
     ) {
-        let tags = self.requests.blocked.of_peers.range((link, *ids.start())..=(link, *ids.end()));
-        self.inbox.extend(tags.map(|(_, &tag)| replica::Event::Unblock { tag }));
+        let tags = self.blocked.of_peers.range((link, *ids.start())..=(link, *ids.end()));
+        out.inbox.extend(tags.map(|(_, &tag)| replica::Event::Unblock { tag }));
     }
 
     /// Ends the blocking commands of peers that have not answered this leader for an election timeout. Such a
     /// command could otherwise pop an element that its client never receives.
     #[inline]
-    pub(in crate::node) fn unblock_silent_peers(&mut self) {
-        if self.requests.blocked.of_peers.is_empty() || planted!("silent-node-is-served") {
+    pub(in crate::node) fn unblock_silent_peers<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if self.blocked.of_peers.is_empty() || planted!("silent-node-is-served") {
             return;
         }
         let silent =
-            self.replica().into_iter().flat_map(|replica| replica.raft().silent_peers(self.now.mono));
-        let links: Vec<LinkId> = silent.filter_map(|peer| self.links.link_of(peer)).collect();
-        links.into_iter().for_each(|link| self.unblock_peer(link, 0..=u64::MAX));
+            cx.replica().into_iter().flat_map(|replica| replica.raft().silent_peers(cx.node.now.mono));
+        let links: Vec<LinkId> = silent.filter_map(|peer| cx.links.link_of(peer)).collect();
+        links.into_iter().for_each(|link| self.unblock_peer(link, 0..=u64::MAX, cx.out));
     }
 }

@@ -23,17 +23,20 @@ fn nonce_of_a_session_has_at_most_64_bytes() {
 #[test]
 fn only_commands_and_queries_may_be_longer_than_an_entry() {
     let mut only = Lone::only();
-    only.node.config.raft.max_entry_bytes = 1_000;
+    only.node.situation.config.raft.max_entry_bytes = 1_000;
     only.node.defer_heavy_work(u64::MAX);
     let long = || Bytes::from(vec![0; 1_000]);
     let requests = [Request::Write(long()), Request::Read(long()), Request::Amend(long())];
-    assert_eq!(requests.map(|it| only.node.check_request(&it)), [None, None, Some(Refused::TooLarge)]);
+    assert_eq!(
+        requests.map(|it| only.node.requests.check_request(&it, only.node.scene())),
+        [None, None, Some(Refused::TooLarge)]
+    );
 }
 
 #[test]
 fn node_refuses_requests_until_it_has_applied_the_newest_change_of_users() {
     let mut follower = Lone::follower();
-    follower.node.awaited_amendment = Some(LogId::new(follower.node.term, 99));
+    follower.node.amendments.await_amendment(Some(LogId::new(follower.node.situation.term, 99)));
     assert_eq!(follower.ask(1, write("a")).replies, [(1, refused(Refused::NoLeader))]);
 }
 
@@ -58,7 +61,9 @@ fn log_space_of_a_batch_counts_writes_but_not_the_fragments_of_long_ones() {
 fn queue_forwarded(leader: &mut Lone, id: u64, request: Request) {
     let from = (leader.peer, leader.link);
     let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget: TIMEOUT, request }];
-    leader.call(|node, out| node.forwarded(from, node.term, Some(5), requests, out));
+    leader.call(|node| {
+        node.requests.forwarded(from, (node.situation.term, Some(5)), true, requests, &mut lend!(node))
+    });
 }
 
 /// Asserts that the transfer has failed, and that the leader has not appended anything.
@@ -75,8 +80,8 @@ fn costly_write_does_not_overtake_a_write_that_was_refused_before_a_transfer_tim
     let peer = leader.peer;
     leader.node.defer_heavy_work(1_000);
     leader.ask(9, Request::Transfer(Some(peer)));
-    leader.node.now.mono += ELECTION;
-    leader.node.inbox.push(replica::Event::Contact { peer });
+    leader.node.situation.now.mono += ELECTION;
+    leader.node.out.inbox.push(replica::Event::Contact { peer });
     queue_forwarded(&mut leader, 1, write("a"));
     queue_forwarded(&mut leader, 2, write("toil 1000"));
     let output = leader.step(Event::Wake);
@@ -86,11 +91,11 @@ fn costly_write_does_not_overtake_a_write_that_was_refused_before_a_transfer_tim
 #[test]
 fn write_does_not_overtake_a_refused_one_when_a_transfer_begins_and_fails_in_one_batch() {
     let mut leader = Lone::leader();
-    let (peer, term) = (leader.peer, leader.node.term);
-    let (tag, request) = (leader.node.requests.tag(), Request::Transfer(Some(peer)));
-    leader.node.inbox.push(replica::Event::Request { tag, client: 9, deadline: u64::MAX, request });
+    let (peer, term) = (leader.peer, leader.node.situation.term);
+    let (tag, request) = (leader.node.out.tag(), Request::Transfer(Some(peer)));
+    leader.node.out.inbox.push(replica::Event::Request { tag, client: 9, deadline: u64::MAX, request });
     queue_forwarded(&mut leader, 1, write("a"));
-    leader.node.inbox.push(replica::Event::Receive { from: peer, message: Message::Retiring { term } });
+    leader.node.out.inbox.push(replica::Event::Receive { from: peer, message: Message::Retiring { term } });
     queue_forwarded(&mut leader, 2, write("b"));
     let output = leader.steps(Vec::new());
     assert_pipeline_has_stopped(&leader, &output);
@@ -114,10 +119,10 @@ fn refusals_of_a_closed_connection_are_kept_while_a_write_is_unanswered() {
     let tag = follower.ask(2, write("a")).forwards[0].id;
     follower.node.requests.refusals.note(1, 0, 5);
     follower.step(Event::ConnectionClosed { connection: 1 });
-    assert!(follower.node.has_requests() && follower.node.requests.refusals.contain(1, 0, 6));
+    assert!(follower.node.gauges().has_requests() && follower.node.requests.refusals.contain(1, 0, 6));
     follower.answer(tag, reply("1"));
     follower.step(Event::ConnectionClosed { connection: 1 });
-    assert!(!follower.node.has_requests() && !follower.node.requests.refusals.contain(1, 0, 6));
+    assert!(!follower.node.gauges().has_requests() && !follower.node.requests.refusals.contain(1, 0, 6));
 }
 
 fn batch(numbers: Option<Numbers>) -> Request {
@@ -129,7 +134,7 @@ fn batch(numbers: Option<Numbers>) -> Request {
 fn outcomes_of_batched_calls_go_to_the_clerk() {
     let mut only = Lone::only();
     only.ask(1, batch(None));
-    assert_eq!(only.node.requests.for_clerk, [(7, reply("0"))]);
+    assert_eq!(*only.node.requests.for_clerk(), [(7, reply("0"))]);
 }
 
 /// The protocol between nodes has no frame for a batch.
@@ -148,11 +153,11 @@ fn queued_request_is_refused_at_its_deadline_with_the_reason_for_its_wait() {
     ] {
         let mut follower = Lone::follower();
         let (id, deadline) = (RequestId { connection: 1, number: 1 }, Some(follower.now() + 100));
-        follower.node.leader.take_if(|_| !has_leader);
-        follower.call(|node, out| node.client_request(id, 0, deadline, request, out));
+        follower.node.situation.leader.take_if(|_| !has_leader);
+        follower.call(|node| node.requests.client_request(id, 0, deadline, request, &mut lend!(node)));
         for (time, expected) in [(99, vec![]), (1, vec![(1, refused(why))])] {
-            follower.node.now.mono += time;
-            assert_eq!(follower.call(Node::expire_queued).replies, expected);
+            follower.node.situation.now.mono += time;
+            assert_eq!(follower.call(|node| node.requests.expire_queued(&mut lend!(node))).replies, expected);
         }
     }
 }
@@ -160,14 +165,19 @@ fn queued_request_is_refused_at_its_deadline_with_the_reason_for_its_wait() {
 #[test]
 fn pause_of_the_leader_extends_the_deadlines_at_its_followers() {
     let mut leader = Lone::leader();
-    assert_eq!(leader.call(|node, out| node.postpone_deadlines(7, out)).sent, [PeerMessage::Paused(7)]);
+    assert_eq!(
+        leader.call(|node| node.requests.postpone_deadlines(7, &mut lend!(node))).sent,
+        [PeerMessage::Paused(7)]
+    );
 
     let mut follower = Lone::follower();
     follower.node.defer_heavy_work(u64::MAX);
     follower.ask(1, write("a"));
-    follower.node.leader_paused(NodeId(9), 500);
+    let leader = follower.node.situation.leader.replace(NodeId(9));
+    follower.receive(&PeerMessage::Paused(500));
+    follower.node.situation.leader = leader;
     follower.receive(&PeerMessage::Paused(ELECTION));
-    assert_eq!(follower.node.leader_work(), ELECTION, "only the leader's report counts");
+    assert_eq!(follower.node.gauges().leader_work(), ELECTION, "only the leader's report counts");
     assert_eq!(follower.steps(Vec::new()).sent, [], "a follower does not pass the report on");
     assert_eq!(follower.expire_after(TIMEOUT + HEARTBEAT + ELECTION - 1).replies, []);
     assert_eq!(follower.expire_after(1).replies, [(1, Outcome::Undetermined)]);
@@ -187,15 +197,16 @@ fn only_a_reply_counts_as_a_sign_of_life_from_the_leader() {
     let mut follower = Lone::follower();
     let from = (follower.peer, follower.link);
     for (outcome, contacts) in [(refused(Refused::NoLeader), 0), (reply("1"), 1)] {
-        follower.call(|node, out| node.answered(from, vec![Answered { id: 99, outcome }], out));
-        assert_eq!(follower.node.inbox.len(), contacts);
+        follower
+            .call(|node| node.requests.answered(from, vec![Answered { id: 99, outcome }], &mut lend!(node)));
+        assert_eq!(follower.node.out.inbox.len(), contacts);
     }
 }
 
 #[test]
 fn request_that_waits_for_a_leader_has_a_timer() {
     let mut follower = Lone::follower();
-    follower.node.leader = None;
+    follower.node.situation.leader = None;
     follower.ask(1, write("a"));
     assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + 4 * ELECTION));
 }
@@ -215,7 +226,7 @@ fn halting_node_refuses_the_requests_for_chunks() {
 fn node_that_waits_to_be_added_refuses_requests_at_once() {
     let mut lone = Lone::starting(3, Default::default());
     lone.settle();
-    lone.call(|node, out| node.give_up_founding(out));
+    lone.call(|node| node.belonging.give_up_founding(&mut talks!(node)));
     assert_eq!(lone.ask(1, write("a")).replies, [(1, refused(Refused::NoLeader))]);
 }
 

@@ -10,21 +10,21 @@ fn blocking_query() -> Request {
 fn withdrawal_is_forwarded_once_and_the_reply_of_the_leader_wins() {
     let mut follower = Lone::follower();
     let tag = follower.ask(1, block()).forwards[0].id;
-    assert!(follower.node.has_requests());
+    assert!(follower.node.gauges().has_requests());
     let output = follower.ask(1, Request::Unblock);
     assert_eq!((output.forwarded(), output.forwards[0].id), (vec![Request::Unblock], tag));
     assert_eq!((output.replies, follower.ask(1, Request::Unblock).forwards), (vec![], vec![]));
     assert_eq!(follower.answer(tag, reply("popped")).replies, [(1, reply("popped"))]);
-    assert!(!follower.node.has_requests());
+    assert!(!follower.node.gauges().has_requests());
 }
 
 #[test]
 fn leader_ends_a_blocking_command_that_its_follower_withdraws() {
     let mut leader = Lone::leader();
     assert_eq!(leader.forward(7, block()).answers, []);
-    assert_eq!((leader.node.has_requests(), leader.node.status().pending), (true, 0));
+    assert_eq!((leader.node.gauges().has_requests(), leader.node.status().pending), (true, 0));
     assert_eq!(leader.forward(7, Request::Unblock).answers, [(7, reply(""))]);
-    assert!(!leader.node.has_requests());
+    assert!(!leader.node.gauges().has_requests());
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn blocking_query_with_an_unknown_outcome_is_repeated_by_its_connection() {
     let mut follower = Lone::follower();
     let tag = follower.ask(1, blocking_query()).forwards[0].id;
     assert_eq!(follower.answer(tag, Outcome::Undetermined).replies, [(1, reply(""))]);
-    assert_eq!(follower.node.counters.undetermined, 0);
+    assert_eq!(follower.node.out.counters.undetermined, 0);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn refused_blocking_command_gets_one_timeout_to_reach_the_next_leader() {
     {
         let id = RequestId { connection: 1, number: 1 };
         let mut asked = Asked { id, epoch: 0, deadline, since: 0, request };
-        follower.node.renew_deadline(&mut asked);
+        follower.node.requests.renew_deadline(&mut asked, &follower.node.situation);
         assert_eq!(asked.deadline, expected);
     }
 }
@@ -72,7 +72,7 @@ fn leader_ends_the_blocking_commands_of_a_follower_whose_link_has_closed() {
     let mut leader = Lone::leader();
     leader.forward(7, block());
     leader.step(Event::LinkClosed { link: leader.link, error: None });
-    assert!(!leader.node.has_requests());
+    assert!(!leader.node.gauges().has_requests());
 }
 
 #[test]
@@ -82,9 +82,9 @@ fn leader_ends_the_blocking_commands_of_a_follower_that_is_silent() {
     // The silence counts from the first heartbeat that gets no reply.
     leader.after(HEARTBEAT);
     for (time, is_ended) in [(ELECTION - 1, false), (1, true)] {
-        leader.node.now.mono += time;
-        leader.node.unblock_silent_peers();
-        assert_eq!(matches!(leader.node.inbox[..], [replica::Event::Unblock { .. }]), is_ended);
+        leader.node.situation.now.mono += time;
+        leader.node.requests.unblock_silent_peers(&mut lend!(leader.node));
+        assert_eq!(matches!(leader.node.out.inbox[..], [replica::Event::Unblock { .. }]), is_ended);
     }
 }
 
@@ -92,8 +92,9 @@ fn leader_ends_the_blocking_commands_of_a_follower_that_is_silent() {
 fn blocking_commands_are_withdrawn_at_the_second_check_without_a_leader() {
     let mut follower = Lone::follower();
     follower.ask(1, block());
-    follower.node.leader = None;
-    let withdrawals = [(); 2].map(|()| follower.call(Node::housekeep_blocked).forwarded());
+    follower.node.situation.leader = None;
+    let withdrawals =
+        [(); 2].map(|()| follower.call(|node| node.requests.housekeep_blocked(&mut lend!(node))).forwarded());
     assert_eq!(withdrawals, [vec![], vec![Request::Unblock]]);
 }
 
@@ -109,6 +110,6 @@ fn refused_blocking_command_fails_if_no_leader_comes_within_a_timeout() {
     let mut follower = Lone::follower();
     let tag = follower.ask(1, block()).forwards[0].id;
     follower.answer(tag, refused(Refused::Busy));
-    follower.node.leader = None;
+    follower.node.situation.leader = None;
     assert_eq!(follower.expire_after(TIMEOUT).replies, [(1, refused(Refused::NoLeader))]);
 }

@@ -5,6 +5,7 @@ use super::*;
 use crate::budget::UNREAD_REPLIES;
 use crate::codec::forward::{ANSWERED_HEADER, Forwarded};
 use crate::codec::peer::MAX_HEADER;
+use crate::node::Node;
 use crate::raft::{Change, ChangeRefused, MemberChange, Message};
 use crate::storage::DiskError;
 
@@ -14,12 +15,12 @@ fn reply_of_len(len: usize) -> Outcome {
 
 /// Forwards `request`, lets the replica end it with `outcome`, and returns what the leader answers.
 fn answer_to(leader: &mut Lone, request: Request, outcome: Outcome) -> Outcome {
-    leader.forward(leader.node.requests.tags_used() + 1, request);
-    let tag = leader.node.requests.tags_used();
+    leader.forward(leader.node.out.tags_used() + 1, request);
+    let tag = leader.node.out.tags_used();
     assert!(leader.node.requests.is_delegated(tag));
-    let mut output = leader.call(|node, out| {
-        node.finish(tag, outcome, out);
-        node.flush_answers(out);
+    let mut output = leader.call(|node| {
+        node.finish(tag, outcome);
+        node.requests.flush_answers(&mut lend!(node));
     });
     assert_eq!((leader.node.requests.is_delegated(tag), leader.node.requests.delegated_bytes), (false, 0));
     output.answers.remove(0).1
@@ -27,14 +28,22 @@ fn answer_to(leader: &mut Lone, request: Request, outcome: Outcome) -> Outcome {
 
 /// Lets `peer` forward a write, without a step of the replica. Returns the leader's tag for that write.
 fn delegate(leader: &mut Lone, peer: NodeId, process: u64, id: u64) -> Tag {
-    let link = leader.node.links.link_of(peer).unwrap();
+    let link = leader.node.network.links.link_of(peer).unwrap();
     let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget: TIMEOUT, request: write("a") }];
-    leader.call(|node, out| node.forwarded((peer, link), node.term, Some(process), requests, out));
-    leader.node.requests.tags_used()
+    leader.call(|node| {
+        node.requests.forwarded(
+            (peer, link),
+            (node.situation.term, Some(process)),
+            true,
+            requests,
+            &mut lend!(node),
+        )
+    });
+    leader.node.out.tags_used()
 }
 
 fn other_follower(leader: &Lone) -> NodeId {
-    leader.node.links.peers().find(|it| *it != leader.peer).unwrap()
+    leader.node.network.links.peers().find(|it| *it != leader.peer).unwrap()
 }
 
 #[test]
@@ -43,10 +52,10 @@ fn leader_refuses_a_follower_until_that_has_applied_the_newest_amendment() {
     let mut leader = Lone::leader();
     // The log has passed this position without such a change.
     let applied = leader.node.replica().unwrap().applied();
-    leader.node.await_amendment(Some(applied));
+    leader.node.amendments.await_amendment(Some(applied));
     assert_eq!(leader.forward(6, read()).answers, []);
     let amendment = crate::raft::LogId::new(applied.term, applied.index + 9);
-    leader.node.await_amendment(Some(amendment));
+    leader.node.amendments.await_amendment(Some(amendment));
     assert_eq!(leader.forward(7, write("a")).answers, [(7, refused(Refused::Busy))]);
     assert_eq!(leader.forward(8, read()).answers, [(8, refused(Refused::Busy))]);
     leader.receive(&PeerMessage::Letter(Letter(Content::Amended(amendment)).into()));
@@ -58,7 +67,7 @@ fn follower_sends_no_write_of_a_revoked_connection_again() {
     for is_revoked in [false, true] {
         let mut follower = Lone::follower();
         follower.step(piped(1, write("a")));
-        let tag = follower.node.requests.tags_used();
+        let tag = follower.node.out.tags_used();
         follower.answer(tag, refused(Refused::Busy));
         if is_revoked {
             follower
@@ -75,11 +84,11 @@ fn follower_sends_no_write_of_a_revoked_connection_again() {
 #[test]
 fn write_that_arrives_twice_enters_the_log_once() {
     let mut leader = Lone::leader();
-    let before = leader.node.counters.log_entries;
+    let before = leader.node.out.counters.log_entries;
     for _ in 0..2 {
         assert_eq!(leader.forward(7, write("a")).answers, []);
     }
-    assert_eq!(leader.node.counters.log_entries, before + 1);
+    assert_eq!(leader.node.out.counters.log_entries, before + 1);
 }
 
 #[test]
@@ -99,9 +108,9 @@ fn leader_remembers_the_latest_process_of_each_follower() {
 
 /// Returns whether the leader begins to confirm a read of its own client.
 fn starts_a_read(leader: &mut Lone) -> bool {
-    let frames = leader.node.counters.frames_out;
+    let frames = leader.node.out.counters.frames_out;
     leader.ask(1, read());
-    leader.node.counters.frames_out > frames
+    leader.node.out.counters.frames_out > frames
 }
 
 #[test]
@@ -111,15 +120,18 @@ fn reads_wait_for_the_writes_of_a_restarted_follower_and_for_no_others() {
     {
         let mut leader = Lone::leader();
         leader.forward(7, request);
-        let tag = leader.node.requests.tags_used();
-        leader.node.await_orphans(if is_sender { leader.peer } else { other_follower(&leader) });
+        let tag = leader.node.out.tags_used();
+        leader.node.requests.await_orphans(
+            if is_sender { leader.peer } else { other_follower(&leader) },
+            &mut lend!(leader.node),
+        );
         assert_eq!(starts_a_read(&mut leader), !waits);
         if waits {
-            leader.call(|node, out| node.finish(tag, Outcome::Undetermined, out));
-            let frames = leader.node.counters.frames_out;
+            leader.call(|node| node.finish(tag, Outcome::Undetermined));
+            let frames = leader.node.out.counters.frames_out;
             leader.steps(Vec::new());
             assert!(
-                leader.node.counters.frames_out > frames + 1,
+                leader.node.out.counters.frames_out > frames + 1,
                 "the answer, and the heartbeat for the read"
             );
         }
@@ -133,7 +145,7 @@ fn only_writes_can_be_orphans_of_their_sender() {
     let write = delegate(&mut leader, one, 5, 1);
     delegate(&mut leader, other, 6, 1);
     leader.forward(2, read());
-    let Requests { senders, delegated, next: read, .. } = &leader.node.requests;
+    let (Requests { senders, delegated, .. }, read) = (&leader.node.requests, &leader.node.out.tags_used());
     let cases = [(one, write), (other, write), (one, *read)];
     assert_eq!(
         cases.map(|(id, tag)| senders.has_sent(id, delegated.get(tag).unwrap())),
@@ -168,8 +180,8 @@ fn halting_leader_refuses_forwarded_reads_but_not_writes_that_may_still_commit()
 #[test]
 fn reply_that_fits_into_no_frame_is_left_to_the_follower() {
     let mut leader = Lone::leader();
-    leader.node.config.raft.max_entry_bytes = 1_000;
-    let most = leader.node.config.max_frame_bytes() - MAX_HEADER - ANSWERED_HEADER;
+    leader.node.situation.config.raft.max_entry_bytes = 1_000;
+    let most = leader.node.situation.config.max_frame_bytes() - MAX_HEADER - ANSWERED_HEADER;
     assert!(answer_to(&mut leader, read(), reply_of_len(most)) == reply_of_len(most));
     assert!(answer_to(&mut leader, read(), reply_of_len(most + 1)) == Outcome::Undetermined);
 }
@@ -178,14 +190,14 @@ fn reply_that_fits_into_no_frame_is_left_to_the_follower() {
 fn answers_for_a_closed_link_are_dropped() {
     let mut leader = Lone::leader();
     leader.step(Event::LinkClosed { link: leader.link, error: None });
-    leader.node.answer_peer(leader.link, 7, reply("1"));
-    assert_eq!(leader.call(Node::flush_answers).answers, []);
+    leader.node.requests.answer_peer(leader.link, 7, reply("1"));
+    assert_eq!(leader.call(|node| node.requests.flush_answers(&mut lend!(node))).answers, []);
 }
 
 #[test]
 fn long_replies_are_withheld_while_the_budget_is_unconfirmed() {
     let mut leader = Lone::leader();
-    assert_eq!(leader.node.withhold(leader.link, UNREAD_REPLIES, Fallback::Log), None);
+    assert_eq!(leader.node.requests.withhold(leader.link, UNREAD_REPLIES, Fallback::Log), None);
     for (request, len, expected) in [
         (read(), LONG - 1, reply_of_len(LONG - 1)),
         (read(), LONG, refused(Refused::NoLeader)),
@@ -200,15 +212,15 @@ fn leader_asks_for_a_receipt_after_a_mebibyte_and_its_pong_frees_the_budget() {
     let mut leader = Lone::leader();
     let link = leader.link;
     let mut send = |len| {
-        assert_eq!(leader.node.withhold(link, len, Fallback::Log), None);
-        leader.call(|node, out| node.ask_for_receipt(link, out)).sent
+        assert_eq!(leader.node.requests.withhold(link, len, Fallback::Log), None);
+        leader.call(|node| node.requests.ask_for_receipt(link, &mut node.out)).sent
     };
     assert_eq!(send((1 << 20) - 1), []);
     let [PeerMessage::Ping(number)] = send(1)[..] else { panic!("it asks for a receipt") };
     send(UNREAD_REPLIES - (1 << 20));
-    assert_eq!(leader.node.withhold(link, 1, Fallback::Log), Some(Outcome::Undetermined));
+    assert_eq!(leader.node.requests.withhold(link, 1, Fallback::Log), Some(Outcome::Undetermined));
     leader.receive(&PeerMessage::Pong(number));
-    assert_eq!(leader.node.withhold(link, 1, Fallback::Log), None);
+    assert_eq!(leader.node.requests.withhold(link, 1, Fallback::Log), None);
 }
 
 /// A leader that wakes from a pause could otherwise deny a member that its successor has added.
@@ -224,7 +236,7 @@ fn refusal_that_rests_on_the_membership_waits_for_a_round_of_heartbeats() {
         }
         _ => None,
     });
-    let (term, round, wall) = (leader.node.term, round.unwrap(), leader.node.now.wall);
+    let (term, round, wall) = (leader.node.situation.term, round.unwrap(), leader.node.situation.now.wall);
     let output = leader.receive(&PeerMessage::Raft(Message::HeartbeatReply { term, round, wall }));
     assert_eq!(output.replies, [(2, refused(Refused::Change(ChangeRefused::NotMember(NodeId(9)))))]);
 }
@@ -246,15 +258,18 @@ fn promotion() -> Change {
 fn submit(leader: &mut Lone, process: Option<u64>, id: u64, budget: Micros) -> Vec<(u64, Outcome)> {
     let requests = vec![Forwarded { id, connection: 1, epoch: 0, budget, request: write("a") }];
     let from = (leader.peer, leader.link);
-    leader.call(|node, out| node.forwarded(from, node.term, process, requests, out));
-    leader.call(Node::flush_answers).answers
+    leader.call(|node| {
+        node.requests.forwarded(from, (node.situation.term, process), true, requests, &mut lend!(node))
+    });
+    leader.call(|node| node.requests.flush_answers(&mut lend!(node))).answers
 }
 
 #[test]
 fn forwarded_request_is_a_sign_of_life_and_gets_at_most_an_hour() {
     let mut leader = Lone::leader();
     submit(&mut leader, Some(5), 1, Micros::MAX);
-    let [replica::Event::Contact { peer }, replica::Event::Request { deadline, .. }] = leader.node.inbox[..]
+    let [replica::Event::Contact { peer }, replica::Event::Request { deadline, .. }] =
+        leader.node.out.inbox[..]
     else {
         panic!("the replica gets the contact and the request")
     };
@@ -277,11 +292,11 @@ fn overtaken_write_is_dropped_only_if_it_names_its_origin() {
 #[test]
 fn held_write_of_a_follower_does_not_run_after_an_earlier_one_has_timed_out() {
     let mut leader = Lone::leader();
-    leader.node.floor.holds_requests = true;
+    leader.node.floor.set_holding(true);
     submit(&mut leader, Some(5), 7, 100);
     leader.forward(8, write("b"));
     assert_eq!(leader.after(100).answers, [(7, refused(Refused::Busy))]);
-    leader.node.floor.holds_requests = false;
+    leader.node.floor.set_holding(false);
     let output = leader.forward(9, read());
     assert_eq!((output.answers, output.log_writes), (vec![(8, refused(Refused::AfterRefusal))], 0));
 }
@@ -292,11 +307,19 @@ fn leader_forgets_the_senders_of_other_terms_and_the_oldest_of_too_many() {
         let mut leader = Lone::leader();
         let (peer, link) = (leader.peer, leader.link);
         let first = delegate(&mut leader, peer, 5, 1);
-        leader.node.term += later_terms;
+        leader.node.situation.term += later_terms;
         for stranger in (100..).take(strangers).map(NodeId) {
             let requests =
                 vec![Forwarded { id: 1, connection: 1, epoch: 0, budget: TIMEOUT, request: write("a") }];
-            leader.call(|node, out| node.forwarded((stranger, link), node.term, Some(6), requests, out));
+            leader.call(|node| {
+                node.requests.forwarded(
+                    (stranger, link),
+                    (node.situation.term, Some(6)),
+                    true,
+                    requests,
+                    &mut lend!(node),
+                )
+            });
         }
         let Requests { senders, delegated, .. } = &leader.node.requests;
         assert_eq!(senders.refuse(delegated.get(first).unwrap()), is_forgotten);
@@ -306,9 +329,12 @@ fn leader_forgets_the_senders_of_other_terms_and_the_oldest_of_too_many() {
 #[test]
 fn request_for_a_receipt_follows_the_long_reply() {
     let mut leader = Lone::leader();
-    leader.node.withhold(leader.link, 1 << 20, Fallback::Log);
-    leader.node.answer_peer(leader.link, 7, reply("1"));
-    assert!(matches!(leader.call(Node::flush_answers).sent[..], [PeerMessage::Ping(_)]));
+    leader.node.requests.withhold(leader.link, 1 << 20, Fallback::Log);
+    leader.node.requests.answer_peer(leader.link, 7, reply("1"));
+    assert!(matches!(
+        leader.call(|node| node.requests.flush_answers(&mut lend!(node))).sent[..],
+        [PeerMessage::Ping(_)]
+    ));
 }
 
 #[test]
@@ -316,20 +342,22 @@ fn closed_link_frees_all_that_the_leader_keeps_for_it() {
     let mut leader = Lone::leader();
     let link = leader.link;
     leader.forward(7, read());
-    leader.call(|node, out| node.begin_chunks(node.requests.tags_used(), Box::new(Vec::new()), out));
-    leader.node.withhold(link, LONG, Fallback::Log);
-    leader.node.take_part(link, 8, [0, 4], b"ab");
+    leader.call(|node| {
+        node.requests.begin_chunks(node.out.tags_used(), Box::new(Vec::new()), &mut lend!(node))
+    });
+    leader.node.requests.withhold(link, LONG, Fallback::Log);
+    leader.node.requests.take_part(link, 8, [0, 4], b"ab");
     let kept = |Lone { node: Node { requests: it, .. }, .. }: &Lone| {
         [it.answers.len(), it.receipts.len(), it.uploads.received.len(), it.long.is_in_use().into()]
     };
     assert_eq!(kept(&leader), [1; 4]);
-    leader.call(|node, out| node.forwards_lost(link, out));
+    leader.call(|node| node.requests.forwards_lost(link, &mut lend!(node)));
     assert_eq!(kept(&leader), [0; 4]);
 }
 
 #[test]
 fn view_that_nobody_awaits_goes_to_the_driver() {
     let mut only = Lone::only();
-    let output = only.call(|node, out| node.begin_chunks(99, Box::new(Vec::new()), out));
+    let output = only.call(|node| node.requests.begin_chunks(99, Box::new(Vec::new()), &mut lend!(node)));
     assert_eq!((output.discards, only.node.requests.long.is_in_use()), (1, false));
 }

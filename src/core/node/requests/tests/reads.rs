@@ -1,6 +1,8 @@
 //! Tests of when a follower forwards its reads, and of what follows from the leader's answers.
 
 use super::*;
+use crate::node::Node;
+use crate::raft::Role;
 
 /// Returns a follower that has been too slow for the read 1, and the tag under which it has forwarded that read.
 fn slow_follower() -> (Lone, Tag) {
@@ -8,7 +10,7 @@ fn slow_follower() -> (Lone, Tag) {
     follower.ask(1, read());
     assert_eq!(follower.expire_after(ELECTION / 2 - 1).forwards, []);
     let output = follower.expire_after(1);
-    assert_eq!((output.forwarded(), follower.node.counters.forwarded), (vec![read()], 1));
+    assert_eq!((output.forwarded(), follower.node.out.counters.forwarded), (vec![read()], 1));
     (follower, output.forwards[0].id)
 }
 
@@ -21,10 +23,10 @@ fn places(follower: &Lone) -> (usize, usize) {
 fn slow_follower_forwards_reads_for_eight_election_timeouts_and_then_takes_all_back() {
     let (mut follower, _) = slow_follower();
     for (number, time, expected) in [(2, 8 * ELECTION - 1, (0, 2)), (3, 1, (3, 0))] {
-        follower.node.now.mono += time;
-        follower.call(|node, out| {
-            node.handle_event(Event::request(number, read()), out);
-            node.dispatch(out);
+        follower.node.situation.now.mono += time;
+        follower.call(|node| {
+            node.handle_event(Event::request(number, read()));
+            node.dispatch();
         });
         assert_eq!(places(&follower), expected);
     }
@@ -47,7 +49,7 @@ fn answer_of_the_leader_ends_a_read_unless_this_node_can_do_better() {
         (false, Outcome::Undetermined, false),
     ] {
         let (mut follower, tag) = slow_follower();
-        follower.node.options.heavy_work = defers_heavy_work.then_some(u64::MAX);
+        follower.node.situation.options.heavy_work = defers_heavy_work.then_some(u64::MAX);
         let replies = follower.answer(tag, outcome.clone()).replies;
         let expected = if is_retried { (vec![], (1, 0)) } else { (vec![(1, outcome)], (0, 0)) };
         assert_eq!((replies, places(&follower)), expected);
@@ -57,7 +59,7 @@ fn answer_of_the_leader_ends_a_read_unless_this_node_can_do_better() {
 #[test]
 fn query_that_fits_into_no_frame_brings_all_reads_back_to_the_follower() {
     let (mut follower, _) = slow_follower();
-    follower.node.config.raft.max_entry_bytes = 1_000;
+    follower.node.situation.config.raft.max_entry_bytes = 1_000;
     follower.node.defer_heavy_work(u64::MAX);
     assert_eq!(follower.ask(2, Request::Read(vec![0; 1_000].into())).forwards, []);
     assert_eq!(places(&follower), (2, 0));
@@ -86,9 +88,9 @@ fn barrier_stays_at_a_follower_that_forwards_its_reads() {
 #[test]
 fn forwarded_read_is_retried_if_the_same_leader_has_a_new_term() {
     let (mut follower, _) = slow_follower();
-    let (leader, term) = (follower.peer, follower.node.term);
+    let (leader, term) = (follower.peer, follower.node.situation.term);
     for (term, sent) in [(term, 1), (term + 1, 0)] {
-        follower.call(|node, out| node.leader_changed(leader, term, out));
+        follower.call(|node| node.requests.leader_changed(leader, term, &mut lend!(node)));
         assert_eq!(places(&follower).1, sent);
     }
 }
@@ -96,7 +98,7 @@ fn forwarded_read_is_retried_if_the_same_leader_has_a_new_term() {
 #[test]
 fn follower_that_takes_no_chunks_tells_the_leader_to_drop_its_view() {
     let (mut follower, tag) = slow_follower();
-    follower.node.options.replies_in_chunks = false;
+    follower.node.situation.options.replies_in_chunks = false;
     let output = follower.answer(tag, Outcome::Piece(Bytes::new()));
     assert_eq!(output.forwarded(), [Request::DropPieces]);
     assert_eq!(output.replies, [(1, Outcome::Undetermined)]);
@@ -106,10 +108,13 @@ fn follower_that_takes_no_chunks_tells_the_leader_to_drop_its_view() {
 fn follower_reports_read_keys_every_ten_milliseconds_or_once_it_has_1024() {
     let mut follower = Lone::follower();
     for (time, keys, reported) in [(0, 1, 1), (9_999, 1, 0), (1, 0, 1), (0, 1023, 0), (0, 1, 1024)] {
-        follower.node.now.mono += time;
+        follower.node.situation.now.mono += time;
         follower.node.member.as_mut().unwrap().replica.unreported_reads().extend(vec![7; keys]);
         let expected = (reported > 0).then(|| PeerMessage::Reads(vec![7; reported]));
-        assert_eq!(follower.call(Node::report_reads).sent, expected.as_slice());
+        assert_eq!(
+            follower.call(|node| node.requests.report_reads(&mut lend!(node))).sent,
+            expected.as_slice()
+        );
     }
 }
 
@@ -117,8 +122,8 @@ fn follower_reports_read_keys_every_ten_milliseconds_or_once_it_has_1024() {
 fn halting_follower_refuses_its_local_and_its_forwarded_reads() {
     let (mut follower, _) = slow_follower();
     follower.ask(2, Request::Barrier);
-    follower.node.phase = Phase::Halted;
-    let replies = follower.call(|node, out| node.end_requests(true, out)).replies;
+    follower.node.situation.phase = Phase::Halted;
+    let replies = follower.call(|node| node.requests.end_requests(true, &mut lend!(node))).replies;
     assert_eq!(replies, [1, 2].map(|number| (number, refused(Refused::Stopping))));
 }
 
@@ -135,15 +140,19 @@ fn further_chunks_of_a_forwarded_read_come_from_the_leader_until_the_last() {
 fn slow_read_stays_in_the_replica_of_a_leader() {
     let mut leader = Lone::leader();
     leader.ask(1, read());
-    leader.node.now.mono += ELECTION;
-    leader.node.forward_slow_reads();
+    leader.node.situation.now.mono += ELECTION;
+    leader.node.requests.forward_slow_reads(lend!(leader.node).scene());
     assert_eq!(places(&leader), (1, 0));
 }
 
 #[test]
 fn forwarded_read_is_queued_again_when_its_link_closes_or_another_node_leads() {
-    let losses: [fn(&mut Lone); 2] =
-        [|it| _ = it.hang_up(), |it| _ = it.call(|node, out| node.leader_changed(NodeId(9), node.term, out))];
+    let losses: [fn(&mut Lone); 2] = [
+        |it| _ = it.hang_up(),
+        |it| {
+            _ = it.call(|node| node.requests.leader_changed(NodeId(9), node.situation.term, &mut lend!(node)))
+        },
+    ];
     for lose in losses {
         let (mut follower, _) = slow_follower();
         lose(&mut follower);
@@ -154,8 +163,8 @@ fn forwarded_read_is_queued_again_when_its_link_closes_or_another_node_leads() {
 #[test]
 fn follower_that_becomes_the_leader_takes_its_forwarded_reads_back() {
     let (mut follower, _) = slow_follower();
-    follower.node.role = Role::Leader;
-    follower.call(|node, out| node.handle_event(Event::request(2, read()), out));
+    follower.node.situation.role = Role::Leader;
+    follower.call(|node| node.handle_event(Event::request(2, read())));
     follower.call(Node::dispatch);
     assert_eq!(places(&follower), (2, 0));
 }
@@ -196,8 +205,7 @@ fn stopping_follower_passes_a_refusal_on_instead_of_retrying() {
 fn admin_request_is_not_retried_when_the_leadership_is_lost() {
     let mut leader = Lone::leader();
     leader.ask(1, Request::Transfer(None));
-    let output =
-        leader.call(|node, out| node.finish(node.requests.tags_used(), refused(Refused::NoLeader), out));
+    let output = leader.call(|node| node.finish(node.out.tags_used(), refused(Refused::NoLeader)));
     assert_eq!(output.replies, [(1, refused(Refused::NoLeader))]);
 }
 
@@ -206,11 +214,11 @@ fn time_without_a_leader_and_a_slow_barrier_do_not_make_a_follower_slow() {
     let mut follower = Lone::follower();
     follower.step(Event::DiskRoom(false));
     assert_eq!(follower.ask(1, Request::Barrier).replies, []);
-    let leader = follower.node.leader.take();
+    let leader = follower.node.situation.leader.take();
     follower.ask(2, read());
-    follower.node.leader = leader;
+    follower.node.situation.leader = leader;
     follower.expire_after(ELECTION);
-    follower.node.forward_slow_reads();
+    follower.node.requests.forward_slow_reads(lend!(follower.node).scene());
     assert_eq!(places(&follower), (2, 0));
 }
 
@@ -219,7 +227,7 @@ fn time_without_a_leader_and_a_slow_barrier_do_not_make_a_follower_slow() {
 fn slow_read_stays_in_the_replica_if_forwarding_is_off() {
     let mut follower = Lone::follower();
     follower.ask(1, read());
-    follower.node.config.forward = false;
+    follower.node.situation.config.forward = false;
     assert_eq!((follower.expire_after(ELECTION).replies, places(&follower)), (vec![], (1, 0)));
 }
 

@@ -6,7 +6,7 @@ use crate::replica::parts::WINDOW;
 /// Returns a follower whose entries have at most 1,000 bytes, and whose fragments therefore have 500.
 fn follower() -> Lone {
     let mut follower = Lone::follower();
-    follower.node.config.raft.max_entry_bytes = 1_000;
+    follower.node.situation.config.raft.max_entry_bytes = 1_000;
     follower.node.defer_heavy_work(u64::MAX);
     follower
 }
@@ -38,7 +38,7 @@ fn upload_keeps_a_window_of_fragments_in_flight_and_ends_with_an_empty_write() {
 fn upload_that_makes_progress_extends_the_deadline_of_its_write_by_the_time_taken() {
     let mut follower = follower();
     let id = follower.ask(1, write_of_len(1_500)).forwards[0].id;
-    follower.node.now.mono += HEARTBEAT;
+    follower.node.situation.now.mono += HEARTBEAT;
     follower.answer(id, reply(""));
     follower.steps(Vec::new());
     assert_eq!(follower.expire_after(TIMEOUT - 1).replies, []);
@@ -49,7 +49,7 @@ fn upload_that_makes_progress_extends_the_deadline_of_its_write_by_the_time_take
 fn leader_is_told_to_free_an_upload_once_its_write_has_ended() {
     let mut follower = follower();
     follower.ask(1, write_of_len(1_500));
-    assert_eq!(follower.call(Node::housekeep_upload).forwards, []);
+    assert_eq!(follower.call(|node| node.requests.housekeep_upload(&mut lend!(node))).forwards, []);
     assert_eq!(follower.expire_after(TIMEOUT).replies, [(1, refused(Refused::Busy))]);
     assert_eq!(follower.after(0).forwarded(), [part(0, 0, 0)]);
 }

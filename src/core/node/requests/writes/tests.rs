@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::node::tests::lone::*;
-use crate::node::{Event, RequestId};
+use crate::node::{Event, Node, RequestId};
 use crate::replica::ENTRY_OVERHEAD;
 
 /// Returns a follower that has forwarded `request` as its number 1, and the tag of that attempt.
@@ -28,7 +28,7 @@ fn set_aside(follower: &mut Lone, tag: Tag, terms_ago: Term, marker: Option<Tag>
 #[test]
 fn follower_has_at_most_an_eighth_of_the_uncommitted_bytes_in_flight() {
     let mut follower = Lone::follower();
-    follower.node.config.raft.max_uncommitted_bytes = 8 * 2 * (1 + ENTRY_OVERHEAD);
+    follower.node.situation.config.raft.max_uncommitted_bytes = 8 * 2 * (1 + ENTRY_OVERHEAD);
     let output = follower.steps(vec![piped(1, write("a")), piped(2, write("b")), piped(3, write("c"))]);
     assert_eq!(output.forwarded(), [write("a"), write("b")]);
     assert_eq!(follower.node.requests.writer(output.forwards[0].id), Some(1));
@@ -44,7 +44,7 @@ fn follower_has_at_most_8192_writes_in_flight() {
 #[test]
 fn queued_write_is_refused_once_an_earlier_write_of_its_pipeline_is() {
     let mut follower = Lone::follower();
-    follower.node.config.raft.max_uncommitted_bytes = 8;
+    follower.node.situation.config.raft.max_uncommitted_bytes = 8;
     let tag = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards[0].id;
     let output = follower.answer(tag, refused(Refused::DiskFull));
     assert_eq!(output.replies, [(1, refused(Refused::DiskFull)), (2, refused(Refused::AfterRefusal))]);
@@ -60,7 +60,7 @@ fn refused_writes_are_sent_again_in_a_new_epoch_after_all_answers_and_a_backoff(
     assert_eq!(follower.answer(first[1].id, refused(Refused::AfterRefusal)).replies, []);
     assert_eq!(follower.step(piped(3, write("c"))).forwards, []);
     assert_eq!(follower.expire_after(HEARTBEAT - 1).forwards, []);
-    follower.node.now.mono += 1;
+    follower.node.situation.now.mono += 1;
     let again = follower.steps(Vec::new());
     assert_eq!(again.forwarded(), [write("a"), write("b"), write("c")]);
     assert!(again.forwards.iter().all(|it| it.epoch > first[0].epoch && it.id > first[1].id));
@@ -81,16 +81,20 @@ fn write_behind_one_that_awaits_its_retry_must_not_run() {
 #[test]
 fn refused_write_is_retried_only_before_its_deadline() {
     let (mut follower, tag) = sent(write("a"));
-    follower.node.now.mono += TIMEOUT - 1;
+    follower.node.situation.now.mono += TIMEOUT - 1;
     let link = follower.link;
     let refuse = |follower: &mut Lone, tag| {
-        follower.call(|node, out| _ = node.write_answered(link, tag, refused(Refused::NoLeader), out)).replies
+        follower
+            .call(|node| {
+                _ = node.requests.write_answered(link, tag, refused(Refused::NoLeader), &mut lend!(node))
+            })
+            .replies
     };
     assert_eq!(refuse(&mut follower, tag), []);
     assert_eq!(follower.expire_after(1).replies, [(1, refused(Refused::Busy))]);
 
     let (mut follower, tag) = sent(write("a"));
-    follower.node.now.mono += TIMEOUT;
+    follower.node.situation.now.mono += TIMEOUT;
     assert_eq!(refuse(&mut follower, tag), [(1, refused(Refused::NoLeader))]);
 }
 
@@ -112,7 +116,7 @@ fn refused_marker_is_sent_again_after_a_backoff_and_settles_writes_only_once_app
     let second = follower.expire_after(HEARTBEAT);
     assert_eq!(second.forwarded(), [Request::MARKER]);
     assert_eq!(follower.answer(second.forwards[0].id, Outcome::SessionClosed).forwards, []);
-    follower.call(|node, out| node.marker_applied(second.forwards[0].id, out));
+    follower.call(|node| node.requests.marker_applied(second.forwards[0].id, &mut lend!(node)));
     assert_eq!(follower.steps(Vec::new()).forwarded(), [write("a")]);
 }
 
@@ -121,7 +125,7 @@ fn refused_marker_is_sent_again_after_a_backoff_and_settles_writes_only_once_app
 fn write_of_an_earlier_term_gets_no_marker() {
     let (mut follower, _) = sent(write("a"));
     replace_link(&mut follower);
-    follower.node.term += 1;
+    follower.node.situation.term += 1;
     assert_eq!(follower.call(Node::dispatch).forwards, []);
 }
 
@@ -131,7 +135,10 @@ fn last_write_before_a_snapshot_counts_as_covered_by_it() {
     let mut follower = Lone::follower();
     let sent = follower.steps(vec![piped(1, write("a")), piped(2, write("b"))]).forwards;
     follower.node.requests.writes.covered_up_to = sent[0].id;
-    assert_eq!(follower.call(Node::undo_open_writes).replies, [(1, Outcome::Undetermined)]);
+    assert_eq!(
+        follower.call(|node| node.requests.undo_open_writes(&mut lend!(node))).replies,
+        [(1, Outcome::Undetermined)]
+    );
     assert_eq!(follower.expire_after(HEARTBEAT).forwarded(), [write("b")]);
 }
 
@@ -158,8 +165,11 @@ fn stray_has_not_run_once_its_marker_is_applied_unless_a_snapshot_covers_it() {
         let (mut follower, tag) = sent(block());
         set_aside(&mut follower, tag, 0, Some(70));
         follower.node.requests.writes.covered_up_to = if is_covered { tag } else { tag - 1 };
-        assert_eq!(follower.call(|node, out| node.marker_applied(71, out)).replies, []);
-        assert_eq!(follower.call(|node, out| node.marker_applied(70, out)).replies, [(1, expected)]);
+        assert_eq!(follower.call(|node| node.requests.marker_applied(71, &mut lend!(node))).replies, []);
+        assert_eq!(
+            follower.call(|node| node.requests.marker_applied(70, &mut lend!(node))).replies,
+            [(1, expected)]
+        );
     }
 }
 
@@ -171,7 +181,7 @@ fn applied_entry_settles_only_the_writes_of_earlier_terms() {
     let [old, current, open] = requests.map(|(number, it)| follower.ask(number, it).forwards[0].id);
     set_aside(&mut follower, old, 1, None);
     set_aside(&mut follower, current, 0, None);
-    assert_eq!(follower.call(|node, out| node.follow_log(0, out)).replies, [(1, reply(""))]);
+    assert_eq!(follower.call(|node| node.requests.follow_log(0, &mut lend!(node))).replies, [(1, reply(""))]);
     assert_eq!(follower.node.requests.writes.state_of(open), Some(State::Open(open)));
 }
 
@@ -179,7 +189,7 @@ fn applied_entry_settles_only_the_writes_of_earlier_terms() {
 fn blocking_command_is_set_aside_after_an_election_timeout_with_a_leader_and_then_has_a_deadline() {
     let (mut follower, tag) = sent(block());
     // The Raft core keeps its own timeout, and so goes on hearing its leader.
-    follower.node.config.raft.election_timeout = 1_000;
+    follower.node.situation.config.raft.election_timeout = 1_000;
     replace_link(&mut follower);
     assert_eq!(follower.ask(2, write("a")).forwarded(), [Request::MARKER]);
     assert_eq!(follower.expire_after(999).forwards, []);
@@ -202,10 +212,7 @@ fn blocking_command_is_not_set_aside_while_no_leader_is_heard() {
 fn stray_takes_its_outcome_from_the_log() {
     let (mut follower, tag) = sent(block());
     set_aside(&mut follower, tag, 0, None);
-    assert_eq!(
-        follower.call(|node, out| node.finish(tag, reply("popped"), out)).replies,
-        [(1, reply("popped"))]
-    );
+    assert_eq!(follower.call(|node| node.finish(tag, reply("popped"))).replies, [(1, reply("popped"))]);
 }
 
 #[test]
@@ -227,7 +234,7 @@ fn only_a_forwarded_write_with_a_deadline_needs_a_timer_of_the_node() {
 fn refused_write_returns_to_the_queue_after_its_backoff_even_without_a_leader() {
     let (mut follower, tag) = sent(write("a"));
     follower.answer(tag, refused(Refused::NoLeader));
-    follower.node.leader = None;
+    follower.node.situation.leader = None;
     follower.expire_after(HEARTBEAT);
     assert_eq!(follower.node.requests.writes.queue.len(), 1);
     assert!(follower.node.requests.expires_at() > Some(follower.now()));
@@ -236,7 +243,7 @@ fn refused_write_returns_to_the_queue_after_its_backoff_even_without_a_leader() 
 #[test]
 fn leader_gathers_writes_for_a_limited_time_while_an_earlier_one_is_being_written() {
     let mut only = Lone::only();
-    only.node.options.gathering = 1_000;
+    only.node.situation.options.gathering = 1_000;
     assert_eq!([1, 2].map(|number| only.ask(number, write("a")).log_writes), [1, 0]);
     assert_eq!([999, 1].map(|time| only.after(time).log_writes), [0, 1]);
 }
@@ -244,7 +251,7 @@ fn leader_gathers_writes_for_a_limited_time_while_an_earlier_one_is_being_writte
 #[test]
 fn write_is_not_gathered_behind_an_entry_for_which_no_client_of_the_leader_waits() {
     let mut leader = Lone::leader();
-    leader.node.options.gathering = 1_000;
+    leader.node.situation.options.gathering = 1_000;
     leader.forward(7, write("a"));
     assert_eq!(leader.ask(1, write("b")).log_writes, 1);
 }
@@ -255,7 +262,7 @@ fn waiting_write_gets_a_new_timeout_when_an_earlier_one_completes_unless_its_dri
         [(false, reply("1"), true), (true, reply("1"), false), (false, Outcome::Undetermined, false)]
     {
         let (mut follower, tag) = sent(write("a"));
-        follower.node.config.raft.max_uncommitted_bytes = 8;
+        follower.node.situation.config.raft.max_uncommitted_bytes = 8;
         // The deadline of a read has no bearing on writes.
         let id = RequestId { connection: 3, number: 3 };
         follower.step(Event::Request {
@@ -267,10 +274,10 @@ fn waiting_write_gets_a_new_timeout_when_an_earlier_one_completes_unless_its_dri
         let (id, deadline) =
             (RequestId { connection: 2, number: 2 }, is_fixed.then(|| follower.now() + TIMEOUT));
         follower.step(Event::Request { id, epoch: 0, deadline, request: write("b") });
-        follower.node.now.mono += 1_000;
-        follower.call(|node, out| node.finish(tag, outcome, out));
+        follower.node.situation.now.mono += 1_000;
+        follower.call(|node| node.finish(tag, outcome));
         // A pause moves all deadlines alike.
-        follower.call(|node, out| node.postpone_deadlines(7, out));
+        follower.call(|node| node.requests.postpone_deadlines(7, &mut lend!(node)));
         let budget = follower.call(Node::dispatch).forwards[0].budget;
         assert_eq!(budget, if is_renewed { TIMEOUT + 7 } else { TIMEOUT + 7 - 1_000 });
     }
@@ -290,13 +297,16 @@ fn write_of_the_leader_is_left_to_its_replica() {
     let mut only = Lone::only();
     only.ask(1, write("a"));
     only.node.requests.wake_by(only.now());
-    assert_eq!((only.node.awaited_origin(), only.expire_after(2 * TIMEOUT).replies), (None, vec![]));
+    assert_eq!(
+        (only.node.requests.awaited_origin(&only.node.situation), only.expire_after(2 * TIMEOUT).replies),
+        (None, vec![])
+    );
 }
 
 #[test]
 fn write_is_not_gathered_once_the_earlier_ones_are_on_disk() {
     let mut leader = Lone::leader();
-    leader.node.options.gathering = 1_000;
+    leader.node.situation.options.gathering = 1_000;
     leader.ask(1, write("a"));
     leader.sync();
     assert_eq!(leader.ask(2, write("b")).log_writes, 1);
@@ -305,10 +315,10 @@ fn write_is_not_gathered_once_the_earlier_ones_are_on_disk() {
 #[test]
 fn write_that_gets_room_too_late_is_refused_instead_of_sent() {
     let (mut follower, tag) = sent(write("a"));
-    follower.node.config.raft.max_uncommitted_bytes = 8;
+    follower.node.situation.config.raft.max_uncommitted_bytes = 8;
     let (id, deadline) = (RequestId { connection: 2, number: 2 }, Some(follower.now() + 1_600));
     follower.step(Event::Request { id, epoch: 0, deadline, request: write("b") });
-    follower.node.now.mono += 1_500;
+    follower.node.situation.now.mono += 1_500;
     let output = follower.answer(tag, reply("1"));
     assert_eq!(
         (output.replies, output.forwards),
@@ -320,9 +330,9 @@ fn write_that_gets_room_too_late_is_refused_instead_of_sent() {
 fn refused_write_keeps_its_backoff_and_gets_a_new_epoch_when_a_leader_returns() {
     let mut follower = Lone::follower();
     let first = follower.ask(1, write("a")).forwards.remove(0);
-    assert_eq!(follower.node.counters.forwarded, 1);
+    assert_eq!(follower.node.out.counters.forwarded, 1);
     assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + TIMEOUT + HEARTBEAT));
-    let leader = follower.node.leader.take();
+    let leader = follower.node.situation.leader.take();
     follower.answer(first.id, refused(Refused::NoLeader));
     assert_eq!(follower.node.requests.expires_at(), Some(follower.now() + HEARTBEAT));
     follower.node.requests.wake_by(follower.now());
@@ -330,7 +340,7 @@ fn refused_write_keeps_its_backoff_and_gets_a_new_epoch_when_a_leader_returns() 
         follower.expire_after(time);
         assert_eq!(follower.node.requests.writes.queue.len(), queued);
     }
-    follower.node.leader = leader;
+    follower.node.situation.leader = leader;
     assert!(follower.call(Node::dispatch).forwards[0].epoch > first.epoch);
 }
 
@@ -341,7 +351,7 @@ fn snapshot_covers_the_writes_in_flight_only_if_it_reaches_their_term() {
         let (mut follower, tag) = sent(block());
         follower.node.requests.writes.route.as_mut().unwrap().term += later_terms;
         // The replica has installed no snapshot, so any other count looks as if it had.
-        let output = follower.call(|node, out| node.follow_log(1, out));
+        let output = follower.call(|node| node.requests.follow_log(1, &mut lend!(node)));
         assert_eq!(output.forwarded(), is_covered.then_some(Request::Unblock).as_slice());
         assert_eq!(follower.node.requests.writes.covered_up_to >= tag, is_covered);
     }
@@ -351,8 +361,8 @@ fn snapshot_covers_the_writes_in_flight_only_if_it_reaches_their_term() {
 /// 1 ms.
 fn on_a_new_link(request: Request) -> Lone {
     let (mut follower, _) = sent(request);
-    follower.node.config.raft.election_timeout = 1_000;
-    follower.call(|node, _| node.give_up_writes(|_, _| true));
+    follower.node.situation.config.raft.election_timeout = 1_000;
+    follower.call(|node| node.requests.give_up_writes(|_, _| true, &node.situation));
     replace_link(&mut follower);
     follower.steps(Vec::new());
     follower
@@ -362,7 +372,7 @@ fn on_a_new_link(request: Request) -> Lone {
 fn stray_ends_a_timeout_after_its_link_was_lost_but_gets_at_least_four_election_timeouts() {
     for (timeout, left) in [(10_000, 9_000), (2_000, 4_000)] {
         let mut follower = on_a_new_link(block());
-        follower.node.config.request_timeout = timeout;
+        follower.node.situation.config.request_timeout = timeout;
         follower.expire_after(1_000);
         assert_eq!(follower.node.requests.writes.lost_at, None, "the next loss counts from its own time");
         assert_eq!(follower.expire_after(left - 1).replies, []);
@@ -379,7 +389,7 @@ fn blocking_query_is_repeated_by_its_connection_instead_of_being_set_aside() {
 #[test]
 fn each_new_route_gets_a_whole_election_timeout_to_settle_a_blocking_command() {
     let mut follower = on_a_new_link(block());
-    follower.node.term += 1;
+    follower.node.situation.term += 1;
     for (time, strays) in [(1_000, 0), (1_000, 1)] {
         follower.expire_after(time);
         assert_eq!(follower.node.requests.writes.strays.len(), strays);
@@ -391,7 +401,7 @@ fn stray_is_undetermined_when_its_node_stops() {
     let (mut follower, tag) = sent(block());
     set_aside(&mut follower, tag, 0, None);
     assert_eq!(
-        follower.call(|node, out| node.end_requests(false, out)).replies,
+        follower.call(|node| node.requests.end_requests(false, &mut lend!(node))).replies,
         [(1, Outcome::Undetermined)]
     );
 }

@@ -14,8 +14,9 @@
 //! The size of the queue bounds the wait (`queue.rs`).
 
 use super::Asked;
-use crate::node::Node;
-use crate::replica::{Outcome, StateMachine};
+use crate::node::context::Situation;
+use crate::node::requests::Requests;
+use crate::replica::Outcome;
 use crate::time::Micros;
 
 /// The divisor of `max_uncommitted_bytes` that gives a node's window.
@@ -78,41 +79,40 @@ impl Window {
     }
 }
 
-impl<S: StateMachine> Node<S> {
-    fn share(&self, divisor: usize) -> usize {
-        self.memory_budget.soft(self.config.raft.max_uncommitted_bytes) / divisor
+impl Requests {
+    fn share(&self, divisor: usize, node: &Situation) -> usize {
+        node.memory_budget.soft(node.config.raft.max_uncommitted_bytes) / divisor
     }
 
     /// Returns the number of bytes that this node's own writes may have in flight.
     #[inline]
-    pub(super) fn window_bytes(&self, leads: bool) -> usize {
-        let is_alone = leads && self.now.mono >= self.requests.writes.window.shared_until;
-        self.share(if is_alone { LONE_SHARE } else { EQUAL_SHARE })
+    pub(super) fn window_bytes(&self, leads: bool, node: &Situation) -> usize {
+        let is_alone = leads && node.now.mono >= self.writes.window.shared_until;
+        self.share(if is_alone { LONE_SHARE } else { EQUAL_SHARE }, node)
     }
 
     /// Shrinks a leader's window for one request timeout if the forwarded writes fill half of a follower's
     /// window. The effect must outlast those writes, or the leader would refill its large window each time that
     /// they complete.
     #[inline]
-    pub(in crate::node::requests) fn share_window(&mut self) {
-        if self.requests.delegated_bytes > self.share(EQUAL_SHARE) / 2 {
-            self.requests.writes.window.shared_until =
-                self.now.mono.saturating_add(self.config.request_timeout);
+    pub(in crate::node::requests) fn share_window(&mut self, node: &Situation) {
+        if self.delegated_bytes > self.share(EQUAL_SHARE, node) / 2 {
+            self.writes.window.shared_until = node.now.mono.saturating_add(node.config.request_timeout);
         }
     }
 
     /// Records how the in-flight `write` has ended, if other writes are queued behind it.
     #[inline]
-    pub(super) fn note_flight(&mut self, write: &Asked, outcome: &Outcome) {
-        let writes = &mut self.requests.writes;
+    pub(super) fn note_flight(&mut self, write: &Asked, outcome: &Outcome, node: &Situation) {
+        let writes = &mut self.writes;
         // A blocking command waits for data, so its end says nothing about the speed of writes.
         if writes.queue.is_empty() || write.request.is_block() || matches!(outcome, Outcome::Refused(_)) {
             return;
         }
-        writes.window.flight = self.now.mono.saturating_sub(write.since);
-        writes.window.flight_ended_at = self.now.mono;
+        writes.window.flight = node.now.mono.saturating_sub(write.since);
+        writes.window.flight_ended_at = node.now.mono;
         if !matches!(outcome, Outcome::Undetermined) {
-            writes.window.renewed_until = self.now.mono.saturating_add(self.config.request_timeout);
+            writes.window.renewed_until = node.now.mono.saturating_add(node.config.request_timeout);
         }
     }
 
@@ -122,10 +122,10 @@ impl<S: StateMachine> Node<S> {
     /// would get all waiting writes refused. If no write has ended just now, this one has waited for something else, such as a
     /// leader, and is sent in any case.
     #[cold]
-    pub(super) fn leave_queue(&self, write: &mut Asked) -> bool {
-        let (window, now) = (&self.requests.writes.window, self.now.mono);
+    pub(super) fn leave_queue(&self, write: &mut Asked, node: &Situation) -> bool {
+        let (window, now) = (&self.writes.window, node.now.mono);
         window.renew(write);
-        let timeout = write.deadline.saturating_sub(write.since).min(self.config.request_timeout);
+        let timeout = write.deadline.saturating_sub(write.since).min(node.config.request_timeout);
         write.since = now;
         now.saturating_sub(window.flight_ended_at) > timeout / 16
             || write.deadline.saturating_sub(now) >= window.flight.saturating_mul(2).min(timeout / 2)
@@ -153,12 +153,18 @@ mod tests {
     #[test]
     fn window_of_a_leader_shrinks_for_one_timeout_once_forwarded_writes_fill_half_a_window() {
         let node = &mut Lone::only().node;
-        node.config.raft.max_uncommitted_bytes = 1_600;
+        node.situation.config.raft.max_uncommitted_bytes = 1_600;
         for (forwarded, time, window) in [(100, 0, 800), (101, 0, 200), (0, TIMEOUT - 1, 200), (0, 1, 800)] {
             node.requests.delegated_bytes = forwarded;
-            node.now.mono += time;
-            node.share_window();
-            assert_eq!((node.window_bytes(true), node.window_bytes(false)), (window, 200));
+            node.situation.now.mono += time;
+            node.requests.share_window(&node.situation);
+            assert_eq!(
+                (
+                    node.requests.window_bytes(true, &node.situation),
+                    node.requests.window_bytes(false, &node.situation)
+                ),
+                (window, 200)
+            );
         }
     }
 
@@ -166,7 +172,7 @@ mod tests {
     #[test]
     fn held_write_is_sent_only_with_enough_time_left() {
         let node = &mut Lone::only().node;
-        let now = node.now.mono;
+        let now = node.situation.now.mono;
         for (flight, ended_ago, left, is_sent) in [
             (200, 100, 400, true),
             (200, 100, 399, false),
@@ -177,14 +183,18 @@ mod tests {
             node.requests.writes.window =
                 Window { flight, flight_ended_at: now - ended_ago, ..Window::default() };
             let mut write = asked(now + left - 1_600, now + left);
-            assert_eq!(node.leave_queue(&mut write), is_sent, "{flight}, {ended_ago}, {left}");
+            assert_eq!(
+                node.requests.leave_queue(&mut write, &node.situation),
+                is_sent,
+                "{flight}, {ended_ago}, {left}"
+            );
         }
     }
 
     #[test]
     fn flight_is_measured_only_for_a_plain_write_that_has_run_while_others_wait() {
         let node = &mut Lone::only().node;
-        let now = node.now.mono;
+        let now = node.situation.now.mono;
         for (is_queued, request, outcome, flight) in [
             (false, write("a"), reply("1"), 0),
             (true, block(), reply("1"), 0),
@@ -194,7 +204,7 @@ mod tests {
             if is_queued {
                 node.requests.writes.queue.push(asked(now, now));
             }
-            node.note_flight(&Asked { request, ..asked(now - 70, now) }, &outcome);
+            node.requests.note_flight(&Asked { request, ..asked(now - 70, now) }, &outcome, &node.situation);
             assert_eq!(node.requests.writes.window.flight, flight);
         }
     }
@@ -205,11 +215,11 @@ mod tests {
         let tag = follower.ask(1, write("a")).forwards[0].id;
         follower.answer(tag, refused(Refused::Busy));
         follower.node.requests.writes.window.flight = 70;
-        follower.node.now.mono += HEARTBEAT;
+        follower.node.situation.now.mono += HEARTBEAT;
         let tag = follower.steps(Vec::new()).forwards[0].id;
         follower.answer(tag, reply("1"));
         assert_eq!(follower.node.requests.writes.window.flight, 70);
-        follower.node.term += 1;
+        follower.node.situation.term += 1;
         follower.ask(2, write("b"));
         assert_eq!(follower.node.requests.writes.window.flight, 0);
     }
@@ -220,15 +230,15 @@ mod tests {
         let (now, writes) = (only.now(), &mut only.node.requests.writes);
         writes.queue.push(asked(0, now));
         writes.window = Window { held_before: 1, renewed_until: now + 1, ..Window::default() };
-        assert_eq!(only.call(Node::expire_queued).replies, []);
+        assert_eq!(only.call(|node| node.requests.expire_queued(&mut lend!(node))).replies, []);
     }
 
     #[test]
     fn forwarded_writes_shrink_the_window_of_the_leader() {
         let mut leader = Lone::leader();
-        leader.node.config.raft.max_uncommitted_bytes = 1_600;
+        leader.node.situation.config.raft.max_uncommitted_bytes = 1_600;
         leader.forward(7, write_of_len(101));
-        assert_eq!(leader.node.window_bytes(true), 200);
+        assert_eq!(leader.node.requests.window_bytes(true, &leader.node.situation), 200);
     }
 
     #[test]
@@ -242,10 +252,10 @@ mod tests {
     #[test]
     fn long_wait_for_room_counts_neither_for_the_timeout_nor_for_the_flight() {
         let node = &mut Lone::only().node;
-        let now = node.now.mono;
-        node.config.request_timeout = 1_600;
+        let now = node.situation.now.mono;
+        node.situation.config.request_timeout = 1_600;
         node.requests.writes.window = Window { flight: 900, flight_ended_at: now, ..Window::default() };
         let mut write = asked(now - 2_400, now + 800);
-        assert_eq!((node.leave_queue(&mut write), write.since), (true, now));
+        assert_eq!((node.requests.leave_queue(&mut write, &node.situation), write.since), (true, now));
     }
 }

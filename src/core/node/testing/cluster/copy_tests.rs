@@ -63,8 +63,8 @@ fn count_notes(cluster: &Databases, text: &str) -> usize {
 /// Runs the leader's housekeeping as if `time` had passed, and returns whether the copy is still offered.
 fn is_offered_after(cluster: &mut Databases, time: Micros) -> bool {
     let node = leader(cluster);
-    node.now.mono += time;
-    node.housekeep_database(&mut Actions::new());
+    node.situation.now.mono += time;
+    node.files.housekeep_database(&mut lend!(node));
     is_offered(cluster)
 }
 
@@ -73,13 +73,13 @@ fn copy_is_deleted_once_the_follower_has_imported_it() {
     let mut cluster = needing_a_copy(Flaw::None, u64::MAX);
     cluster.run_until(is_offered);
     cluster.run_for(10_000);
-    assert!(has_file(&cluster) && cluster.node(LEADER).transfers.sending.contains_key(&BEHIND));
+    assert!(has_file(&cluster) && cluster.node(LEADER).files.sending().contains_key(&BEHIND));
     cluster.stall_disk(BEHIND, false);
     cluster.run_for(10_000);
     assert!(!is_offered_after(&mut cluster, 0));
     cluster.step(LEADER, Event::Wake);
     cluster.settle();
-    assert_eq!((has_file(&cluster), cluster.node(BEHIND).counters.snapshots_installed), (false, 1));
+    assert_eq!((has_file(&cluster), cluster.node(BEHIND).out.counters.snapshots_installed), (false, 1));
 }
 
 #[test]
@@ -88,11 +88,11 @@ fn copy_is_kept_for_a_minute_after_its_follower_has_last_answered() {
     cluster.run_until(is_offered);
     cluster.run_for(10_000);
     cluster.crash(BEHIND);
-    let used_at = cluster.node(LEADER).now.mono;
+    let used_at = cluster.node(LEADER).situation.now.mono;
     assert!(is_offered_after(&mut cluster, 0));
     leader(&mut cluster).timers.housekeep_from(used_at);
     cluster.run_for(400_000);
-    let left = used_at + 60_000_000 - cluster.node(LEADER).now.mono;
+    let left = used_at + 60_000_000 - cluster.node(LEADER).situation.now.mono;
     assert_eq!([left - 1, 1].map(|time| is_offered_after(&mut cluster, time)), [true, false]);
 }
 
@@ -117,10 +117,12 @@ fn copy_that_would_not_fit_is_made_once_there_is_space() {
     cluster.run_until(|it| count_notes(it, "makes no copy") > 0);
     assert!(cluster.node(LEADER).warnings().concat().contains("cannot copy its database"));
     // An idle node has no other job after which the driver would report the free space.
-    let mut out = Actions::new();
-    leader(&mut cluster).housekeep_database(&mut out);
-    assert!(matches!(out.iter().next(), Some(Action::Job(job)) if job.name() == "measure space"));
-    assert_eq!((has_file(&cluster), cluster.node(LEADER).counters.snapshots_failed), (false, 1));
+    let node = leader(&mut cluster);
+    node.files.housekeep_database(&mut lend!(node));
+    assert!(
+        matches!(node.take_actions().iter().next(), Some(Action::Job(job)) if job.name() == "measure space")
+    );
+    assert_eq!((has_file(&cluster), cluster.node(LEADER).out.counters.snapshots_failed), (false, 1));
     cluster.step(LEADER, Event::DiskFree(RESERVE + 6 * MIB));
     cluster.run_until(|it| has_job(it, "copy database"));
 }
@@ -133,7 +135,7 @@ fn shortage_that_has_ended_during_the_batch_is_not_reported() {
         cluster.run_until(|it| has_job(it, "batch"));
         cluster.step(LEADER, Event::DiskFree(RESERVE + 3 * MIB / 16 * 17 + more));
         cluster.sync(LEADER);
-        assert_eq!(cluster.node(LEADER).counters.snapshots_failed, failures);
+        assert_eq!(cluster.node(LEADER).out.counters.snapshots_failed, failures);
     }
 }
 
@@ -147,7 +149,7 @@ fn long_copy_looks_at_the_free_space_after_each_slice() {
             cluster.sync(LEADER);
             assert_eq!(has_job(&cluster, "copy database"), is_paused);
         }
-        let counters = cluster.node(LEADER).counters;
+        let counters = cluster.node(LEADER).out.counters;
         assert_eq!((counters.snapshots_saved, counters.snapshots_failed), (saved, 1 - saved));
         let notes = ["has abandoned a copy", "could not copy"].map(|text| count_notes(&cluster, text) as u64);
         assert_eq!(notes, [1 - saved, 0]);

@@ -171,7 +171,7 @@ fn database_of_another_node_or_cluster_halts_a_node_that_repairs_itself() {
             assert!(
                 world.database(PATIENT) == database && (files.is_empty() || world.files(PATIENT) == files)
             );
-            assert!(world.cluster.node(FIRST).roster.configuration.names(PATIENT, disk(PATIENT)));
+            assert!(world.cluster.node(FIRST).network.roster().configuration.names(PATIENT, disk(PATIENT)));
         }
     }
 }
@@ -229,7 +229,7 @@ fn cluster_from_an_export_has_the_newest_version_and_passes_its_data_on() {
     world.cluster.run_for(3 * SECOND);
     world.add(1);
     assert_eq!((world.database(PATIENT).sum, world.database(PATIENT).level), (31, 2));
-    assert!(world.cluster.running().all(|node| node.differences().count() == 0));
+    assert!(world.cluster.running().all(|node| node.divergence.differences(node.scene()).count() == 0));
 }
 
 #[test]

@@ -92,8 +92,8 @@ impl<S: StateMachine> Cluster<S> {
     fn is_surely_member(&self, id: NodeId) -> Option<bool> {
         let leader = self.node(self.leader()?);
         let is_newest = self.running().all(|node| node.role().term <= leader.role().term);
-        (is_newest && leader.is_settled_leader())
-            .then(|| leader.roster.configuration.members.contains_key(&id))
+        (is_newest && leader.belonging.is_settled_leader(leader.scene()))
+            .then(|| leader.network.roster().configuration.members.contains_key(&id))
     }
 
     fn config_for(&self, id: NodeId) -> Config {

@@ -128,7 +128,7 @@ impl<S: StateMachine> Cluster<S> {
         let actions = process.step(now);
         let (node, mut applied) = (process.embedded.node(), process.applied);
         if node.leads() {
-            self.checker.note_leader(id, node.term);
+            self.checker.note_leader(id, node.situation.term);
         }
         if let Some(replica) = node.replica() {
             if let Err(fault) = replica.raft().check_invariants() {
@@ -143,10 +143,10 @@ impl<S: StateMachine> Cluster<S> {
             for record in state.take_records() {
                 self.checker.check(id, &mut applied, record);
             }
-            let is_changed = applied != process.applied && node.leads() && !node.has_database();
+            let is_changed = applied != process.applied && node.leads() && !node.situation.has_database;
             let trial =
                 self.trial_bytes.as_mut().filter(|_| is_changed).and_then(|it| try_snapshot(state, it));
-            if let Some(why) = trial.or_else(|| node.disk.view_error.clone()) {
+            if let Some(why) = trial.or_else(|| node.files.view_error().map(String::from)) {
                 self.checker.fail(format!(
                     "snapshot: node {id} cannot save its state after the command at index {applied}: {why}"
                 ));

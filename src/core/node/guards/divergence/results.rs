@@ -9,8 +9,9 @@ use core::mem;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Divergence;
+use crate::node::context::{Context, Scene, Situation};
 use crate::node::files::job::Work;
-use crate::node::{Action, Actions, Job, Node};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Range, Recheck, Replay, Results, StateMachine};
 use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
@@ -50,56 +51,73 @@ pub fn differing_peers(file: Bytes, identity: &Identity) -> Vec<NodeId> {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::node) struct Stored {
+pub(super) struct Stored {
     /// The file as the start has read it.
-    pub(in crate::node) found: ReadResults,
+    found: ReadResults,
     /// The newest content, unless its write has failed.
     content: Option<Content>,
     /// The last generation that is known to be intact.
     generation: u64,
-    pub(in crate::node) is_writing: bool,
+    is_writing: bool,
     has_warned: bool,
 }
 
-impl<S: StateMachine> Node<S> {
+impl Divergence {
+    /// Keeps the file as the start has `found` it, until the directory's identity is known.
+    pub(in crate::node) fn results_read(&mut self, found: ReadResults) {
+        self.stored.found = found;
+    }
+
+    #[cfg(test)]
+    pub(in crate::node) const fn set_writing_results(&mut self, is_writing: bool) {
+        self.stored.is_writing = is_writing;
+    }
+
+    pub(in crate::node) const fn is_writing_results(&self) -> bool {
+        self.stored.is_writing
+    }
+
     /// Takes over what the last process has stored, and returns the check for a replay of the entries `log`.
-    pub(in crate::node) fn begin_recheck(&mut self, log: Range) -> Recheck {
-        let stored = &mut self.builds.stored;
+    pub(in crate::node) fn begin_recheck(&mut self, log: Range, node: &Situation) -> Recheck {
+        let stored = &mut self.stored;
         let found = mem::take(&mut stored.found);
-        let (generation, bytes) = self.identity.and_then(|it| found.newest(&it)).unwrap_or_default();
+        let (generation, bytes) = node.identity.and_then(|it| found.newest(&it)).unwrap_or_default();
         stored.generation = generation;
-        let content: &Content = stored.content.insert(ciborium::from_reader(bytes).unwrap_or_default());
-        self.divergence.recall(&content.differences);
-        self.divergence.trust.recall(content.doubted_at);
+        let content: Content = ciborium::from_reader(bytes).unwrap_or_default();
+        self.recall(&content.differences);
+        self.trust.recall(content.doubted_at);
         let results = content.results.clone();
+        self.stored.content = Some(content);
         // The results are those of another database, if an operator has replaced that by an empty one.
-        let is_replaced = self.has_database() && log.after == 0;
+        let is_replaced = node.has_database && log.after == 0;
         Recheck::new(if is_replaced { Results::default() } else { results }, log)
     }
 
-    pub(super) fn housekeep_results(&mut self, out: &mut Actions<S>) {
-        if let Some(replica) = self.member.as_mut().map(|it| &mut it.replica) {
+    /// Runs once a second.
+    pub(in crate::node) fn housekeep_results<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if let Some(replica) = cx.member.as_mut().map(|it| &mut it.replica) {
             let (saved, applied) =
                 (replica.status().snapshot.map_or(0, |it| it.last.index), replica.applied().index);
             replica.recheck.end_range(saved, applied);
         }
-        self.store_results(out);
+        self.store_results(cx);
     }
 
     /// Writes the file if its content has changed, and logs a replay that has differed.
-    pub(in crate::node) fn store_results(&mut self, out: &mut Actions<S>) {
-        let (Some(replica), Some(identity), Some(_)) = (self.replica(), self.identity, S::PROGRAM) else {
+    pub(in crate::node) fn store_results<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        let (Some(replica), Some(identity), Some(_)) = (cx.replica(), cx.node.identity, cx.node.program)
+        else {
             return;
         };
         let content = Content {
             results: replica.recheck.results().clone(),
-            differences: self.divergence.lasting(),
-            doubted_at: self.divergence.trust.doubted_at(),
+            differences: self.lasting(),
+            doubted_at: self.trust.doubted_at(),
         };
-        let warning = self.changed_replay();
-        let stored = &mut self.builds.stored;
+        let warning = self.changed_replay(cx.scene());
+        let stored = &mut self.stored;
         if let Some(text) = warning.filter(|_| !mem::replace(&mut stored.has_warned, true)) {
-            out.warn(format!("this node {text}"));
+            cx.out.warn(format!("this node {text}"));
         }
         let mut bytes = Vec::new();
         if stored.is_writing
@@ -111,36 +129,37 @@ impl<S: StateMachine> Node<S> {
         stored.content = Some(content);
         stored.is_writing = true;
         let write = WriteResults::new(&identity, stored.generation.saturating_add(1), bytes.into());
-        out.push(Action::Job(Job::new(Work::WriteResults(write))));
+        cx.out.start(Work::WriteResults(write));
     }
 
     /// Handles the end of a write. After a failure, the next housekeeping writes the same half again.
-    pub(in crate::node) fn results_written(&mut self, written: Result<(), DiskError>, out: &mut Actions<S>) {
-        let stored = &mut self.builds.stored;
+    pub(in crate::node) fn results_written<S: StateMachine>(
+        &mut self,
+        written: Result<(), DiskError>,
+        cx: &mut Context<'_, S>,
+    ) {
+        let stored = &mut self.stored;
         stored.is_writing = false;
         let Err(error) = written else {
             stored.generation = stored.generation.saturating_add(1);
-            return self.store_results(out);
+            return self.store_results(cx);
         };
         stored.content = None;
         if matches!(error, DiskError::NotFound(_)) {
             stored.generation = 0;
         }
-        self.notices.warn_once(
-            format!("could not store the hashes of its results, and will try again: {error}"),
-            out,
-        );
+        cx.out.warn_once(format!("could not store the hashes of its results, and will try again: {error}"));
     }
 
     /// Describes a replay that has given other results, as the rest of a sentence that begins with this node.
-    pub(in crate::node) fn changed_replay(&self) -> Option<String> {
-        let Range { after, last } = self.replica()?.recheck.changed()?;
+    pub(in crate::node) fn changed_replay<S: StateMachine>(&self, scene: Scene<'_, S>) -> Option<String> {
+        let Range { after, last } = scene.replica()?.recheck.changed()?;
         Some(format!(
             "has got other results from the log entries {} to {last} than before its restart: a new build has changed a \
              command or the initial state, or the program is not deterministic; restart no other node, and start the \
              earlier build here. If the new results are right, {}",
             after.saturating_add(1),
-            self.options.advice.accepting_results()
+            scene.node.options.advice.accepting_results()
         ))
     }
 }
