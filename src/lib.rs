@@ -1,20 +1,52 @@
 #![cfg_attr(doc, doc = include_str!("docs/links.md"))]
 #![doc = include_str!("docs/front.md")]
-#![cfg_attr(not(feature = "sim"), no_std)]
+#![no_std]
 #![forbid(unsafe_code)]
+// Some links lead to what a feature adds.
+#![cfg_attr(not(all(feature = "mio", feature = "sim")), allow(rustdoc::broken_intra_doc_links))]
 
-/// Re-export of the `bytes` crate, whose byte strings appear in this library's API.
-pub use bytes;
-#[doc(hidden)]
-pub use quorate_core::defrag;
 #[doc(inline)]
 pub use quorate_core::{
-    budget, clerk, codec, contract, input, node, raft, redis, remote, replica, rng, storage, time, typed,
+    Context, Model, Typed, budget, bytes, clerk, codec, contract, input, node, raft, remote, replica, rng,
+    storage, time, typed,
 };
 #[doc(inline)]
-pub use quorate_store::{app, command, gateway, kv, script, shard};
+pub use quorate_macros::calls_in_quorate as calls;
+#[cfg(feature = "sim")]
+#[doc(inline)]
+pub use quorate_sim::sim;
+#[cfg(feature = "sqlite")]
+#[doc(inline)]
+pub use quorate_sqlite as sqlite;
+#[cfg(feature = "redis")]
+#[doc(inline)]
+pub use quorate_store::{app, command, gateway, kv, redis, script, shard};
 
 #[cfg(doc)]
 pub mod docs;
-#[cfg(feature = "sim")]
-pub mod sim;
+
+/// Runs a node on a thread, with files and TCP. [A node in your program](crate::docs::tokio) explains it.
+#[cfg(feature = "mio")]
+pub mod mio {
+    #[doc(inline)]
+    pub use quorate_mio::*;
+
+    // The driver's own macro names that crate, on which a program need not depend.
+    pub use crate::calls;
+}
+
+/// Runs a node as a tokio task. [A node in your program](crate::docs::tokio) explains it.
+#[cfg(feature = "tokio")]
+pub mod tokio {
+    #[doc(inline)]
+    pub use quorate_tokio::*;
+
+    pub use crate::calls;
+}
+
+/// What only the other crates of Quorate and the code of `#[calls]` use.
+#[doc(hidden)]
+pub mod internal {
+    pub use quorate_core;
+    pub use quorate_core::internal::*;
+}

@@ -110,6 +110,36 @@ fn in_checkout(folder: &str) -> Graph {
     graph_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder))
 }
 
+/// An erased state has no constants or functions of its own, so only its kind may be asked (`replica/kind.rs`).
+#[test]
+fn nodes_and_replicas_reach_the_type_of_their_state_only_through_its_kind() {
+    let exempt = ["replica/kind.rs", "replica/erased.rs", "replica/state_machine.rs"];
+    let mut folders = Vec::from(
+        ["node", "replica"].map(|it| Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core").join(it)),
+    );
+    let mut found = Vec::new();
+    while let Some(path) = folders.pop() {
+        if path.file_name().unwrap().to_str().unwrap().contains("test")
+            || exempt.iter().any(|it| path.ends_with(it))
+        {
+            continue;
+        } else if path.is_dir() {
+            folders.extend(std::fs::read_dir(path).unwrap().map(|it| it.unwrap().path()));
+            continue;
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for name in ["S::KIND", "S::LEVEL", "S::LOG_TIME", "S::empty", "S::restorer", "S::prolongs"] {
+            found.extend(
+                code.contains(name).then(|| format!("{} has {name}", path.file_name().unwrap().display())),
+            );
+        }
+    }
+    found.sort();
+    // These serve to build a kind, and a constant that only a state with a known type has.
+    assert_eq!(found, ["apply.rs has S::LOG_TIME", "apply.rs has S::prolongs", "mod.rs has S::LEVEL"]);
+}
+
 #[test]
 fn top_modules_of_each_crate_form_no_import_cycle() {
     for folder in CRATES {

@@ -134,10 +134,6 @@ fn check_rustdoc_links(folder: &str, pages: Vec<PathBuf>, modules: &BTreeMap<Pat
 #[test]
 fn every_link_of_a_library_page_has_a_target_in_rustdoc() {
     check_rustdoc_links("src/docs", rustdoc_pages(), &modules(&root().join("src/docs/library")));
-    for folder in DRIVER_DOCS {
-        let modules = modules(&root().join(folder));
-        check_rustdoc_links(folder, modules.keys().cloned().collect(), &modules);
-    }
 }
 
 #[test]

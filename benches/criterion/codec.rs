@@ -6,8 +6,8 @@ use std::hint::black_box;
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use quorate::codec::frame::Decoder;
-use quorate::codec::peer::PeerMessage;
 use quorate::input::Input;
+use quorate::internal::peer::PeerMessage;
 use quorate::raft::{Entries, Entry, EntryKind, LogId, Message, Stamp};
 use quorate::redis::resp::{ReplyParser, RequestLimits, RequestParser, downgrade, write};
 

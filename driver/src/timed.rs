@@ -7,15 +7,11 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate::defrag::{Pass, Walk};
 use quorate::gateway::{SlowCommand, SlowLog};
+use quorate::internal::{Hooks, RawReader, Recipient, SharedDatabase, StateKind};
 use quorate::raft::Version;
-use quorate::replica::redis::{Answer, MemoryLimit, StateSize, Usage};
-use quorate::replica::{
-    Context, Durable, Export, Import, RawReader, RestoreError, Restorer, SharedDatabase, StateError,
-    StateMachine, View,
-};
+use quorate::replica::redis::Answer;
+use quorate::replica::{Context, Durable, Export, Import, RestoreError, Restorer, StateError, StateMachine};
 use quorate::time::Millis;
 
 use crate::os::clock::micros;
@@ -83,7 +79,7 @@ impl<S: StateMachine> Timed<S> {
             && let Ok(mut slow) = self.slow.lock()
             && slow.len() < SlowLog::MAX
         {
-            slow.push(SlowCommand::of(&S::words(packed), spent));
+            slow.push(SlowCommand::of(&(S::KIND.words)(packed), spent));
         }
     }
 }
@@ -94,10 +90,8 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     type Restorer = TimedRestorer<S>;
 
     const LEVEL: u64 = S::LEVEL;
-    const OLDEST_LEVEL: u64 = S::OLDEST_LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
-    const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
-    const PROGRAM: Option<quorate::replica::Program> = S::PROGRAM;
+    const KIND: StateKind<Self> = StateKind::around::<S>(Self::fork);
 
     fn raised(&mut self, level: u64) {
         self.state.raised(level);
@@ -115,19 +109,6 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.understands(command)
     }
 
-    fn try_apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) -> bool {
-        let start = self.start();
-        self.state.try_apply(context, command, out).then(|| self.note(command, start)).is_some()
-    }
-
-    fn tolerates(&self, command: &[u8], version: quorate::raft::Version) -> bool {
-        self.state.tolerates(command, version)
-    }
-
-    fn words(command: &[u8]) -> Vec<Bytes> {
-        S::words(command)
-    }
-
     fn empty(seed: u128) -> Self {
         Self::new(S::empty(seed))
     }
@@ -138,37 +119,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.note(command, start);
     }
 
-    fn apply_in_pieces(
-        &mut self,
-        context: Context,
-        command: &[u8],
-        is_awaited: bool,
-        out: &mut Vec<u8>,
-    ) -> Answer {
-        let start = self.start();
-        let answer = self.state.apply_in_pieces(context, command, is_awaited, out);
-        self.note(command, start);
-        answer
-    }
-
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         let start = self.start();
         self.state.query(context, query, out);
         self.note(query, start);
-    }
-
-    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
-        let start = self.start();
-        let shared = self.state.query_or_share(context, query, out);
-        self.note(query, start);
-        shared
-    }
-
-    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
-        let start = self.start();
-        let answer = self.state.query_in_pieces(context, query, out);
-        self.note(query, start);
-        answer
     }
 
     fn next_deadline(&self) -> Option<Millis> {
@@ -183,28 +137,12 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.take_garbage()
     }
 
-    fn defragment(&mut self, pass: &mut Pass) -> Walk {
-        self.state.defragment(pass)
-    }
-
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
         self.state.prefetch(commands);
     }
 
     fn view(&self) -> S::View {
         self.state.view()
-    }
-
-    fn view_to_compare(&self) -> Box<dyn View> {
-        self.state.view_to_compare()
-    }
-
-    fn is_slow_to_compare(&self) -> bool {
-        self.state.is_slow_to_compare()
-    }
-
-    fn feature_level() -> u64 {
-        S::feature_level()
     }
 
     fn restorer() -> Self::Restorer {
@@ -215,101 +153,50 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.digest()
     }
 
-    fn size(&self) -> StateSize {
-        self.state.size()
+    fn work(&self, command: &[u8]) -> u64 {
+        let work = self.state.work(command);
+        self.expected.set(work);
+        work
     }
 
-    fn usage(&self) -> Usage {
-        self.state.usage()
-    }
-
-    fn limit_memory(&mut self, limit: MemoryLimit) {
-        self.state.limit_memory(limit);
-    }
-
-    fn weigh_against_headroom(
-        &self,
+    fn run_command(
+        &mut self,
+        context: Context,
         command: &[u8],
-        is_reply_kept: bool,
-        headroom: u64,
-    ) -> Result<u64, Bytes> {
-        self.state.weigh_against_headroom(command, is_reply_kept, headroom)
+        recipient: Recipient,
+        out: &mut Vec<u8>,
+    ) -> Option<Answer> {
+        let start = self.start();
+        self.state.run_command(context, command, recipient, out).inspect(|_| self.note(command, start))
     }
 
-    fn limit_scripts(&mut self, headroom: Option<u64>) {
-        self.state.limit_scripts(headroom);
+    fn run_query(&self, context: Context, query: &[u8], may_stream: bool, out: &mut Vec<u8>) -> Answer {
+        let start = self.start();
+        let answer = self.state.run_query(context, query, may_stream, out);
+        self.note(query, start);
+        answer
     }
 
-    fn evictor(&mut self) -> Option<&mut dyn quorate::replica::redis::Evictor> {
-        self.state.evictor()
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self.state.hooks()
     }
 
-    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        self.state.cluster_raised(cluster, secret);
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self.state.hooks_mut()
     }
+}
 
-    fn is_script(command: &[u8]) -> bool {
-        S::is_script(command)
-    }
-
-    fn fork_state(&self) -> Option<Self> {
+impl<S: StateMachine> Timed<S> {
+    fn fork(&self) -> Option<Self> {
         Some(Self {
-            state: self.state.fork_state()?,
+            state: StateKind::fork_of(&self.state)?,
             expected: Cell::new(0),
             threshold: self.threshold.clone(),
             slow: Arc::clone(&self.slow),
             is_fork: true,
         })
-    }
-
-    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
-        self.state.is_ready(command, is_new)
-    }
-
-    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
-        S::awaits(command, visit);
-    }
-
-    fn keep_invalidated(&mut self, keeps: bool) {
-        self.state.keep_invalidated(keeps);
-    }
-
-    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
-        self.state.take_invalidated(visit);
-    }
-
-    fn keep_changes(&mut self, keeps: bool) {
-        self.state.keep_changes(keeps);
-    }
-
-    fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
-        self.state.take_changes(visit);
-    }
-
-    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
-        S::feeds(command, visit);
-    }
-
-    fn keep_published(&mut self, events: Option<&[u8]>) {
-        self.state.keep_published(events);
-    }
-
-    fn limit_published(&mut self, bytes: usize) {
-        self.state.limit_published(bytes);
-    }
-
-    fn has_dropped_published(&self) -> bool {
-        self.state.has_dropped_published()
-    }
-
-    fn take_published(&mut self) -> Vec<quorate::redis::pubsub::Message> {
-        self.state.take_published()
-    }
-
-    fn work(&self, command: &[u8]) -> u64 {
-        let work = self.state.work(command);
-        self.expected.set(work);
-        work
     }
 }
 
@@ -390,6 +277,10 @@ impl<S: StateMachine> Restorer for TimedRestorer<S> {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use quorate::internal::defrag::{Pass, Walk};
+    use quorate::replica::redis::StateSize;
+
     use super::*;
     use quorate::kv::{Call, parse};
     use quorate::replica::Whole;
@@ -411,6 +302,7 @@ mod tests {
     impl StateMachine for SleepTimer {
         type View = Vec<u8>;
         type Restorer = Whole<Self>;
+        const KIND: StateKind<Self> = StateKind { words: Self::words, ..StateKind::PLAIN };
 
         fn empty(_: u128) -> Self {
             Self(0)
@@ -449,24 +341,12 @@ mod tests {
             Some(Box::new(mem::take(&mut self.0)))
         }
 
-        fn defragment(&mut self, _: &mut Pass) -> Walk {
-            Walk::Shared
-        }
-
-        fn size(&self) -> StateSize {
-            StateSize { keys: 3, mortal: 2 }
-        }
-
         fn work(&self, command: &[u8]) -> u64 {
             command.len() as u64
         }
 
         fn understands(&self, command: &[u8]) -> bool {
             command != b"new"
-        }
-
-        fn words(command: &[u8]) -> Vec<Bytes> {
-            vec![Bytes::copy_from_slice(command)]
         }
 
         const LEVEL: u64 = 5;
@@ -479,6 +359,32 @@ mod tests {
         fn prolongs(command: &[u8]) -> bool {
             command == b"prolong"
         }
+
+        #[inline]
+        fn hooks(&self) -> &dyn Hooks {
+            self
+        }
+
+        #[inline]
+        fn hooks_mut(&mut self) -> &mut dyn Hooks {
+            self
+        }
+    }
+
+    impl SleepTimer {
+        fn words(command: &[u8]) -> Vec<Bytes> {
+            vec![Bytes::copy_from_slice(command)]
+        }
+    }
+
+    impl Hooks for SleepTimer {
+        fn defragment(&mut self, _: &mut Pass) -> Walk {
+            Walk::Shared
+        }
+
+        fn size(&self) -> StateSize {
+            StateSize { keys: 3, mortal: 2 }
+        }
     }
 
     /// If the wrapper failed to forward a trait method that has a default, it would silently use the default.
@@ -487,14 +393,14 @@ mod tests {
     fn timing_wrapper_forwards_optional_methods_to_the_state_machine() {
         let mut timed = Timed::<SleepTimer>::empty(1);
         assert_eq!((timed.next_deadline(), timed.work(b"four")), (Some(7), 4));
-        assert_eq!(timed.size(), StateSize { keys: 3, mortal: 2 });
+        assert_eq!(timed.hooks().size(), StateSize { keys: 3, mortal: 2 });
         timed.expire(Context::at(1, 0), 5);
         let garbage = timed.take_garbage().and_then(|garbage| garbage.downcast::<usize>().ok());
         assert_eq!(garbage.as_deref(), Some(&5));
-        assert_eq!(timed.defragment(&mut Pass::default()), Walk::Shared);
+        assert_eq!(timed.hooks_mut().defragment(&mut Pass::default()), Walk::Shared);
         const { assert!(Timed::<SleepTimer>::LEVEL == 5 && Timed::<SleepTimer>::LOG_TIME) };
         assert!(timed.understands(b"old") && !timed.understands(b"new"));
-        assert_eq!(Timed::<SleepTimer>::words(b"word"), [&b"word"[..]]);
+        assert_eq!((Timed::<SleepTimer>::KIND.words)(b"word"), [&b"word"[..]]);
         assert!(timed.correct_unix_time(6) && !timed.correct_unix_time(7));
         assert!(Timed::<SleepTimer>::prolongs(b"prolong") && !Timed::<SleepTimer>::prolongs(b"x"));
     }

@@ -1,14 +1,12 @@
 //! The library's part of the manual, with one module for each page.
 //!
-//! Begin with [Which layer to take](layers). The examples that need a driver use `quorate-mio`.
+//! Begin with [Which layer to take](layers). The examples that need a driver use `quorate_mio`, which is
+//! this crate's module `mio`.
 //!
 //! # Other pages
 //!
 //! The pages on the server, performance and internals are Markdown files in this crate's source.
 //! `src/docs/README.md` lists them.
-
-// Some links lead into the simulator.
-#![cfg_attr(not(feature = "sim"), allow(rustdoc::broken_intra_doc_links))]
 
 /// Makes a module of each page `library/NAME.md`, which also runs its examples as doc tests.
 ///
@@ -23,8 +21,7 @@ macro_rules! pages {
     )*};
 }
 
-/// Like `pages!`, but without doc tests. These pages need a driver, so `quorate-mio` or `quorate-sqlite` shows them too,
-/// with a `links.md` of its own, and tests their examples.
+/// Like `pages!`, but without doc tests. These pages need a driver, so `quorate-mio` or `quorate-sqlite` tests their examples.
 macro_rules! pages_of_drivers {
     ($($name:ident),*) => {
         #[cfg(not(doctest))]

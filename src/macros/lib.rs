@@ -28,6 +28,7 @@ macro_rules! attributes {
 
 attributes! {
     calls => ::quorate_core;
+    calls_in_quorate => ::quorate::internal::quorate_core;
     calls_in_mio => ::quorate_mio::quorate_core;
     calls_in_tokio => ::quorate_tokio::quorate_core;
 }

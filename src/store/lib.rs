@@ -24,13 +24,14 @@ extern crate std;
 #[macro_use(planted, test_assert)]
 extern crate quorate_core;
 
-use quorate_core::{budget, checksum, cow_map, defrag, input, node, raft, redis, replica, rng, time};
+use quorate_core::{budget, input, internal, node, raft, replica, rng, time};
 
 mod address;
 pub mod app;
 pub mod command;
 pub mod gateway;
 pub mod kv;
+pub mod redis;
 pub mod script;
 pub mod shard;
 mod shard_table;

@@ -3,8 +3,9 @@
 
 use quorate::app::*;
 use quorate::gateway::Service;
+use quorate::internal::Outline;
 use quorate::redis::resp::Value;
-use quorate::replica::{Context, Outline, Restorer, StateMachine, View};
+use quorate::replica::{Context, Restorer, StateMachine, View};
 use quorate::sim::{check_machine, lines};
 
 /// A sample app that stores notes, each with the time at which it expires.
@@ -111,7 +112,7 @@ fn corrupt_or_truncated_app_snapshot_is_rejected() {
 
 #[test]
 fn leader_asks_the_voters_only_about_the_name_of_an_apps_command() {
-    let program = <quorate::app::AppState<Notes> as quorate::replica::StateMachine>::PROGRAM.unwrap();
+    let program = <quorate::app::AppState<Notes> as quorate::replica::StateMachine>::KIND.program.unwrap();
     let (version, name) = (quorate::raft::Version::FIRST, b"\x04note");
     let demands = (program.demands)(&[name, &b"\x01a\x01b"[..]].concat(), version).unwrap();
     assert_eq!((demands.sample_len, (program.check)(name, version)), (name.len(), Ok(())));
@@ -121,6 +122,6 @@ fn leader_asks_the_voters_only_about_the_name_of_an_apps_command() {
 /// Nodes that have no command in common stay apart, so later builds must announce the same names.
 #[test]
 fn outline_of_an_app_has_the_names_of_release_0_1_9() {
-    let outline = (AppState::<Notes>::PROGRAM.unwrap().outline)();
+    let outline = (AppState::<Notes>::KIND.program.unwrap().outline)();
     assert_eq!(outline, Outline::new(&["NOTE", "NOTES", "FORGET"], &[]));
 }

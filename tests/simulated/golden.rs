@@ -15,12 +15,11 @@ use std::{env, fs};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use quorate::internal::{LoadSnapshot, Opened, Recovery};
 use quorate::kv::KvStore;
 use quorate::raft::{DiskId, NodeId};
 use quorate::replica::{Replay, ReplicaRestorer, Restorer, View};
-use quorate::storage::{
-    DiskJob, DiskOp, DiskReply, DiskResult, FileName, LoadSnapshot, Opened, Recovery, Settings,
-};
+use quorate::storage::{DiskJob, DiskOp, DiskReply, DiskResult, FileName, Settings};
 
 /// The releases, each with the cluster version that it introduced.
 const RELEASES: [(&str, u16); 10] = [

@@ -20,8 +20,10 @@
 extern crate self as quorate;
 
 pub use bytes;
-pub use quorate_core::{budget, clerk, codec, input, node, raft, redis, replica, rng, storage, time, typed};
-pub use quorate_store::{app, command, gateway, kv, script, shard};
+pub use quorate_core::{
+    budget, clerk, codec, input, internal, node, raft, replica, rng, storage, time, typed,
+};
+pub use quorate_store::{app, command, gateway, kv, redis, script, shard};
 
 #[path = "../../src/sim/mod.rs"]
 pub mod sim;

@@ -4,6 +4,7 @@ use std::hint::black_box;
 use std::iter;
 
 use bytes::{Bytes, BytesMut};
+use quorate::internal::Hooks;
 use quorate::kv::{self, Call, KvStore};
 use quorate::replica::{Context, StateMachine};
 use quorate::rng::Rng;

@@ -114,7 +114,7 @@ impl<S: StateMachine> Lanes<S> {
 
     /// Returns the times of the fsyncs and the free space, in the text format of Prometheus.
     pub fn metrics(&self) -> String {
-        let mut page = quorate_core::node::metrics::Page::default();
+        let mut page = quorate_core::internal::metrics::Page::default();
         self.log.times().write_metrics(self.files.free_bytes(), &mut page);
         page.text
     }

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_core::node::metrics::Page;
+use quorate_core::internal::metrics::Page;
 
 use crate::clock::Clock;
 

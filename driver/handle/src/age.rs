@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use quorate_core::node::embedded::Confirmation;
+use quorate_core::internal::Confirmation;
 use quorate_core::raft::LogIndex;
 use quorate_core::time::Micros;
 use quorate_files::Clock;

@@ -12,8 +12,9 @@ use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use quorate_core::internal::Erased;
+use quorate_core::internal::Eviction;
 use quorate_core::raft::LogIndex;
-use quorate_core::replica::{self, Eviction};
 use quorate_core::{Context, Model, Typed};
 #[cfg(test)]
 use shuttle::sync::{Mutex, mpsc};
@@ -56,10 +57,13 @@ impl<M> Gate<M> {
     }
 }
 
-impl<M: Model + Sync> replica::Gate<Typed<M>> for Gate<M> {
-    fn open(&self, state: &mut Typed<M>, context: Context) {
+impl<M: Model + Sync> quorate_core::internal::Gate<Erased> for Gate<M> {
+    fn open(&self, state: &mut Erased, context: Context) {
         let (occupied, vacancy) = mpsc::channel();
-        self.replace(Some((Shown { model: Typed::share(state), context, _occupied: occupied }, vacancy)));
+        self.replace(Some((
+            Shown { model: Typed::<M>::share(state.get_mut()), context, _occupied: occupied },
+            vacancy,
+        )));
     }
 
     fn claim(&self) -> Option<Eviction> {
@@ -79,7 +83,8 @@ impl<M: Model + Sync> replica::Gate<Typed<M>> for Gate<M> {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-    use quorate_core::replica::{Gate as _, StateMachine};
+    use quorate_core::internal::Gate as _;
+    use quorate_core::replica::StateMachine;
     use shuttle::thread;
 
     use super::*;
@@ -123,12 +128,12 @@ mod tests {
                 }
             })
         });
-        let mut state = Typed::from(Counter(0));
+        let mut state = Erased::new(Typed::from(Counter(0)));
         gate.open(&mut state, Context::at(0, 0));
         for index in 1..=4 {
             if index == 3 {
                 gate.close();
-                state = Counter(index).into();
+                state = Erased::new(Typed::from(Counter(index)));
             } else {
                 gate.claim().map(evict);
                 state.apply(Context::at(index, 0), b"\xf6", &mut Vec::new());

@@ -3,11 +3,12 @@
 use std::io::{self, Read, Seek};
 use std::sync::mpsc::{Receiver, channel};
 
+use quorate_core::internal::remains_of;
 use quorate_core::node::embedded;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::{Export, RestoreError, StateError, View};
 use quorate_core::storage::{
-    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, Settings, remains_of, successor_id,
+    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, Settings, successor_id,
 };
 use quorate_files::Files;
 

@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
+use quorate_core::internal::Erased;
 use quorate_core::node::{Action, Event, Node};
-use quorate_core::replica::StateMachine;
+
 use quorate_core::storage::testing;
 use quorate_files::{Files, Lanes, history};
 
@@ -48,12 +49,12 @@ impl Default for MemoryDisk {
 
 /// Performs the disk actions of a running node.
 #[derive(Debug)]
-pub(crate) enum Disk<S: StateMachine> {
-    Threads(Box<Lanes<S>>),
+pub(crate) enum Disk {
+    Threads(Box<Lanes<Erased>>),
     Memory(MemoryDisk),
 }
 
-impl<S: StateMachine> Disk<S> {
+impl Disk {
     pub(crate) fn start(
         storage: Storage,
         history: Option<Retention>,
@@ -73,7 +74,7 @@ impl<S: StateMachine> Disk<S> {
     }
 
     /// Queues `action`, or performs it and returns its result.
-    pub(crate) fn perform(&mut self, action: Action<S>) -> Option<Event<S>> {
+    pub(crate) fn perform(&mut self, action: Action<Erased>) -> Option<Event<Erased>> {
         match (self, action) {
             (Self::Threads(lanes), action) => lanes.perform(action).and(None),
             (Self::Memory(disk), Action::Log(batch)) => {
@@ -84,11 +85,11 @@ impl<S: StateMachine> Disk<S> {
         }
     }
 
-    pub(crate) fn lanes(&self) -> Option<&Lanes<S>> {
+    pub(crate) fn lanes(&self) -> Option<&Lanes<Erased>> {
         if let Self::Threads(lanes) = self { Some(lanes) } else { None }
     }
 
-    pub(crate) fn collect(&mut self, node: &Node<S>, events: &mut Vec<Event<S>>) {
+    pub(crate) fn collect(&mut self, node: &Node<Erased>, events: &mut Vec<Event<Erased>>) {
         if let Self::Threads(lanes) = self {
             lanes.collect(node, events);
         }

@@ -96,7 +96,7 @@ impl Tls {
     /// Returns the certificate's expiry time, and whether its renewal fails, in the text format of Prometheus. Append this
     /// to the [node's metrics](crate::Handle::metrics).
     pub fn metrics(&self) -> String {
-        let (current, mut page) = (lock(&self.0), quorate_core::node::metrics::Page::default());
+        let (current, mut page) = (lock(&self.0), quorate_core::internal::metrics::Page::default());
         page.certificates(
             current.loaded.certificate.not_after.map(|at| ("peer", at / 1000)),
             current.is_failing,

@@ -11,7 +11,7 @@ use std::task::{self, Poll, Waker};
 use std::{fmt, mem};
 
 use quorate_core::Context;
-use quorate_core::node::embedded::{Cursor, Feed};
+use quorate_core::internal::{Cursor, Feed};
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::Journaled;
 use quorate_core::typed::{self, TypedMachine};

@@ -4,13 +4,14 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{io, thread};
 
-use quorate_core::node::embedded::{self, Embedded};
-use quorate_core::raft::ConfigError;
+use quorate_core::internal::Blueprint;
+use quorate_core::internal::Erased;
 use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::Now;
 use quorate_files::{Clock, SUPERVISOR, clock::micros};
 use quorate_handle::connection::NODE_LACKS_TLS;
-use quorate_handle::driver::{Machine, STACK_BYTES};
+use quorate_handle::driver::STACK_BYTES;
+use quorate_handle::host::Started;
 use quorate_handle::host::{Host, Site};
 
 use crate::poller::{self, Poller};
@@ -51,7 +52,8 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
-    run(config, (storage.into(), None), tcp, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, (storage.into(), None), tcp, Blueprint::erased::<S>())
+        .map(|it| it.into_handle(Mio(())).into())
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -70,23 +72,24 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     tcp: Tcp,
 ) -> Result<Handle<S>, StartError> {
     let place = (storage.into(), state.directory().map(PathBuf::from));
-    run(config, place, tcp, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    run(config, place, tcp, Blueprint::erased_on_disk(state)).map(|it| it.into_handle(Mio(())).into())
 }
 
-fn run<S: StateMachine>(
+/// Starts a node. This function has no type parameter, so it is compiled with this crate and not with each program.
+fn run(
     config: Config,
     (storage, database): (Storage, Option<PathBuf>),
     tcp: Tcp,
-    create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
-) -> Result<Handle<S>, StartError> {
+    state: Blueprint<Erased>,
+) -> Result<Started, StartError> {
     config.check_address(|address| tcp.security.check_address(address))?;
     let (security, port) = config.secure(tcp.exposure().map_err(StartError::System)?)?;
     let tcp = if security.is_plain() { tcp } else { Tcp { security, ..tcp } };
     let mut event_loop = EventLoop::new(tcp, config.wall_clock).map_err(StartError::System)?;
     let (now, waker) = (event_loop.clocks.now(), event_loop.poller.waker());
-    let (mut host, handle) =
-        Host::start(config, Site { storage, database, port }, |config| create(config, now), waker, Mio(()))?;
-    let span = tracing::info_span!("quorate", node = handle.id().0);
+    let (mut host, started) =
+        Host::start::<Mio>(config, Site { storage, database, port }, state, (SUPERVISOR, now), waker)?;
+    let span = tracing::info_span!("quorate", node = started.id().0);
     let run = move || {
         let _entered = span.enter();
         crate::handle::forbid_blocking_calls();
@@ -99,7 +102,7 @@ fn run<S: StateMachine>(
         .stack_size(STACK_BYTES)
         .spawn(run)
         .map_err(StartError::System)?;
-    Ok(handle.into())
+    Ok(started)
 }
 
 struct Clocks {
@@ -127,7 +130,7 @@ impl EventLoop {
         Ok(Self { poller, clocks: Clocks { elapsed: Clock::start(), wall }, sockets })
     }
 
-    fn turn<S: StateMachine>(&mut self, host: &mut Host<S>) {
+    fn turn(&mut self, host: &mut Host) {
         if host.machine.is_gathering_writes() {
             poller::nap();
         }
@@ -137,7 +140,7 @@ impl EventLoop {
         }
         self.sockets.read(&mut host.machine);
         host.machine.wake();
-        host.step(|| self.clocks.now(), &mut self.sockets);
+        host.step(&mut || self.clocks.now(), &mut self.sockets);
         self.sockets.write(&mut host.machine);
     }
 }

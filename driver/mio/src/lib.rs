@@ -5,8 +5,8 @@
 //! replicates the model, and returns a [`Handle`]. Any node accepts any call. A write is fsynced on a majority of the
 //! nodes before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are linearizable.
 //!
-//! **[The guide](docs)** explains [nodes](docs::node), [remote clients](docs::clients) and [running a
-//! cluster](docs::cluster), and states [the guarantees and limits](docs::guarantees).
+//! **[The guide](https://docs.rs/quorate/latest/quorate/docs/)** explains nodes, remote clients and running a cluster, and states
+//! the guarantees and limits. The crate `quorate` has this driver as its module `mio`.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/three_threads.rs")]
@@ -42,7 +42,8 @@
 #![forbid(unsafe_code)]
 
 #[cfg(doc)]
-pub mod docs;
+#[cfg(doctest)]
+mod docs;
 mod event_loop;
 mod handle;
 mod poller;

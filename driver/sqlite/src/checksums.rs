@@ -25,7 +25,8 @@ use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
-use quorate_core::replica::{Damaged, StateError};
+use quorate_core::internal::Damaged;
+use quorate_core::replica::StateError;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::files::{self, read_at, write_at};

@@ -4,7 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use quorate_core::replica::{Fingerprint, View};
+use quorate_core::internal::Fingerprint;
+use quorate_core::replica::View;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 use xxhash_rust::xxh3::Xxh3Default;

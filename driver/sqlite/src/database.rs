@@ -6,8 +6,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::{fmt, io};
 
 use quorate_core::Context;
-use quorate_core::replica::{Damaged, Durable, Export, Import, SharedDatabase, StateError};
-use quorate_core::typed::{Database, Lender, Reader};
+use quorate_core::internal::Lender;
+use quorate_core::internal::{Damaged, SharedDatabase};
+use quorate_core::replica::{Durable, Export, Import, StateError};
+use quorate_core::typed::{Database, Reader};
 use rusqlite::OpenFlags;
 
 use crate::checksums::{Checksums, restore_wal};

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 
-use quorate_core::replica::{Damaged, Export, StateError};
+use quorate_core::internal::Damaged;
+use quorate_core::replica::{Export, StateError};
 use rusqlite::Connection;
 
 use crate::checksums::Checksums;

@@ -1,7 +1,8 @@
 //! A replicated SQLite. You write two functions, [`apply`](App::apply) and [`query`](App::query). Each command then runs
 //! your Rust code in a transaction on every node, exactly once.
 //!
-//! **[The guide](docs::database)** explains migrations, backups, damage, recovery and the limits.
+//! **[The guide](https://docs.rs/quorate/latest/quorate/docs/database/)** explains migrations,
+//! backups, damage, recovery and the limits.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/ledger.rs")]
@@ -41,7 +42,8 @@ mod contents;
 mod database;
 mod dates;
 #[cfg(doc)]
-pub mod docs;
+#[cfg(doctest)]
+mod docs;
 mod drops;
 mod dumps;
 mod error;

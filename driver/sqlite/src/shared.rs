@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::Context;
-use quorate_core::replica::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase, StateError, View};
+use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase};
+use quorate_core::replica::{StateError, View};
 use rusqlite::Connection;
 
 use crate::contents::Contents;

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use quorate_core::replica::{Damaged, StateError};
+use quorate_core::internal::Damaged;
+use quorate_core::replica::StateError;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use crate::checksums::Checksums;

@@ -467,7 +467,7 @@ where
                 );
                 self.notify_clients(|| gateway::Event::Wake);
             }
-            self.clients.hold_long_input(self.node.gauges().is_congested());
+            self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
             self.calls.announce(self.node.role());
             if let Some(new) = self.node.leader()

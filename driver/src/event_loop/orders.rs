@@ -277,7 +277,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.node.scrub_every(settings.scrub_interval.map(crate::os::clock::micros));
         self.process
             .slow_log
-            .time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::words);
+            .time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::KIND.words);
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();
         self.settings = settings;

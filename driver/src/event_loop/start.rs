@@ -133,7 +133,7 @@ where
             settings.is_snapshot_log_bytes_set || log_bytes != crate::Settings::default().snapshot_log_bytes;
         node.set_options(if is_set { options.entry_cost(None) } else { options });
         // An `App` gives no estimates of its work, unlike the store.
-        if S::PROGRAM.is_some() {
+        if S::KIND.program.is_some() {
             node.supervise(quorate_files::SUPERVISOR);
         }
         if let Some(runner) = scripts.runner() {
@@ -172,7 +172,9 @@ where
         process.command_stats = CommandStats::new(commands);
         (process.loading, process.takes_orders, process.delivers) = (true, true, true);
         (process.relays, process.os) = (true, crate::os::process::system());
-        process.slow_log.time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::words);
+        process
+            .slow_log
+            .time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::KIND.words);
         process.can_do = node.can_do();
         process.pid = std::process::id();
         process.started = now.mono;

@@ -37,7 +37,7 @@ where
             let (now, can_serve) = (self.now, self.node.gauges().can_serve());
             let facts = StopFacts {
                 has_clients: !self.clients.is_empty() && can_serve,
-                is_handing_over: self.node.gauges().is_handing_over(),
+                is_handing_over: self.node.is_handing_over(),
                 is_lingering: self.clients.are_lingering(),
                 is_stopped: self.stopped && !self.clients.has_output(),
             };

@@ -1,7 +1,7 @@
 //! Renders the server's metrics, beside those that every node has. Label values never come from clients.
 
 use quorate::gateway::{Health, Totals};
-use quorate::node::metrics::{MetricSpec, Page, seconds};
+use quorate::internal::metrics::{MetricSpec, Page, seconds};
 
 use super::probe::Probe;
 use crate::handle::Facts;

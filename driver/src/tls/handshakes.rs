@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token, Waker};
-use quorate::codec::peer::{PeerMessage, Severity};
+use quorate::internal::peer::{PeerMessage, Severity};
 use quorate::raft::NodeId;
 use quorate::time::Micros;
 

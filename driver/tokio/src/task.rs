@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{io, mem};
 
+use quorate_core::internal::Blueprint;
+use quorate_core::internal::Erased;
 #[cfg(doc)]
 use quorate_core::node::Node;
-use quorate_core::node::embedded::{self, Embedded};
-use quorate_core::raft::{ConfigError, Role, RoleChange};
+use quorate_core::raft::{Role, RoleChange};
 use quorate_core::replica::{Durable, StateMachine};
-use quorate_core::time::{Micros, Now};
+use quorate_core::time::Micros;
 use quorate_handle::connection::NODE_LACKS_TLS;
-use quorate_handle::driver::Machine;
+use quorate_handle::host::Started;
 use quorate_handle::host::{Host, Site};
 use tokio::sync::watch;
 use tracing::Instrument;
@@ -74,7 +75,8 @@ pub fn spawn<S: StateMachine>(
     storage: impl Into<Storage>,
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
-    run(config, (storage.into(), None), transport, |config, now| Embedded::new(config, SUPERVISOR, now))
+    run(config, (storage.into(), None), transport, Blueprint::erased::<S>())
+        .map(|(it, driver)| it.into_handle(driver))
 }
 
 /// Like [`spawn`], but for a `state` that keeps itself on disk, usually `OnDisk::from(your_database)`.
@@ -101,35 +103,34 @@ pub fn spawn_on_disk<S: StateMachine + Durable>(
     transport: impl Transport,
 ) -> Result<Handle<S>, StartError> {
     let place = (storage.into(), state.directory().map(PathBuf::from));
-    run(config, place, transport, |config, now| Embedded::open(config, state, SUPERVISOR, now))
+    run(config, place, transport, Blueprint::erased_on_disk(state)).map(|(it, driver)| it.into_handle(driver))
 }
 
 /// Starts the task of the node that `create` returns.
-fn run<S: StateMachine>(
+fn run(
     config: Config,
     (storage, database): (Storage, Option<PathBuf>),
     transport: impl Transport,
-    create: impl FnOnce(embedded::Config, Now) -> Result<Machine<S>, ConfigError>,
-) -> Result<Handle<S>, StartError> {
+    state: Blueprint<Erased>,
+) -> Result<(Started, Tokio), StartError> {
     config.check_address(|address| transport.check_own_address(address))?;
     let (security, port) = config.secure(transport.exposure())?;
     let (mut clock, waker) = (Clock::start(config.wall_clock), Arc::new(TaskWaker::default()));
     let watchdog = Watchdog::start(config.node.raft.heartbeat_interval, Arc::clone(&waker).into())
         .map_err(StartError::System)?;
     let (role, roles) = watch::channel(RoleChange { role: Role::Follower, term: 0, leader: None });
-    let create = |config| create(config, clock.now());
-    let (mut host, handle) = Host::start(
+    let (mut host, started) = Host::start::<Tokio>(
         config,
         Site { storage, database, port },
-        create,
+        state,
+        (SUPERVISOR, clock.now()),
         Arc::clone(&waker).into(),
-        Tokio(roles),
     )?;
     host.on_role(move |new| _ = role.send_replace(new));
     let links = Links::new(transport, security, NODE_LACKS_TLS, Arc::clone(&waker).into());
     let task = Task { timer: Timer::new(&clock), clock, has_yielded: false, links, watchdog };
-    tokio::spawn(task.run(host, waker).instrument(tracing::info_span!("quorate", node = handle.id().0)));
-    Ok(handle)
+    tokio::spawn(task.run(host, waker).instrument(tracing::info_span!("quorate", node = started.id().0)));
+    Ok((started, Tokio(roles)))
 }
 
 struct Task<T: Transport> {
@@ -141,7 +142,7 @@ struct Task<T: Transport> {
 }
 
 impl<T: Transport> Task<T> {
-    async fn run<S: StateMachine>(mut self, mut host: Host<S>, waker: Arc<TaskWaker>) {
+    async fn run(mut self, mut host: Host, waker: Arc<TaskWaker>) {
         waker.attach().await;
         while poll_fn(|cx| {
             host.turn(|host| self.turn(host, cx)).map_or(Poll::Ready(false), |it| it.map(|()| true))
@@ -162,7 +163,7 @@ impl<T: Transport> Task<T> {
     }
 
     /// Returns `Ready` if the node has work left.
-    fn turn<S: StateMachine>(&mut self, host: &mut Host<S>, cx: &mut Context<'_>) -> Poll<()> {
+    fn turn(&mut self, host: &mut Host, cx: &mut Context<'_>) -> Poll<()> {
         self.watchdog.note_turn();
         // The runtime polls its sockets before it fires timers, which is the order that the node needs after a stall.
         let has_fired = self.timer.check(cx);
@@ -170,7 +171,7 @@ impl<T: Transport> Task<T> {
             host.machine.wake();
         }
         self.links.read(cx, &mut host.machine);
-        let now = host.step(|| self.clock.now(), &mut self.links).mono;
+        let now = host.step(&mut || self.clock.now(), &mut self.links).mono;
         self.links.write(&mut host.machine);
 
         let due = host.machine.deadline().unwrap_or(Micros::MAX).min(now + MAX_SLEEP);

@@ -11,16 +11,13 @@
 //! * `letter.rs` has the messages with which nodes join, leave and change their cluster.
 //! * `vitals.rs` encodes the health reports of nodes.
 
-#[doc(hidden)]
-pub mod announcement;
+pub(crate) mod announcement;
 pub(crate) mod card;
-#[doc(hidden)]
-pub mod forward;
+pub(crate) mod forward;
 pub mod frame;
 pub(crate) mod letter;
 mod numbers;
-#[doc(hidden)]
-pub mod peer;
+pub(crate) mod peer;
 pub(crate) mod vitals;
 mod wire;
 

@@ -200,7 +200,6 @@ pub enum PeerMessage {
     /// A message about the management of the cluster.
     Letter(alloc::boxed::Box<super::letter::Letter>),
     /// Asks whether the receiver's build can read a command. A letter answers.
-    #[doc(hidden)]
     CanRead {
         /// The number that the answer repeats.
         id: u64,

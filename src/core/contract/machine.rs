@@ -51,7 +51,6 @@ pub fn check_machine<S: StateMachine>(draw: impl FnMut(&mut Rng) -> Request) {
 }
 
 /// The functions that a caller with `std` lends to the check.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct Aids {
     /// Lets the system clock advance.
@@ -104,7 +103,7 @@ impl<S: StateMachine> Runner<S> {
                 assert!(
                     self.machine.understands(command),
                     "understands() returns false for {}, which clients send",
-                    shown(command, S::words(command))
+                    shown(command, (S::KIND.words)(command))
                 );
                 self.machine.apply(self.at, command, &mut reply);
             }
@@ -115,7 +114,7 @@ impl<S: StateMachine> Runner<S> {
                     before == self.machine.digest(),
                     "query() has changed the digest with {}. A query runs on one node only, so it must leave the \
                      state as it is, also behind a Cell or a lock",
-                    shown(query, S::words(query))
+                    shown(query, (S::KIND.words)(query))
                 );
             }
             _ => {}
@@ -322,7 +321,7 @@ fn has_a_cheap_digest<S: StateMachine>(requests: &[Request], aids: Aids) {
 fn named<S: StateMachine>(request: &Request) -> String {
     match request {
         Request::Write(bytes) | Request::Read(bytes) | Request::ReadLocal(bytes) => {
-            shown(bytes, S::words(bytes))
+            shown(bytes, (S::KIND.words)(bytes))
         }
         other => format!("{other:?}"),
     }

@@ -15,7 +15,7 @@
 
 mod disk;
 mod log_store;
-mod machine;
+pub(crate) mod machine;
 mod monitor;
 mod rule;
 #[cfg(test)]
@@ -24,8 +24,6 @@ mod tests;
 pub use disk::check_disk;
 pub use log_store::{LogStore, check_log_store};
 pub use machine::check_machine;
-#[doc(hidden)]
-pub use machine::{Aids, check_machine_with};
 pub use monitor::{AnyAction, AnyEvent, Monitor};
 pub use rule::{Rule, Violation};
 

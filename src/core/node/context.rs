@@ -21,7 +21,7 @@ use super::outbox::Outbox;
 use super::{Config, Member, Options, Phase};
 use crate::budget::MemoryBudget;
 use crate::raft::{CLUSTER_VERSION, LogIndex, NodeId, Raft, Role, Term, Version};
-use crate::replica::{Outline, Program, Replica, ReplicaRestorer, StateMachine, Supervisor};
+use crate::replica::{Outline, Program, Replica, ReplicaRestorer, StateKind, StateMachine, Supervisor};
 use crate::storage::{ClusterId, Identity};
 use crate::time::Now;
 
@@ -29,6 +29,7 @@ use crate::time::Now;
 macro_rules! lend {
     ($node:expr) => {
         $crate::node::context::Context {
+            kind: $node.kind,
             node: &$node.situation,
             network: &$node.network,
             links: &$node.network.links,
@@ -72,6 +73,7 @@ pub(super) struct Situation {
     pub(super) program: Option<Program>,
     /// The highest feature level that the state machine supports.
     pub(super) feature_level: u64,
+
     pub(super) now: Now,
     pub(super) phase: Phase,
     /// The node, disk and cluster ids of the data directory. `None` until recovery has read them.
@@ -88,7 +90,7 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    pub(super) fn new(config: Config, now: Now, program: Option<Program>, feature_level: u64) -> Self {
+    pub(super) fn new<S: StateMachine>(config: Config, now: Now, kind: &StateKind<S>) -> Self {
         Self {
             config,
             options: Options::default(),
@@ -97,8 +99,8 @@ impl Situation {
             has_database: false,
             has_shared_database: false,
             supervisor: None,
-            program,
-            feature_level,
+            program: kind.program,
+            feature_level: (kind.level)(),
             now,
             phase: Phase::Recovering,
             identity: None,
@@ -111,7 +113,7 @@ impl Situation {
     }
 
     /// Returns the situation of a node that starts again in place. That node keeps what its driver has set.
-    pub(super) fn restarted(&self) -> Self {
+    pub(super) fn restarted<S: StateMachine>(&self, kind: &StateKind<S>) -> Self {
         Self {
             options: self.options.clone(),
             memory_budget: self.memory_budget,
@@ -119,7 +121,7 @@ impl Situation {
             has_database: self.has_database,
             has_shared_database: self.has_shared_database,
             supervisor: self.supervisor,
-            ..Self::new(self.config.clone(), self.now, self.program, self.feature_level)
+            ..Self::new(self.config.clone(), self.now, kind)
         }
     }
 
@@ -164,11 +166,6 @@ impl Situation {
         let (disk, boots) = self.identity.map_or((0, 0), |identity| (identity.disk.0, identity.boots));
         let name = [self.config.raft.id.0.into(), disk, boots.into()].map(u128::to_le_bytes);
         xxh3_64_with_seed(name.as_flattened(), self.config.raft.seed)
-    }
-
-    /// Returns a restorer for the snapshots of this node's kind of state.
-    pub(super) fn restorer<S: StateMachine>(&self) -> ReplicaRestorer<S> {
-        ReplicaRestorer::for_state(self.has_database)
     }
 
     /// Moves on to `phase`, unless startup is already over: a running, stopping or halted node keeps its phase.
@@ -258,6 +255,7 @@ impl<'a, S: StateMachine> Scene<'a, S> {
 
 /// What a room may use of a node: it reads the [`Scene`], calls the replica and the log, and fills the [`Outbox`].
 pub(super) struct Context<'a, S: StateMachine> {
+    pub(super) kind: &'static StateKind<S>,
     pub(super) node: &'a Situation,
     pub(super) network: &'a Network,
     pub(super) links: &'a Links,
@@ -267,6 +265,11 @@ pub(super) struct Context<'a, S: StateMachine> {
 }
 
 impl<S: StateMachine> Context<'_, S> {
+    /// Returns a restorer for the snapshots of this node's state.
+    pub(super) fn restorer(&self) -> ReplicaRestorer<S> {
+        ReplicaRestorer::for_state(self.kind, self.node.has_database)
+    }
+
     #[inline]
     pub(super) fn replica(&self) -> Option<&Replica<S>> {
         self.member.as_ref().map(|it| &it.replica)

@@ -132,22 +132,10 @@ impl<'a, S: StateMachine> Gauges<'a, S> {
         self.0.replica().map_or(0, |it| it.awaited_topics())
     }
 
-    /// Returns whether a node that drains is still waiting for another node to take over.
-    #[inline]
-    pub fn is_handing_over(&self) -> bool {
-        self.0.shutdown.is_handing_over(self.0.scene())
-    }
-
     /// Returns whether this node knows of a change to the users or settings that it has not applied yet.
     #[inline]
     pub fn awaits_catalog(&self) -> bool {
         self.0.amendments.awaits_catalog(self.0.scene())
-    }
-
-    /// Returns whether the queued requests take so much memory that the driver should stop reading large commands.
-    #[inline]
-    pub fn is_congested(&self) -> bool {
-        self.0.requests.is_congested(&self.0.situation)
     }
 
     /// Returns the number of this node's clients that are waiting in a blocking command.

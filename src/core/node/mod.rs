@@ -93,24 +93,23 @@ mod context;
 mod action;
 mod belonging;
 #[cfg(feature = "sim")]
-#[doc(hidden)]
-pub mod census;
+pub(crate) mod census;
 mod config;
 pub mod embedded;
 mod event;
 mod fault;
 mod files;
-mod gauges;
-mod guards;
-mod health;
+pub(crate) mod gauges;
+pub(crate) mod guards;
+pub(crate) mod health;
 mod lifecycle;
-#[doc(hidden)]
-pub mod metrics;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+pub(crate) mod metrics;
 mod network;
 mod notices;
 mod options;
 mod outbox;
-mod redis;
+pub(crate) mod redis;
 mod repair;
 mod requests;
 mod status;
@@ -124,22 +123,6 @@ mod wiring;
 pub use crate::codec::vitals::{RepairReport, Vitals};
 pub use crate::replica::Garbage;
 pub use action::{Action, Actions, Note};
-pub use belonging::Founded;
-pub use config::{Addresses, Config};
-pub use event::{Event, LinkId, RequestId};
-pub use fault::Fault;
-pub(crate) use files::job::Reports as JobReports;
-pub use files::job::{Job, Pace};
-pub use gauges::Gauges;
-#[doc(hidden)]
-pub use guards::divergence::results::{differing_peers, expect_results};
-pub use health::Reports;
-#[doc(hidden)]
-pub use health::{Diagnosis, Obstacle};
-pub use options::Options;
-pub use redis::tracking::Tracked;
-pub use status::{Counters, Phase, Roster, Status};
-
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
@@ -149,6 +132,7 @@ use self::context::{Scene, Situation};
 use self::files::Files;
 use self::files::job::Work;
 use self::files::reserve::Guarded;
+use self::gauges::Gauges;
 use self::guards::builds::readers::Readers;
 use self::guards::catalog::Amendments;
 use self::guards::divergence::Divergence;
@@ -168,9 +152,23 @@ use self::timers::Timers;
 use crate::codec::letter::Letter;
 use crate::defrag;
 use crate::raft::{ConfigError, LogId, NodeId, Version};
-use crate::replica::{self, Durable, Frozen, Handed, Refused, Replica, StateMachine, Supervisor, Visit};
+use crate::replica::erased::Blueprint;
+use crate::replica::{self, Durable, Frozen, Refused, Replica, StateKind, StateMachine, Supervisor, Visit};
 use crate::storage::{Backup, LogWriter};
 use crate::time::{Micros, Now};
+
+pub use belonging::Founded;
+pub use config::{Addresses, Config};
+pub use event::{Event, LinkId, RequestId};
+pub use fault::Fault;
+pub(crate) use files::job::Reports as JobReports;
+pub use files::job::{Job, Pace};
+
+pub(crate) use health::Diagnosis;
+pub use health::Reports;
+pub use options::Options;
+pub(crate) use redis::tracking::Tracked;
+pub use status::{Counters, Phase, Roster, Status};
 
 /// A member of the cluster, as a state machine without I/O. A node can start from an empty data directory or
 /// from an existing directory.
@@ -210,6 +208,7 @@ use crate::time::{Micros, Now};
 /// ```
 pub struct Node<S: StateMachine> {
     // What the node lends to its rooms (`context.rs`).
+    kind: &'static StateKind<S>,
     situation: Situation,
     network: Network,
     floor: Floor,
@@ -261,14 +260,7 @@ impl<S: StateMachine + Durable> Node<S> {
     ///
     /// [`Pace::State`]: crate::node::Pace::State
     pub fn open(config: Config, state: S, now: Now, out: &mut Actions<S>) -> Result<Self, ConfigError> {
-        config.validate()?;
-        let situation = Situation::new(config, now, S::PROGRAM, S::feature_level());
-        let shared = state.shared_database();
-        let mut node =
-            Self::blank(Situation { has_database: true, has_shared_database: shared.is_some(), ..situation });
-        node.files = Files::with_database(shared);
-        out.push(Action::Job(Job::new(Work::ReadRecords(Handed::new(state), Ok(())))));
-        Ok(node)
+        Self::from_blueprint(config, Blueprint::on_disk(state), now, out)
     }
 }
 
@@ -292,19 +284,37 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Returns an error if a setting in `config` is invalid.
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
+        Self::from_blueprint(config, Blueprint::in_memory(), now, out)
+    }
+
+    fn from_blueprint(
+        config: Config,
+        Blueprint { kind, database }: Blueprint<S>,
+        now: Now,
+        out: &mut Actions<S>,
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let mut node = Self::blank(Situation::new(config, now, S::PROGRAM, S::feature_level()));
+        let mut node = Self::blank(Situation::new(config, now, kind), kind);
         node.out.swap(out);
-        node.startup.open_directory(&mut lend!(node));
+        if let Some(database) = database {
+            let shared = database.shared_database();
+            node.situation.has_database = true;
+            node.situation.has_shared_database = shared.is_some();
+            node.files = Files::with_database(shared);
+            node.out.start(Work::ReadRecords(database, Ok(())));
+        } else {
+            node.startup.open_directory(&mut lend!(node));
+        }
         node.out.swap(out);
         Ok(node)
     }
 
     /// Creates a node that knows nothing but its settings, and has not asked for anything yet.
-    fn blank(situation: Situation) -> Self {
+    fn blank(situation: Situation, kind: &'static StateKind<S>) -> Self {
         Self {
+            kind,
             network: Network::new(&situation.config),
-            floor: Floor::new(S::OLDEST_LEVEL),
+            floor: Floor::new(kind.oldest_level),
             member: None,
             out: Outbox::new(),
             startup: Startup::new(),
@@ -455,6 +465,20 @@ impl<S: StateMachine> Node<S> {
     /// because the log may need that segment soon.
     pub fn is_spare_pressing(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.log.is_spare_pressing())
+    }
+
+    /// Returns whether the queued requests take so much memory that the driver should stop reading large commands
+    /// from client sockets. Such commands would only use up their timeout in the queue, or be refused once it is full.
+    #[inline]
+    pub fn is_congested(&self) -> bool {
+        self.requests.is_congested(&self.situation)
+    }
+
+    /// Returns whether a node that [drains](Event::Drain) is still waiting for another node to take over: its
+    /// leadership transfer is in progress, or it cannot reach a leader yet.
+    #[inline]
+    pub fn is_handing_over(&self) -> bool {
+        self.shutdown.is_handing_over(self.scene())
     }
 
     /// Returns the replica, or `None` until the node has recovered and its data directory belongs to a cluster.

@@ -204,8 +204,7 @@ fn to_bytes(offset: i64) -> bytes::Bytes {
 
 /// Returns the offset between Unix time and log time that `entry` sets, if any. `is_kept` says whether an
 /// earlier entry has already set an offset.
-#[doc(hidden)]
-pub fn offset_set_by(entry: &Entry, is_kept: bool) -> Option<i64> {
+pub(crate) fn offset_set_by(entry: &Entry, is_kept: bool) -> Option<i64> {
     match entry.kind {
         // The upgrade to version 3 sets the initial offset to 0, because log time has been Unix time up to this
         // entry.

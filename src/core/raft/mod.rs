@@ -188,8 +188,7 @@ pub use event::Event;
 pub use fault::Fault;
 pub use log_time::ClockCorrection;
 #[cfg(feature = "sim")]
-#[doc(hidden)]
-pub use log_time::offset_set_by;
+pub(crate) use log_time::offset_set_by;
 pub(crate) use log_time::{ReadTime, offset_of};
 pub use membership::{Configuration, ConfigurationError, DiskId, MAX_ADDRESS, MAX_MEMBERS, Member};
 pub use message::{Message, QueryId, Round, SnapshotId, SnapshotMeta, SnapshotProgress};

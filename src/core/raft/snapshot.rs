@@ -163,8 +163,7 @@ impl Raft {
     /// [from there](Self::set_stored_log), or else gets a snapshot that is [taken for
     /// it](Self::is_snapshot_awaited). Returns the dropped entries if there are too many to free within the
     /// step.
-    #[doc(hidden)]
-    pub fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
+    pub(crate) fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
         let held = self.log.bytes();
         // Compact only when the log exceeds `keep` by an eighth, so that the cost of compaction is not paid for
         // every entry.

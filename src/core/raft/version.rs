@@ -90,8 +90,7 @@ impl Version {
     }
 
     /// Decodes the version in the data of an upgrade entry. Returns `None` if the data has an unknown format.
-    #[doc(hidden)]
-    pub fn from_cbor(data: &[u8]) -> Option<Self> {
+    pub(crate) fn from_cbor(data: &[u8]) -> Option<Self> {
         Self::with_secret(data).map(|(version, _)| version)
     }
 

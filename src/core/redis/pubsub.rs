@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 #[doc(hidden)]
-pub use self::patterns::{matches, next_candidate};
+pub use self::patterns::matches;
+pub(crate) use self::patterns::next_candidate;
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 

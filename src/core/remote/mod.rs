@@ -36,8 +36,7 @@ mod access;
 mod client;
 mod door;
 #[cfg(feature = "testing")]
-#[doc(hidden)]
-pub mod fuzz;
+pub(crate) mod fuzz;
 mod pipe;
 #[cfg(test)]
 mod tests;

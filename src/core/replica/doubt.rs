@@ -19,7 +19,7 @@ pub(super) struct Doubt {
 impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(crate) fn is_doubted(&self) -> bool {
-        S::PROGRAM.is_some() && self.replies.are_withheld
+        self.replies.are_withheld
     }
 
     /// Says whether the state `differs` from the cluster's.
@@ -33,7 +33,10 @@ impl<S: StateMachine> Replica<S> {
     /// Acts on a change of either reason for doubt.
     pub(super) fn follow_doubt(&mut self) {
         let is_doubted = self.doubt.differs || self.recheck.changed().is_some();
-        if is_doubted == self.replies.are_withheld || planted!("doubted-state-answers") {
+        if is_doubted == self.replies.are_withheld
+            || self.kind().program.is_none()
+            || planted!("doubted-state-answers")
+        {
             return;
         }
         self.replies.are_withheld = is_doubted;

@@ -7,7 +7,7 @@ use alloc::string::String;
 
 use super::apply::Machine;
 use super::envelope::Envelope;
-use super::{Replica, StateMachine};
+use super::{Replica, StateKind, StateMachine};
 use crate::raft::{LogIndex, Version};
 
 /// How far a machine has come with the entry at its position.
@@ -23,8 +23,12 @@ pub(super) enum Progress {
 
 impl Progress {
     #[cold]
-    pub(super) fn refused<S: StateMachine>(envelope: Option<Envelope<'_>>, version: Version) -> Self {
-        let why = match (envelope, S::PROGRAM) {
+    pub(super) fn refused<S: StateMachine>(
+        kind: &StateKind<S>,
+        envelope: Option<Envelope<'_>>,
+        version: Version,
+    ) -> Self {
+        let why = match (envelope, kind.program) {
             (Some(Envelope::Write(command) | Envelope::Once { command, .. }), Some(it)) => {
                 (it.check)(command, version).err()
             }

@@ -219,7 +219,7 @@ impl<S: StateMachine> Replica<S> {
             .loan
             .as_ref()
             .filter(|loan| loan.task != NO_TASK)
-            .map(|loan| (S::words(&loan.command).into_iter().next(), loan.since))
+            .map(|loan| ((self.kind().words)(&loan.command).into_iter().next(), loan.since))
     }
 
     /// Starts a background task for `query`, and returns the task's id. The task gets a fork of the state if
@@ -267,7 +267,7 @@ impl<S: StateMachine> Replica<S> {
         self.heavy.loan =
             Some(Box::new(Loan { task, since, command, work, kind, digest, size, usage, done: None }));
         let kept = self.supervised.as_mut().and_then(|it| it.stand_in.take());
-        let stand_in = self.machine.with_state(kept.unwrap_or_else(|| S::empty(0)));
+        let stand_in = self.machine.with_state(kept.unwrap_or_else(|| (self.kind().empty)(0)));
         mem::replace(&mut self.machine, stand_in)
     }
 
@@ -298,8 +298,8 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn repeat_settings(&mut self, stand_in: &Machine<S>) {
         self.machine.see_time(stand_in.read_time);
         self.machine.listen(stand_in.listening);
-        self.machine.state.keep_invalidated(self.notifications.invalidated.is_some());
-        self.machine.state.keep_changes(self.blocked.is_in_use());
+        self.machine.state.hooks_mut().keep_invalidated(self.notifications.invalidated.is_some());
+        self.machine.state.hooks_mut().keep_changes(self.blocked.is_in_use());
     }
 
     fn start(&mut self, machine: Machine<S>, input: Input<S>, out: &mut Actions<S>) -> u64 {
@@ -352,8 +352,8 @@ impl<S: StateMachine> Replica<S> {
                 self.done.applying.begin_task();
                 self.done.applying.add(work);
                 self.heavy.unsaved += kind.map_or(self.mono - since, |_| nanos / 1_000);
-                let most =
-                    MOST_UNSAVED + self.machine.state.usage().bytes.unwrap_or(0) / SAVED_PER_MICROSECOND;
+                let most = MOST_UNSAVED
+                    + self.machine.state.hooks().usage().bytes.unwrap_or(0) / SAVED_PER_MICROSECOND;
                 self.snapshot_asked |= self.heavy.unsaved > most && self.config.snapshot_log_bytes.is_some();
                 self.conclude(&entry, self.forwarded_for(&entry), self.replies.mark(), effect?, out);
             }

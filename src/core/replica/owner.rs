@@ -33,7 +33,6 @@ const INDEX_BITS: u32 = 48;
 /// The user who owns a session, as a 16-bit hash and, from cluster version 6 on, a 128-bit hash.
 /// `Owner::default()` stands for the default user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[doc(hidden)]
 pub struct Owner {
     short: u16,
     long: Option<u128>,

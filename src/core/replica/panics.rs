@@ -65,7 +65,7 @@ impl<S: StateMachine> Machine<S> {
         is_awaited: bool,
         out: &mut Vec<u8>,
     ) -> Result<Result<Effect, Fault>, Box<Panic>> {
-        let Some(supervisor) = supervisor.filter(|_| S::PROGRAM.is_some()) else {
+        let Some(supervisor) = supervisor.filter(|_| self.kind().program.is_some()) else {
             return Ok(self.apply_for(entry, is_awaited, out));
         };
         // A `Join` entry uses its fragments up.
@@ -88,7 +88,8 @@ impl<S: StateMachine> Machine<S> {
         let is_in_command =
             matches!(self.progress, Progress::Running) && (command.is_some() || head.is_some());
         let void = is_in_command.then(|| envelope::void(entry, head.as_deref(), &message));
-        let name = command.and_then(name_of::<S>).map(|it| format!(" `{}`", it.escape_ascii()));
+        let name =
+            command.and_then(|it| name_of(self.kind(), it)).map(|it| format!(" `{}`", it.escape_ascii()));
         Box::new(Panic { index: entry.id.index, message, name: name.unwrap_or_default(), void })
     }
 }
@@ -96,7 +97,7 @@ impl<S: StateMachine> Machine<S> {
 impl<S: StateMachine> Replica<S> {
     /// Turns trials on once the cluster version allows voids.
     pub(super) fn choose_trials(&mut self) {
-        if S::PROGRAM.is_some() && self.supervised.is_some() && self.machine.version.has_voids() {
+        if self.kind().program.is_some() && self.supervised.is_some() && self.machine.version.has_voids() {
             self.raft.hold_trials();
         }
     }
@@ -104,7 +105,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the supervisor that catches a panic of `entry`, if the entry can still be taken back.
     #[inline]
     pub(super) fn judge_of(&self, entry: &Entry) -> Option<Supervisor> {
-        self.supervisor().filter(|_| S::PROGRAM.is_some() && self.raft.is_on_trial(entry.id.index))
+        self.supervisor().filter(|_| self.kind().program.is_some() && self.raft.is_on_trial(entry.id.index))
     }
 
     /// Takes the command of `panic` back, with all entries after it. The replica must hold the half-changed machine.
@@ -140,7 +141,8 @@ impl<S: StateMachine> Replica<S> {
         self.close_gate();
         planted!("half-changed-state-is-kept" => return);
         // Lending asks the state for its digest, which a half-changed state may not survive.
-        let half_changed = mem::replace(&mut self.machine.state, S::empty(0));
+        let empty = (self.kind().empty)(0);
+        let half_changed = mem::replace(&mut self.machine.state, empty);
         out.push(Action::Discard(Garbage::Leftovers(Box::new((half_changed, self.lend_for_good())))));
         self.note_loss(index, None);
     }
@@ -157,7 +159,7 @@ impl<S: StateMachine> Replica<S> {
 
     #[inline]
     pub(crate) fn is_state_lost(&self) -> bool {
-        S::PROGRAM.is_some() && self.panics.loss.is_some()
+        self.kind().program.is_some() && self.panics.loss.is_some()
     }
 
     /// Answers the writes that the committed `entries` have taken back, so that they need not wait for the state.
@@ -167,9 +169,10 @@ impl<S: StateMachine> Replica<S> {
             let envelope = Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command);
             let Some(Envelope::Void { term, message, .. }) = envelope else { continue };
             let refusal = Outcome::Refused(self.refused(Refusal::NotLeader(self.leader)));
+            let write_reply = reply_to_panic(self.kind());
             self.pending.taken_back(LogId::new(term, entry.id.index), |tag, has_panicked| {
                 let mut reply = Vec::new();
-                reply_to_panic::<S>()(&String::from_utf8_lossy(message), &mut reply);
+                write_reply(&String::from_utf8_lossy(message), &mut reply);
                 self.replies
                     .ended(tag, if has_panicked { Outcome::Reply(reply.into()) } else { refusal.clone() });
             });

@@ -135,7 +135,7 @@ impl<S: StateMachine> Replica<S> {
         !self.queue.requests.is_empty()
             || self.blocked.has_turns()
             || self.machine.applied.index < self.queue.queues_until
-            || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
+            || ((self.kind().is_script)(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
             || self.is_state_stalled()
             || !self.is_light_on_memory(request)
@@ -390,7 +390,7 @@ impl<S: StateMachine> Replica<S> {
         };
         // Pass the request on unchanged if it is not a script, or if this node is not the leader. In the second
         // case the core refuses it.
-        let Some((id, stamp)) = self.raft.next_entry().filter(|_| S::is_script(script)) else {
+        let Some((id, stamp)) = self.raft.next_entry().filter(|_| (self.kind().is_script)(script)) else {
             return Ok(true);
         };
         if self.raft.transferring().is_some() {

@@ -9,9 +9,10 @@ use bytes::Bytes;
 
 use super::apply::{Effect, Machine};
 use super::envelope::Envelope;
+use super::hooks::view_to_compare;
 use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
-use super::{Journaled, Recheck, StateMachine};
+use super::{Journaled, Recheck, StateKind, StateMachine};
 use crate::raft::{
     ConfigError, Configuration, Entries, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta, Stamp,
     Version,
@@ -59,7 +60,19 @@ impl<S: StateMachine> Replay<S> {
     ///
     /// Fails if `restored` does not match `snapshot`.
     pub fn new(snapshot: Option<&SnapshotMeta>, restored: Option<Restored<S>>) -> Result<Self, ConfigError> {
-        Ok(Self { machine: Machine::recovered(snapshot, restored)?, replies: Vec::new(), recheck: None })
+        Self::of_kind(StateKind::of_type(), snapshot, restored)
+    }
+
+    pub(crate) fn of_kind(
+        kind: &StateKind<S>,
+        snapshot: Option<&SnapshotMeta>,
+        restored: Option<Restored<S>>,
+    ) -> Result<Self, ConfigError> {
+        Ok(Self {
+            machine: Machine::recovered(kind, snapshot, restored)?,
+            replies: Vec::new(),
+            recheck: None,
+        })
     }
 
     /// Applies `entries`, which must directly follow the last applied entry.
@@ -95,11 +108,11 @@ impl<S: StateMachine> Replay<S> {
     /// Passes the results of `entry`, which has just been applied, to `recheck`.
     fn compare(&self, entry: &Entry, effect: &Effect, recheck: &mut Recheck) {
         let index = entry.id.index;
-        if S::WRITES_EVERY_REPLY {
-            recheck.add_reply(index, hash_of::<S>(entry, effect, &self.replies));
+        if self.machine.kind().writes_every_reply {
+            recheck.add_reply(index, hash_of(self.machine.kind(), entry, effect, &self.replies));
         }
         if recheck.awaited_state() == Some(index) {
-            recheck.add_state(index, self.state().view_to_compare().fingerprint().unwrap_or_default());
+            recheck.add_state(index, view_to_compare(self.state()).fingerprint().unwrap_or_default());
         }
     }
 
@@ -147,7 +160,7 @@ impl<S: StateMachine> Replay<S> {
     }
 
     pub(crate) fn defragment(&mut self, pass: &mut crate::defrag::Pass) -> crate::defrag::Walk {
-        self.machine.state.defragment(pass)
+        self.machine.state.hooks_mut().defragment(pass)
     }
 
     /// Returns the term and index of the last applied entry.

@@ -205,8 +205,7 @@ impl Request {
 
     /// A write that has no effect, because no session has the id 0. A node sends it as a marker: once the
     /// marker is applied, the node knows that the log has passed its earlier writes.
-    #[doc(hidden)]
-    pub const MARKER: Self = Self::CloseSession { session: 0 };
+    pub(crate) const MARKER: Self = Self::CloseSession { session: 0 };
 
     /// Returns whether the request is carried out by appending a command entry to the log.
     pub(crate) fn is_write(&self) -> bool {

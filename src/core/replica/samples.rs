@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 
 use super::heavy::Input;
+use super::hooks::view_to_compare;
 use super::{Actions, Fingerprint, Kind, Phase, Recheck, Replica, StateMachine, View};
 use crate::raft::LogIndex;
 
@@ -85,7 +86,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether a sample is known to hold up no write for long.
     pub(crate) fn is_quick_to_compare(&self) -> bool {
-        self.on_disk.is_some() || !(self.is_state_lent() || self.machine.state.is_slow_to_compare())
+        self.on_disk.is_some() || !(self.is_state_lent() || self.machine.state.hooks().is_slow_to_compare())
     }
 
     /// Asks for a sample at `index`. The request is dropped if that index has passed, or if an earlier request is open.
@@ -124,7 +125,7 @@ impl<S: StateMachine> Replica<S> {
             self.samples.is_being_taken = true;
             self.start_loan(Some(Kind::VIEW), Input::Sample(None), 0, out);
         } else {
-            self.samples.keep(applied, Some(self.machine.state.view_to_compare()), 0);
+            self.samples.keep(applied, Some(view_to_compare(&self.machine.state)), 0);
         }
     }
 

@@ -63,7 +63,7 @@ impl<S: StateMachine> Replica<S> {
 
     #[inline]
     pub(crate) fn is_gate_open(&self) -> bool {
-        S::PROGRAM.is_some() && self.sharing.as_ref().is_some_and(|it| it.is_open)
+        self.kind().program.is_some() && self.sharing.as_ref().is_some_and(|it| it.is_open)
     }
 
     /// Opens the gate, unless the state is away or has been claimed for an entry that is yet to be applied.

@@ -44,7 +44,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the number of keys in the state. While a background task holds the state, returns the size from
     /// before the task began.
     pub(crate) fn size(&self) -> StateSize {
-        self.heavy.loan.as_ref().map_or_else(|| self.machine.state.size(), |loan| loan.size)
+        self.heavy.loan.as_ref().map_or_else(|| self.machine.state.hooks().size(), |loan| loan.size)
     }
 
     /// Returns the state machine's memory usage and counters. The counters keep counting when a snapshot
@@ -53,7 +53,7 @@ impl<S: StateMachine> Replica<S> {
         self.heavy
             .loan
             .as_ref()
-            .map_or_else(|| self.machine.state.usage().after(&self.retired), |loan| loan.usage)
+            .map_or_else(|| self.machine.state.hooks().usage().after(&self.retired), |loan| loan.usage)
     }
 
     /// Returns the term and index of the last applied entry.

@@ -8,7 +8,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Answer, Context, RestoreError, Restorer, StateMachine, Usage, View};
+use super::{
+    Answer, Context, Hooks, Recipient, RestoreError, Restorer, StateKind, StateMachine, Usage, View,
+};
 use crate::time::Millis;
 
 /// A state machine for tests that appends every command to a list of items. The reply to a command is its
@@ -69,6 +71,8 @@ fn bytes_taken(command: &[u8]) -> u64 {
 impl StateMachine for Tape {
     type View = TapeView;
     type Restorer = TapeRestorer;
+    const KIND: StateKind<Self> =
+        StateKind { is_script: Self::is_script, fork: Self::fork_state, ..StateKind::PLAIN };
 
     fn empty(seed: u128) -> Self {
         Self { seed, digest: seed, items: Vec::new(), alarms: BTreeSet::new(), taken: 0 }
@@ -80,22 +84,6 @@ impl StateMachine for Tape {
             return self.query(context, command, out);
         }
         out.extend_from_slice(format!("{}", self.items.len()).as_bytes());
-    }
-
-    fn apply_in_pieces(
-        &mut self,
-        context: Context,
-        command: &[u8],
-        is_awaited: bool,
-        out: &mut Vec<u8>,
-    ) -> Answer {
-        let start = out.len();
-        self.apply(context, command, out);
-        if command == b"long" && is_awaited {
-            Answer::Pieces(Box::new(out.split_off(start)))
-        } else {
-            Answer::Appended
-        }
     }
 
     fn next_deadline(&self) -> Option<Millis> {
@@ -117,20 +105,6 @@ impl StateMachine for Tape {
         toil.and_then(|work| work.parse().ok()).unwrap_or_default()
     }
 
-    fn weigh_against_headroom(
-        &self,
-        command: &[u8],
-        _is_reply_kept: bool,
-        headroom: u64,
-    ) -> Result<u64, Bytes> {
-        let bytes = bytes_taken(command);
-        if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
-    }
-
-    fn usage(&self) -> Usage {
-        Usage { bytes: Some(self.taken).filter(|bytes| *bytes > 0), ..Usage::default() }
-    }
-
     fn query(&self, _context: Context, query: &[u8], out: &mut Vec<u8>) {
         if query != b"all" && query != b"long" {
             out.extend_from_slice(format!("{}", self.items.len()).as_bytes());
@@ -139,6 +113,74 @@ impl StateMachine for Tape {
         for item in &self.items {
             out.extend_from_slice(item);
             out.push(b',');
+        }
+    }
+
+    fn view(&self) -> TapeView {
+        TapeView { tape: self.clone(), next: None }
+    }
+
+    fn restorer() -> TapeRestorer {
+        TapeRestorer(Vec::new())
+    }
+
+    fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    #[inline]
+    fn run_command(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        recipient: Recipient,
+        out: &mut Vec<u8>,
+    ) -> Option<Answer> {
+        self.understands(command).then(|| match recipient {
+            Recipient::Session => {
+                self.apply(context, command, out);
+                Answer::Appended
+            }
+            Recipient::Connection => self.apply_in_pieces(context, command, true, out),
+            Recipient::Nobody => self.apply_in_pieces(context, command, false, out),
+        })
+    }
+
+    #[inline]
+    fn run_query(&self, context: Context, query: &[u8], may_stream: bool, out: &mut Vec<u8>) -> Answer {
+        if may_stream {
+            self.query_in_pieces(context, query, out)
+        } else {
+            self.query(context, query, out);
+            Answer::Appended
+        }
+    }
+
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl Tape {
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        let start = out.len();
+        self.apply(context, command, out);
+        if command == b"long" && is_awaited {
+            Answer::Pieces(Box::new(out.split_off(start)))
+        } else {
+            Answer::Appended
         }
     }
 
@@ -152,24 +194,28 @@ impl StateMachine for Tape {
         command.starts_with(b"script ")
     }
 
-    fn is_ready(&self, command: &[u8], _is_new: bool) -> bool {
-        !command.starts_with(b"never")
-    }
-
     fn fork_state(&self) -> Option<Self> {
         Some(self.clone())
     }
+}
 
-    fn view(&self) -> TapeView {
-        TapeView { tape: self.clone(), next: None }
+impl Hooks for Tape {
+    fn usage(&self) -> Usage {
+        Usage { bytes: Some(self.taken).filter(|bytes| *bytes > 0), ..Usage::default() }
     }
 
-    fn restorer() -> TapeRestorer {
-        TapeRestorer(Vec::new())
+    fn weigh_against_headroom(
+        &self,
+        command: &[u8],
+        _is_reply_kept: bool,
+        headroom: u64,
+    ) -> Result<u64, Bytes> {
+        let bytes = bytes_taken(command);
+        if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
     }
 
-    fn digest(&self) -> u128 {
-        self.digest
+    fn is_ready(&self, command: &[u8], _is_new: bool) -> bool {
+        !command.starts_with(b"never")
     }
 }
 

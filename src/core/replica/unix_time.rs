@@ -9,7 +9,6 @@ use crate::time::Millis;
 
 /// The mapping from log time to a Unix time that never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[doc(hidden)]
 pub struct UnixTime {
     /// The number of milliseconds by which Unix time is ahead of log time.
     pub(super) offset: i64,
@@ -26,7 +25,6 @@ impl UnixTime {
     /// If the last correction lowered the offset, the result does not jump back. It advances at half speed
     /// instead, until log time plus the new offset catches up. For example, after the offset drops by 500 ms,
     /// catching up takes 1,000 ms.
-    #[doc(hidden)]
     pub fn at(&self, log_ms: Millis) -> Millis {
         planted!("time-follows-clocks-backwards" => return log_ms.saturating_add_signed(self.offset));
         let slow = self.from.saturating_add(log_ms.saturating_sub(self.since) / 2);
@@ -34,7 +32,6 @@ impl UnixTime {
     }
 
     /// Sets a new offset, which applies from the log time `log_ms` on.
-    #[doc(hidden)]
     pub fn correct(&mut self, log_ms: Millis, offset: i64) {
         *self = Self { offset, since: log_ms, from: self.at(log_ms) };
     }

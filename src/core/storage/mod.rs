@@ -183,8 +183,8 @@ mod crash_tests;
 mod doubted;
 mod early_load;
 mod error;
-mod export;
-mod formation;
+pub(crate) mod export;
+pub(crate) mod formation;
 #[cfg(test)]
 mod full_disk_tests;
 #[cfg(any(test, feature = "sim"))]
@@ -194,25 +194,24 @@ mod identity;
 mod log_reader;
 mod name;
 mod op;
-mod promises;
-mod raise;
+pub(crate) mod promises;
+pub(crate) mod raise;
 mod reapply;
 mod rebuild;
 mod record;
-mod recovery;
+pub(crate) mod recovery;
 mod refounding;
 mod repair;
 mod replay;
 mod results;
-#[doc(hidden)]
-pub mod salvage;
+pub(crate) mod salvage;
 mod scrub;
 mod segments;
 mod set_aside;
-mod snapshot_check;
+pub(crate) mod snapshot_check;
 mod snapshot_format;
-mod snapshot_load;
-mod snapshot_save;
+pub(crate) mod snapshot_load;
+pub(crate) mod snapshot_save;
 mod spans;
 mod steps;
 #[cfg(any(test, feature = "sim"))]
@@ -226,43 +225,30 @@ mod vote;
 mod writer;
 
 pub use backup::{Backup, BackupError, BackupMeta, BackupReader};
-#[doc(hidden)]
-pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
+pub(crate) use chunk::{ReadChunk, RemoveFile, WriteChunk};
 pub(crate) use doubted::KeepDoubted;
-#[doc(hidden)]
-pub use early_load::EarlyLoad;
+pub(crate) use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
 pub use export::ExportReader;
-#[doc(hidden)]
-pub use export::remains_of;
-#[doc(hidden)]
-pub use formation::Formation;
+pub(crate) use formation::Formation;
 pub use history::HistoryReader;
 pub use identity::{ClusterId, Identity, Settings};
 pub use name::StoredName;
 pub use op::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
-#[doc(hidden)]
-pub use promises::{FoundPromises, ReadPromises, WritePromises};
-#[doc(hidden)]
-pub use raise::RaiseIdentity;
+pub(crate) use promises::{FoundPromises, ReadPromises, WritePromises};
+pub(crate) use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
 pub(crate) use rebuild::{Rebuild, RebuildError};
-#[doc(hidden)]
-pub use recovery::{Mend, Opened, Recovery};
+pub(crate) use recovery::{Mend, Opened, Recovery};
 pub use refounding::{Refounding, Remains, successor_id};
 pub(crate) use refounding::{is_successor, session_base};
 pub(crate) use results::{ReadResults, WriteResults};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
 pub(crate) use set_aside::{SetAside, home_of, is_of_cluster};
-#[doc(hidden)]
-pub use snapshot_check::CheckSnapshot;
-#[doc(hidden)]
-pub use snapshot_load::LoadSnapshot;
-#[doc(hidden)]
-pub use snapshot_save::SaveSnapshot;
+pub(crate) use snapshot_check::CheckSnapshot;
+pub(crate) use snapshot_load::LoadSnapshot;
+pub(crate) use snapshot_save::SaveSnapshot;
 pub(crate) use spans::ReadEntries;
-#[doc(hidden)]
-pub use upkeep::Upkeep;
+pub(crate) use upkeep::Upkeep;
 pub(crate) use verdict::StoreVerdict;
-#[doc(hidden)]
-pub use writer::LogWriter;
+pub(crate) use writer::LogWriter;

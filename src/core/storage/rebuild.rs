@@ -6,7 +6,7 @@ use super::{
     DiskError, DiskJob, DiskOp, DiskResult, FileName, Identity, LoadError, LoadSnapshot, ReadEntries,
 };
 use crate::raft::{Entries, LogIndex, SnapshotMeta};
-use crate::replica::{Replay, ReplicaRestorer, StateMachine};
+use crate::replica::{Replay, ReplicaRestorer, StateKind, StateMachine};
 
 /// The reason why a state could not be rebuilt.
 #[derive(Debug)]
@@ -29,6 +29,7 @@ pub(crate) struct Rebuild<S: StateMachine> {
 impl<S: StateMachine> Rebuild<S> {
     /// Creates the job. The entries `stored` and then `recent` must lead from `snapshot` to the index `last`.
     pub(crate) fn new(
+        kind: &'static StateKind<S>,
         identity: &Identity,
         snapshot: Option<SnapshotMeta>,
         stored: ReadEntries,
@@ -37,9 +38,15 @@ impl<S: StateMachine> Rebuild<S> {
     ) -> Self {
         let load = snapshot.map(|snapshot| {
             let file = FileName::snapshot(snapshot.id.last);
-            (file, LoadSnapshot::new(identity, snapshot, file, ReplicaRestorer::new()))
+            (file, LoadSnapshot::new(identity, snapshot, file, ReplicaRestorer::of_kind(kind)))
         });
-        Self { load, stored, recent, last, state: Replay::new(None, None).or(Err(RebuildError::File(None))) }
+        Self {
+            load,
+            stored,
+            recent,
+            last,
+            state: Replay::of_kind(kind, None, None).or(Err(RebuildError::File(None))),
+        }
     }
 
     pub(crate) fn interrupted_entry(&self) -> Option<LogIndex> {

@@ -13,8 +13,8 @@ use serde::de::DeserializeOwned;
 use super::{Decoded, TypedMachine, builds, cbor, read_query, write_reply};
 use crate::raft::Version;
 use crate::replica::{
-    CLOSURE, Context, Durable, Export, Import, NoRestorer, Program, RawReader, SharedDatabase, StateError,
-    StateMachine, write_panic,
+    CLOSURE, Context, Durable, Export, Hooks, Import, NoRestorer, Program, RawReader, SharedDatabase,
+    StateError, StateKind, StateMachine, write_panic,
 };
 use crate::time::Millis;
 
@@ -216,14 +216,17 @@ impl<D: Database> StateMachine for OnDisk<D> {
     type Restorer = NoRestorer<Self>;
 
     const LEVEL: u64 = D::LEVEL;
-    const WRITES_EVERY_REPLY: bool = true;
-    const PROGRAM: Option<Program> = Some(Program {
-        reply_to_panic: |message, out| match D::reply_to_panic(message) {
-            Some(reply) => write_reply(&reply, out),
-            None => write_panic(message, out),
-        },
-        ..builds::program::<D::Command, ()>()
-    });
+    const KIND: StateKind<Self> = StateKind {
+        writes_every_reply: true,
+        program: Some(Program {
+            reply_to_panic: |message, out| match D::reply_to_panic(message) {
+                Some(reply) => write_reply(&reply, out),
+                None => write_panic(message, out),
+            },
+            ..builds::program::<D::Command, ()>()
+        }),
+        ..StateKind::PLAIN
+    };
 
     fn empty(_seed: u128) -> Self {
         Self::new(None)
@@ -233,16 +236,8 @@ impl<D: Database> StateMachine for OnDisk<D> {
         self.announce(|database| database.raised(level));
     }
 
-    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        self.announce(|database| database.cluster_raised(cluster, secret));
-    }
-
     fn understands(&self, command: &[u8]) -> bool {
         self.decoded.keep(command)
-    }
-
-    fn tolerates(&self, command: &[u8], version: Version) -> bool {
-        cbor::decode_at::<D::Command>(command, version).is_ok()
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -283,6 +278,26 @@ impl<D: Database> StateMachine for OnDisk<D> {
 
     fn digest(&self) -> u128 {
         self.noted.get().map_or_else(|| self.database.as_ref().map_or(0, D::digest), |(digest, _)| digest)
+    }
+
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl<D: Database> Hooks for OnDisk<D> {
+    fn tolerates(&self, command: &[u8], version: Version) -> bool {
+        cbor::decode_at::<D::Command>(command, version).is_ok()
+    }
+
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        self.announce(|database| database.cluster_raised(cluster, secret));
     }
 }
 

@@ -82,7 +82,6 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
     }
 
     /// Limits the writer to what every build can read that supports the cluster version `cluster`.
-    #[doc(hidden)]
     #[must_use]
     pub const fn for_cluster(mut self, cluster: u16) -> Self {
         self.may_tag = Version::new(cluster, 0).has_tagged_states();

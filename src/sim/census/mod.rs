@@ -21,7 +21,7 @@ pub const ENOUGH: u64 = 20;
 /// The names of the events that a [`Tally`](super::Tally) counts. A name that begins with "row N" refers to
 /// that row of [the table of storage faults](crate::storage#disk-faults).
 pub mod met {
-    use quorate_core::sim_parts::met as of_core;
+    use quorate_core::internal::sim_parts::met as of_core;
 
     macro_rules! names {
         ($($name:ident = $words:expr,)+) => {

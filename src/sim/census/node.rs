@@ -4,7 +4,7 @@
 
 use std::cell::Cell;
 
-use crate::node::census::{EVENTS, place_of_action, place_of_event, switches};
+use crate::internal::census::{EVENTS, place_of_action, place_of_event, switches};
 use crate::node::{Action, Event, Options};
 use crate::replica::StateMachine;
 
@@ -13,7 +13,7 @@ thread_local! {
     static MET: Cell<u128> = const { Cell::new(0) };
 }
 
-const FIRST_OPTION: usize = EVENTS.len() + crate::node::census::ACTIONS.len();
+const FIRST_OPTION: usize = EVENTS.len() + crate::internal::census::ACTIONS.len();
 
 fn note(place: usize) {
     MET.set(MET.get() | 1 << place);
@@ -36,7 +36,7 @@ pub(in crate::sim) fn note_options(options: &Options) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::census::ACTIONS;
+    use crate::internal::census::ACTIONS;
     use crate::sim::workload::KvWorkload;
     use crate::sim::{Plan, comeback, run, server};
 

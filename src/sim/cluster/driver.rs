@@ -4,7 +4,8 @@
 use bytes::Bytes;
 
 use super::{Cluster, Happening};
-use crate::node::{Event, Node, Options, RequestId, census};
+use crate::internal::census;
+use crate::node::{Event, Node, Options, RequestId};
 use crate::raft::NodeId;
 use crate::replica::redis::{LongScript, ScriptDone};
 use crate::replica::{Outcome, Request, StateMachine};

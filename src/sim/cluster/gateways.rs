@@ -221,7 +221,7 @@ impl<S: StateMachine> Cluster<S> {
     fn schedule_turn(&mut self, node: NodeId) {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         let Some(process) = &mut machine.process else { return };
-        process.runs.set_congested(process.node.gauges().is_congested());
+        process.runs.set_congested(process.node.is_congested());
         if !process.runs.is_empty() && !core::mem::replace(&mut process.is_turn_due, true) {
             self.queue.push(self.now.max(machine.paused_until), Happening::Wire(Wire::Turn { node }));
         }

@@ -12,7 +12,7 @@ use crate::rng::Rng;
 use crate::sim::clock::Clock;
 use crate::sim::disk::Disk;
 use crate::time::{Micros, Now};
-use quorate_core::sim_parts::lanes::{JobLane, LogLane};
+use quorate_core::internal::sim_parts::lanes::{JobLane, LogLane};
 
 /// The number of recent log messages that are kept for each machine.
 const NOTES: usize = 200;

@@ -66,7 +66,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use quorate_core::sim_parts::safety::{self, Safety, ledger, majority};
+use quorate_core::internal::sim_parts::safety;
+use quorate_core::internal::sim_parts::safety::{Safety, ledger, majority};
 
 use self::clients::{Client, Wire};
 use self::gateways::Gateway;

@@ -145,7 +145,7 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::NextPiece => ("next-piece", b""),
         Request::DropPieces => ("drop-pieces", b""),
         Request::Signed(signed) => return request_in_words(&signed.request),
-        Request::Wrapped(_) => ("wrapped", crate::codec::forward::payload(request)),
+        Request::Wrapped(_) => ("wrapped", crate::internal::forward::payload(request)),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {

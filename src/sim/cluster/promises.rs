@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use super::ledger::{Ledger, Log};
-use crate::codec::peer::PeerMessage;
+use crate::internal::peer::PeerMessage;
 use crate::raft::{DiskId, HardState, LogIndex, Message, NodeId, Recovered, SnapshotProgress, Status, Term};
 use crate::sim::network::{Kind, Kinds};
 

@@ -4,14 +4,13 @@
 
 use super::settings::addresses;
 use super::{Checked, Cluster};
+use crate::internal::{LoadSnapshot, Opened, RaiseIdentity, Recovery};
 use crate::node::Addresses;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, LogIndex, Member, NodeId, Term};
 use crate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
-use crate::storage::{
-    BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains, successor_id,
-};
+use crate::storage::{BackupReader, FileName, Refounding, Remains, successor_id};
 
 /// The number of indexes that a restored cluster skips.
 const JUMP: LogIndex = 5;

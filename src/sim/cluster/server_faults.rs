@@ -77,7 +77,7 @@ impl<S: StateMachine> Cluster<S> {
         let can_serve = process.node.gauges().can_serve();
         let facts = StopFacts {
             has_clients: connections.clone().next().is_some() && can_serve,
-            is_handing_over: process.node.gauges().is_handing_over(),
+            is_handing_over: process.node.is_handing_over(),
             is_lingering: false,
             is_stopped: *is_stopped && connections.clone().all(|it| it.output().is_empty()),
         };

@@ -9,7 +9,8 @@ use super::observe::written_bytes;
 use super::promises::PROMISING;
 use super::safety::{Breach, Step};
 use super::{Checked, Cluster, Committed};
-use crate::codec::peer::PeerMessage;
+use crate::internal::peer::PeerMessage;
+use crate::internal::{Opened, Recovery};
 use crate::node::Fault;
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId, Recovered};
 use crate::replica::{StateMachine, request_of};
@@ -18,7 +19,7 @@ use crate::sim::check::Times;
 use crate::sim::disk::Disk;
 use crate::sim::network::{Care, Packet};
 use crate::sim::own_alarms_count;
-use crate::storage::{DiskBatch, DiskOp, FileName, Opened, Recovery};
+use crate::storage::{DiskBatch, DiskOp, FileName};
 
 /// Returns whether an unexpected halt with `fault` counts as a violation. While a planted bug is active, halts
 /// from a node's own consistency checks do not count, because the simulator's checkers must find the bug.

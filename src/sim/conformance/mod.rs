@@ -44,7 +44,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use quorate_core::contract::{Aids, check_machine_with};
+use quorate_core::internal::{Aids, check_machine_with};
 
 use super::check::Itself;
 use super::cluster::Violation;

@@ -9,6 +9,6 @@
 mod tests;
 
 #[doc(inline)]
-pub use quorate_core::sim_parts::disk::{
+pub use quorate_core::internal::sim_parts::disk::{
     Counts, Disk, DiskFault, DiskWeather, Expectation, OpKind, Pace, Wound,
 };

@@ -3,9 +3,10 @@
 use super::server::{Server, replies};
 use crate::gateway::{Event, Settings};
 use crate::input::Input;
+use crate::internal::Hooks;
 use crate::raft::NodeId;
 use crate::redis::resp::{RequestLimits, RequestParser, Value};
-use crate::replica::{Outcome, Refused, StateMachine};
+use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
 
 /// The limit, in bytes, on stored data and on output, above which a run is abandoned. A few bytes of input can

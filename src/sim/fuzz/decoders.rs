@@ -5,8 +5,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::Source;
 use crate::codec::frame::{Decoder, FRAME_HEADER};
-use crate::codec::peer::PeerMessage;
 use crate::input::Input;
+use crate::internal::peer::PeerMessage;
 use crate::kv::{Call, KvStore, parse, unanswered};
 use crate::raft::{self, Configuration, Entries, Entry, EntryKind, LogId, NodeId, Recovered, Stamp};
 use crate::redis::resp::{

@@ -1,10 +1,11 @@
 //! A fuzz target that runs storage recovery on a data directory with arbitrary contents.
 
 use super::Source;
+use crate::internal::{Opened, Recovery};
 use crate::raft::{DiskId, NodeId};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
-use crate::storage::{FileName, Opened, Recovery, Settings};
+use crate::storage::{FileName, Settings};
 
 /// Runs recovery on a data directory built from `data`, which either describes changes to a valid directory or
 /// supplies the raw files.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::gateway::{Action, Actions, Connection, Context, Event, Process, Settings};
+use crate::internal::Hooks;
 use crate::kv::KvStore;
 use crate::node::{Addresses, Counters, Phase, Status};
 use crate::raft::{self, CLUSTER_VERSION, LogId, NodeId, Role, Version};

@@ -2,7 +2,7 @@
 //! type and give it its own delays and fault rates.
 
 use super::Care;
-use crate::codec::peer::PEER_VERSION;
+use crate::internal::peer::PEER_VERSION;
 
 /// The message type of a frame between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -189,7 +189,7 @@ mod tests {
 
     use super::*;
     use crate::codec::frame::FRAME_HEADER;
-    use crate::codec::peer::{Facts, PeerMessage, Severity};
+    use crate::internal::peer::{Facts, PeerMessage, Severity};
     use crate::raft::{
         Configuration, DiskId, Entries, LogId, Message, NodeId, Promise, QueryId, SnapshotId, SnapshotMeta,
         SnapshotProgress, Stamp,

@@ -23,7 +23,7 @@ mod delays;
 mod space;
 mod world;
 
-use quorate_core::sim_parts::journal;
+use quorate_core::internal::sim_parts::journal;
 
 use super::{Checked, planted};
 

@@ -11,10 +11,11 @@
 use bytes::Bytes;
 
 use super::MS;
+use crate::internal::EXPIRED_BY_ENTRY;
 use crate::kv::{self, Call, KvStore};
 use crate::raft::{LogIndex, NodeId};
 use crate::redis::resp::Value;
-use crate::replica::{Context, EXPIRED_BY_ENTRY, StateMachine};
+use crate::replica::{Context, StateMachine};
 use crate::rng::Rng;
 use crate::shard::{Group, MigrationStep, Mover, Slots, Table, slot_of};
 use crate::time::Millis;

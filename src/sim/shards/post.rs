@@ -10,7 +10,6 @@ use super::world::{Address, Shared, address, request_of};
 use crate::kv::{Call, KvStore};
 use crate::raft::Term;
 use crate::redis::resp::Value;
-use crate::replica::StateMachine;
 use crate::shard::{Gossip, GossipMessage, MigrationStep, Move, Mover};
 
 /// The gossip sender and the migration state machine of one leader, and the id of its cluster.

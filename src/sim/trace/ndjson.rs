@@ -274,7 +274,7 @@ mod tests {
     use smallvec::smallvec;
 
     use super::*;
-    use crate::codec::peer::PeerMessage;
+    use crate::internal::peer::PeerMessage;
     use crate::raft::{Entry, Message, Stamp};
     use crate::sim::Violation;
     use crate::sim::trace::{Change, ClientName, LogChange, Step};

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec::peer::{Facts, PeerMessage};
+use crate::internal::peer::{Facts, PeerMessage};
 use crate::raft::{Entry, EntryKind, LogId, Message, NodeId, QueryId, SnapshotProgress, Term};
 use crate::sim::network::Kind;
 

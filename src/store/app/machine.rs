@@ -7,16 +7,17 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
+use quorate_core::internal::snapshot;
+use quorate_core::internal::snapshot::Rules;
+use quorate_core::internal::{Hooks, StateKind};
 use quorate_core::raft::{CLUSTER_VERSION, Version};
-use quorate_core::typed::snapshot::{self, Rules};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
+use crate::internal::{Demands, Fingerprint, Outline, Program};
 use crate::redis::resp::write;
-use crate::replica::{
-    Context, Demands, Fingerprint, Outline, Program, RestoreError, Restorer, StateError, StateMachine, View,
-};
+use crate::replica::{Context, RestoreError, Restorer, StateError, StateMachine, View};
 use crate::time::Millis;
 
 /// The version number of the snapshot format.
@@ -94,28 +95,31 @@ impl<A: App> StateMachine for AppState<A> {
     type Restorer = AppRestorer<A>;
 
     const LEVEL: u64 = Table::<A>::LEVEL;
-    const PROGRAM: Option<Program> = Some(Program {
-        check_state: |supervisor| match A::AFTER_LOAD {
-            Some(_) => Ok(()),
-            None => quorate_core::typed::refuse_skipped_fields::<A>("`App::AFTER_LOAD`", supervisor),
-        },
-        outline: outline::<A>,
-        check: |command, _| demands::<A>(command).map(drop),
-        demands: |command, _| demands::<A>(command),
-        name: |command| Words::first(command).map(|(name, _)| name),
-        skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
-        reply_to_panic: |message, out| {
-            let message = message.escape_debug();
-            write::error(out, &format!("ERR the command has panicked, and has changed nothing: {message}"));
-        },
-    });
+    const KIND: StateKind<Self> = StateKind {
+        program: Some(Program {
+            check_state: |supervisor| match A::AFTER_LOAD {
+                Some(_) => Ok(()),
+                None => quorate_core::internal::refuse_skipped_fields::<A>("`App::AFTER_LOAD`", supervisor),
+            },
+            outline: outline::<A>,
+            check: |command, _| demands::<A>(command).map(drop),
+            demands: |command, _| demands::<A>(command),
+            name: |command| Words::first(command).map(|(name, _)| name),
+            skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
+            reply_to_panic: |message, out| {
+                let message = message.escape_debug();
+                write::error(
+                    out,
+                    &format!("ERR the command has panicked, and has changed nothing: {message}"),
+                );
+            },
+        }),
+        words: Self::words,
+        ..StateKind::PLAIN
+    };
 
     fn empty(seed: u128) -> Self {
         Self { app: A::default(), digest: seed, cluster: CLUSTER_VERSION }
-    }
-
-    fn cluster_raised(&mut self, cluster: u16, _: u128) {
-        self.cluster = cluster;
     }
 
     fn understands(&self, command: &[u8]) -> bool {
@@ -179,8 +183,26 @@ impl<A: App> StateMachine for AppState<A> {
         self.digest
     }
 
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl<A: App> AppState<A> {
     fn words(command: &[u8]) -> Vec<Bytes> {
         Words::unpack(command).map_or_else(Vec::new, |argv| argv.iter().map(Bytes::copy_from_slice).collect())
+    }
+}
+
+impl<A: App> Hooks for AppState<A> {
+    fn cluster_raised(&mut self, cluster: u16, _: u128) {
+        self.cluster = cluster;
     }
 }
 

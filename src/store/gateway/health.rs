@@ -7,7 +7,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::Process;
-use crate::node::{Diagnosis, Obstacle, Status};
+use crate::internal::{Diagnosis, Obstacle};
+use crate::node::Status;
 use crate::raft::NodeId;
 
 /// The time for which a write that got no memory for its reply causes a warning, in microseconds.

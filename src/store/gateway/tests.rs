@@ -53,6 +53,7 @@ mod transactions;
 mod turns;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use quorate_core::internal::Hooks;
 
 use bytes::Bytes;
 

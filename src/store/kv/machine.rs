@@ -22,12 +22,13 @@ use super::limits::MAX_VALUE;
 use super::scripts::{effects, scripted};
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::{blocking, headroom, level, shard, table};
-use crate::defrag::{Pass, Walk};
+use crate::internal::defrag::{Pass, Walk};
 use crate::redis::pubsub::Message;
 use crate::replica::redis::{Answer, Evictor, MemoryLimit, StateSize, Usage};
 use crate::replica::{Context, StateMachine};
 use crate::shard_table::news;
 use crate::time::Millis;
+use quorate_core::internal::{Hooks, Recipient, StateKind};
 
 /// The size in bytes above which a command is decoded only when necessary, because decoding it takes noticeable
 /// time on the event loop.
@@ -50,6 +51,15 @@ impl KvStore {
 impl StateMachine for KvStore {
     type View = KvView;
     type Restorer = KvRestorer;
+    const KIND: StateKind<Self> = StateKind {
+        oldest_level: 4,
+        words: Self::words,
+        is_script: Self::is_script,
+        awaits: Self::awaits,
+        feeds: Self::feeds,
+        fork: Self::fork_state,
+        ..StateKind::PLAIN
+    };
 
     fn empty(seed: u128) -> Self {
         Self::new(seed)
@@ -68,7 +78,6 @@ impl StateMachine for KvStore {
     /// build does. All builds therefore agree on the result of any bytes in the log, and no node has to halt
     /// because of a client's malformed command.
     const LEVEL: u64 = 4;
-    const OLDEST_LEVEL: u64 = 4;
 
     fn raised(&mut self, level: u64) {
         self.level = level.min(Self::LEVEL);
@@ -123,17 +132,6 @@ impl StateMachine for KvStore {
         self.command_limits.is_kept = false;
     }
 
-    #[inline]
-    fn apply_in_pieces(
-        &mut self,
-        context: Context,
-        command: &[u8],
-        is_awaited: bool,
-        out: &mut Vec<u8>,
-    ) -> Answer {
-        run(self, context, command, if is_awaited { Asker::InChunks } else { Asker::Nobody }, out)
-    }
-
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         let done = match query.split_first() {
             Some((&(transaction::READS | transaction::WATCH), _)) if !self.serves(query, out) => return,
@@ -154,25 +152,6 @@ impl StateMachine for KvStore {
             _ => table::read(self, context, query, false, out),
         };
         done.unwrap_or_else(|refused| refused.reply(out));
-    }
-
-    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
-        match answer_get(self, query, false, out) {
-            Some(Answer::Shared(reply)) => return Some(reply),
-            Some(_) => {}
-            None => self.query(context, query, out),
-        }
-        None
-    }
-
-    #[inline]
-    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
-        let answer =
-            answer_get(self, query, true, out).or_else(|| answer_listings(self, context, query, out));
-        answer.unwrap_or_else(|| {
-            self.query(context, query, out);
-            Answer::Appended
-        })
     }
 
     fn work(&self, command: &[u8]) -> u64 {
@@ -196,10 +175,6 @@ impl StateMachine for KvStore {
         }
     }
 
-    fn words(command: &[u8]) -> Vec<Bytes> {
-        if command.len() < 1 << 20 { words(command) } else { first_args(command) }
-    }
-
     fn view(&self) -> KvView {
         KvView::new(self)
     }
@@ -217,8 +192,118 @@ impl StateMachine for KvStore {
         self.garbage.take()
     }
 
+    #[inline]
+    fn run_command(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        recipient: Recipient,
+        out: &mut Vec<u8>,
+    ) -> Option<Answer> {
+        self.understands(command).then(|| match recipient {
+            Recipient::Session => {
+                self.apply(context, command, out);
+                Answer::Appended
+            }
+            Recipient::Connection => self.apply_in_pieces(context, command, true, out),
+            Recipient::Nobody => self.apply_in_pieces(context, command, false, out),
+        })
+    }
+
+    #[inline]
+    fn run_query(&self, context: Context, query: &[u8], may_stream: bool, out: &mut Vec<u8>) -> Answer {
+        if may_stream {
+            self.query_in_pieces(context, query, out)
+        } else {
+            self.query_or_share(context, query, out).into()
+        }
+    }
+
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl KvStore {
+    #[inline]
+    /// Applies a command, whose queries are skipped unless its reply `is_awaited`. A long reply is streamed.
+    pub fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        run(self, context, command, if is_awaited { Asker::InChunks } else { Asker::Nobody }, out)
+    }
+
+    pub(crate) fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        match answer_get(self, query, false, out) {
+            Some(Answer::Shared(reply)) => return Some(reply),
+            Some(_) => {}
+            None => self.query(context, query, out),
+        }
+        None
+    }
+
+    #[inline]
+    /// Answers a query. A long reply is streamed.
+    pub fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        let answer =
+            answer_get(self, query, true, out).or_else(|| answer_listings(self, context, query, out));
+        answer.unwrap_or_else(|| {
+            self.query(context, query, out);
+            Answer::Appended
+        })
+    }
+
+    pub(crate) fn words(command: &[u8]) -> Vec<Bytes> {
+        if command.len() < 1 << 20 { words(command) } else { first_args(command) }
+    }
+
+    #[inline]
+    pub(crate) fn is_script(command: &[u8]) -> bool {
+        scripted::is_script(command)
+    }
+
+    pub(crate) fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        blocking::awaits(command, visit);
+    }
+
+    pub(crate) fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        if command.len() <= LONG_COMMAND {
+            blocking::feeds(command, visit);
+        }
+    }
+
+    /// Returns an independent copy of the store, which shares its memory until either changes.
+    pub fn fork_state(&self) -> Option<Self> {
+        Some(self.fork())
+    }
+}
+
+impl Hooks for KvStore {
+    /// Enables scripts at cluster version 5, and switches an empty store to ordering its keys by hash slot. A
+    /// store that has keys keeps its order, because reordering would make running SCAN cursors skip keys.
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        if cluster >= 5 && !mem::replace(&mut self.has_scripts, true) && self.is_empty() {
+            self.hasher = KeyHasher::new(self.hasher.seed ^ secret);
+            self.hasher.by_slot = true;
+        }
+    }
+
     fn defragment(&mut self, pass: &mut Pass) -> Walk {
         self.defragment_keys(pass)
+    }
+
+    fn size(&self) -> StateSize {
+        StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
     }
 
     fn usage(&self) -> Usage {
@@ -262,27 +347,14 @@ impl StateMachine for KvStore {
         if self.has(level::NOMINATIONS) { Some(self) } else { None }
     }
 
-    /// Enables scripts at cluster version 5, and switches an empty store to ordering its keys by hash slot. A
-    /// store that has keys keeps its order, because reordering would make running SCAN cursors skip keys.
-    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        if cluster >= 5 && !mem::replace(&mut self.has_scripts, true) && self.is_empty() {
-            self.hasher = KeyHasher::new(self.hasher.seed ^ secret);
-            self.hasher.by_slot = true;
-        }
-    }
-
-    #[inline]
-    fn is_script(command: &[u8]) -> bool {
-        scripted::is_script(command)
-    }
-
-    fn fork_state(&self) -> Option<Self> {
-        Some(self.fork())
-    }
-
     fn keep_published(&mut self, events: Option<&[u8]>) {
         self.events.has_listeners = events.is_some();
         self.events.publish_only(events.and_then(Classes::parse).unwrap_or_default());
+    }
+
+    fn take_published(&mut self) -> Vec<Message> {
+        self.events.tally = Default::default();
+        mem::take(&mut self.events.messages)
     }
 
     fn limit_published(&mut self, bytes: usize) {
@@ -291,19 +363,6 @@ impl StateMachine for KvStore {
 
     fn has_dropped_published(&self) -> bool {
         self.events.tally.has_gap
-    }
-
-    fn take_published(&mut self) -> Vec<Message> {
-        self.events.tally = Default::default();
-        mem::take(&mut self.events.messages)
-    }
-
-    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
-        blocking::is_ready(self, command, is_new)
-    }
-
-    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
-        blocking::awaits(command, visit);
     }
 
     fn keep_invalidated(&mut self, keeps: bool) {
@@ -315,22 +374,16 @@ impl StateMachine for KvStore {
         all.for_each(|(key, is_written)| visit(key, is_written));
     }
 
+    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
+        blocking::is_ready(self, command, is_new)
+    }
+
     fn keep_changes(&mut self, keeps: bool) {
         self.events.keep_changes(keeps);
     }
 
     fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
         self.events.take_changes(visit);
-    }
-
-    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
-        if command.len() <= LONG_COMMAND {
-            blocking::feeds(command, visit);
-        }
-    }
-
-    fn size(&self) -> StateSize {
-        StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
     }
 }
 

@@ -314,6 +314,7 @@ mod tests {
     use crate::kv::encoding::Packer;
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
     use bytes::BytesMut;
+    use quorate_core::internal::Hooks;
 
     /// Runs `packed` as a write on an empty store, and returns the result.
     fn write(packed: &[u8]) -> Done {

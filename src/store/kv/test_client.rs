@@ -6,6 +6,7 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use quorate_core::internal::Hooks;
 
 use bytes::Bytes;
 

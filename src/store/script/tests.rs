@@ -2,6 +2,7 @@
 //! arguments as commands, separated by `/`.
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::internal::Hooks;
 
 use super::*;
 use crate::command::{Call, CommandInfo};

@@ -14,9 +14,9 @@ use alloc::vec::Vec;
 
 use super::gossip_message::{Failures, GossipMessage, Stopwatch, UNLIKE};
 use super::{Group, GroupId, Table};
-use crate::checksum;
 use crate::command::Call;
 use crate::gateway::serves;
+use crate::internal::checksum;
 use crate::kv::KvStore;
 use crate::node::Status;
 use crate::raft::LogIndex;

@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 use super::repair::Participant;
 use super::search::{Findings, Sighting};
 use super::{Advice, Group, GroupId, Refusal, Repair, Search, Survey, Table};
-use crate::checksum;
+use crate::internal::checksum;
 use crate::shard_table::callers::LIVELY;
 
 /// A cluster that the search has found, and that has a shard table.

@@ -8,6 +8,7 @@ mod moves;
 mod repairs;
 
 use bytes::BytesMut;
+use quorate_core::internal::Hooks;
 
 use super::*;
 use crate::command::Call;

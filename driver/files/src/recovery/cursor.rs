@@ -7,10 +7,10 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
 use bytes::Bytes;
+use quorate_core::internal::salvage::{Base, Run};
 use quorate_core::raft::Entry;
 use quorate_core::replica::{Context, Journaled, Replay, StateMachine};
 use quorate_core::storage::FileName;
-use quorate_core::storage::salvage::{Base, Run};
 
 use super::input::failed;
 use super::{RecoveryError, Salvage, Until, backup_file};

@@ -2,9 +2,10 @@
 
 use std::io;
 
+use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{NodeId, Version};
-use quorate_core::replica::{StateError, StateMachine, Survivor};
+use quorate_core::replica::{StateError, StateMachine};
 use quorate_core::storage::{FileName, Remains};
 
 use super::founding::refound;

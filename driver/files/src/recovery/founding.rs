@@ -4,12 +4,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_core::internal::RaiseIdentity;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{DiskId, LogId, NodeId, Term, Version};
 use quorate_core::replica::{Replay, StateMachine, View};
-use quorate_core::storage::{
-    ClusterId, DiskOp, FileName, RaiseIdentity, Refounding, Remains, Settings, successor_id,
-};
+use quorate_core::storage::{ClusterId, DiskOp, FileName, Refounding, Remains, Settings, successor_id};
 
 use super::{RecoveryError, SourceDisk};
 use crate::directory::{Files, SEGMENT_BYTES};

@@ -6,8 +6,9 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_core::storage::salvage::{Directory, Scan};
-use quorate_core::storage::{BackupError, FileName, OpenError, ReadPromises};
+use quorate_core::internal::ReadPromises;
+use quorate_core::internal::salvage::{Directory, Scan};
+use quorate_core::storage::{BackupError, FileName, OpenError};
 
 use super::source::unlocked_note;
 use super::{RecoveryError, backup_file};

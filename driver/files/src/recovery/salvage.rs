@@ -1,14 +1,14 @@
-//! Joins the scans of several data directories by [salvage](quorate_core::storage::salvage), and rebuilds the state
+//! Joins the scans of several data directories by [salvage](quorate_core::internal::salvage), and rebuilds the state
 //! that the resulting plan describes.
 
 use std::path::Path;
 
-use quorate_core::node::testing::difference_of_states;
-use quorate_core::node::{differing_peers, expect_results};
+use quorate_core::internal::difference_of_states;
+use quorate_core::internal::salvage::{Base, Directory, Mismatch, Plan};
+use quorate_core::internal::{differing_peers, expect_results};
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Replay, StateMachine};
 use quorate_core::storage::FileName;
-use quorate_core::storage::salvage::{Base, Directory, Mismatch, Plan};
 use quorate_core::time::Millis;
 
 use super::input::Input;
@@ -173,7 +173,7 @@ impl Salvage {
     /// Returns the directories whose own snapshots lead to another state than `result`, as after a wrong build of a
     /// program. The logs cannot show which state is right. A directory that is too far behind is judged by its node's last warning.
     pub(super) fn dissenters<S: StateMachine>(&self, result: &Replay<S>) -> Vec<&Path> {
-        if S::PROGRAM.is_none() || self.inputs.len() == 1 {
+        if S::KIND.program.is_none() || self.inputs.len() == 1 {
             return Vec::new();
         }
         let until = Until::Index(result.applied().index);

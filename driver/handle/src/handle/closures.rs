@@ -8,9 +8,11 @@ use std::panic::{self, AssertUnwindSafe};
 
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::Lender;
+use quorate_core::internal::ReadClosure;
 use quorate_core::node::embedded::Freshness;
-use quorate_core::replica::{Outcome, ReadClosure, Refused, Request};
-use quorate_core::typed::{Lender, OnDisk};
+use quorate_core::replica::{Outcome, Refused, Request};
+use quorate_core::typed::OnDisk;
 
 use super::Handle;
 use crate::driver::Driver;

@@ -1,6 +1,7 @@
 //! Watches a node, and stops it.
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::Erased;
 use quorate_core::node::Status;
 use quorate_core::node::embedded::Health;
 use quorate_core::raft::{NodeId, RoleChange};
@@ -83,7 +84,7 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
 
     async fn report<T: Send + 'static>(
         &self,
-        read: fn(&Machine<S>, Option<&Lanes<S>>) -> T,
+        read: fn(&Machine, Option<&Lanes<Erased>>) -> T,
     ) -> Result<T, CallError> {
         self.send(|sender| {
             Request::Report(Box::new(move |machine, lanes| drop(sender.send(read(machine, lanes)))))

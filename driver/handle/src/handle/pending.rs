@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use quorate_core::clerk::{Call, CallError};
-use quorate_core::replica::{Refused, StateMachine};
+use quorate_core::replica::Refused;
 
 use crate::driver::{Caller, Channel, Machine};
 use crate::mailbox::{Form, Mailbox, Request};
@@ -20,21 +20,21 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-pub(super) struct Pending<'a, S: StateMachine> {
+pub(super) struct Pending<'a> {
     result: Result<crate::Receiver<Reply>, Refusal>,
     /// Where to report that the caller has dropped a write before its result has come.
-    abandon: Option<&'a Mailbox<S>>,
+    abandon: Option<&'a Mailbox>,
 }
 
-impl<'a, S: StateMachine> Pending<'a, S> {
-    pub(super) fn begin(mailbox: &'a Mailbox<S>, call: Call) -> Self {
+impl<'a> Pending<'a> {
+    pub(super) fn begin(mailbox: &'a Mailbox, call: Call) -> Self {
         Self::offer(mailbox, call.is_command(), |it| Request::Call(Box::new(call), Caller::Handle(it)), &[])
     }
 
     /// Begins a call whose bytes `encode` writes. Under overload, the call is refused without that work.
     #[inline]
     pub(super) fn encode(
-        mailbox: &'a Mailbox<S>,
+        mailbox: &'a Mailbox,
         form: Form,
         encode: impl FnOnce(&mut Vec<u8>) -> Result<(), CallError>,
     ) -> Result<Self, CallError> {
@@ -60,9 +60,9 @@ impl<'a, S: StateMachine> Pending<'a, S> {
 
     #[inline]
     fn offer(
-        mailbox: &'a Mailbox<S>,
+        mailbox: &'a Mailbox,
         is_write: bool,
-        request: impl FnOnce(Channel) -> Request<S>,
+        request: impl FnOnce(Channel) -> Request,
         payload: &[u8],
     ) -> Self {
         let (caller, result) = crate::channel();
@@ -71,7 +71,7 @@ impl<'a, S: StateMachine> Pending<'a, S> {
     }
 }
 
-impl<S: StateMachine> Future for Pending<'_, S> {
+impl Future for Pending<'_> {
     type Output = Reply;
 
     #[inline]
@@ -87,7 +87,7 @@ impl<S: StateMachine> Future for Pending<'_, S> {
     }
 }
 
-impl<S: StateMachine> Drop for Pending<'_, S> {
+impl Drop for Pending<'_> {
     fn drop(&mut self) {
         self.abandon.inspect(|mailbox| mailbox.tell(Machine::abandon_write));
     }

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::Erased;
 use quorate_core::node::embedded::Freshness;
 use quorate_core::raft::LogIndex;
-use quorate_core::replica::{self, Outcome};
+use quorate_core::replica::Outcome;
 use quorate_core::{Context, Model, Typed};
 use quorate_files::clock::{micros, pulse};
 
@@ -33,7 +34,7 @@ impl<M: Model + Sync, D: Driver> Handle<Typed<M>, D> {
     /// Returns a handle whose reads run on the caller's thread, without encoding. Keep it, and clone it as needed.
     pub fn reader(&self) -> ModelReader<M, D> {
         let gate = self.0.node.gate.get_or_init(|| {
-            let gate: Arc<dyn replica::Gate<Typed<M>>> = Arc::new(Gate::<M>::new());
+            let gate: Arc<dyn quorate_core::internal::Gate<Erased>> = Arc::new(Gate::<M>::new());
             let for_node = Arc::clone(&gate);
             self.0.node.mailbox.tell(|machine| machine.share(for_node));
             gate

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::{fmt, io};
 
 use quorate_core::Context;
-use quorate_core::node::testing::show_value;
+use quorate_core::internal::show_value;
 use quorate_core::raft::LogIndex;
 use quorate_files::recovery::{BadEntry, RecoveryError};
 

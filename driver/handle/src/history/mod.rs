@@ -11,10 +11,10 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_core::node::testing::difference_of_states;
+use quorate_core::internal::difference_of_states;
+use quorate_core::internal::salvage::Base;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Context, Journaled, StateMachine};
-use quorate_core::storage::salvage::Base;
 use quorate_core::typed::{self, TypedMachine};
 use quorate_files::recovery::{Cursor, RecoveryError, Until};
 use quorate_files::{Files, LockError};

@@ -1,6 +1,7 @@
 //! Joins a door to its node. The door has a thread or a task of its own, so that neither the program's `Access` nor the
 //! decoding of what clients send can delay the node.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::Waker;
 use std::{fmt, io};
@@ -18,7 +19,8 @@ use crate::{Exposure, Handle};
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
 pub struct DoorHost<S: TypedMachine> {
     door: Door,
-    node: Arc<Shared<S>>,
+    node: Arc<Shared>,
+    state: PhantomData<fn() -> S>,
     number: u32,
     // These three are empty between turns, and are kept for their allocations.
     answers: Vec<Answer>,
@@ -54,7 +56,7 @@ impl<S: TypedMachine> DoorHost<S> {
         door.limit_sockets(quorate_files::max_open_files() / 2);
         node.board.post(|it| it.doors += 1);
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
-        Ok(Self { door, node, number, answers, actions, calls })
+        Ok(Self { state: PhantomData, door, node, number, answers, actions, calls })
     }
 }
 

@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use quorate_core::replica::{Damaged, StateError};
+use quorate_core::internal::Damaged;
+use quorate_core::replica::StateError;
 use quorate_core::rng::Rng;
 
 use super::*;

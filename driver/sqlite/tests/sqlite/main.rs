@@ -9,7 +9,8 @@ mod nodes;
 mod random;
 
 use quorate_core::Context;
-use quorate_core::replica::{Durable, Export, Fingerprint, Import};
+use quorate_core::internal::Fingerprint;
+use quorate_core::replica::{Durable, Export, Import};
 use quorate_core::typed::Database;
 use quorate_sqlite::rusqlite::functions::FunctionFlags;
 use quorate_sqlite::rusqlite::types::Value;

@@ -196,7 +196,7 @@ fn read_intact<S: StateMachine>(
 
 /// Says where the result of `--until` ends.
 fn ends_with<S: StateMachine>(replay: &Replay<S>) -> String {
-    let (index, keys) = (replay.applied().index, replay.state().size().keys);
+    let (index, keys) = (replay.applied().index, replay.state().hooks().size().keys);
     let time = timestamp(replay.unix_ms(replay.stamp()));
     format!("\nThe result ends with index {index} of {time}, and has {keys} keys. It has no later write.\n")
 }
@@ -366,8 +366,8 @@ fn state_lines<S: StateMachine>(text: &mut String, source: &SourceDisk<S>, knowl
         line(text, "group", group);
     }
     // Services other than the key-value store may not count keys, so do not show them a count of 0.
-    if state.size().keys > 0 || (state as &dyn Any).is::<KvStore>() {
-        line(text, "keys", state.size().keys);
+    if state.hooks().size().keys > 0 || (state as &dyn Any).is::<KvStore>() {
+        line(text, "keys", state.hooks().size().keys);
     }
     line(text, "sessions", source.replay.sessions());
     let (commit, later) = (source.commit, source.uncommitted());

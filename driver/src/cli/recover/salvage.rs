@@ -4,9 +4,9 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use quorate::internal::salvage::Plan;
 use quorate::raft::LogIndex;
 use quorate::replica::StateMachine;
-use quorate::storage::salvage::Plan;
 use quorate_files::recovery::report::{directories, dissent, line, loss, verdict};
 use quorate_files::recovery::{SourceDisk, Until};
 

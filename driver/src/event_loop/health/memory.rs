@@ -2,7 +2,7 @@
 //! [`MemoryBudget`] derives from it to the node and the clients. Also defragments the state in the background.
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
-use quorate::defrag::{Defragmenter, LoadMeter};
+use quorate::internal::defrag::{Defragmenter, LoadMeter};
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 

@@ -3,8 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate::codec::frame::Decoder;
-use quorate::codec::peer::PeerMessage;
 use quorate::input::Input;
+use quorate::internal::peer::PeerMessage;
 use quorate::redis::resp::{ReplyParser, RequestLimits, RequestParser};
 
 use super::fate::Class;
@@ -152,7 +152,7 @@ fn speaker_of(payload: &Bytes) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate::codec::peer::{Facts, Severity};
+    use quorate::internal::peer::{Facts, Severity};
     use quorate::raft::{
         DiskId, Entries, LogId, Message as Core, NodeId, QueryId, SnapshotId, SnapshotProgress,
     };

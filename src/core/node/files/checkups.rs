@@ -4,7 +4,7 @@
 //! every page that it serves is verified. It gives up its leadership, since it can make no copy. If it repairs itself, it
 //! does so once the cluster can spare it and the leader is sound. Of several damaged nodes, the lowest id goes first.
 //!
-//! A command or a query that meets damage cannot wait for that moment (`Node::database_failed`).
+//! A command or a query that meets damage cannot wait for that moment (`Rejoining::database_failed`).
 
 use alloc::boxed::Box;
 use alloc::format;

@@ -40,6 +40,7 @@ impl<S: StateMachine> Files<S> {
             let in_memory = raft.status().first_index.max(first);
             let stored = log.read_entries(first, in_memory - 1, usize::MAX);
             let job = Rebuild::new(
+                cx.kind,
                 identity,
                 snapshot,
                 stored,

@@ -330,7 +330,7 @@ impl<S: StateMachine> Files<S> {
             self.transfers.failure = None;
         }
         if offset == 0 {
-            let early = self.can_hold_both(&snapshot, cx.scene()).then(|| cx.node.restorer());
+            let early = self.can_hold_both(&snapshot, cx.scene()).then(|| cx.restorer());
             self.transfers.begin_reception(cx.node.identity.as_ref(), snapshot, early, cx.out);
         }
         let write = WriteChunk::new(id, offset, data);
@@ -418,7 +418,7 @@ impl<S: StateMachine> Files<S> {
         receiving.load = if loaded.has_failed() { Loading::Later } else { Loading::Idle(loaded) };
         if is_complete {
             let snapshot = receiving.snapshot.clone();
-            return self.install(snapshot, cx.node.restorer(), cx);
+            return self.install(snapshot, cx.restorer(), cx);
         }
         self.transfers.load_written(cx.node.config.raft.snapshot_chunk_bytes, cx.out);
     }
@@ -486,7 +486,7 @@ impl<S: StateMachine> Files<S> {
                 "memory cannot hold two states: this node drops its data, and loads the leader's snapshot";
             cx.out.note(text.into());
         }
-        let load = LoadSnapshot::new(identity, snapshot, FileName::snapshot(id.last), ReplicaRestorer::new());
+        let load = LoadSnapshot::new(identity, snapshot, FileName::snapshot(id.last), cx.restorer());
         cx.out.start(Work::Install { snapshot: id, old, load, raise: RaiseIdentity::new() });
     }
 

@@ -12,7 +12,7 @@
 
 pub(super) mod builds;
 pub(super) mod catalog;
-pub(super) mod divergence;
+pub(crate) mod divergence;
 pub(super) mod duplicates;
 pub(super) mod promises;
 #[cfg(test)]

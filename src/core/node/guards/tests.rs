@@ -1,8 +1,9 @@
 //! Tests of the guards with one node, whose peers they play. `embedded/tests/` has those with several nodes.
 
 use crate::codec::peer::PeerMessage;
+use crate::internal::differing_peers;
+use crate::node::Node;
 use crate::node::tests::rig::{Rig, assert_says, disk, plain};
-use crate::node::{Node, differing_peers};
 use crate::raft::{DiskId, Message, NodeId, Promise, SnapshotId, SnapshotMeta};
 use crate::replica::{Request, Results};
 use crate::storage::testing::MemoryDisk;

@@ -1,5 +1,5 @@
 //! The table of connections (*links*) to other nodes, which knows the node that each belongs to. `dials.rs` decides
-//! when and where to dial. Both are pure data structures; `peers.rs` performs the side effects.
+//! when and where to dial. Both are pure data structures; `wiring/peers.rs` performs the side effects.
 //!
 //! A connection is assigned to a peer only after the handshake. If two connections to the same peer complete
 //! the handshake, the newer replaces the older.

@@ -12,7 +12,7 @@ use crate::time::{Micros, earliest};
 pub(super) mod subscriptions;
 #[cfg(test)]
 mod tests;
-pub(super) mod tracking;
+pub(crate) mod tracking;
 
 /// The clients of a node that listen for messages, or for changes of the keys that they cache.
 #[derive(Debug, Default)]

@@ -162,12 +162,15 @@ impl Tracking {
 
 /// Statistics of `CLIENT TRACKING`: the numbers of tracking connections, registrations, distinct keys and
 /// prefixes.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Tracked {
+    /// The connections that track keys.
     pub clients: usize,
+    /// The pairs of a key and a connection.
     pub items: usize,
+    /// The distinct keys.
     pub keys: usize,
+    /// The pairs of a prefix and a connection.
     pub prefixes: usize,
 }
 

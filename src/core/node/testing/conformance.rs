@@ -178,9 +178,9 @@ impl<S: StateMachine + Durable> Check<'_, S> {
     /// Creates a database, and gives it the feature level of a new cluster.
     fn found(&mut self, number: u64) -> Subject<S> {
         let mut subject = self.create(number);
-        if S::feature_level() > 0 {
+        if (S::KIND.level)() > 0 {
             succeeds(subject.state.begin(), "begin()");
-            subject.state.raised(S::feature_level());
+            subject.state.raised((S::KIND.level)());
             succeeds(subject.state.take_error().map_or(Ok(()), Err), "raised()");
             self.store(&mut subject, Vec::new());
             subject.sync();

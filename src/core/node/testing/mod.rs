@@ -78,8 +78,8 @@ mod fuzz;
 mod history;
 mod moves;
 mod network;
-mod notation;
-mod observation;
+pub(crate) mod notation;
+pub(crate) mod observation;
 mod recorded;
 #[cfg(feature = "testing")]
 mod scenario;
@@ -92,10 +92,6 @@ pub use conformance::{check_database, check_durable};
 pub use effect::{Effect, Message};
 pub use history::{Applied, Called, History};
 pub use network::{Flight, Party};
-#[doc(hidden)]
-pub use notation::show as show_value;
-#[doc(hidden)]
-pub use observation::difference_of_states;
 pub use recorded::{Recorded, RecordedRestorer};
 #[cfg(feature = "testing")]
 pub use scenario::{Failure, Scenario};

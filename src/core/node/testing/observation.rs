@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::difference::Comparer;
 use super::notation::{decode, encode, show, show_raw};
+use crate::replica::hooks::view_to_compare;
 use crate::replica::{Context, Restorer, StateMachine, View};
 use crate::time::Millis;
 use crate::typed::{self, TypedMachine};
@@ -60,7 +61,7 @@ const SEARCHED_BYTES: usize = 256 << 10;
 /// Describes the first difference between two states of any size, if they have one. The outer `None` means that they cannot
 /// be compared, because they have neither a fingerprint nor a digest.
 pub fn difference_of_states<S: StateMachine>(one: &S, other: &S) -> Option<Option<String>> {
-    let Some((ours, theirs)) = one.view_to_compare().fingerprint().zip(other.view_to_compare().fingerprint())
+    let Some((ours, theirs)) = view_to_compare(one).fingerprint().zip(view_to_compare(other).fingerprint())
     else {
         let (ours, theirs) = (one.digest(), other.digest());
         return (ours != 0 || theirs != 0)

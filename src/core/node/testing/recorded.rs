@@ -12,10 +12,9 @@ use core::ops::Deref;
 use bytes::Bytes;
 
 use crate::raft::{LogIndex, Version};
-use crate::redis::pubsub;
 use crate::replica::{
-    Answer, Context, Durable, Evictor, Export, Import, MemoryLimit, RestoreError, Restorer, StateError,
-    StateMachine, StateSize, Usage,
+    Answer, Context, Durable, Export, Hooks, Import, Recipient, RestoreError, Restorer, StateError,
+    StateKind, StateMachine,
 };
 use crate::time::Millis;
 
@@ -80,9 +79,7 @@ macro_rules! forward {
     (mut $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
         fn $name(&mut self, $($argument: $type),*) $(-> $result)? { self.state.$name($($argument),*) }
     )*};
-    (static $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
-        fn $name($($argument: $type),*) $(-> $result)? { S::$name($($argument),*) }
-    )*};
+
 }
 
 // `query_in_pieces` keeps its default implementation, because the nodes of a test cluster never stream replies
@@ -92,10 +89,8 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
     type Restorer = RecordedRestorer<S::Restorer>;
 
     const LEVEL: u64 = S::LEVEL;
-    const OLDEST_LEVEL: u64 = S::OLDEST_LEVEL;
     const LOG_TIME: bool = S::LOG_TIME;
-    const PROGRAM: Option<crate::replica::Program> = S::PROGRAM;
-    const WRITES_EVERY_REPLY: bool = S::WRITES_EVERY_REPLY;
+    const KIND: StateKind<Self> = StateKind::around::<S>(|it| StateKind::fork_of(&it.state).map(Self::new));
 
     fn empty(seed: u128) -> Self {
         Self::new(S::empty(seed))
@@ -105,30 +100,10 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         RecordedRestorer(S::restorer())
     }
 
-    /// Forks the wrapped state. The fork's records are never checked, because commands on a fork are only trial
-    /// runs and do not count as applied.
-    fn fork_state(&self) -> Option<Self> {
-        self.state.fork_state().map(Self::new)
-    }
-
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         self.state.apply(context, command, out);
         self.record_command(context, command, Some(&out[start..]));
-    }
-
-    fn apply_in_pieces(
-        &mut self,
-        context: Context,
-        command: &[u8],
-        is_awaited: bool,
-        out: &mut Vec<u8>,
-    ) -> Answer {
-        let start = out.len();
-        let answer = self.state.apply_in_pieces(context, command, is_awaited, out);
-        let is_whole = is_awaited && matches!(answer, Answer::Appended);
-        self.record_command(context, command, is_whole.then(|| &out[start..]));
-        answer
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
@@ -137,56 +112,60 @@ impl<S: StateMachine> StateMachine for Recorded<S> {
         self.record_query(context, query, &out[start..]);
     }
 
-    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
-        let start = out.len();
-        let shared = self.state.query_or_share(context, query, out);
-        self.record_query(context, query, shared.as_deref().unwrap_or(&out[start..]));
-        shared
-    }
-
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
         self.state.prefetch(commands);
     }
 
     forward! { &
         understands(command: &[u8]) -> bool;
-        tolerates(command: &[u8], version: crate::raft::Version) -> bool;
         next_deadline() -> Option<Millis>;
         work(command: &[u8]) -> u64;
         view() -> S::View;
-        view_to_compare() -> Box<dyn crate::replica::View>;
-        is_slow_to_compare() -> bool;
         digest() -> u128;
-        size() -> StateSize;
-        usage() -> Usage;
-        has_dropped_published() -> bool;
-        is_ready(command: &[u8], is_new: bool) -> bool;
     }
 
     forward! { mut
         correct_unix_time(offset: i64) -> bool;
         raised(level: u64);
-        cluster_raised(cluster: u16, secret: u128);
         expire(context: Context, most: usize);
         take_garbage() -> Option<Box<dyn Any + Send>>;
-        limit_memory(limit: MemoryLimit);
-        evictor() -> Option<&mut dyn Evictor>;
-        keep_published(events: Option<&[u8]>);
-        take_published() -> Vec<pubsub::Message>;
-        limit_published(bytes: usize);
-        keep_invalidated(keeps: bool);
-        take_invalidated(visit: &mut dyn FnMut(Option<Bytes>, bool));
-        keep_changes(keeps: bool);
-        take_changes(visit: &mut dyn FnMut(Option<&[u8]>));
     }
 
-    forward! { static
-        feature_level() -> u64;
-        prolongs(command: &[u8]) -> bool;
-        words(command: &[u8]) -> Vec<Bytes>;
-        is_script(command: &[u8]) -> bool;
-        awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64));
-        feeds(command: &[u8], visit: &mut dyn FnMut(&[u8]));
+    fn prolongs(command: &[u8]) -> bool {
+        S::prolongs(command)
+    }
+
+    fn run_command(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        recipient: Recipient,
+        out: &mut Vec<u8>,
+    ) -> Option<Answer> {
+        let start = out.len();
+        let answer = self.state.run_command(context, command, recipient, out)?;
+        let is_whole = recipient != Recipient::Nobody && matches!(answer, Answer::Appended);
+        self.record_command(context, command, is_whole.then(|| &out[start..]));
+        Some(answer)
+    }
+
+    fn run_query(&self, context: Context, query: &[u8], _: bool, out: &mut Vec<u8>) -> Answer {
+        // The checker needs the whole reply.
+        let start = out.len();
+        let answer = self.state.run_query(context, query, false, out);
+        let shared = if let Answer::Shared(reply) = &answer { Some(&reply[..]) } else { None };
+        self.record_query(context, query, shared.unwrap_or(&out[start..]));
+        answer
+    }
+
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self.state.hooks()
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self.state.hooks_mut()
     }
 }
 

@@ -71,7 +71,7 @@ use super::{Action, Actions, Config, Event, Fault, Node, Phase, Situation};
 use crate::codec::forward::Forwarded;
 use crate::codec::peer::PeerMessage;
 use crate::raft::{DiskId, LogId, Message, NodeId, Role, SnapshotId, SnapshotProgress};
-use crate::replica::{Garbage, Outcome, Refused, Request, StateMachine};
+use crate::replica::{Garbage, Outcome, Refused, Request, StateKind, StateMachine};
 use crate::storage::FileName;
 use crate::time::Now;
 
@@ -170,7 +170,7 @@ fn count_of(world: &mut World, id: u64, job: &str) -> usize {
 impl<S: StateMachine> Node<S> {
     /// Returns a node that has not asked for anything yet.
     pub(in crate::node) fn unstarted(config: Config, now: Now) -> Self {
-        Self::blank(Situation::new(config, now, S::PROGRAM, S::LEVEL))
+        Self::blank(Situation::new(config, now, StateKind::<S>::of_type()), StateKind::of_type())
     }
 
     /// Takes what the rooms have asked of the driver outside a step.

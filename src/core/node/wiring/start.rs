@@ -175,7 +175,7 @@ impl<S: StateMachine> Node<S> {
         }
         let was_intact = self.member.is_some();
         let replica = self.member.take().map(|it| it.replica);
-        let mut next = Self::blank(self.situation.restarted());
+        let mut next = Self::blank(self.situation.restarted(self.kind), self.kind);
         next.startup = self.startup.remains(replica, self.situation.has_database, &mut self.out);
         next.rejoining = self.rejoining.successor(fault, was_intact, &mut lend!(self));
         next.files = self.files.remains();

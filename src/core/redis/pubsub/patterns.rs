@@ -30,8 +30,7 @@ pub fn matches(pattern: &[u8], channel: &[u8], work: &mut u64) -> bool {
 
 /// Returns the first pattern greater than `after` whose literal prefix fits `channel`. The caller still has to
 /// check the rest of the pattern with `matches`.
-#[doc(hidden)]
-pub fn next_candidate<'a, V>(
+pub(crate) fn next_candidate<'a, V>(
     patterns: &'a CowMap<Bytes, V>,
     channel: &[u8],
     after: Option<&Bytes>,

@@ -10,12 +10,11 @@ use super::export::Exported;
 use super::records::{self, Home};
 use super::{Casts, Damaged, Durable, QUERY_LANES, RawReader, StateError};
 use crate::raft::{Entry, Fault, LogIndex};
-use crate::replica::Kind;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::failed_entry::Progress;
 use crate::replica::panics::Panic;
 use crate::replica::visits::PreparedVisit;
-use crate::replica::{Outcome, StateMachine, Supervisor, Tag, View};
+use crate::replica::{Kind, Outcome, StateMachine, Supervisor, Tag, View};
 use crate::time::Millis;
 
 /// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
@@ -269,6 +268,7 @@ impl Replies {
 mod tests {
     use super::*;
     use crate::raft::{DiskId, NodeId};
+    use crate::replica::StateKind;
     use crate::replica::testing::Tape;
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
         for is_broken in [false, true] {
             let casts = Casts::<Tape> { shared: |_| unreachable!(), exclusive: |_| unreachable!() };
             let home = Home { cluster: 1, node: NodeId(1), disk: DiskId(1) };
-            let mut batch = Batch::of_entries(Machine::empty(), casts, home, Vec::new());
+            let mut batch = Batch::of_entries(Machine::empty(StateKind::of_type()), casts, home, Vec::new());
             batch.results.is_broken = is_broken;
             assert_eq!(batch.into_database().is_none(), is_broken);
         }

@@ -3,7 +3,7 @@
 use super::records::{self, Home};
 use super::{Casts, Import, StateError};
 use crate::replica::apply::Machine;
-use crate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
+use crate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateKind, StateMachine};
 
 /// A restorer that holds the database, and passes it the chunks of a snapshot.
 pub(crate) struct Importer<S: StateMachine> {
@@ -27,7 +27,13 @@ impl<S> Imported<S> {
 
 impl<S: StateMachine> Importer<S> {
     pub(super) fn new(state: S, casts: Casts<S>, home: Home) -> Self {
-        Self { state, casts, home, parser: ReplicaRestorer::for_state(true), outcome: None }
+        Self {
+            parser: ReplicaRestorer::for_state(StateKind::of(&state), true),
+            state,
+            casts,
+            home,
+            outcome: None,
+        }
     }
 }
 

@@ -439,7 +439,8 @@ impl<S: StateMachine> Replica<S> {
         self.on_disk.iter_mut().for_each(|it| it.queries_since = None);
         if let Err(error) = rollback {
             // The database is of no further use, and keeps its transaction open until the node ends.
-            let database = mem::replace(&mut self.machine.state, S::empty(0));
+            let empty = (self.kind().empty)(0);
+            let database = mem::replace(&mut self.machine.state, empty);
             self.shelve_database();
             if let Some(on_disk) = &mut self.on_disk {
                 on_disk.place = Place::Outdated(database);

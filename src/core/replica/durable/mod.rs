@@ -65,7 +65,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
-use super::{Context, RestoreError, Restorer};
+use super::erased::Erased;
+use super::{Context, RestoreError, Restorer, StateMachine};
 
 /// An error of a state on disk. The `?` operator converts any error into this type, and so does `"text".into()`.
 pub type StateError = Box<dyn core::error::Error + Send + Sync>;
@@ -252,6 +253,12 @@ impl<S> Clone for Casts<S> {
 }
 
 impl<S> Copy for Casts<S> {}
+
+impl Casts<Erased> {
+    fn erased<D: StateMachine + Durable>() -> Self {
+        Self { shared: |state| state.get::<D>(), exclusive: |state| state.get_mut::<D>() }
+    }
+}
 
 impl<S: Durable> Casts<S> {
     fn new() -> Self {

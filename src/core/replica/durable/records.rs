@@ -19,7 +19,7 @@ use crate::checksum;
 use crate::raft::{DiskId, NodeId};
 use crate::replica::apply::Machine;
 use crate::replica::snapshot::{Clocks, WITH_CATALOG, write_catalog, write_header, write_session};
-use crate::replica::{Catalog, ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
+use crate::replica::{Catalog, ReplicaRestorer, RestoreError, Restored, Restorer, StateKind, StateMachine};
 
 const FORMAT: u32 = 1;
 const POSITION: u64 = 0;
@@ -75,6 +75,7 @@ pub(super) fn all<S>(machine: &mut Machine<S>, home: Home, stored: impl Iterator
 
 /// Parses all `records` of a database. The result has an empty placeholder as its state.
 pub(super) fn read<S: StateMachine>(
+    kind: &'static StateKind<S>,
     mut records: Vec<(u64, Vec<u8>)>,
 ) -> Result<(Home, Restored<S>), RestoreError> {
     records.sort_unstable_by_key(|(key, _)| *key);
@@ -97,7 +98,7 @@ pub(super) fn read<S: StateMachine>(
         node: NodeId(header.try_get_u64_le().map_err(short)?),
         disk: DiskId(header.try_get_u128_le().map_err(short)?),
     };
-    let (mut restorer, mut catalog) = (ReplicaRestorer::<S>::new(), Vec::new());
+    let (mut restorer, mut catalog) = (ReplicaRestorer::of_kind(kind), Vec::new());
     write_catalog(&Catalog::default(), &mut catalog);
     restorer.push(header)?;
     restorer.push(values.next_if(|(key, _)| *key == CATALOG).map_or(&catalog, |(_, value)| value))?;
@@ -105,5 +106,5 @@ pub(super) fn read<S: StateMachine>(
         return Err(RestoreError::Malformed("the number of sessions is wrong"));
     }
     values.try_for_each(|(_, session)| restorer.push(session))?;
-    Ok((home, restorer.finish_with(|_| Ok(S::empty(0)))?))
+    Ok((home, restorer.finish_with(|_| Ok((kind.empty)(0)))?))
 }

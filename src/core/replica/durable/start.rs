@@ -19,10 +19,11 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::records::{self, Home};
-use super::{Casts, Damaged, Durable, OnDisk, QUERY_LANES, RawReader, StateError};
+use super::{Arc, Casts, Damaged, Durable, OnDisk, QUERY_LANES, RawReader, StateError};
 use crate::raft::{ConfigError, LogId, NodeId, Recovered};
 use crate::replica::apply::Machine;
-use crate::replica::{Config, Replica, RestoreError, Restored, StateMachine};
+use crate::replica::erased::Erased;
+use crate::replica::{Config, Replica, RestoreError, Restored, SharedDatabase, StateKind, StateMachine};
 use crate::time::Now;
 
 /// The database that the user has handed to a node, until the replica starts.
@@ -79,13 +80,30 @@ impl<S: StateMachine + Durable> Handed<S> {
     }
 }
 
+impl Handed<Erased> {
+    /// Takes an erased `state` that is a database of the type `D`.
+    pub(crate) fn erased<D: StateMachine + Durable>(state: Erased) -> Self {
+        Self {
+            state,
+            casts: Casts::erased::<D>(),
+            content: Content::New,
+            live_readers: Vec::new(),
+            hand: Self::erased::<D>,
+        }
+    }
+}
+
 impl<S: StateMachine> Handed<S> {
+    pub(crate) fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {
+        (self.casts.shared)(&self.state).shared_database()
+    }
+
     /// Reads the records. This blocks for as long as the database does.
     pub(crate) fn read_records(&mut self) -> Result<(), StateError> {
         let database = (self.casts.shared)(&self.state);
         self.content = match database.records() {
             Ok(records) if records.is_empty() => Content::New,
-            Ok(records) => match records::read(records) {
+            Ok(records) => match records::read(StateKind::of(&self.state), records) {
                 Ok((home, restored)) => Content::Used(home, Box::new(restored)),
                 Err(error) => Content::Unreadable(error),
             },
@@ -242,7 +260,7 @@ impl<S: StateMachine> Replica<S> {
                 on_disk.grown = (all_bytes - recovered.entries.packed_len()) as u64;
                 (Machine::restored(Restored { state, ..*restored }), Some(base))
             }
-            _ => (Machine::empty().with_state(state), None),
+            _ => (Machine::empty(StateKind::of(&state)).with_state(state), None),
         };
         machine.sessions.track_changes();
         let mut replica = Self::with_machine(config, recovered, machine, base, now)?;

@@ -12,7 +12,7 @@ use super::records::{self, Home};
 use super::{Casts, Durable, StateError};
 use crate::raft::{Entry, LogId, Stamp, Version};
 use crate::replica::apply::Machine;
-use crate::replica::{Restored, StateMachine, View};
+use crate::replica::{Restored, StateKind, StateMachine, View};
 
 /// The database of a stopped node, with the position and the sessions that its records hold.
 pub struct Survivor<S> {
@@ -34,7 +34,7 @@ impl<S: StateMachine + Durable> Survivor<S> {
         if stored.is_empty() {
             return Err("the database is new; check its path".into());
         }
-        let (home, restored) = records::read::<S>(stored)
+        let (home, restored) = records::read(StateKind::<S>::of_type(), stored)
             .map_err(|error| format!("the node's records in the database cannot be read: {error}"))?;
         let mut machine = Machine::restored(Restored { state, ..restored });
         machine.sessions.track_changes();

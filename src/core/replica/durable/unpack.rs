@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::NoRestorer;
-use crate::replica::{Context, ReplicaRestorer, RestoreError, Restorer, StateMachine};
+use crate::replica::{Context, ReplicaRestorer, RestoreError, Restorer, StateKind, StateMachine};
 
 /// Parses a replica's snapshot, and skips everything before the export.
 #[derive(Debug)]
@@ -11,7 +11,7 @@ pub(crate) struct Unpacker(ReplicaRestorer<AnyDatabase>);
 
 impl Unpacker {
     pub(crate) fn new() -> Self {
-        Self(ReplicaRestorer::for_state(true))
+        Self(ReplicaRestorer::for_state(StateKind::of_type(), true))
     }
 
     pub(crate) fn push(&mut self, bytes: &[u8], sink: &mut dyn FnMut(&[u8])) -> Result<(), RestoreError> {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use crate::replica::apply::Effect;
 use crate::replica::pending::Waiter;
 use crate::replica::redis::job::{Run, ScriptDone};
-use crate::replica::{Actions, Outcome, Phase, Refused, Replica, StateMachine};
+use crate::replica::{Actions, Outcome, Phase, Refused, Replica, StateKind, StateMachine};
 use crate::time::Micros;
 
 /// The long reads that are running or waiting, in arrival order. Each client has at most one, and its later
@@ -169,7 +169,7 @@ impl<S: StateMachine> Replica<S> {
     fn start_long_reads(&mut self, out: &mut Actions<S>) {
         if let Some(at) = self.queue.long_reads.next(true)
             && let context = self.machine.context_of_query(self.wall)
-            && let Some(fork) = self.machine.state.fork_state()
+            && let Some(fork) = StateKind::fork_of(&self.machine.state)
         {
             let paused_at = self.takes_long_requests().then_some(self.mono);
             let long = &mut self.queue.long_reads.line[at];

@@ -234,11 +234,11 @@ impl<S: StateMachine> Replica<S> {
         // Copy the command. It may wait for a long time, and a slice would keep its whole network frame in
         // memory.
         let (command, mut topics) = (Bytes::copy_from_slice(command), Vec::new());
-        S::awaits(&command, &mut |topic, line| topics.push((Bytes::copy_from_slice(topic), line)));
+        (self.kind().awaits)(&command, &mut |topic, line| topics.push((Bytes::copy_from_slice(topic), line)));
         if self.blocked.is_empty() {
             (self.blocked.term, self.blocked.catalog) = (next.term, self.machine.catalog.changed());
         }
-        self.machine.state.keep_changes(true);
+        self.machine.state.hooks_mut().keep_changes(true);
         self.blocked.is_watching = true;
         let (rank, len, room) = (
             (since, waiter.tag),
@@ -323,7 +323,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline(never)]
     pub(in crate::replica) fn feed_blocked(&mut self, data: &[u8]) {
         if let Some(Envelope::Write(command) | Envelope::Once { command, .. }) = Envelope::decode(data) {
-            S::feeds(command, &mut |topic| self.blocked.writes.change(Some(topic)));
+            (self.kind().feeds)(command, &mut |topic| self.blocked.writes.change(Some(topic)));
         }
     }
 
@@ -376,21 +376,21 @@ impl<S: StateMachine> Replica<S> {
         }
         let command = self.blocked.writes.get(turn.tag)?.request.payload();
         self.done.scripting = self.done.scripting.saturating_add(work_of_try(command));
-        planted!("blocked-command-overlooks-the-log" => return Some(self.machine.state.is_ready(command, turn.line.is_none())));
+        planted!("blocked-command-overlooks-the-log" => return Some(self.machine.state.hooks().is_ready(command, turn.line.is_none())));
         // Without a fork there is no way to check against the uncommitted entries, so let the command run.
         let Some(ahead) = &mut self.scripts.ahead else { return Some(true) };
         // Advance the fork to the time of the new entry, so that a key that will have expired by then does not
         // make the command ready.
         let at = Context::at(next.index - 1, ahead.machine.machine_time(stamp.unix_ms));
         ahead.machine.state.expire(at, 0);
-        Some(ahead.machine.state.is_ready(command, turn.line.is_none()))
+        Some(ahead.machine.state.hooks().is_ready(command, turn.line.is_none()))
     }
 
     /// Schedules a readiness check for the blocked commands whose topics have changed since the last call. Ends
     /// all blocked commands if the catalog has changed.
     fn take_changes(&mut self) {
         let Blocked { writes, readers, .. } = &mut self.blocked;
-        self.machine.state.take_changes(&mut |topic| {
+        self.machine.state.hooks_mut().take_changes(&mut |topic| {
             planted!("change-wakes-nobody" => return);
             writes.change(topic);
             readers.lines.change(topic);
@@ -410,7 +410,7 @@ impl<S: StateMachine> Replica<S> {
         self.take_changes();
         self.serve_readers(out);
         self.blocked.is_watching = !self.blocked.is_empty();
-        self.machine.state.keep_changes(self.blocked.is_watching);
+        self.machine.state.hooks_mut().keep_changes(self.blocked.is_watching);
     }
 }
 

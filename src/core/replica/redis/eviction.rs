@@ -86,7 +86,7 @@ impl<S: StateMachine> Replica<S> {
     /// before the write is applied.
     #[inline(never)]
     pub(in crate::replica) fn foresee(&mut self, request: &Request) {
-        if let Some(evictor) = self.machine.state.evictor().filter(|_| request.is_write()) {
+        if let Some(evictor) = self.machine.state.hooks_mut().evictor().filter(|_| request.is_write()) {
             let growth = match request {
                 Request::Wrapped(data) => match Envelope::decode(&data.0) {
                     Some(Envelope::Write(command) | Envelope::Once { command, .. }) => {
@@ -131,7 +131,9 @@ impl<S: StateMachine> Replica<S> {
         let most =
             self.config.raft.max_entry_bytes.min(self.config.raft.max_uncommitted_bytes / 8).min(space);
         let demand = Demand { index, coming, is_settled, max_len: most.saturating_sub(ENTRY_OVERHEAD) };
-        if let Some((command, bytes)) = self.machine.state.evictor().and_then(|it| it.nominate(demand)) {
+        if let Some((command, bytes)) =
+            self.machine.state.hooks_mut().evictor().and_then(|it| it.nominate(demand))
+        {
             self.evictions.step = (self.evictions.step.0.saturating_sub_unsigned(bytes), true);
             let (proposal, data) =
                 (self.pending.fresh_id(), Envelope::Write(&command).encode(&mut self.entries));
@@ -153,7 +155,7 @@ impl<S: StateMachine> Replica<S> {
             _ => it.unapplied.push_back((end, bytes)),
         }
         it.nominated_by = if has_nominated { end } else { it.nominated_by };
-        if let Some(evictor) = self.machine.state.evictor() {
+        if let Some(evictor) = self.machine.state.hooks_mut().evictor() {
             let known = it.unreported.len();
             evictor.take_reads(&mut it.unreported);
             evictor.note_reads(self.machine.applied.index, it.unreported.get(known..).unwrap_or_default());
@@ -168,7 +170,13 @@ impl<S: StateMachine> Replica<S> {
         self.is_cache()
             && self.evictions.asked_at < self.machine.applied.index
             && self.raft.next_entry().is_some()
-            && self.machine.state.usage().bytes.is_some_and(|used| self.evictions.limit.is_far_below(used))
+            && self
+                .machine
+                .state
+                .hooks()
+                .usage()
+                .bytes
+                .is_some_and(|used| self.evictions.limit.is_far_below(used))
     }
 
     /// Returns the hashes of the keys that were read here and not yet reported to the leader. The caller
@@ -180,7 +188,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Records a follower's report of the keys that it has read, for LRU and LFU eviction.
     pub(crate) fn note_reads(&mut self, reads: &[u32]) {
-        if let Some(evictor) = self.machine.state.evictor() {
+        if let Some(evictor) = self.machine.state.hooks_mut().evictor() {
             evictor.note_reads(self.machine.applied.index, reads.get(..MAX_UNREPORTED).unwrap_or(reads));
         }
     }

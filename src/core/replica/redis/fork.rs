@@ -72,7 +72,7 @@ impl<S: StateMachine> Replica<S> {
             // the node.
             ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
             self.scripts.unread.clear();
-            let evicting = ahead.machine.state.evictor().map_or(0, |it| it.take_work());
+            let evicting = ahead.machine.state.hooks_mut().evictor().map_or(0, |it| it.take_work());
             self.done.scripting = self.done.scripting.saturating_add(evicting);
         }
         if let Some(heavy) = heavy {
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
         if self.scripts.ahead.is_some() || self.is_state_lent() {
             return Walk::Paused;
         }
-        self.machine.state.defragment(pass)
+        self.machine.state.hooks_mut().defragment(pass)
     }
 
     /// Drops the fork, if there is one. A fork that would be slow to free is passed to the driver as garbage

@@ -57,7 +57,7 @@ impl<S: StateMachine> Replica<S> {
         let (reported, most_data) = self.headroom.of_peers?;
         let lowest = self.headroom.recently_used.into_iter().min().unwrap_or(0);
         let by_process = reported.saturating_sub(self.policy.memory_budget.used().saturating_sub(lowest));
-        let by_data = most_data.saturating_sub(self.machine.state.usage().bytes.unwrap_or(0));
+        let by_data = most_data.saturating_sub(self.machine.state.hooks().usage().bytes.unwrap_or(0));
         Some(by_data.max(by_process).min(reported))
     }
 
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
             Request::Wrapped(Wrapped(data)) => matches!(Envelope::decode(data), Some(Envelope::Once { .. })),
             bare => matches!(bare, Request::Once { .. }),
         };
-        let bytes = self.machine.state.weigh_against_headroom(command, is_reply_kept, headroom)?;
+        let bytes = self.machine.state.hooks().weigh_against_headroom(command, is_reply_kept, headroom)?;
         let it = &mut self.headroom;
         if self.machine.applied.index >= it.first {
             (it.first, it.promised) = (next.index, 0);

@@ -1,19 +1,6 @@
 //! The parts of a replica that serve only Redis clients.
 //!
-//! # Further methods of a state machine
-//!
-//! [`StateMachine`](super::StateMachine) has these methods too. Each has a default, and its description is in
-//! `replica/state_machine.rs`. They are part of the stable interface, although the trait's page does not list them.
-//!
-//! | purpose | methods |
-//! | --- | --- |
-//! | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
-//! | statistics and `maxmemory` | `size`, `usage`, `words`, `limit_memory`, `evictor` |
-//! | the memory limit | `weigh`, `limit_scripts` |
-//! | the cluster version | `cluster_raised` |
-//! | scripts | `is_script`, `fork_state` |
-//! | Pub/Sub and client-side caching | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
-//! | blocking commands | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
+//! The state takes part through its [`Hooks`](super::Hooks) and its [`StateKind`](super::StateKind).
 //!
 //! # Files
 //!
@@ -33,7 +20,7 @@ pub(super) mod eviction;
 pub(super) mod fork;
 pub(super) mod headroom;
 pub(super) mod job;
-pub(super) mod memory_limit;
+pub(crate) mod memory_limit;
 pub(super) mod notifications;
 pub(super) mod queries;
 pub(super) mod scripts;

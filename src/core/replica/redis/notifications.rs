@@ -57,8 +57,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Moves the messages of the entry at `index`, which has just been applied, out of the state machine.
     pub(in crate::replica) fn collect_messages(&mut self, index: LogIndex) {
-        let has_gap = self.machine.state.has_dropped_published();
-        let messages = self.machine.state.take_published();
+        let has_gap = self.machine.state.hooks().has_dropped_published();
+        let messages = self.machine.state.hooks_mut().take_published();
         if has_gap || !messages.is_empty() {
             self.notifications.messages.push(Published { index, messages, has_gap });
         }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Replica<S> {
     /// Switches on or off the recording of changed keys for client-side caching. While clients cache values,
     /// call this before every step, because a snapshot may have replaced the state and reset the setting.
     pub(crate) fn keep_invalidated(&mut self, keeps: bool) {
-        self.machine.state.keep_invalidated(keeps);
+        self.machine.state.hooks_mut().keep_invalidated(keeps);
         self.notifications.invalidated = keeps.then(Vec::new);
     }
 

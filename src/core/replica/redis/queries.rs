@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::replica::pending::Waiter;
-use crate::replica::{Replica, StateMachine};
+use crate::replica::{Replica, StateKind, StateMachine};
 
 impl<S: StateMachine> Replica<S> {
     /// Runs a read-only script, or handles a request to kill a long script.
@@ -26,7 +26,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         let (context, mut fork) =
-            (self.machine.context_of_query(self.wall), self.machine.state.fork_state()?);
+            (self.machine.context_of_query(self.wall), StateKind::fork_of(&self.machine.state)?);
         let ran = runner.run(&mut fork, context, &scripts.audience, script, self.replies.space());
         self.done.reading_scripts = self.done.reading_scripts.saturating_add(ran.work);
         self.done.reading.add(ran.work);

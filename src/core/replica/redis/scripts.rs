@@ -136,7 +136,7 @@ use crate::redis::pubsub::Audience;
 use crate::replica::apply::Numbered;
 use crate::replica::pending::Waiter;
 use crate::replica::queue::long_write::Stage;
-use crate::replica::{Actions, Context, Replica, StateMachine};
+use crate::replica::{Actions, Context, Replica, StateKind, StateMachine};
 
 /// An interpreter for the [scripts](super) of a state machine. A runner need not be
 /// deterministic, because only a script's effects are replicated.
@@ -251,9 +251,9 @@ impl<S: StateMachine> Replica<S> {
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
         let (mut is_long, mut run) = (false, None);
         ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
-            fork.limit_scripts(headroom);
+            fork.hooks_mut().limit_scripts(headroom);
             if turns.is_long(waiter)
-                && let Some(own) = fork.fork_state()
+                && let Some(own) = StateKind::fork_of(fork)
             {
                 run = Some(Run::start((own, context), audience, script, actions));
             } else {

@@ -13,12 +13,13 @@ use crate::replica::envelope::take_u64;
 use crate::replica::parts::Parts;
 use crate::replica::session::{KeptReply, Limits, Session, Sessions};
 use crate::replica::unix_time::UnixTime;
-use crate::replica::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine};
+use crate::replica::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateKind, StateMachine};
 use crate::time::Millis;
 
 /// Rebuilds a replica's state from the bytes that a [`ReplicaView`](super::ReplicaView) has written. The bytes may arrive in chunks
 /// of any length.
 pub struct ReplicaRestorer<S: StateMachine> {
+    kind: &'static StateKind<S>,
     stage: Stage,
     /// The bytes received so far of a header, catalog or session that is split across chunks.
     partial: Vec<u8>,
@@ -96,7 +97,7 @@ impl<S: StateMachine> Restored<S> {
             unix_ms: self.unix.at(self.stamp.unix_ms),
             version: self.version,
             digest: self.state.digest().wrapping_add(self.catalog.digest()),
-            keys: self.state.size().keys,
+            keys: self.state.hooks().size().keys,
             sessions: self.sessions.len(),
             catalog: self.catalog.clone(),
         }
@@ -117,7 +118,12 @@ impl<S: StateMachine> Restored<S> {
 impl<S: StateMachine> ReplicaRestorer<S> {
     /// Creates a restorer that has not received any bytes yet.
     pub fn new() -> Self {
+        Self::of_kind(StateKind::of_type())
+    }
+
+    pub(crate) fn of_kind(kind: &'static StateKind<S>) -> Self {
         Self {
+            kind,
             stage: Stage::Header,
             partial: Vec::new(),
             applied: LogId::ZERO,
@@ -128,15 +134,15 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             parts: None,
             sessions: Sessions::default(),
             last_session: 0,
-            state: S::restorer(),
+            state: (kind.restorer)(),
             chunks: None,
         }
     }
 
     /// Creates a restorer for a state in memory or on disk. For a state on disk, the restorer only checks the
     /// form of the exported database, and its result has an empty placeholder as the state.
-    pub(crate) fn for_state(is_on_disk: bool) -> Self {
-        Self { chunks: is_on_disk.then(Chunks::default), ..Self::new() }
+    pub(crate) fn for_state(kind: &'static StateKind<S>, is_on_disk: bool) -> Self {
+        Self { chunks: is_on_disk.then(Chunks::default), ..Self::of_kind(kind) }
     }
 
     /// Moves bytes from the front of `chunk` to `partial` until `partial` has `len` bytes. Returns whether it
@@ -191,7 +197,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         if form >= RAISED {
             let cluster = fields.u32()?;
             self.version = Version::new(u16::try_from(cluster).unwrap_or(u16::MAX), fields.u64()?);
-            if !Version::new(CLUSTER_VERSION, S::feature_level()).covers(&self.version) {
+            if !Version::new(CLUSTER_VERSION, (self.kind.level)()).covers(&self.version) {
                 return Err(RestoreError::Version(cluster));
             }
         }
@@ -345,7 +351,10 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
 
     fn finish(self) -> Result<Restored<S>, RestoreError> {
         match self.chunks {
-            Some(_) => self.finish_with(|_| Ok(S::empty(0))),
+            Some(_) => {
+                let empty = self.kind.empty;
+                self.finish_with(|_| Ok(empty(0)))
+            }
             None => self.finish_with(Restorer::finish),
         }
     }

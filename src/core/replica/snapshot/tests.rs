@@ -1,12 +1,12 @@
 //! Tests of the snapshot format: round trips, and damaged or inconsistent bytes.
 
-use super::super::apply::Machine;
-use super::super::testing::Tape;
 use super::restore::read_session;
 use super::*;
 use crate::raft::{CLUSTER_VERSION, Entry, EntryKind};
+use crate::replica::apply::Machine;
 use crate::replica::session::{KeptReply, Limits};
-use crate::replica::{MAX_NONCE, RestoreError, Restorer};
+use crate::replica::testing::Tape;
+use crate::replica::{MAX_NONCE, RestoreError, Restorer, StateKind};
 use crate::rng::Rng;
 
 const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
@@ -28,7 +28,7 @@ fn machine() -> Machine<Tape> {
         once(3, 9, 9, b"c"),
         Envelope::CloseSession { session: 4 },
     ];
-    let mut machine = Machine::empty();
+    let mut machine = Machine::empty(StateKind::of_type());
     for (n, envelope) in script.iter().enumerate() {
         let n = n as u64;
         let entry = Entry {
@@ -178,7 +178,7 @@ fn restored_sessions_expire_at_the_same_time_as_the_originals() {
 fn snapshot_has_the_oldest_format_that_holds_its_cluster_version() {
     for (cluster, form, header) in [(1, 1, 44), (2, 2, 56), (3, 3, 80), (4, 4, 84), (CLUSTER_VERSION, 4, 84)]
     {
-        let mut machine = Machine::<Tape>::empty();
+        let mut machine = Machine::<Tape>::empty(StateKind::of_type());
         machine.version = Version::new(cluster, 0);
         let bytes = written(&machine, 100);
         assert_eq!((bytes[0], bytes.len()), (form, header + size_of::<u128>()));

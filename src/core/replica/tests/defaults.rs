@@ -6,7 +6,7 @@ use crate::raft::Version;
 use crate::redis::pubsub::Audience;
 use crate::replica::apply::Machine;
 use crate::replica::redis::Ran;
-use crate::replica::{Context, NoRestorer, Runner, StateError, StateMachine, View};
+use crate::replica::{Context, NoRestorer, Runner, StateError, StateKind, StateMachine, View};
 
 /// A state machine and a runner with only the required methods. As a view, it fails at once.
 struct Bare;
@@ -50,14 +50,22 @@ impl Runner<Self> for Bare {
 
 #[test]
 fn state_by_default_knows_every_command_and_accepts_every_offset() {
-    assert!(Bare.understands(b"a") && !Bare.tolerates(b"a", Version::FIRST));
+    assert!(Bare.understands(b"a") && !Bare.hooks().tolerates(b"a", Version::FIRST));
     assert!(Bare.correct_unix_time(-1) && Bare::prolongs(b"a"));
 }
 
 #[test]
 fn state_by_default_has_no_timers_forks_scripts_or_waiters() {
-    assert!(Bare.next_deadline().is_none() && Bare.fork_state().is_none() && Bare.evictor().is_none());
-    assert!(!Bare::is_script(b"a") && Bare.is_ready(b"a", true) && !Bare.has_dropped_published());
+    assert!(
+        Bare.next_deadline().is_none()
+            && StateKind::fork_of(&Bare).is_none()
+            && Bare.hooks_mut().evictor().is_none()
+    );
+    assert!(
+        !(Bare::KIND.is_script)(b"a")
+            && Bare.hooks().is_ready(b"a", true)
+            && !Bare.hooks().has_dropped_published()
+    );
     assert_eq!(Bare.view().fingerprint(), None);
 }
 
@@ -70,5 +78,8 @@ fn runner_by_default_finishes_every_script_on_the_state_within_its_step() {
 
 #[test]
 fn view_of_a_replica_reports_the_error_of_the_view_of_its_state() {
-    assert_eq!(Machine::<Bare>::empty().view().take_error().unwrap().to_string(), "it has failed");
+    assert_eq!(
+        Machine::<Bare>::empty(StateKind::of_type()).view().take_error().unwrap().to_string(),
+        "it has failed"
+    );
 }

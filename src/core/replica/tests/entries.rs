@@ -19,11 +19,11 @@ use crate::replica::reply_hashes::is_compared;
 use crate::replica::testing::Tape;
 use crate::replica::{
     Action, Catalog, Config, Event, Fingerprint, MAX_NONCE, Origin, Outcome, Owner, Range, Recheck, Refused,
-    Replay, Replayed, Request, Results, SessionError, Signed, StateMachine, member_nonce,
+    Replay, Replayed, Request, Results, SessionError, Signed, StateKind, StateMachine, member_nonce,
 };
 
 fn machine(cluster: u16) -> Machine<Shelf> {
-    let mut machine = Machine::empty();
+    let mut machine = Machine::empty(StateKind::of_type());
     machine.version = Version::new(cluster, 0);
     machine
 }
@@ -281,7 +281,7 @@ fn budget_of_the_sessions_follows_maxmemory() {
 #[test]
 fn tick_expires_more_items_than_a_command_does() {
     for (envelope, expired) in [(Envelope::Write(b"a"), EXPIRED_BY_ENTRY), (Envelope::Tick, 20)] {
-        let mut machine = Machine::<Tape>::empty();
+        let mut machine = Machine::<Tape>::empty(StateKind::of_type());
         for index in 1..=20 {
             machine.apply(&entry(1, index, format!("alarm {index}").as_bytes()), &mut Vec::new()).unwrap();
         }
@@ -441,7 +441,10 @@ fn replay_repeats_the_hashes_that_a_running_program_has_taken_of_its_replies() {
     replayed.apply(&node.raft.entries(1, 4).cloned().collect()).unwrap();
     assert!(replayed.recheck.has_passed());
     assert!(replayed.replay.machine.state.take_garbage().is_none(), "a replay frees its garbage at once");
-    assert_eq!(Vec::from_iter(node.raft.entries(2, 3).map(is_compared::<Shelf>)), [false, true]);
+    assert_eq!(
+        Vec::from_iter(node.raft.entries(2, 3).map(|it| is_compared(&Shelf::KIND, it))),
+        [false, true]
+    );
 }
 
 #[test]

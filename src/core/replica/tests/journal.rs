@@ -5,7 +5,7 @@ use super::seams::entry;
 use super::solo::Solo;
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::testing::Tape;
-use crate::replica::{Context, Journaled, Replay};
+use crate::replica::{Context, Journaled, Replay, StateKind};
 
 pub(super) fn changed_at(node: &mut Solo) -> Vec<u64> {
     node.take_journal().iter().flatten().map(Journaled::index).collect()
@@ -37,7 +37,7 @@ fn journal_that_begins_during_a_task_has_the_first_entry_after_that_task() {
 /// `Tape` streams the reply to `long` only if somebody waits for it.
 #[test]
 fn state_is_told_that_a_watcher_awaits_every_reply() {
-    let mut machine = Machine::<Tape>::empty();
+    let mut machine = Machine::<Tape>::empty(StateKind::of_type());
     machine.journal = Some(Vec::new());
     assert!(matches!(machine.apply(&entry(1, 1, b"long"), &mut Vec::new()), Ok(Effect::Pieces(_))));
 }

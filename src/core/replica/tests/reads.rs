@@ -6,6 +6,7 @@ use super::solo::{START, Solo, TIMEOUT, local, refused};
 use super::tasks::MILLISECOND;
 use crate::raft::{self, Message, NodeId, Version};
 use crate::replica::pending::{Pending, Waiter};
+use crate::replica::state_machine::StateMachine;
 use crate::replica::{Actions, Config, Event, Kind, Outcome, Refused, Request};
 
 #[test]
@@ -215,7 +216,7 @@ fn shared_reply_replaces_what_its_query_has_written_and_counts_against_the_limit
 fn measured_time_of_queries_counts_against_the_budget_and_delays_the_other_reads() {
     let mut node = Solo::<Shelf>::follower(config(1));
     node.supervise(MILLISECOND);
-    node.note_cost(Kind::of_query::<Shelf>(b"a"), 0);
+    node.note_cost(Kind::of_query(&Shelf::KIND, b"a"), 0);
     node.send_all([(); 3].map(|()| (1, local("a"))));
     assert_eq!((node.ends().len(), node.busy_reading_until(node.now)), (2, node.now));
 }

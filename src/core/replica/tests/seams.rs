@@ -15,7 +15,7 @@ use crate::replica::envelope::Envelope;
 use crate::replica::pending::Waiter;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Actions, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Restorer,
+    Action, Actions, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Restorer, StateKind,
     StateMachine, Tag, View,
 };
 use crate::time::Now;
@@ -69,7 +69,7 @@ pub(super) fn ends(actions: Vec<Action<Tape>>) -> Vec<(Tag, Outcome)> {
 /// Returns the metadata and the restored state of a snapshot at term 3 and index 7, whose `Tape` has one item.
 pub(super) fn snapshot() -> (SnapshotMeta, crate::replica::Restored<Tape>) {
     let last = LogId::new(3, 7);
-    let mut machine = Machine::<Tape>::empty();
+    let mut machine = Machine::<Tape>::empty(StateKind::of_type());
     machine.applied = LogId::new(3, 6);
     machine.apply(&entry(3, 7, b"s"), &mut Vec::new()).expect("no gap");
     let (mut view, mut bytes) = (machine.view(), Vec::new());

@@ -6,7 +6,8 @@ use core::cell::RefCell;
 use super::cluster::config;
 use super::shelf::{HEAVY, Shelf};
 use super::solo::{Solo, file};
-use crate::replica::{Context, Eviction, Gate};
+use crate::internal::Eviction;
+use crate::replica::{Context, Gate};
 
 thread_local! {
     static CALLS: RefCell<Vec<String>> = RefCell::default();

@@ -5,12 +5,13 @@ use core::mem;
 
 use bytes::Bytes;
 
+use crate::internal::{Hooks, StateKind};
 use crate::raft::{LogIndex, Version};
 use crate::redis::pubsub::{Message, Scope, Topic};
 use crate::replica::redis::Demand;
 use crate::replica::{
-    Context, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError, StateMachine, Usage,
-    View, Whole,
+    Answer, Context, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError,
+    StateMachine, Usage, View, Whole,
 };
 
 /// The estimated work of a command or query that begins with `heavy`.
@@ -103,16 +104,23 @@ impl StateMachine for Shelf {
     type Restorer = Whole<Self>;
 
     const LOG_TIME: bool = true;
-    const WRITES_EVERY_REPLY: bool = true;
-    const PROGRAM: Option<Program> = Some(Program {
-        check_state: |_| Ok(()),
-        outline: Outline::default,
-        check: |_, _| Err("it is alien".into()),
-        demands: |_, _| Ok(Demands::default()),
-        name: |name| Some(name),
-        reply_to_panic: crate::replica::write_panic,
-        skeleton: |_| None,
-    });
+    const KIND: StateKind<Self> = StateKind {
+        writes_every_reply: true,
+        program: Some(Program {
+            check_state: |_| Ok(()),
+            outline: Outline::default,
+            check: |_, _| Err("it is alien".into()),
+            demands: |_, _| Ok(Demands::default()),
+            name: |name| Some(name),
+            reply_to_panic: crate::replica::write_panic,
+            skeleton: |_| None,
+        }),
+        is_script: Self::is_script,
+        awaits: Self::awaits,
+        feeds: Self::feeds,
+        fork: Self::fork_state,
+        ..StateKind::PLAIN
+    };
 
     fn empty(_: u128) -> Self {
         Self::default()
@@ -120,10 +128,6 @@ impl StateMachine for Shelf {
 
     fn understands(&self, command: &[u8]) -> bool {
         !matches!(command, b"alien" | b"old")
-    }
-
-    fn tolerates(&self, command: &[u8], _: Version) -> bool {
-        command == b"old"
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -155,15 +159,6 @@ impl StateMachine for Shelf {
         command != b"push"
     }
 
-    fn limit_memory(&mut self, limit: MemoryLimit) {
-        self.limit = limit;
-    }
-
-    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
-        self.query(context, query, out);
-        (query == b"shared").then(|| "shared".into())
-    }
-
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         match query {
             b"time" => out.extend(context.now_ms.to_string().bytes()),
@@ -176,16 +171,8 @@ impl StateMachine for Shelf {
         if command.starts_with(b"heavy") { HEAVY } else { 0 }
     }
 
-    fn weigh_against_headroom(&self, command: &[u8], _: bool, headroom: u64) -> Result<u64, Bytes> {
-        Ok(if command == b"pop big" { headroom } else { 0 })
-    }
-
     fn view(&self) -> Vec<u8> {
         vec![self.items]
-    }
-
-    fn view_to_compare(&self) -> Box<dyn View> {
-        Box::new(Fingerprint::of_content(self.items.into(), 0))
     }
 
     fn restorer() -> Whole<Self> {
@@ -196,40 +183,78 @@ impl StateMachine for Shelf {
         if self.shed.is_empty() { None } else { Some(Box::new(mem::take(&mut self.shed))) }
     }
 
-    fn usage(&self) -> Usage {
-        self.usage
-    }
-
-    fn evictor(&mut self) -> Option<&mut dyn Evictor> {
-        Some(&mut self.cache)
-    }
-
-    fn cluster_raised(&mut self, cluster: u16, _: u128) {
-        self.raises.push(cluster);
-    }
-
     fn correct_unix_time(&mut self, offset: i64) -> bool {
         self.offsets.push(offset);
         true
     }
 
-    fn keep_invalidated(&mut self, keeps: bool) {
-        self.keeps_invalidated = keeps;
+    fn run_query(&self, context: Context, query: &[u8], _: bool, out: &mut Vec<u8>) -> Answer {
+        self.query_or_share(context, query, out).into()
     }
 
-    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
-        if self.keeps_invalidated {
-            visit(Some("written".into()), true);
-            visit(Some("expired".into()), false);
-        }
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl Shelf {
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        self.query(context, query, out);
+        (query == b"shared").then(|| "shared".into())
     }
 
     fn is_script(command: &[u8]) -> bool {
         command.ends_with(b"script")
     }
 
+    fn awaits(_: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        visit(b"shelf", 0);
+    }
+
+    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        if command == b"push" {
+            visit(b"shelf");
+        }
+    }
+
     fn fork_state(&self) -> Option<Self> {
         (!self.cannot_fork).then(|| self.clone())
+    }
+}
+
+impl Hooks for Shelf {
+    fn tolerates(&self, command: &[u8], _: Version) -> bool {
+        command == b"old"
+    }
+
+    fn cluster_raised(&mut self, cluster: u16, _: u128) {
+        self.raises.push(cluster);
+    }
+
+    fn view_to_compare(&self) -> Option<Box<dyn View>> {
+        Some(Box::new(Fingerprint::of_content(self.items.into(), 0)))
+    }
+
+    fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.limit = limit;
+    }
+
+    fn weigh_against_headroom(&self, command: &[u8], _: bool, headroom: u64) -> Result<u64, Bytes> {
+        Ok(if command == b"pop big" { headroom } else { 0 })
+    }
+
+    fn evictor(&mut self) -> Option<&mut dyn Evictor> {
+        Some(&mut self.cache)
     }
 
     fn keep_published(&mut self, events: Option<&[u8]>) {
@@ -249,12 +274,19 @@ impl StateMachine for Shelf {
         self.has_dropped
     }
 
-    fn is_ready(&self, _: &[u8], _: bool) -> bool {
-        self.items > 0
+    fn keep_invalidated(&mut self, keeps: bool) {
+        self.keeps_invalidated = keeps;
     }
 
-    fn awaits(_: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
-        visit(b"shelf", 0);
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        if self.keeps_invalidated {
+            visit(Some("written".into()), true);
+            visit(Some("expired".into()), false);
+        }
+    }
+
+    fn is_ready(&self, _: &[u8], _: bool) -> bool {
+        self.items > 0
     }
 
     fn keep_changes(&mut self, keeps: bool) {
@@ -264,12 +296,6 @@ impl StateMachine for Shelf {
     fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
         if mem::take(&mut self.has_changed) {
             visit(Some(b"shelf"));
-        }
-    }
-
-    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
-        if command == b"push" {
-            visit(b"shelf");
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::replica::envelope::Envelope;
 use crate::replica::testing::Tape;
 use crate::replica::{
     Action, Actions, Amendment, Config, Event, Garbage, Outcome, Refused, Replica, ReplicaRestorer, Request,
-    Restored, Restorer, StateMachine, Tag, Task, View,
+    Restored, Restorer, StateKind, StateMachine, Tag, Task, View,
 };
 use crate::time::{Micros, Now};
 
@@ -80,7 +80,7 @@ pub(super) fn file((point, mut view): (SnapshotPoint, impl View)) -> File {
 }
 
 pub(super) fn restore<S: StateMachine>((_, data): &File, is_on_disk: bool) -> Restored<S> {
-    let mut restorer = ReplicaRestorer::for_state(is_on_disk);
+    let mut restorer = ReplicaRestorer::for_state(StateKind::of_type(), is_on_disk);
     restorer.push(data).unwrap();
     restorer.finish().unwrap()
 }

@@ -10,6 +10,7 @@ use super::shelf::{HEAVY, Shelf};
 use super::solo::{Solo, TIMEOUT, local, refused};
 use crate::raft::{self, Entry, EntryKind, NodeId, Role, RoleChange};
 use crate::replica::envelope::Envelope;
+use crate::replica::state_machine::StateMachine;
 use crate::replica::{
     Action, Actions, Config, Event, Fingerprint, Kind, Origin, Refused, Request, Signed, Supervisor,
 };
@@ -263,7 +264,7 @@ fn only_a_command_entry_is_heavy() {
 fn kind_that_has_been_slow_in_a_step_runs_as_a_task_the_next_time() {
     let mut node = Solo::<Shelf>::follower(config(1));
     node.supervise(Supervisor::UNGUARDED.stopwatch(|| NANOS.replace(NANOS.get() + 20_000_000)));
-    node.note_cost(Kind::of_query::<Shelf>(b"a"), 0);
+    node.note_cost(Kind::of_query(&Shelf::KIND, b"a"), 0);
     for is_task in [false, true] {
         node.send(local("a"));
         assert_eq!(node.task().is_some(), is_task);

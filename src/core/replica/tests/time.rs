@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use crate::raft::{Entry, EntryKind, Fault, LogId, Stamp, Version};
 use crate::replica::apply::Machine;
 use crate::replica::envelope::Envelope;
-use crate::replica::{Context, ReplicaRestorer, RestoreError, Restorer, StateMachine, View, Whole};
+use crate::replica::{
+    Context, ReplicaRestorer, RestoreError, Restorer, StateKind, StateMachine, View, Whole,
+};
 use crate::time::Millis;
 
 /// A state machine that replies with the time that the replica has passed to it. `LOG` selects log time
@@ -85,7 +87,7 @@ fn push<const LOG: bool>(
 }
 
 fn raised<const LOG: bool>() -> Machine<Watch<LOG>> {
-    let mut machine = Machine::empty();
+    let mut machine = Machine::empty(StateKind::of_type());
     push(&mut machine, 1_000, EntryKind::Version, Version::new(3, 0).to_cbor().into()).unwrap();
     machine
 }
@@ -152,7 +154,7 @@ fn node_halts_on_a_clock_correction_that_it_cannot_decode() {
 
 #[test]
 fn query_never_gets_a_current_time_before_that_of_the_last_entry() {
-    let mut machine = Machine::<Watch<false>>::empty();
+    let mut machine = Machine::<Watch<false>>::empty(StateKind::of_type());
     machine.stamp.unix_ms = 500;
     for (wall, now_ms) in [(499, 500), (501, 501)] {
         let context = machine.context_of_query(wall);
@@ -162,7 +164,7 @@ fn query_never_gets_a_current_time_before_that_of_the_last_entry() {
 
 #[test]
 fn state_in_unix_time_is_never_asked_about_an_offset() {
-    let mut machine = Machine::<Watch<false>>::empty();
+    let mut machine = Machine::<Watch<false>>::empty(StateKind::of_type());
     machine.state.offset = 7;
     push(&mut machine, 1_000, EntryKind::Version, Version::new(3, 0).to_cbor().into()).unwrap();
     for offset in [-13, 500] {
@@ -174,7 +176,7 @@ fn state_in_unix_time_is_never_asked_about_an_offset() {
 
 #[test]
 fn read_gets_a_time_after_the_last_entry_only_from_cluster_version_3_on_and_never_an_earlier_time() {
-    for (mut machine, later) in [(Machine::empty(), 2_000), (raised::<true>(), 3_000)] {
+    for (mut machine, later) in [(Machine::empty(StateKind::of_type()), 2_000), (raised::<true>(), 3_000)] {
         write(&mut machine, 2_000);
         for (time, expected) in [(1_500, 2_000), (3_000, later)] {
             machine.see_time(time);

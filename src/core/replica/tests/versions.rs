@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use crate::raft::{CLUSTER_VERSION, Entry, EntryKind, Fault, LogId, Stamp, Version};
 use crate::replica::apply::{Effect, Machine};
 use crate::replica::envelope::Envelope;
-use crate::replica::{Context, Outcome, ReplicaRestorer, RestoreError, Restorer, StateMachine, View, Whole};
+use crate::replica::{
+    Context, Outcome, ReplicaRestorer, RestoreError, Restorer, StateKind, StateMachine, View, Whole,
+};
 
 /// A state machine that replies to every command with its current feature level.
 #[derive(Debug, Default)]
@@ -73,7 +75,7 @@ fn write(machine: &mut Machine<Learner>) -> Vec<u8> {
 
 #[test]
 fn feature_level_changes_at_the_upgrade_entry_and_survives_a_snapshot() {
-    let mut machine = Machine::<Learner>::empty();
+    let mut machine = Machine::<Learner>::empty(StateKind::of_type());
     assert_eq!(write(&mut machine), b"0");
     let second = Version::new(2, 2);
     assert_eq!(raise(&mut machine, second), Ok(Effect::Outcome(Outcome::Raised(second))));
@@ -96,7 +98,7 @@ fn feature_level_changes_at_the_upgrade_entry_and_survives_a_snapshot() {
 #[test]
 fn unknown_log_entry_is_an_error_only_after_cluster_version_1() {
     let unknown = || Bytes::from_static(b"\xeenew");
-    let mut machine = Machine::<Learner>::empty();
+    let mut machine = Machine::<Learner>::empty(StateKind::of_type());
     assert_eq!(push(&mut machine, EntryKind::Command, unknown()), Ok((Effect::Nothing, Vec::new())));
     raise(&mut machine, Version::new(2, 0)).unwrap();
     assert_eq!(push(&mut machine, EntryKind::Command, unknown()), Err(Fault::Outdated { version: None }));

@@ -146,13 +146,11 @@ impl Disk {
     }
 
     /// Returns whether the disk's capacity is limited.
-    #[doc(hidden)]
     pub fn is_bounded(&self) -> bool {
         self.capacity.is_some()
     }
 
     /// Returns the number of free bytes, or `None` if the capacity is not limited.
-    #[doc(hidden)]
     pub fn free(&self) -> Option<u64> {
         self.capacity.map(|it| it.saturating_sub(self.used()))
     }
@@ -226,7 +224,6 @@ impl Disk {
 
     /// Returns whether the disk holds a file with this name and these bytes, either in the data directory or
     /// in a folder for damaged files.
-    #[doc(hidden)]
     pub fn keeps(&self, file: FileName, bytes: &[u8]) -> bool {
         self.read(file) == Some(bytes)
             || self.aside.iter().any(|(_, name, kept)| *name == file && kept == bytes)

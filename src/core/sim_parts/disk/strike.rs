@@ -47,13 +47,11 @@ impl Disk {
     }
 
     /// Makes every read of `file` fail, as on a bad sector. Neither a new name nor new contents cure the file.
-    #[doc(hidden)]
     pub fn make_unreadable(&mut self, file: FileName) {
         self.unreadable.extend(self.names.find(file));
     }
 
     /// Returns whether `file` has been [made unreadable](Self::make_unreadable), under this or another name.
-    #[doc(hidden)]
     pub fn is_unreadable(&self, file: FileName) -> bool {
         !self.unreadable.is_empty() && self.names.find(file).is_some_and(|it| self.unreadable.contains(&it))
     }
@@ -182,7 +180,6 @@ impl Disk {
     }
 
     /// Overwrites stored data, without a write of the node.
-    #[doc(hidden)]
     pub fn spoil(&mut self, file: FileName, offset: u64, bytes: &[u8]) {
         if let Ok(contents) = self.contents(file) {
             contents.spoil(offset as usize, bytes);

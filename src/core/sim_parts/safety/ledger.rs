@@ -32,7 +32,6 @@ pub struct Committed {
     /// The simulated time at which a node first reported the entry as committed.
     pub at: Micros,
     /// The new cluster version, if this is an upgrade entry.
-    #[doc(hidden)]
     pub raises_to: Option<Version>,
     chain: Chain,
 }

@@ -90,7 +90,6 @@ pub struct Directory {
 
 impl Directory {
     /// Makes the history start from a database that has applied the entries up to `last`, in place of any snapshot.
-    #[doc(hidden)]
     pub fn start_from_database(&mut self, last: LogId) {
         self.ancestry.commit(last);
         self.damage.retain(|it| it.what != IN_DATABASE);

@@ -1,6 +1,6 @@
 //! Databases with a shared side, as `quorate-sqlite` has one: they find their own damage, and are read beside a batch.
 
-use quorate_core::sim_parts::journal::{BadPage, Readers, Style};
+use quorate_core::internal::sim_parts::journal::{BadPage, Readers, Style};
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, offer};

@@ -1,7 +1,7 @@
 //! The faults that random runs inject, and their end.
 
-use quorate_core::sim_parts::disk::DiskFault;
-use quorate_core::sim_parts::journal::Trap;
+use quorate_core::internal::sim_parts::disk::DiskFault;
+use quorate_core::internal::sim_parts::journal::Trap;
 use quorate_core::storage::DiskOp;
 
 use crate::world::{Input, World};

@@ -4,7 +4,8 @@
 use std::sync::mpsc::{Receiver, channel};
 
 use quorate_core::clerk::{Call, CallError};
-use quorate_core::node::embedded::{Cursor, Feed, Freshness};
+use quorate_core::internal::{Cursor, Feed};
+use quorate_core::node::embedded::Freshness;
 use quorate_core::replica::{Journaled, Outcome, Refused, Request};
 use quorate_core::typed::{decode, encode_checked};
 

@@ -73,8 +73,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::contradiction::Contradiction;
 use super::history::{HistoryOf, OpId};
 use super::model::Model;
+use crate::internal::{EXPIRED_BY_ENTRY, EXPIRED_BY_TICK};
 use crate::raft::{LogIndex, Stamp};
-use crate::replica::{Context, EXPIRED_BY_ENTRY, EXPIRED_BY_TICK, Request};
+use crate::replica::{Context, Request};
 use crate::time::{Micros, Millis};
 
 /// A committed log entry of any kind, as input to the replay check.

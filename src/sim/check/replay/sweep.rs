@@ -7,8 +7,9 @@ use super::super::model::Model;
 use super::sessions::{SessionLimits, Sessions};
 use super::writes::{Print, Writes, identity, print};
 use super::{Committed, Replayed, Times};
+use crate::internal::UnixTime;
 use crate::raft::LogIndex;
-use crate::replica::{Context, Request, SessionId, UnixTime};
+use crate::replica::{Context, Request, SessionId};
 use crate::time::Millis;
 
 /// The role of an operation in the replay.

@@ -157,7 +157,7 @@ impl Access {
             .into_iter()
             .filter(|(name, rules)| name != DEFAULT || Some(rules) != built_in.as_ref());
         let parts = users.flat_map(|(name, rules)| [record_of(&name), rules]);
-        let digest = parts.fold(0, |sum, bytes| crate::checksum::wide(&bytes, sum) as u64);
+        let digest = parts.fold(0, |sum, bytes| crate::internal::checksum::wide(&bytes, sum) as u64);
         self.digest.set(Some((self.generation(), digest)));
         digest
     }

@@ -11,7 +11,7 @@ use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use crate::command::{Categories, CommandInfo, Flag, KeyAccess, Permissions};
 use crate::gateway::process::{SWITCH_MASTER, is_sentinel_channel};
 use crate::gateway::table::Commands;
-use crate::redis::glob;
+use crate::internal::glob;
 use crate::redis::pubsub::{Scope, Topic};
 use crate::redis::resp::write;
 

@@ -58,7 +58,7 @@ use crate::time::Micros;
 ///
 /// # Stopping without errors for clients
 ///
-/// 1. Step the node's `Drain`, and wait while `Node::is_handing_over`.
+/// 1. Step the node's `Drain`, and wait while [`Node::is_handing_over`](crate::node::Node::is_handing_over).
 /// 2. Close the listeners, set [`draining`](Self::draining), and wake all connections.
 /// 3. Wake all connections again when [`cut_off`](Self::cut_off) begins.
 /// 4. Step `Kill` on the connections that are still open when the driver will wait no longer.

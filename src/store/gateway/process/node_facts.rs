@@ -2,8 +2,9 @@
 //! without access to the node.
 
 use super::{Process, masters};
+use crate::internal::Tracked;
 use crate::kv::CommandLimits;
-use crate::node::{Node, Tracked};
+use crate::node::Node;
 use crate::replica::StateMachine;
 
 /// The facts about the node that are not public fields of [`Process`].
@@ -41,7 +42,7 @@ impl Process {
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) =
             (node.version(), node.can_do(), node.gauges().looks_full());
-        self.oldest_level = S::OLDEST_LEVEL;
+        self.oldest_level = S::KIND.oldest_level;
         (self.topic_bytes, self.node.tracked) = (node.gauges().topic_bytes(), node.gauges().tracked());
         (self.node.subscribers, self.node.awaited_keys) =
             (node.gauges().subscribed_connections(), node.gauges().awaited_topics());

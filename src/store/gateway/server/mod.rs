@@ -41,7 +41,7 @@ pub(super) use scripts::running_function;
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
 use crate::command::{Categories, CommandError, CommandInfo, Group, describe};
-use crate::redis::glob;
+use crate::internal::glob;
 use crate::time::Millis;
 
 /// All server commands, sorted by name.

@@ -3,8 +3,9 @@
 
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
+use crate::internal::Owner;
 use crate::redis::pubsub::{Delivery, Message, Scope, Topic};
-use crate::replica::{Catalog, Outcome, Owner, Request};
+use crate::replica::{Catalog, Outcome, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";
 const NO_KEY: &str = "NOPERM No permissions to access a key|";

@@ -1,6 +1,7 @@
 //! Tests of blocking commands such as BLPOP: the requests that they send, their timeouts and their replies.
 
 use super::*;
+use quorate_core::internal::Hooks;
 
 fn not_run() -> Outcome {
     Outcome::Reply(Bytes::new())

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::gateway::ClientMemory;
+use quorate_core::internal::Hooks;
 
 const MIB: usize = 1 << 20;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 
 use super::super::{Connection, Event, Settings};
 use super::Harness;
+use crate::redis::client::{self, CallKind, Clerk, ClerkError, LinkId};
 use crate::redis::resp::Value;
 use crate::replica::{Outcome, Refused, Request, SessionError};
 use crate::rng::Rng;
-use quorate_core::redis::client::{self, CallKind, Clerk, ClerkError, LinkId};
 
 /// A clerk with a single connection to a simulated server. The server stores the replies of session 100, so
 /// that it can deduplicate retries.
@@ -80,7 +80,6 @@ impl World {
                     assert!(self.results.insert(call, result).is_none(), "one end for each call");
                 }
                 client::Action::Send { .. } | client::Action::WakeAt(_) => {}
-                _ => unreachable!(),
             }
         }
     }

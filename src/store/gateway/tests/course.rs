@@ -7,7 +7,7 @@ use super::super::{Deadlines, Event, Settings};
 use super::Harness;
 use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, SessionError};
-use quorate_core::codec::forward::payload;
+use quorate_core::internal::forward::payload;
 
 /// Returns settings that disable batching, so that each command becomes a separate request.
 fn apart() -> Settings {

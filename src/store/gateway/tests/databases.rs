@@ -4,7 +4,8 @@ use super::Harness;
 use crate::command::CommandInfo;
 use crate::gateway::{Commands, Connection, Event, Settings};
 use crate::kv;
-use crate::replica::{Outcome, Refused, Request, StateMachine};
+use crate::replica::{Outcome, Refused, Request};
+use quorate_core::internal::Hooks;
 
 const STRAY: &str = "-ERR this connection has selected a database";
 

@@ -5,6 +5,7 @@ use super::*;
 use crate::budget::MemoryBudget;
 use crate::gateway::Options;
 use crate::replica::Refused;
+use quorate_core::internal::Hooks;
 
 fn raised() -> Harness {
     let mut h = Harness::new();

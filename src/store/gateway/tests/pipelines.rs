@@ -7,7 +7,7 @@ use super::super::{Event, Settings};
 use super::Harness;
 use crate::replica::{Outcome, Refused};
 use crate::rng::Rng;
-use quorate_core::codec::forward::payload;
+use quorate_core::internal::forward::payload;
 
 /// Returns the request numbers of the pending requests.
 fn numbers(h: &Harness) -> Vec<u64> {

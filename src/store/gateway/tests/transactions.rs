@@ -255,7 +255,7 @@ fn command_getkeys_and_command_info_report_the_keys_of_watch() {
 fn command_that_exceeds_a_size_limit_aborts_its_transaction() {
     let (mut h, mut limit) = (Harness::new(), crate::replica::redis::MemoryLimit::default());
     limit.command_limits[1] = 1 << 20;
-    crate::replica::StateMachine::limit_memory(&mut h.store, limit);
+    quorate_core::internal::Hooks::limit_memory(&mut h.store, limit);
     let reply = h.say("SET old 1\r\nMULTI\r\nSETBIT new 100000000 1\r\nDEL old\r\nEXEC\r\nEXISTS old\r\n");
     assert!(reply.contains("-EXECABORT") && reply.ends_with(":1\r\n"), "{reply}");
 }

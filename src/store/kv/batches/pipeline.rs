@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 
 pub(in crate::kv) use self::reads::Asker;
 use self::reads::Reads;
+use crate::internal::EXPIRED_BY_ENTRY;
 use crate::kv::commands::keys::expiry::Expire;
 use crate::kv::commands::{lists, sorted_sets, streams};
 use crate::kv::encoding::meter::{STORE, copying};
@@ -24,8 +25,8 @@ use crate::kv::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use crate::kv::scripted::is_read;
 use crate::kv::store::{KvStore, Placed};
 use crate::kv::{level, reply, table};
+use crate::replica::Context;
 use crate::replica::redis::Answer;
-use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes. `READS` is the opcode of a pipeline of reads.
 pub(in crate::kv) const WRITES: u8 = 0x41;

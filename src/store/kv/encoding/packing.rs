@@ -13,9 +13,9 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::internal::ENVELOPE_ROOM;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 use crate::kv::reply;
-use crate::replica::ENVELOPE_ROOM;
 
 /// The bit that is set in the opcode of every read, and clear in the opcode of every write.
 pub(crate) const READ_BIT: u8 = 0x80;

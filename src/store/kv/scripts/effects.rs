@@ -18,19 +18,21 @@
 
 use alloc::vec::Vec;
 use core::mem;
+use quorate_core::internal::Hooks;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{Call, CommandError};
+use crate::internal::EXPIRED_BY_ENTRY;
+use crate::internal::glob;
 use crate::kv::encoding::{Done, Packer, Refused, Unpacker, fields};
 use crate::kv::headroom::{DOES_NOT_FIT, Tally};
 use crate::kv::limits::{CommandLimits, MAX_REPLY, old};
 use crate::kv::store::{KvStore, Libraries, Library, Shelf, Sources, sha_of};
 use crate::kv::{MessageLimit, Prefix, level, reply, table};
-use crate::redis::glob;
 use crate::redis::pubsub::{Audience, Scope};
 use crate::replica::redis::{MemoryLimit, StateSize, Usage};
-use crate::replica::{Context, EXPIRED_BY_ENTRY, StateMachine};
+use crate::replica::{Context, StateMachine};
 use crate::time::Millis;
 
 pub(in crate::kv) const OPCODE: u8 = 0x42;

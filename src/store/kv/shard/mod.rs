@@ -17,7 +17,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::KvStore;
-use crate::checksum;
+use crate::internal::checksum;
 use crate::raft::LogIndex;
 use crate::replica::Context;
 use crate::shard_table::news::{self, Position, Relayed};

@@ -79,7 +79,7 @@ pub use snapshot::{
 };
 pub(super) use value::{Entry, Value};
 
-use crate::defrag::{Pass, Walk};
+use crate::internal::defrag::{Pass, Walk};
 use crate::kv::limits::CommandLimits;
 use crate::kv::shard::{Outbox, Sharding};
 use crate::replica::redis::MemoryLimit;

@@ -37,7 +37,7 @@ pub(super) use self::pages::Pages;
 pub(super) use self::reference::RecordRef;
 pub(super) use self::short::{Draft, Short, overwrite_meta};
 use super::collection::Large;
-use crate::defrag::Pass;
+use crate::internal::defrag::Pass;
 use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY, MAX_VALUE};
 
 /// The size in bytes of the header that precedes a record's key in a snapshot.

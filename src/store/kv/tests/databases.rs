@@ -4,6 +4,7 @@
 use super::*;
 use crate::kv::{CommandInfo, Prefix, may_join, pipeline, transaction, versions};
 use crate::replica::redis::MemoryLimit;
+use quorate_core::internal::Hooks;
 
 fn database(number: &str) -> Prefix {
     Prefix::select(&words(&format!("select {number}"))).unwrap()

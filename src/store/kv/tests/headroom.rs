@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::kv::transaction;
+use quorate_core::internal::Hooks;
 
 const MIB: u64 = 1 << 20;
 

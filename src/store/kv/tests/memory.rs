@@ -5,6 +5,7 @@ use crate::kv::{pipeline, transaction};
 use crate::replica::Restorer;
 use crate::replica::redis::{Demand, Evictor, MemoryLimit};
 use crate::rng::Rng;
+use quorate_core::internal::Hooks;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.|";
 

@@ -2,6 +2,7 @@
 //! effects and replies as its commands sent one by one.
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::internal::Hooks;
 
 use super::super::encoding::Packer;
 use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, unanswered};

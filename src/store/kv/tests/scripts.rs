@@ -2,6 +2,7 @@
 //! cache, and running scripts on a fork (a copy-on-write copy) of the state.
 
 use bytes::Bytes;
+use quorate_core::internal::Hooks;
 
 use crate::kv::store::DbIndex;
 use crate::kv::{Call, Draft, Effects, KvStore, Shelf, parse, sha_of, transaction};

@@ -6,6 +6,7 @@ use crate::kv::batches::transaction::{READS, WRITES};
 use crate::kv::encoding::Packer;
 use crate::kv::test_client::{exec, watch};
 use crate::kv::{MAX_VALUE, transaction};
+use quorate_core::internal::Hooks;
 
 #[test]
 fn exec_runs_commands_in_order_and_reports_errors_inline_without_rollback() {

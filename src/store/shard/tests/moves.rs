@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::replica::redis::MemoryLimit;
+use quorate_core::internal::Hooks;
 
 /// Creates two groups. Group 0 has keys of all types with the hash tag `b`, and a plan to migrate all its slots
 /// to group 1.

@@ -1,6 +1,7 @@
 //! Tests of the configurable command limits of feature level 2. Large commands run if they are within the
 //! limits, and a command that exceeds a limit changes nothing.
 
+use quorate_core::internal::Hooks;
 use quorate_core::replica::StateMachine;
 use quorate_core::replica::redis::{Answer, MemoryLimit};
 use quorate_store::kv::test_client::{Client, packed, words};

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_core::internal::Hooks;
 use quorate_core::replica::StateMachine;
 use quorate_store::kv::test_client::{Client, words};
 use quorate_store::kv::{COMMANDS, Call, KvStore, transaction};

@@ -1,6 +1,7 @@
 //! Tests that need very many commands, or values of many megabytes.
 
-use quorate_core::defrag::{Pass, Walk};
+use quorate_core::internal::Hooks;
+use quorate_core::internal::defrag::{Pass, Walk};
 use quorate_core::replica::redis::Answer;
 use quorate_core::replica::{Context, StateMachine};
 use quorate_core::rng::Rng;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use quorate_core::internal::Hooks;
 use quorate_core::replica::StateMachine;
 use quorate_core::rng::Rng;
 use quorate_store::kv::test_client::Client;

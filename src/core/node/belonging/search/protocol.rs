@@ -1,4 +1,4 @@
-//! The steps that nodes take by themselves, as `handshake.rs` and `leading.rs` take them, and the checks of each step.
+//! The steps that nodes take by themselves, as `wiring/handshake.rs` and `leading.rs` take them, and the checks of each step.
 
 use super::super::admission::{Applicant, Cluster, RIVALRY, Step};
 use super::super::choice::{Choice, EVIDENCE_LASTS};

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::RUNNING;
 use super::*;
+use crate::internal::Eviction;
 use crate::node::Belonging;
-use crate::replica::{Context, Eviction, ReplicaRestorer, Restorer};
+use crate::replica::{Context, ReplicaRestorer, Restorer};
 use crate::storage::{BackupReader, DiskOp, DiskReply, FileName};
 use crate::typed::{Model, Typed, decode_reply, encode_checked};
 

@@ -2,7 +2,8 @@
 
 use super::health::{changed, reported};
 use super::*;
-use crate::node::{Diagnosis, Obstacle, Phase, RepairReport, Vitals};
+use crate::internal::Obstacle;
+use crate::node::{Diagnosis, Phase, RepairReport, Vitals};
 
 #[test]
 fn peer_is_silent_from_two_missed_reports_on() {

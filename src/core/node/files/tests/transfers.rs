@@ -136,9 +136,8 @@ fn installation_waits_for_the_job_that_loads_the_earlier_chunks() {
     let mut follower = Lone::follower();
     begin_reception(&mut follower);
     follower.call(|node| node.files.chunk_written(1, 8 * CHUNK, &mut lend!(node)));
-    let output = follower.call(|node| {
-        node.files.install(snapshot(99, 100 * CHUNK), node.situation.restorer(), &mut lend!(node))
-    });
+    let output = follower
+        .call(|node| node.files.install(snapshot(99, 100 * CHUNK), lend!(node).restorer(), &mut lend!(node)));
     assert_eq!(output.jobs, [""; 0]);
     assert_eq!(follower.finish_job("load on").jobs, ["install snapshot"]);
     assert!(follower.node.files.transfers.receiving.is_none());
@@ -239,7 +238,7 @@ fn little_memory_needs_a_verification_first_only_if_the_state_is_in_memory() {
         assert_eq!(
             only.call(|node| node.files.install(
                 snapshot(99, 1 << 20),
-                node.situation.restorer(),
+                lend!(node).restorer(),
                 &mut lend!(node)
             ))
             .jobs,

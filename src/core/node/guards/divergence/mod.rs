@@ -17,7 +17,7 @@ mod digests;
 mod doubts;
 mod overwriting;
 mod replies;
-pub(in crate::node) mod results;
+pub(crate) mod results;
 mod states;
 mod trust;
 

@@ -24,7 +24,7 @@ impl<S: StateMachine> Startup<S> {
             self.database.take().zip(cx.node.identity).map(|(it, identity)| (*it, home(&identity)));
 
         let replica = match (state, database) {
-            (State::Snapshot(restored), None) => Replica::new(config, recovered, restored, now),
+            (State::Snapshot(restored), None) => Replica::of_kind(cx.kind, config, recovered, restored, now),
             (State::Snapshot(restored), Some(database)) => {
                 self.hand = Some(database.0.hand);
                 Replica::with_database(config, recovered, restored, database, now)

@@ -119,7 +119,7 @@ impl<S: StateMachine> Startup<S> {
         cx.out.start(Work::Recover(recovery));
         cx.out.start(Work::ReadPromises(ReadPromises::new()));
         if !cx.node.has_database {
-            cx.out.start(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())));
+            cx.out.start(Work::LoadEarly(EarlyLoad::new(cx.restorer())));
         }
     }
 
@@ -158,7 +158,7 @@ impl<S: StateMachine> Startup<S> {
         cx: &mut Context<'_, S>,
     ) {
         let file = FileName::snapshot(snapshot.id.last);
-        let load = LoadSnapshot::new(identity, snapshot, file, cx.node.restorer());
+        let load = LoadSnapshot::new(identity, snapshot, file, cx.restorer());
         self.loading = Some(found);
         cx.out.start(Work::Load(load));
     }
@@ -258,7 +258,7 @@ impl<S: StateMachine> Startup<S> {
         };
         let snapshot = recovered.snapshot.as_ref();
         let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
-        match Replay::new(snapshot, restored) {
+        match Replay::of_kind(cx.kind, snapshot, restored) {
             Ok(replay) => {
                 let last = recovered.entries.last_id().map_or(skipped.last, |it| it.index);
                 let recheck = recheck(Range { after: replay.applied().index, last });

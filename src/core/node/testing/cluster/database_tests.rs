@@ -4,11 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::clerk::Call;
+use crate::internal::remains_of;
 use crate::node::Event;
 use crate::node::testing::conformance::tests::{Adder, Content, Flaw};
 use crate::raft::{Change, Member, MemberChange};
 use crate::replica::Request;
-use crate::storage::{FileName, Refounding, remains_of};
+use crate::storage::{FileName, Refounding};
 use crate::typed::OnDisk;
 
 const SECOND: Micros = 1_000_000;

@@ -12,7 +12,7 @@ use core::fmt::Debug;
 use bytes::Bytes;
 
 use crate::node::testing::observation::{self, Observation, Observer, drain};
-use crate::replica::{Context, Durable, View};
+use crate::replica::{Context, Durable, Recipient, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Millis;
 use crate::typed::{self, TypedMachine};
@@ -39,7 +39,10 @@ pub(super) enum Saving {
 
 impl<S: TypedMachine + Debug> State for S {
     fn run_command(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        assert!(self.try_apply(context, command, out), "this build does not understand the command");
+        assert!(
+            StateMachine::run_command(self, context, command, Recipient::Session, out).is_some(),
+            "this build does not understand the command"
+        );
     }
 
     fn run_expiry(&mut self, context: Context, most: usize) {
@@ -55,7 +58,7 @@ impl<S: TypedMachine + Debug> State for S {
     }
 
     fn raise_cluster(&mut self, cluster: u16, secret: u128) {
-        self.cluster_raised(cluster, secret);
+        self.hooks_mut().cluster_raised(cluster, secret);
     }
 
     fn deadline(&self) -> Option<Millis> {

@@ -9,7 +9,9 @@ use super::build::{Saving, State};
 use super::host::referee;
 use super::referee::{Cause, Change, Doing};
 use crate::raft::NodeId;
-use crate::replica::{Context, Durable, Export, Import, RestoreError, StateError, StateMachine, Whole};
+use crate::replica::{
+    Context, Durable, Export, Hooks, Import, RestoreError, StateError, StateKind, StateMachine, Whole,
+};
 use crate::time::Millis;
 
 pub(super) struct Subject {
@@ -41,11 +43,8 @@ impl StateMachine for Subject {
     type View = Vec<u8>;
     type Restorer = Whole<Self>;
 
-    const WRITES_EVERY_REPLY: bool = true;
-
-    fn feature_level() -> u64 {
-        referee().current_build().level
-    }
+    const KIND: StateKind<Self> =
+        StateKind { writes_every_reply: true, level: Self::feature_level, ..StateKind::PLAIN };
 
     fn empty(seed: u128) -> Self {
         Self::new((referee().current_build().empty)(seed))
@@ -53,10 +52,6 @@ impl StateMachine for Subject {
 
     fn raised(&mut self, level: u64) {
         self.state.raise(level);
-    }
-
-    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        self.state.raise_cluster(cluster, secret);
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
@@ -95,6 +90,28 @@ impl StateMachine for Subject {
 
     fn restorer() -> Whole<Self> {
         Whole::default()
+    }
+
+    #[inline]
+    fn hooks(&self) -> &dyn Hooks {
+        self
+    }
+
+    #[inline]
+    fn hooks_mut(&mut self) -> &mut dyn Hooks {
+        self
+    }
+}
+
+impl Subject {
+    fn feature_level() -> u64 {
+        referee().current_build().level
+    }
+}
+
+impl Hooks for Subject {
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        self.state.raise_cluster(cluster, secret);
     }
 }
 

@@ -59,7 +59,7 @@ impl<S: StateMachine> Replica<S> {
         {
             self.done.applying.begin_task();
             self.done.applying.add(work_of_try(query));
-            if !self.machine.state.is_ready(query, turn.line.is_none()) {
+            if !self.machine.state.hooks().is_ready(query, turn.line.is_none()) {
                 lines.pass(&turn);
             } else if let Some(reader) = lines.remove(turn.tag) {
                 self.answer_reader(turn.tag, &reader, out);
@@ -80,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
         if !is_fresh
             || self.is_heavy(work)
             || self.blocked.readers.answered_bytes >= budget::WOKEN_READERS
-            || S::is_script(query)
+            || (self.kind().is_script)(query)
         {
             return self.replies.ended(tag, Outcome::Reply(Bytes::new()));
         }

@@ -6,13 +6,14 @@ use super::copies::{copy, finish_import};
 use super::database::{fail, open};
 use super::*;
 use crate::checksum;
+use crate::internal::Survivor;
 use crate::raft::testing::entries;
 use crate::raft::{Configuration, Entry, LogId, SnapshotId, SnapshotMeta, Stamp, Term};
 use crate::replica::envelope::Envelope;
 use crate::replica::tests::cluster::{self, once};
 use crate::replica::tests::seams::entry;
 use crate::replica::tests::solo::{log_after, restore};
-use crate::replica::{Catalog, SessionError, Start, Survivor};
+use crate::replica::{Catalog, SessionError, Start};
 
 /// Leaves a database that has applied the entries up to index 4, in term 1.
 fn use_database() {

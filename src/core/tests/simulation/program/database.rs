@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_core::replica::{Context, Durable, Export, Import, SharedDatabase, StateError, StateMachine};
-use quorate_core::sim_parts::journal::{Call, Files, Journal, Readers};
+use quorate_core::internal::SharedDatabase;
+use quorate_core::internal::sim_parts::journal::{Call, Files, Journal, Readers};
+use quorate_core::replica::{Context, Durable, Export, Import, StateError, StateMachine};
 use quorate_core::time::Micros;
 use quorate_core::typed::{Database, OnDisk, Reader};
 

@@ -1,10 +1,10 @@
 //! A machine: its hardware, the settings for its next start, and the process that runs on it.
 
+use quorate_core::internal::sim_parts::clock::Clock;
+use quorate_core::internal::sim_parts::disk::EIO;
+use quorate_core::internal::sim_parts::journal::{Files, INJECTED};
 use quorate_core::node::Fault;
 use quorate_core::node::embedded::Config;
-use quorate_core::sim_parts::clock::Clock;
-use quorate_core::sim_parts::disk::EIO;
-use quorate_core::sim_parts::journal::{Files, INJECTED};
 use quorate_core::storage::DiskError;
 use quorate_core::time::Micros;
 

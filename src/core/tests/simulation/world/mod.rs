@@ -22,12 +22,12 @@ mod remote;
 mod threads;
 
 use bytes::Bytes;
+use quorate_core::internal::sim_parts::disk::Disk;
+use quorate_core::internal::sim_parts::journal::{Files, Readers, Style};
+use quorate_core::internal::sim_parts::safety::{Safety, Step};
 use quorate_core::node::{Fault, Phase};
 use quorate_core::raft::{Configuration, NodeId, Role};
 use quorate_core::rng::Rng;
-use quorate_core::sim_parts::disk::Disk;
-use quorate_core::sim_parts::journal::{Files, Readers, Style};
-use quorate_core::sim_parts::safety::{Safety, Step};
 use quorate_core::time::Micros;
 
 pub use self::host::{Host, Settings, address};

@@ -4,12 +4,12 @@
 use bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::contract::Monitor;
+use quorate_core::internal::sim_parts::journal::Files;
 use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health, Standing};
 use quorate_core::node::{self, Event, Fault, LinkId, Status};
 use quorate_core::raft::{self, ConfigError, NodeId, Raft, RoleChange};
 use quorate_core::replica::{Journaled, Outcome};
 use quorate_core::rng::Rng;
-use quorate_core::sim_parts::journal::Files;
 use quorate_core::storage::DiskOp;
 use quorate_core::time::{Micros, Now};
 use quorate_core::typed::{OnDisk, Typed};

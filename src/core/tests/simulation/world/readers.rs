@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::Eviction;
 use quorate_core::node::embedded::{Embedded, Freshness};
-use quorate_core::replica::{self, Context, Eviction, Outcome, Refused};
+use quorate_core::replica::{Context, Outcome, Refused};
 use quorate_core::rng::Rng;
 use quorate_core::time::Micros;
 use quorate_core::typed::encode_checked;
@@ -34,7 +35,7 @@ impl Gate {
     }
 }
 
-impl<S: State> replica::Gate<S> for Gate {
+impl<S: State> quorate_core::internal::Gate<S> for Gate {
     fn open(&self, state: &mut S, context: Context) {
         let mut inside = self.inside();
         assert!(inside.occupied_until <= inside.now, "an entry was applied under a reader");

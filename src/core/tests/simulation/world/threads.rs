@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::internal::sim_parts::disk::Disk;
+use quorate_core::internal::sim_parts::lanes::{JobLane, LogLane};
 use quorate_core::node::{Event, Job};
 use quorate_core::replica::{StateMachine, Task};
 use quorate_core::rng::Rng;
-use quorate_core::sim_parts::disk::Disk;
-use quorate_core::sim_parts::lanes::{JobLane, LogLane};
 use quorate_core::storage::{DiskBatch, DiskError, DiskOp, DiskReply};
 use quorate_core::time::Micros;
 

@@ -19,9 +19,9 @@ use crate::gateway::connection::{Action, Connection, Step};
 use crate::gateway::reply::{self, Reply};
 use crate::gateway::server::kills_sessions_of_others;
 use crate::gateway::table::CommandSpec;
+use crate::internal::Owner;
 use crate::redis::pubsub::Interest;
 use crate::redis::resp::{RequestLimits, Value};
-use crate::replica::Owner;
 use crate::time::Micros;
 
 /// The time that a connection may take to log in. A connection above the maximum number of clients gets only

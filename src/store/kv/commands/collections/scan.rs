@@ -9,13 +9,13 @@ use bytes::{Bytes, BytesMut};
 use super::refusal::refuse;
 use super::{Score, by_kind};
 use crate::command::CommandError;
+use crate::internal::glob;
 use crate::kv::encoding::meter::{FIND, matching};
 use crate::kv::encoding::*;
 use crate::kv::limits::MAX_SCAN_KEYS;
 use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
 use crate::kv::store::{Db, Kind};
-use crate::redis::glob;
 
 /// The maximum number of glob-matching steps in one call, which limits matching to a few milliseconds.
 const MAX_STEPS: u64 = 1 << 22;

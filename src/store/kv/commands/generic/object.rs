@@ -302,10 +302,10 @@ fn usage(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::internal::Hooks;
 
     use super::*;
     use crate::kv::tests::{Client, packed};
-    use crate::replica::StateMachine;
 
     #[test]
     fn object_encoding_changes_at_the_default_redis_size_thresholds() {

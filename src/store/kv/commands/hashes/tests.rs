@@ -4,6 +4,7 @@ use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, transaction};
 use crate::replica::redis::MemoryLimit;
 use crate::replica::{Context, StateMachine};
+use quorate_core::internal::Hooks;
 
 pub(super) const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 

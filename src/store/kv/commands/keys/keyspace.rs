@@ -9,12 +9,12 @@ use super::databases::flush_mode;
 use crate::command::{
     Call, Categories, CommandError, CommandInfo, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, command,
 };
+use crate::internal::glob;
 use crate::kv::encoding::meter::{FIND, NEXT, STORE, matching};
 use crate::kv::encoding::*;
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_SCAN_KEYS};
 use crate::kv::store::{Db, DbMut, Entry};
 use crate::kv::{Prefix, reply, scripted, table};
-use crate::redis::glob;
 use crate::rng::Rng;
 
 #[rustfmt::skip]

@@ -13,13 +13,13 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
+use crate::internal::glob;
 use crate::kv::encoding::meter::matching;
 use crate::kv::encoding::*;
 use crate::kv::limits::MAX_SCAN_KEYS;
 use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
 use crate::kv::store::{Db, Value};
-use crate::redis::glob;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

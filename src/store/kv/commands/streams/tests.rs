@@ -2,6 +2,7 @@
 //! and cover timing, size limits and the interaction with the rest of the store.
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::internal::Hooks;
 
 use super::read::{LastIds, ReadGroup, ReadStreams, block_ms};
 use crate::kv::encoding::{Blocks, Operation, Parser};

@@ -215,6 +215,7 @@ fn bitop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::internal::Hooks;
 
     use super::*;
     use crate::kv::tests::{Client, packed};

@@ -14,7 +14,7 @@ use triomphe::Arc;
 use super::element::{Elements, MAX_ELEMENT};
 use super::rope::{IntoLeaves, Node, Rope};
 use super::{Kind, Large};
-use crate::checksum;
+use crate::internal::checksum;
 use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{Meta, TREE};
 

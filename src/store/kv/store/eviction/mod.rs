@@ -29,9 +29,9 @@ use self::victims::{Victim, Victims};
 use super::KvStore;
 use super::access::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
+use crate::internal::Rank;
 use crate::kv::level;
 use crate::kv::limits::{CommandLimits, MAX_VALUE};
-use crate::replica::Rank;
 use crate::replica::redis::MemoryLimit;
 use crate::rng::Rng;
 

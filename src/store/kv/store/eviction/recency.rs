@@ -12,8 +12,8 @@ use core::mem;
 use core::sync::atomic::AtomicU32;
 use core::sync::atomic::Ordering::Relaxed;
 
+use crate::internal::Rank;
 use crate::raft::LogIndex;
-use crate::replica::Rank;
 
 /// The maximum number of reads that are recorded during one step of the node. Further reads are ignored.
 const READS: usize = 8 << 10;

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut};
 
-use crate::cow_map::CowMap;
+use crate::internal::cow_map::CowMap;
 use crate::kv::store::DbIndex;
 
 /// The maximum number of keys in the eviction queue. Further nominated keys are ignored.

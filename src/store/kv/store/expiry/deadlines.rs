@@ -13,8 +13,8 @@ use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use crate::cow_map::CowMap;
-use crate::defrag::{Pass, Walk};
+use crate::internal::cow_map::CowMap;
+use crate::internal::defrag::{Pass, Walk};
 use crate::rng::Rng;
 use crate::time::Millis;
 

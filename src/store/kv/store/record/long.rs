@@ -16,7 +16,7 @@ use core::mem;
 use bytes::Bytes;
 use triomphe::Arc;
 
-use crate::defrag::Pass;
+use crate::internal::defrag::Pass;
 use crate::kv::number::Decimal;
 use crate::kv::store::collection::Large;
 

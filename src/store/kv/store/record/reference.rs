@@ -9,7 +9,7 @@ use triomphe::Arc;
 use super::long::LongRecord;
 use super::short::{Draft, Short};
 use super::{DIGEST_BLOCK, HEADER, LARGE, Meta, Pages, Record, header, key_len, read_meta};
-use crate::checksum;
+use crate::internal::checksum;
 use crate::kv::store::collection::Large;
 
 /// A borrowed record, which lies in a leaf of the tree or in an allocation of its own.

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::sources::{Sha, sha_of};
-use crate::checksum;
-use crate::cow_map::CowMap;
+use crate::internal::checksum;
+use crate::internal::cow_map::CowMap;
 
 #[derive(Debug)]
 pub(crate) struct Library {

@@ -28,8 +28,8 @@ use bytes::{Buf, BufMut, Bytes};
 use sha1::{Digest, Sha1};
 
 use super::libraries::{Libraries, Library};
-use crate::checksum;
-use crate::cow_map::CowMap;
+use crate::internal::checksum;
+use crate::internal::cow_map::CowMap;
 
 /// The SHA-1 of a script.
 pub(crate) type Sha = [u8; 20];

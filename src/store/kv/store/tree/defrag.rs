@@ -1,11 +1,11 @@
-//! Walks the tree for the [defragmenter](crate::defrag), which moves allocations out of sparse pages.
+//! Walks the tree for the [defragmenter](crate::internal::defrag), which moves allocations out of sparse pages.
 
 use core::mem;
 
 use triomphe::Arc;
 
 use super::{Child, Inner, Node, Tree};
-use crate::defrag::{Pass, Walk};
+use crate::internal::defrag::{Pass, Walk};
 
 impl Tree {
     /// Continues `pass` over this tree. The pass's cursor is a hash.

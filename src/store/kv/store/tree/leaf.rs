@@ -28,7 +28,7 @@ use core::ops::Range;
 use triomphe::{Arc, HeaderSlice};
 
 use super::Span;
-use crate::defrag::{Pass, size_class};
+use crate::internal::defrag::{Pass, size_class};
 use crate::kv::store::record::{Record, RecordRef, Short, ZEROS};
 
 /// The maximum length of a packed record, in bytes. So few longer records would fit into a leaf that packing them

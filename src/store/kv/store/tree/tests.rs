@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::leaf::MAX_BYTES;
 use super::*;
-use crate::defrag::{Pass, Walk};
+use crate::internal::defrag::{Pass, Walk};
 use crate::kv::store::record::{Draft, Meta, Record};
 
 /// For each hash and key, the metadata and the value.

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate::internal::Hooks;
 use quorate::kv::{self, Call, CommandInfo, Group, KvStore};
 use quorate::replica::{Context, StateMachine};
 use quorate::time::Millis;
