@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use quorate::node::Addresses;
 use quorate::raft::{MAX_ADDRESS, NodeId};
-pub(crate) use quorate_tls::wire::host;
+pub(crate) use quorate_tls::internal::wire::host;
 
 use crate::flags::Usage;
 

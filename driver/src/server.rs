@@ -37,7 +37,7 @@ use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 use quorate_files::Files;
-use quorate_tls::exposure::{explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::exposure::{explain_tmpfs, is_loopback, names_loopback};
 
 /// The handles through which other threads call a running node and reload its TLS settings.
 type Handles = (Handle, Weak<TlsReloader>);
@@ -222,9 +222,9 @@ impl<S: Service> Server<S> {
                 }));
                 disk.wait_until_unshared();
                 let end = end.map_err(|cause| {
-                    let message = quorate_files::panic_message(&*cause);
+                    let message = quorate_files::internal::panic_message(&*cause);
                     stderr.warn(format!("the node has panicked: {message}"));
-                    ServerError::Panicked(quorate_files::without_entry(&message).into())
+                    ServerError::Panicked(quorate_files::internal::without_entry(&message).into())
                 })?;
                 match end? {
                     End::Stopped => Ok(()),
@@ -353,7 +353,7 @@ impl Checked {
 /// Returns whether `directory`, which may not exist yet, is on a tmpfs.
 fn would_be_in_memory(directory: &Path) -> bool {
     let Ok(directory) = std::path::absolute(directory) else { return false };
-    directory.ancestors().find(|it| it.exists()).is_some_and(quorate_files::is_in_memory)
+    directory.ancestors().find(|it| it.exists()).is_some_and(quorate_files::internal::is_in_memory)
 }
 
 impl Prepared {

@@ -77,6 +77,9 @@
 //! | `sys` | the system calls that differ between Linux, other Unix systems and Windows |
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod internal;
+
 mod descriptors;
 mod direct;
 mod directory;
@@ -87,26 +90,25 @@ mod page_cache;
 mod panics;
 mod space;
 mod supervisor;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
 mod sys;
 #[cfg(test)]
 mod test_waker;
 
 // The following modules are public but hidden, because the server's driver needs them. That driver uses the
 // components of `Lanes` individually, so that it can report on each component.
-#[doc(hidden)]
-pub mod clock;
-#[doc(hidden)]
-pub mod directory_lock;
-#[doc(hidden)]
-pub mod history;
-#[doc(hidden)]
-pub mod job_lane;
-#[doc(hidden)]
-pub mod log_lane;
-#[doc(hidden)]
-pub mod recovery;
-#[doc(hidden)]
-pub mod sync_times;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod clock;
+mod directory_lock;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod history;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod job_lane;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod log_lane;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod recovery;
+mod sync_times;
 
 #[doc(inline)]
 pub use clock::Clock;
@@ -114,11 +116,7 @@ pub use directory::{Files, SEGMENT_BYTES};
 #[doc(inline)]
 pub use directory_lock::LockError;
 pub use lanes::Lanes;
-#[doc(hidden)]
-pub use panics::{naming_entry, panic_message, run_task, without_entry};
 pub use supervisor::SUPERVISOR;
-#[doc(hidden)]
-pub use sys::{is_in_memory, max_open_files};
 
 /// The stack of the threads that run the user's code. A program's main thread usually has as much.
 #[doc(hidden)]

@@ -11,7 +11,7 @@ pub const SUPERVISOR: Supervisor = Supervisor::new(catch).stopwatch(nanos).pulse
 
 /// A query has only a shared reference to the state, so a panic leaves nothing half changed.
 fn catch(query: &mut dyn FnMut()) -> Option<String> {
-    panic::catch_unwind(AssertUnwindSafe(query)).err().map(|cause| crate::panic_message(&*cause))
+    panic::catch_unwind(AssertUnwindSafe(query)).err().map(|cause| crate::panics::panic_message(&*cause))
 }
 
 fn nanos() -> u64 {

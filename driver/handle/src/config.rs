@@ -5,12 +5,13 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::node::{self, embedded};
 use quorate_core::raft::NodeId;
-use quorate_files::clock::micros;
+use quorate_files::internal::clock::micros;
 
 use crate::connection::Security;
 use crate::credential::Credential;
+use crate::exposure::Exposure;
 use crate::random::random;
-use crate::{Exposure, Retention, StartError};
+use crate::{Retention, StartError};
 
 /// The settings of one node. Begin with [`cluster`](Self::cluster).
 ///

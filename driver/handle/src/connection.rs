@@ -9,9 +9,9 @@ use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::IpAddr;
 
 use quorate_files::Clock;
-use quorate_tls::refusals::{RateLimit, is_refusal, refusal};
-use quorate_tls::stream::Stream;
-use quorate_tls::wire::{Wire, host};
+use quorate_tls::internal::refusals::{RateLimit, is_refusal, refusal};
+use quorate_tls::internal::stream::Stream;
+use quorate_tls::internal::wire::{Wire, host};
 
 /// The other end of a connection.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub enum Security {
     Peers(crate::Tls),
     /// Both sides show the key of a secret.
     #[cfg(feature = "tls")]
-    Secret(std::sync::Arc<quorate_tls::secret::ForSecret>),
+    Secret(std::sync::Arc<quorate_tls::internal::secret::ForSecret>),
     /// Like the inner security, but a caller may also speak plain text. The node then decides whether to hear it.
     OrPlain(Box<Self>),
     /// Only this side shows a certificate.
@@ -51,7 +51,7 @@ pub enum Security {
     Door(crate::Tls),
     /// Only the other side shows a certificate.
     #[cfg(feature = "tls")]
-    Client(std::sync::Arc<dyn quorate_tls::wire::Tls>),
+    Client(std::sync::Arc<dyn quorate_tls::internal::wire::Tls>),
 }
 
 impl Security {

@@ -48,7 +48,7 @@ impl Credential {
             (Some(tls), None) => Security::Peers(tls.clone()),
             (None, Some(secret)) => {
                 let all = [secret].into_iter().chain(&self.former_secret).map(Vec::as_slice);
-                Security::Secret(quorate_tls::secret::for_secrets(all).map_err(|it| it.0)?.into())
+                Security::Secret(quorate_tls::internal::secret::for_secrets(all).map_err(|it| it.0)?.into())
             }
         };
         Ok(if self.plain_peers() == PlainPeers::None { security } else { Security::OrPlain(security.into()) })

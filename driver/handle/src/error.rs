@@ -3,7 +3,7 @@
 use std::{fmt, io};
 
 use quorate_core::node::Fault;
-use quorate_files::without_entry;
+use quorate_files::internal::without_entry;
 
 /// The reason why a node could not be started. Nothing has been written to its storage.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
-//! Applies [the rule for ports beyond loopback](quorate_tls::exposure) to the ports of an embedded node.
+//! Applies [the rule for ports beyond loopback](quorate_tls::internal::exposure) to the ports of an embedded node.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate_core::node;
-use quorate_tls::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
 
 use crate::Storage;
 
@@ -49,7 +49,10 @@ impl Permit {
         mut directories: impl Iterator<Item = PathBuf>,
         may_lose_data: bool,
     ) -> Self {
-        Self { is_insecure, tmpfs: directories.find(|it| !may_lose_data && quorate_files::is_in_memory(it)) }
+        Self {
+            is_insecure,
+            tmpfs: directories.find(|it| !may_lose_data && quorate_files::internal::is_in_memory(it)),
+        }
     }
 
     /// Checks the port for other nodes. Returns whether the whole cluster is on this machine.

@@ -1,6 +1,6 @@
 //! Founds a new cluster from the directories of nodes that are stopped or damaged.
 //!
-//! `quorate_files::recovery` reads and writes the files. This module chooses the directories, and reports the loss.
+//! `quorate_files::internal::recovery` reads and writes the files. This module chooses the directories, and reports the loss.
 
 use std::any::TypeId;
 use std::fmt;
@@ -11,7 +11,7 @@ use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{LogId, LogIndex, NodeId};
 use quorate_core::replica::{Durable, NoRestorer, Replay, StateMachine};
-use quorate_files::recovery::{
+use quorate_files::internal::recovery::{
     Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, found_from_database,
     other_folders, refuse_diverged, refuse_repeated, report,
 };

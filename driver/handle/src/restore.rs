@@ -57,7 +57,7 @@ pub fn restore(
         peer_address: address,
         client_address: String::new(),
     };
-    found(files, id, remains.skip_ahead(quorate_files::clock::unix_ms()))
+    found(files, id, remains.skip_ahead(quorate_files::internal::clock::unix_ms()))
 }
 
 /// Founds a new cluster whose data is the [`export`](quorate_core::replica::Durable::export) of an existing

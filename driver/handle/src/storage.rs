@@ -8,7 +8,8 @@ use quorate_core::internal::Erased;
 use quorate_core::node::{Action, Event, Node};
 
 use quorate_core::storage::testing;
-use quorate_files::{Files, Lanes, history};
+use quorate_files::internal::history;
+use quorate_files::{Files, Lanes};
 
 use crate::{Retention, StartError, lock};
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token};
 use quorate_core::time::Micros;
-use quorate_handle::connection::Security;
+use quorate_handle::internal::connection::Security;
 
 use crate::sockets::Sockets;
 

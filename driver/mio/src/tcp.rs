@@ -4,9 +4,10 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use quorate_handle::Exposure;
-use quorate_handle::connection::Security;
-use quorate_handle::streams::{self, Rotation, SockRef};
+use quorate_handle::internal::Exposure;
+use quorate_handle::internal::connection::Security;
+use quorate_handle::internal::streams;
+use quorate_handle::internal::streams::{Rotation, SockRef};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

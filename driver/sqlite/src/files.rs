@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
+use quorate_files::internal::system;
+
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The number of repetitions without a visible shortage, which may have ended just after the attempt.
@@ -75,11 +77,7 @@ pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
 /// Fills `buffer` from `offset` on, with zeros beyond the end of the file.
 pub(crate) fn read_at(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::Result<()> {
     while !buffer.is_empty() {
-        #[cfg(unix)]
-        let read = std::os::unix::fs::FileExt::read_at(file, buffer, offset);
-        #[cfg(windows)]
-        let read = std::os::windows::fs::FileExt::seek_read(file, buffer, offset);
-        match read {
+        match system::read_at(file, buffer, offset) {
             Ok(0) => break,
             Ok(len) => {
                 offset += len as u64;
@@ -94,13 +92,7 @@ pub(crate) fn read_at(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io
 }
 
 pub(crate) fn write_at(file: &File, offset: u64, bytes: &[u8]) -> io::Result<()> {
-    #[cfg(unix)]
-    return std::os::unix::fs::FileExt::write_all_at(file, bytes, offset);
-    #[cfg(windows)]
-    match std::os::windows::fs::FileExt::seek_write(file, bytes, offset)? {
-        len if len == bytes.len() => Ok(()),
-        _ => Err(ErrorKind::WriteZero.into()),
-    }
+    system::write_all_at(file, bytes, offset)
 }
 
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
@@ -115,16 +107,7 @@ pub(crate) fn evict(file: &File, offset: u64, len: u64) {
 }
 
 /// Returns whether `file` was deleted, moved or replaced, so that `path` does not name it. Windows prevents that.
-#[cfg_attr(not(unix), allow(unused_variables))]
 pub(crate) fn is_gone(file: &File, path: &Path) -> bool {
-    #[cfg(unix)]
-    {
-        use std::os::unix::fs::MetadataExt;
-        match (file.metadata(), path.metadata()) {
-            (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
-            (_, named) => named.is_err_and(|it| it.kind() == ErrorKind::NotFound),
-        }
-    }
-    #[cfg(not(unix))]
-    false
+    system::is_same_file(file, path)
+        .map_or_else(|error| error.kind() == ErrorKind::NotFound, |is_same| !is_same)
 }

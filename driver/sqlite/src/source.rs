@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use quorate_core::internal::Damaged;
 use quorate_core::replica::StateError;
+use quorate_files::internal::system;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
 use crate::checksums::Checksums;
@@ -43,10 +44,13 @@ impl Lock {
         directory.parent().map_or(Ok(()), sync_directory)?;
         let file = files::open(&directory.join(LOCK))?;
         // A child that this process is starting shares the lock of an earlier value until its `exec`.
-        let is_locked = (0..20)
-            .any(|_| file.try_lock().inspect_err(|_| thread::sleep(Duration::from_millis(10))).is_ok());
-        if !is_locked {
-            return Err("another node is using it; give each node its own directory".into());
+        let mut attempts = 1;
+        while !system::try_lock(&file, system::Lock::Exclusive)? {
+            if attempts == 20 {
+                return Err("another node is using it; give each node its own directory".into());
+            }
+            attempts += 1;
+            thread::sleep(Duration::from_millis(10));
         }
         for entry in fs::read_dir(directory.join(TEMPORARY))? {
             let entry = entry?;
@@ -80,7 +84,7 @@ impl Drop for Lock {
     /// Closing the file would not release the lock while a forked child shares it.
     fn drop(&mut self) {
         if self.user.load(Relaxed) == std::process::id() {
-            let _ = self.file.unlock();
+            system::unlock(&self.file);
         }
     }
 }

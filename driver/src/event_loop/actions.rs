@@ -12,7 +12,7 @@ use super::threads::mailbox::Message;
 use super::threads::tasks;
 use crate::handle::Calls;
 use crate::timed::Timed;
-use quorate_files::log_lane::written_bytes;
+use quorate_files::internal::log_lane::written_bytes;
 
 impl<S> EventLoop<Timed<S>>
 where
@@ -45,9 +45,9 @@ where
                         (self.settings.script_timeout, budget.request().min(budget.room_for_requests()));
                     self.scripts.start(*script, limits, &self.process, &self.mailbox)
                 }
-                Action::RunTask(task) => {
-                    tasks::start("task", &self.mailbox, || Message::Task(quorate_files::run_task(*task)))
-                }
+                Action::RunTask(task) => tasks::start("task", &self.mailbox, || {
+                    Message::Task(quorate_files::internal::run_task(*task))
+                }),
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
                 Action::Send { link, frame } => self.peers.send(link, frame, events),
                 Action::CloseLink { link } => self.peers.close(now.mono, link, events),

@@ -32,9 +32,9 @@
 //! | thread | work | reason |
 //! | --- | --- | --- |
 //! | main | runs the loop | |
-//! | [`log`](quorate_files::log_lane) | writes and fsyncs the log; all waiting batches share one fsync | a stalled disk does not stall the loop |
-//! | [`jobs`](quorate_files::job_lane) | loads the newest snapshot at startup; then creates spare segments, and reads and writes snapshot chunks | recovery does not wait for the snapshot, and the log does not wait for other files |
-//! | [`snapshots`](quorate_files::job_lane) | runs recovery; loads snapshots, and saves them in the background | nothing waits for a snapshot |
+//! | [`log`](quorate_files::internal::log_lane) | writes and fsyncs the log; all waiting batches share one fsync | a stalled disk does not stall the loop |
+//! | [`jobs`](quorate_files::internal::job_lane) | loads the newest snapshot at startup; then creates spare segments, and reads and writes snapshot chunks | recovery does not wait for the snapshot, and the log does not wait for other files |
+//! | [`snapshots`](quorate_files::internal::job_lane) | runs recovery; loads snapshots, and saves them in the background | nothing waits for a snapshot |
 //! | `garbage` | frees large values | the loop does not wait for the freeing, and the freeing does not wait for a snapshot |
 //! | `reclaim` | frees the disk space of deleted files in small steps | the log's fsyncs do not wait behind a large deletion |
 //! | `history` | removes old history, and measures the free disk space | a file system may take long to answer |
@@ -114,8 +114,8 @@ use crate::peer::Peers;
 use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::TlsReloader;
-use quorate_files::job_lane::JobLanes;
-use quorate_files::log_lane::{LogLane, SyncTimes, written_bytes};
+use quorate_files::internal::job_lane::JobLanes;
+use quorate_files::internal::log_lane::{LogLane, SyncTimes, written_bytes};
 
 const WAKEUP: Token = Token(0);
 const STOP: Token = Token(1);
@@ -188,7 +188,7 @@ pub struct EventLoop<S: StateMachine> {
     /// Backup requests that have to wait, because a background task has borrowed the state machine.
     awaiting_state: Vec<(quorate::node::RequestId, gateway::DriverRequest)>,
     backups: Backups,
-    history: Arc<quorate_files::history::History>,
+    history: Arc<quorate_files::internal::history::History>,
     commands: &'static Commands,
     /// The calls that other threads of this process have made through a `Handle`.
     calls: Calls,
@@ -448,7 +448,7 @@ where
                 // to explain why a client's wait reached the threshold.
                 replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
-            quorate_files::naming_entry(
+            quorate_files::internal::naming_entry(
                 &mut self.node,
                 |node| node.step_into(self.now, self.events.drain(..), &mut self.actions),
                 |node| node.replica()?.interrupted_entry(),

@@ -32,8 +32,8 @@ use crate::peer::{PeerLimits, Peers};
 use crate::timed::Timed;
 use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
 use quorate_files::Files;
-use quorate_files::job_lane::JobLanes;
-use quorate_files::log_lane::LogLane;
+use quorate_files::internal::job_lane::JobLanes;
+use quorate_files::internal::log_lane::LogLane;
 
 /// The function that creates the node: `Node::new`, or `Node::open` with a state on disk.
 pub(crate) type CreateNode<S> =

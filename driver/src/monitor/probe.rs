@@ -14,7 +14,7 @@ use quorate::replica::{Outcome, Request};
 use crate::acl_file::AclReloader;
 use crate::handle::{Facts, Handle};
 use crate::tls::TlsReloader;
-use quorate_files::log_lane::SyncTimes;
+use quorate_files::internal::log_lane::SyncTimes;
 
 /// How long a probe waits for the event loop to respond. Kubernetes times a probe out after one second, and a
 /// readiness check may wait twice.

@@ -24,4 +24,4 @@ pub(crate) mod temporary;
 pub(crate) mod text;
 pub(crate) mod wakeup;
 
-pub(crate) use quorate_files::clock;
+pub(crate) use quorate_files::internal::clock;

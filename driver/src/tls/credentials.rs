@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_tls::ca_chain::{self, Key};
-use quorate_tls::credentials::{self, certificates};
-use quorate_tls::members::Name;
+use quorate_tls::internal::ca_chain;
+use quorate_tls::internal::ca_chain::Key;
+use quorate_tls::internal::credentials;
+use quorate_tls::internal::credentials::certificates;
+use quorate_tls::internal::members::Name;
 
 use super::{AuthClients, Files, PeerTlsMode, Port, Side, Tls, TlsSettings};
 use crate::flags::Usage;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_tls::pem::{File, Unusable};
+use quorate_tls::internal::pem::{File, Unusable};
 
 use super::{Side, TlsFiles};
 use crate::flags::Usage;

@@ -42,14 +42,14 @@ use std::sync::Arc;
 pub(crate) use credentials::dialler;
 pub(crate) use files::Files;
 pub(crate) use handshakes::{Finished, Handshakes};
-use quorate_tls::own::OwnCertificate;
-pub(crate) use quorate_tls::refusals::{is_refusal, refusal};
-pub(crate) use quorate_tls::wire::Tls;
+use quorate_tls::internal::own::OwnCertificate;
+pub(crate) use quorate_tls::internal::refusals::{is_refusal, refusal};
+pub(crate) use quorate_tls::internal::wire::Tls;
 pub(crate) use reload::{Loaded, TlsReloader};
 pub use settings::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 
 /// A socket with optional TLS.
-pub(crate) type Stream<S = mio::net::TcpStream> = quorate_tls::stream::Stream<S>;
+pub(crate) type Stream<S = mio::net::TcpStream> = quorate_tls::internal::stream::Stream<S>;
 
 /// Identifies one of a node's two ports: the client port or the peer port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Logs refused connections at a limited rate, because refused clients and peers keep retrying.
 
 use quorate::time::Micros;
-use quorate_tls::refusals::RateLimit;
+use quorate_tls::internal::refusals::RateLimit;
 
 use crate::os::stderr::Stderr;
 
@@ -25,7 +25,7 @@ impl Refusals {
 
 #[cfg(test)]
 mod tests {
-    use quorate_tls::refusals::{MOST, PERIOD};
+    use quorate_tls::internal::refusals::{MOST, PERIOD};
 
     use super::*;
 

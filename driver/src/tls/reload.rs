@@ -5,7 +5,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
-use quorate_tls::own::{self, Renewal};
+use quorate_tls::internal::own;
+use quorate_tls::internal::own::Renewal;
 
 use super::{AuthClients, Files, OwnCertificate, Policy, Side, Tls, TlsSettings, credentials};
 use crate::address::{self, Site};

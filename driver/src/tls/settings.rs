@@ -106,7 +106,7 @@ impl TlsSettings {
             Side::Peers => ("nodes", "--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-file"),
         };
         let (is_allowed, cure) = (insecure || self.requires(side), format!("{cure}, or --insecure"));
-        quorate_tls::exposure::check_plain_text(address, is_allowed, who, &cure)
+        quorate_tls::internal::exposure::check_plain_text(address, is_allowed, who, &cure)
             .map_err(|what| Usage::flag(flag, what))
     }
 

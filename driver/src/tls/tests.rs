@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 
 use quorate::rng::Rng;
-use quorate_tls::members::Name;
+use quorate_tls::internal::members::Name;
 
 use crate::os::stderr::Stderr;
 use crate::os::wakeup::Wakeup;

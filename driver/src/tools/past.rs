@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use quorate::raft::{Entry, LogIndex};
 use quorate::replica::{Replay, StateMachine};
 use quorate::storage::{FileName, HistoryReader, Identity};
-use quorate_files::recovery::{Until, backup_file};
+use quorate_files::internal::recovery::{Until, backup_file};
 
-use quorate_files::history;
+use quorate_files::internal::history;
 
 pub(crate) struct Past {
     identity: Identity,

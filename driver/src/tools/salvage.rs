@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use quorate::storage::FileName;
-use quorate_files::recovery::{Input, RecoveryError, Salvage, other_folders, refuse_repeated};
+use quorate_files::internal::recovery::{Input, RecoveryError, Salvage, other_folders, refuse_repeated};
 
-use quorate_files::{Files, history};
+use quorate_files::Files;
+use quorate_files::internal::history;
 
 /// Returns advice that names the folders into which the node of `directory` has moved its damaged files, or
 /// `None` if there is no such folder besides those in `given`.

@@ -20,34 +20,36 @@
 //! | `session` | adapts a rustls connection to `Wire`, and explains its errors | yes |
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod internal;
+
 #[cfg(feature = "rustls")]
-#[doc(hidden)]
-pub mod ca_chain;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod ca_chain;
 #[cfg(feature = "rustls")]
-#[doc(hidden)]
-pub mod credentials;
-#[doc(hidden)]
-pub mod exposure;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod credentials;
+mod exposure;
 #[cfg(feature = "rustls")]
-#[doc(hidden)]
-pub mod members;
-#[doc(hidden)]
-pub mod own;
-#[doc(hidden)]
-pub mod pem;
-#[doc(hidden)]
-pub mod refusals;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod members;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod own;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod pem;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod refusals;
 #[cfg(feature = "rustls")]
-#[doc(hidden)]
-pub mod secret;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod secret;
 #[cfg(feature = "rustls")]
 mod self_signed;
 #[cfg(feature = "rustls")]
 mod session;
-#[doc(hidden)]
-pub mod stream;
-#[doc(hidden)]
-pub mod wire;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod stream;
+#[allow(missing_docs, reason = "only `internal` exports this module")]
+mod wire;
 
 /// The cryptography provider: aws-lc, whose handshakes take a quarter of the time of ring's. It is passed to
 /// rustls explicitly, because the user's program may have another default provider, or none.

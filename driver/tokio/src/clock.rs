@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::replica::Supervisor;
 use quorate_core::time::{Micros, Now};
-use quorate_files::clock::{micros, suspended};
+use quorate_files::internal::clock::{micros, suspended};
 use tokio::time::Instant;
 
 /// The smallest increase of the suspended time that counts as a suspension, in microseconds. Smaller changes

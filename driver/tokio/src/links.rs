@@ -14,9 +14,10 @@ use std::time::Duration;
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
 use quorate_core::remote::Endpoint;
-use quorate_handle::connection::{FirstBytes, Refusals, Security};
-use quorate_handle::driver::Sockets;
-use quorate_handle::streams::{self, Agenda};
+use quorate_handle::internal::connection::{FirstBytes, Refusals, Security};
+use quorate_handle::internal::driver::Sockets;
+use quorate_handle::internal::streams;
+use quorate_handle::internal::streams::Agenda;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::{AbortHandle, JoinSet};
 

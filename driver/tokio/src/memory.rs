@@ -79,7 +79,7 @@ impl Transport for Endpoint {
         Ok(stream)
     }
 
-    fn exposure(&self) -> quorate_handle::Exposure {
-        quorate_handle::Exposure::None
+    fn exposure(&self) -> quorate_handle::internal::Exposure {
+        quorate_handle::internal::Exposure::None
     }
 }

@@ -9,10 +9,10 @@ use std::time::SystemTime;
 use quorate_core::raft::NodeId;
 use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
-use quorate_handle::connection::Security;
-use quorate_handle::driver::{Guest, Sockets};
-use quorate_handle::streams::Rotation;
-use quorate_handle::{ClientHost, DoorHost};
+use quorate_handle::internal::connection::Security;
+use quorate_handle::internal::driver::{Guest, Sockets};
+use quorate_handle::internal::streams::Rotation;
+use quorate_handle::internal::{ClientHost, DoorHost};
 use tokio::net::TcpStream;
 use tracing::Instrument;
 

@@ -14,9 +14,9 @@ use quorate_core::node::Node;
 use quorate_core::raft::{Role, RoleChange};
 use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::Micros;
-use quorate_handle::connection::NODE_LACKS_TLS;
-use quorate_handle::host::Started;
-use quorate_handle::host::{Host, Site};
+use quorate_handle::internal::connection::NODE_LACKS_TLS;
+use quorate_handle::internal::host::Started;
+use quorate_handle::internal::host::{Host, Site};
 use tokio::sync::watch;
 use tracing::Instrument;
 

@@ -4,8 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use quorate_core::raft::NodeId;
-use quorate_handle::connection::Security;
-use quorate_handle::{Exposure, Tls};
+use quorate_handle::Tls;
+use quorate_handle::internal::Exposure;
+use quorate_handle::internal::connection::Security;
 use tokio::net::TcpStream;
 
 use crate::stream::Secured;

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use super::files::reserve::BackupGuard;
 use super::{Node, Phase, Tracked};
 use crate::redis::pubsub::Audience;
-use crate::replica::{Replica, SharedDatabase, StateMachine};
+use crate::replica::{SharedDatabase, StateMachine};
 use crate::storage::FileName;
 use crate::time::Micros;
 
@@ -19,8 +19,10 @@ impl<'a, S: StateMachine> Gauges<'a, S> {
     /// simulator uses this to check that only the last task of a step overshoots the budget.
     #[cfg(feature = "sim")]
     pub fn work(&self) -> [(&'static str, crate::budget::Work, u64); 3] {
-        let ([applying, reading], most) =
-            (self.0.replica().map(Replica::work).unwrap_or_default(), self.0.situation.config.step_work);
+        let ([applying, reading], most) = (
+            self.0.replica().map(crate::replica::Replica::work).unwrap_or_default(),
+            self.0.situation.config.step_work,
+        );
         let of_messages = most.saturating_mul(super::redis::subscriptions::delivery::SHARE);
         [
             ("commands", applying, most),
@@ -35,12 +37,19 @@ impl<'a, S: StateMachine> Gauges<'a, S> {
     pub fn budgets(&self) -> [(&'static str, usize, usize); 6] {
         use crate::budget;
         use crate::redis::pubsub;
-        let sessions =
-            self.0.replica().filter(|_| !self.0.floor.is_below()).map_or(0, Replica::session_bytes);
+        let sessions = self
+            .0
+            .replica()
+            .filter(|_| !self.0.floor.is_below())
+            .map_or(0, crate::replica::Replica::session_bytes);
         [
             ("sessions", sessions as usize, budget::SESSION_BYTES as usize),
             ("queued commands", self.0.requests.queued_bytes(), 2 * budget::QUEUED),
-            ("blocked commands", self.0.replica().map_or(0, Replica::blocked_bytes), budget::BLOCKED),
+            (
+                "blocked commands",
+                self.0.replica().map_or(0, crate::replica::Replica::blocked_bytes),
+                budget::BLOCKED,
+            ),
             ("messages", self.0.listeners.undelivered().counted(), budget::MESSAGES),
             ("tracked keys", self.0.listeners.tracked_bytes(), budget::TRACKED),
             (

@@ -21,7 +21,7 @@ fn server_simulation_passes_with_the_expected_coverage() {
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
     // This seed covers blocked workers that disconnect, and pushes that are heavy entries.
     tally.merge(&play_large(11).unwrap());
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 50, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 48, "{tally:?}");
 }
 
 /// Asserts that `checker` detects the planted bug `name`, in a run that passes without the bug.

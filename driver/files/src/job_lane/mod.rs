@@ -300,7 +300,7 @@ impl<S: StateMachine> Lane<S> {
                                 &self.waker,
                             );
                         }
-                        _ => crate::naming_entry(
+                        _ => crate::panics::naming_entry(
                             &mut *job,
                             |job| run_job(&self.disk, job),
                             Job::interrupted_entry,
@@ -577,7 +577,7 @@ mod tests {
             JobLanes::start(&Files::open(dir.path()).unwrap(), &waker).unwrap();
         lanes.discard(Garbage::Leftovers(Box::new(Spoiled)));
         let _paused = woken.recv_timeout(test_waker::TIMEOUT).unwrap();
-        assert_eq!(crate::panic_message(&*lanes.take_panic().unwrap()), "it is spoiled");
+        assert_eq!(crate::panics::panic_message(&*lanes.take_panic().unwrap()), "it is spoiled");
     }
 
     #[test]

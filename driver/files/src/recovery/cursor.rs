@@ -106,7 +106,7 @@ pub(super) fn apply<S: StateMachine>(
         match panic::catch_unwind(AssertUnwindSafe(|| replay.apply_entry(entry, is_watched))) {
             Ok(Ok(changes)) => return Ok(changes),
             Ok(Err(fault)) => (false, replay.refused_entry().unwrap_or_else(|| fault.to_string())),
-            Err(cause) => (true, crate::panic_message(&*cause)),
+            Err(cause) => (true, crate::panics::panic_message(&*cause)),
         };
     let context = Context::at(entry.id.index, replay.unix_ms(entry.stamp));
     Err(RecoveryError::Entry(BadEntry { context, command: replay.command_of(entry), has_panicked, message }))

@@ -13,7 +13,7 @@ use quorate_core::node::embedded::Freshness;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::Outcome;
 use quorate_core::{Context, Model, Typed};
-use quorate_files::clock::{micros, pulse};
+use quorate_files::internal::clock::{micros, pulse};
 
 use super::Handle;
 use crate::driver::Driver;
@@ -128,7 +128,7 @@ impl<M: Model + Sync, D: Driver> ModelReader<M, D> {
             let since_1970 = wall_clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let context = Context { now_ms: context.unix_ms.max(micros(since_1970) / 1000), ..context };
             panic::catch_unwind(AssertUnwindSafe(|| model.query(context, query)))
-                .map_err(|cause| CallError::Panicked(quorate_files::panic_message(&*cause)))
+                .map_err(|cause| CallError::Panicked(quorate_files::internal::panic_message(&*cause)))
         }
     }
 

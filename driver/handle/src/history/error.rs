@@ -6,7 +6,7 @@ use std::{fmt, io};
 use quorate_core::Context;
 use quorate_core::internal::show_value;
 use quorate_core::raft::LogIndex;
-use quorate_files::recovery::{BadEntry, RecoveryError};
+use quorate_files::internal::recovery::{BadEntry, RecoveryError};
 
 use crate::WatchError;
 

@@ -16,7 +16,7 @@ use quorate_core::internal::salvage::Base;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Context, Journaled, StateMachine};
 use quorate_core::typed::{self, TypedMachine};
-use quorate_files::recovery::{Cursor, RecoveryError, Until};
+use quorate_files::internal::recovery::{Cursor, RecoveryError, Until};
 use quorate_files::{Files, LockError};
 
 pub use self::error::HistoryError;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::remote;
-use quorate_files::clock::micros;
-use quorate_tls::exposure::names_loopback;
+use quorate_files::internal::clock::micros;
+use quorate_tls::internal::exposure::names_loopback;
 
-use crate::Exposure;
 use crate::connection::Security;
+use crate::exposure::Exposure;
 
 /// The settings of a remote [`Client`](crate::Client). Their `Debug` leaves out the token.
 ///
@@ -63,7 +63,7 @@ impl ClientConfig {
     /// The file cannot be read, or has no certificate.
     #[cfg(feature = "tls")]
     pub fn trusting(self, authority: impl AsRef<std::path::Path>) -> std::io::Result<Self> {
-        let file = quorate_tls::pem::File::read(crate::tls::AUTHORITY, authority.as_ref());
+        let file = quorate_tls::internal::pem::File::read(crate::tls::AUTHORITY, authority.as_ref());
         self.trusting_file(&file.map_err(|it| super::invalid(it.0))?)
     }
 
@@ -74,13 +74,13 @@ impl ClientConfig {
     /// `authority` has no certificate.
     #[cfg(feature = "tls")]
     pub fn trusting_pem(self, authority: impl AsRef<[u8]>) -> std::io::Result<Self> {
-        self.trusting_file(&quorate_tls::pem::File::new(crate::tls::AUTHORITY, authority.as_ref()))
+        self.trusting_file(&quorate_tls::internal::pem::File::new(crate::tls::AUTHORITY, authority.as_ref()))
     }
 
     #[cfg(feature = "tls")]
-    fn trusting_file(self, authority: &quorate_tls::pem::File) -> std::io::Result<Self> {
-        let dialler =
-            quorate_tls::credentials::dialler(None, authority).map_err(|it| super::invalid(it.0))?;
+    fn trusting_file(self, authority: &quorate_tls::internal::pem::File) -> std::io::Result<Self> {
+        let dialler = quorate_tls::internal::credentials::dialler(None, authority)
+            .map_err(|it| super::invalid(it.0))?;
         Ok(Self { security: Security::Client(dialler), ..self })
     }
 

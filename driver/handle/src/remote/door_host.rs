@@ -11,10 +11,11 @@ use quorate_core::remote::{Access, Action, Door};
 use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
 
+use crate::Handle;
 use crate::doors::Answer;
 use crate::driver::{Driver, Guest, Machine, Sockets};
+use crate::exposure::Exposure;
 use crate::shared::Shared;
-use crate::{Exposure, Handle};
 
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
 pub struct DoorHost<S: TypedMachine> {
@@ -53,7 +54,7 @@ impl<S: TypedMachine> DoorHost<S> {
         }
         let mut door =
             Door::new::<S>(&node.doors.cluster, node.doors.max_command, access, quorate_files::SUPERVISOR);
-        door.limit_sockets(quorate_files::max_open_files() / 2);
+        door.limit_sockets(quorate_files::internal::max_open_files() / 2);
         node.board.post(|it| it.doors += 1);
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
         Ok(Self { state: PhantomData, door, node, number, answers, actions, calls })

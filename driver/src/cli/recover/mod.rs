@@ -20,8 +20,10 @@ use quorate::node::Addresses;
 use quorate::raft::SnapshotPoint;
 use quorate::replica::{Replay, StateMachine, View};
 use quorate::storage::Backup;
-use quorate_files::recovery::report::{line, owner};
-use quorate_files::recovery::{Destination, Founder, RecoveryError, SourceDisk, Until, refuse_diverged};
+use quorate_files::internal::recovery::report::{line, owner};
+use quorate_files::internal::recovery::{
+    Destination, Founder, RecoveryError, SourceDisk, Until, refuse_diverged,
+};
 
 pub(super) use self::next_steps::{group_of, next_steps, repair_step};
 use super::snapshot::Output;

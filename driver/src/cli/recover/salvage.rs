@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use quorate::internal::salvage::Plan;
 use quorate::raft::LogIndex;
 use quorate::replica::StateMachine;
-use quorate_files::recovery::report::{directories, dissent, line, loss, verdict};
-use quorate_files::recovery::{SourceDisk, Until};
+use quorate_files::internal::recovery::report::{directories, dissent, line, loss, verdict};
+use quorate_files::internal::recovery::{SourceDisk, Until};
 
 use super::{Failure, ends_with, failure, state_lines};
 use crate::flags::Usage;

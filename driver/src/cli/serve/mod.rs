@@ -205,7 +205,11 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     };
     // The panic hook has run before the index of the entry was added to the message.
     let end = panic::catch_unwind(AssertUnwindSafe(|| server.run(ready))).unwrap_or_else(|cause| {
-        _ = writeln!(std::io::stderr(), "the node has panicked: {}", quorate_files::panic_message(&*cause));
+        _ = writeln!(
+            std::io::stderr(),
+            "the node has panicked: {}",
+            quorate_files::internal::panic_message(&*cause)
+        );
         panic::resume_unwind(cause)
     });
     match end.map_err(ServerError::from)? {

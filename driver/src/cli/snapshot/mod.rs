@@ -20,7 +20,7 @@ use quorate::node::Addresses;
 use quorate::raft::NodeId;
 use quorate::replica::{Replay, Restored, StateMachine, Summary};
 use quorate::storage::BackupMeta;
-use quorate_files::recovery::{Destination, Founder, backup_file};
+use quorate_files::internal::recovery::{Destination, Founder, backup_file};
 
 pub(super) use output::Output;
 

@@ -10,7 +10,7 @@ use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 use quorate::redis::resp::Value;
-use quorate_files::recovery::backup_file;
+use quorate_files::internal::recovery::backup_file;
 
 use super::{Contents, Inspect, Output};
 use crate::cli::Failure;

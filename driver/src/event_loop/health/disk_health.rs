@@ -12,7 +12,7 @@ use quorate::time::Micros;
 
 use crate::event_loop::EventLoop;
 use crate::timed::Timed;
-use quorate_files::sync_times::STALLED;
+use quorate_files::internal::sync_times::STALLED;
 
 /// An fsync of the log that takes at least this many microseconds is logged as a warning, because it delays
 /// elections and clients.

@@ -18,7 +18,7 @@ use super::disk_health::Resumption;
 use crate::event_loop::EventLoop;
 use crate::os::clock::micros;
 use crate::timed::Timed;
-use quorate_files::history::Retention;
+use quorate_files::internal::history::Retention;
 
 const PERIOD: Micros = 1_000_000;
 

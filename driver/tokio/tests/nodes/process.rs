@@ -11,7 +11,7 @@ use std::{env, io, thread};
 
 use quorate_core::clerk::CallError;
 use quorate_core::replica::SessionError;
-use quorate_handle::streams::{SockRef, send};
+use quorate_handle::internal::streams::{SockRef, send};
 use quorate_mio::{Files, Handle, MemoryDisk, Tcp, Typed};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::tempdir;

@@ -73,7 +73,7 @@ fn stall(nodes: &Nodes, at: usize, len: usize) -> Result<()> {
     for _ in 0..STALLED {
         let mut stream = TcpStream::connect(nodes.door(at))?;
         // Small buffers keep the kernel from hiding the replies.
-        quorate_handle::streams::SockRef::from(&stream).set_recv_buffer_size(4 << 10)?;
+        quorate_handle::internal::streams::SockRef::from(&stream).set_recv_buffer_size(4 << 10)?;
         stream.write_all(&[greeting(TOKEN), read.repeat(200)].concat())?;
         streams.push(stream);
     }

@@ -19,7 +19,7 @@ use std::path::Path;
 
 use quorate::kv::KeyScanner;
 use quorate::time::Millis;
-use quorate_files::recovery::backup_file::{refused_state, verify};
+use quorate_files::internal::recovery::backup_file::{refused_state, verify};
 
 use crate::cli::snapshot::Contents;
 use crate::os::text;

@@ -1,7 +1,7 @@
 //! Tests of when a follower forwards its reads, and of what follows from the leader's answers.
 
 use super::*;
-use crate::node::Node;
+use crate::node::{Node, Phase};
 use crate::raft::Role;
 
 /// Returns a follower that has been too slow for the read 1, and the tag under which it has forwarded that read.

@@ -1,0 +1,37 @@
+//! What only the other crates of Quorate use. Any release may change it, so those crates pin this crate's exact version.
+
+pub use crate::panics::{naming_entry, panic_message, run_task, without_entry};
+pub use crate::sys::{is_in_memory, max_open_files};
+
+/// The calls that differ between operating systems.
+pub mod system {
+    pub use crate::sys::{Lock, is_same_file, read_at, try_lock, unlock, write_all_at};
+}
+
+pub mod clock {
+    pub use crate::clock::*;
+}
+
+pub mod directory_lock {
+    pub use crate::directory_lock::*;
+}
+
+pub mod history {
+    pub use crate::history::*;
+}
+
+pub mod job_lane {
+    pub use crate::job_lane::*;
+}
+
+pub mod log_lane {
+    pub use crate::log_lane::*;
+}
+
+pub mod recovery {
+    pub use crate::recovery::*;
+}
+
+pub mod sync_times {
+    pub use crate::sync_times::*;
+}

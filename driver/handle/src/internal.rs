@@ -1,0 +1,20 @@
+//! What only the other crates of Quorate use. Any release may change it, so those crates pin this crate's exact version.
+
+pub use crate::exposure::Exposure;
+pub use crate::remote::{ClientHost, DoorHost};
+
+pub mod connection {
+    pub use crate::connection::*;
+}
+
+pub mod driver {
+    pub use crate::driver::*;
+}
+
+pub mod host {
+    pub use crate::host::*;
+}
+
+pub mod streams {
+    pub use crate::streams::*;
+}
