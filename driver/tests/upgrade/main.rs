@@ -369,7 +369,8 @@ fn older_release_cannot_join_an_upgraded_cluster_or_open_its_data() {
     }
 
     // A new node that runs the released build must be refused when it tries to join.
-    let newest = Version::new(CLUSTER_VERSION, KvStore::LEVEL);
+    let (newest, supported) =
+        (Version::new(CLUSTER_VERSION, KvStore::LEVEL), Version::new(old, released_level()));
     let place = places(cluster.directory.path(), 4).pop().unwrap();
     cluster.fleet.set_executable(4, &released);
     cluster.fleet.join(place);

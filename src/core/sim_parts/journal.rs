@@ -8,9 +8,10 @@ use alloc::vec::Vec;
 use core::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use crate::replica::durable::ReadClosure;
 use crate::replica::{
-    Condition, Context, Damaged, Durable, Export, Import, NoRestorer, RawReader, ReadClosure, SharedDatabase,
-    StateError, StateMachine, View,
+    Condition, Context, Damaged, Durable, Export, Import, NoRestorer, RawReader, SharedDatabase, StateError,
+    StateMachine, View,
 };
 use crate::rng::Rng;
 use crate::typed::{decode, encode};

@@ -45,7 +45,7 @@ pub struct Settings {
     /// The size of a log segment in bytes, at least 4 KiB. 16 MiB is a good value.
     pub segment_bytes: u64,
     /// The maximum size of the encoded entries in one log record, in bytes.
-    /// [`LogWriter::has_room`](super::LogWriter::has_room) returns `false` for anything larger.
+    /// `LogWriter::has_room` returns `false` for anything larger.
     pub max_record_bytes: usize,
     /// The name of the cluster, which the directory takes. With `None`, the stored name is neither checked nor changed.
     pub name: Option<StoredName>,

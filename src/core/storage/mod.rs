@@ -23,7 +23,7 @@
 //! | `diverged-…`, `claimed-…` | an empty file that keeps the node from starting, and says why |
 //! | `damaged/…/` | the files of an earlier disk that lost data, until the cluster has taken the node back |
 //!
-//! A [`LogWriter`] turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the vote record
+//! A `LogWriter` turns each [`Persist`](crate::raft::Persist) into one [`DiskBatch`]: first the vote record
 //! and its sync, then one log record (group commit) and its sync. A record consists of a header of 128 bytes
 //! with its own checksum, an optional *snapshot switch* (which makes the log continue from a new snapshot), and
 //! the encoded entries, which are not copied. Records start at multiples of 128 bytes. The gaps between them
@@ -61,7 +61,7 @@
 //! 7. *A vote slot is reused* only when a later vote is known to be durable, however many votes are being
 //!    written.
 //! 8. *Everything is read and checked before anything is written.* [`Recovery`] checks the directory,
-//!    [`LoadSnapshot`] (or [`EarlyLoad`], concurrently) checks the snapshot, and only then does [`Mend`] write
+//!    [`LoadSnapshot`] (or `EarlyLoad`, concurrently) checks the snapshot, and only then does `Mend` write
 //!    its repairs. The repair can be interrupted at any point and repeated. Whatever is not proven to be synced
 //!    is written again, with the same bytes at the same offset, and synced before anything depends on it. The
 //!    reason is that after a failed sync, such data may exist only in the page cache.

@@ -92,7 +92,7 @@ pub trait App: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
     const TIMER: Option<Timer<Self>> = None;
 
     /// A function that rebuilds the fields with `#[serde(skip)]` after each load. See
-    /// [`Model::AFTER_LOAD`](crate::typed::Model::AFTER_LOAD).
+    /// [`Model::AFTER_LOAD`](quorate_core::typed::Model::AFTER_LOAD).
     const AFTER_LOAD: Option<fn(&mut Self)> = None;
 }
 

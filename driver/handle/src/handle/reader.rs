@@ -90,9 +90,9 @@ impl<M: Model + Sync, D: Driver> ModelReader<M, D> {
     ///
     /// # Errors
     ///
-    /// [`Refused::TimedOut`](replica::Refused::TimedOut) if the model stays too stale or too busy for the call timeout,
-    /// [`Refused::Busy`](replica::Refused::Busy) if 32,768 reads wait, and
-    /// [`Refused::Stopping`](replica::Refused::Stopping) if the node has stopped.
+    /// [`Refused::TimedOut`](quorate_core::replica::Refused::TimedOut) if the model stays too stale or too busy for the call timeout,
+    /// [`Refused::Busy`](quorate_core::replica::Refused::Busy) if 32,768 reads wait, and
+    /// [`Refused::Stopping`](quorate_core::replica::Refused::Stopping) if the node has stopped.
     pub async fn read_local_with<T>(
         &self,
         freshness: Freshness,

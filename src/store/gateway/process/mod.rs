@@ -107,18 +107,18 @@ pub struct Process {
     pub(super) oldest_level: u64,
     /// The highest cluster version that this build supports.
     pub can_do: Version,
-    /// Whether the node is still reading its disk, [waits for the current
-    /// users](crate::node::Node::awaits_catalog), or is replaying the log of a sharded cluster. Data commands
+    /// Whether the node is still reading its disk, waits for the current
+    /// users, or is replaying the log of a sharded cluster. Data commands
     /// then fail with `LOADING`.
     pub loading: bool,
     /// Until this time, commands wait for loading to finish instead of failing with `LOADING`, because load
     /// balancers take a while to notice a restart. A driver that sets this field must step
     /// [`Event::Wake`](super::Event::Wake) on all connections when loading ends.
     pub starting_until: Micros,
-    /// Whether the node is [stranded](crate::node::Node::is_stranded): it cannot reach a leader that other
+    /// Whether the node is stranded: it cannot reach a leader that other
     /// nodes can reach. `PING` then fails, so that load balancers stop using the node.
     pub stranded: bool,
-    /// Whether the node is [cut off](crate::node::Node::is_cut_off): it has reached no leader for a long time.
+    /// Whether the node is cut off: it has reached no leader for a long time.
     /// `PING` then fails, and connections that use data close. When this becomes true, step
     /// [`Event::Wake`](super::Event::Wake) on all connections.
     pub cut_off: bool,
