@@ -125,9 +125,10 @@ impl<S: StateMachine> Node<S> {
             }
             return;
         }
-        self.requests.report_reads(&mut lend!(self));
-        self.amendments.report_amendment(&mut lend!(self));
-        self.divergence.tend_overwriting(&mut lend!(self));
+        let cx = &mut lend!(self);
+        self.requests.report_reads(cx);
+        self.amendments.report_amendment(cx);
+        self.divergence.tend_overwriting(cx);
         loop {
             if self.floor.is_due() {
                 self.floor.approach(
@@ -137,7 +138,9 @@ impl<S: StateMachine> Node<S> {
                     &mut self.out,
                 );
             }
-            self.requests.tend_read_gate(&mut lend!(self));
+            if self.requests.holds_reads() || self.floor.holds_requests() {
+                self.requests.set_read_gate(&mut lend!(self));
+            }
             if self.listeners.has_work() {
                 self.deliver();
                 self.listeners.tend_subscriptions(&mut lend!(self));
@@ -154,7 +157,9 @@ impl<S: StateMachine> Node<S> {
             {
                 self.tend_belonging();
             }
-            self.close_dropped_links();
+            if self.network.has_dropped() {
+                self.close_dropped_links();
+            }
             self.advance_stop();
             if self.out.has_fault() || !self.step_replica() {
                 break;
@@ -166,8 +171,9 @@ impl<S: StateMachine> Node<S> {
         if self.situation.phase == Phase::Halted {
             return;
         }
-        self.requests.send_replies(&mut lend!(self));
-        self.divergence.compare_after_step(&mut lend!(self));
+        let cx = &mut lend!(self);
+        self.requests.send_replies(cx);
+        self.divergence.compare_after_step(cx);
         if let Some(fault) = self.out.take_fault() {
             return self.halt(fault);
         }

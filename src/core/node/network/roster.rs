@@ -40,8 +40,12 @@ impl Network {
         }
     }
 
-    /// Returns the connections of nodes that are not peers any more. The caller must close them.
     #[inline]
+    pub(in crate::node) const fn has_dropped(&self) -> bool {
+        !self.dropped.is_empty()
+    }
+
+    /// Returns the connections of nodes that are not peers any more. The caller must close them.
     pub(in crate::node) fn take_dropped(&mut self) -> Vec<LinkId> {
         mem::take(&mut self.dropped)
     }

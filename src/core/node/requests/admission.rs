@@ -57,6 +57,7 @@ impl Requests {
 
     /// Returns the reason to refuse `request` outright, if there is any: the node is stopping or not ready, or the
     /// request is too large.
+    #[inline(always)]
     pub(super) fn check_request<S: StateMachine>(
         &self,
         request: &Request,

@@ -31,14 +31,13 @@ impl Requests {
     }
 
     #[inline]
-    pub(in crate::node) fn tend_read_gate<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
-        if self.gate.is_closed || cx.floor.holds_requests() {
-            self.set_read_gate(cx);
-        }
+    pub(in crate::node) const fn holds_reads(&self) -> bool {
+        self.gate.is_closed
     }
 
+    /// Opens or closes the gate, as the upgrade and the orphans demand.
     #[cold]
-    fn set_read_gate<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+    pub(in crate::node) fn set_read_gate<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let gate = &mut self.gate;
         gate.orphans.retain(|tag| self.delegated.get(*tag).is_some());
         gate.is_closed = cx.floor.holds_requests() || !gate.orphans.is_empty();

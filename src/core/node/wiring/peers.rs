@@ -319,7 +319,7 @@ impl<S: StateMachine> Node<S> {
         self.close_dropped_links();
     }
 
-    #[inline]
+    #[cold]
     pub(in crate::node) fn close_dropped_links(&mut self) {
         for link in self.network.take_dropped() {
             self.out.push(Action::CloseLink { link });

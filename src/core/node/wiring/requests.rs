@@ -57,7 +57,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Passes the `outcome` of a request to the room that has submitted it. An unknown `tag` belongs to a request that was
     /// already answered or retried, and is ignored.
-    #[inline]
+    #[inline(always)]
     pub(in crate::node) fn finish(&mut self, tag: Tag, outcome: Outcome) {
         if let Some(outcome) = self.requests.finish(tag, outcome, &mut lend!(self))
             && !self.shutdown.end_stop_transfer(tag)

@@ -31,7 +31,9 @@ impl<S: StateMachine> Node<S> {
     /// Advances a drain, a shutdown, or the halt of a removed leader. Runs before each step of the replica, and after the last.
     #[inline]
     pub(in crate::node) fn advance_stop(&mut self) {
-        self.shutdown.advance_drain(&mut lend!(self));
+        if self.shutdown.is_draining() {
+            self.shutdown.advance_drain(&mut lend!(self));
+        }
         if self.shutdown.is_halt_deferred() && !self.out.has_fault() && self.situation.phase != Phase::Halted
         {
             self.follow(Sequel::Removed);
