@@ -96,7 +96,8 @@ impl Load {
             let (over, mut client) = (Arc::clone(&over), cluster.client());
             thread::spawn(move || {
                 let mut pages = 0;
-                while !over.load(Ordering::Relaxed) {
+                // On a busy machine, a short step can end before this thread has run.
+                while pages == 0 || !over.load(Ordering::Relaxed) {
                     client.write(&["APPEND", &format!("diary-{step}"), &format!("{pages},")]).unwrap();
                     pages += 1;
                 }

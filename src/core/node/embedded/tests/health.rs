@@ -3,8 +3,9 @@
 use std::sync::Mutex;
 
 use super::*;
+use crate::internal::ReadClosure;
 use crate::node::{Diagnosis, Reports, Status, Vitals};
-use crate::replica::{Condition, Context, Damaged, ReadClosure, SharedDatabase, StateError, View};
+use crate::replica::{Condition, Context, Damaged, SharedDatabase, StateError, View};
 
 #[test]
 fn node_is_ready_only_while_its_state_is_confirmed_within_the_call_timeout_and_a_second() {

@@ -19,13 +19,15 @@ mod setup;
 mod space;
 mod transfers;
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 
+use crate::internal::ReadClosure;
 use crate::node::tests::lone::*;
 use crate::node::{Event, Node};
 use crate::raft::{LogId, NodeId, SnapshotId, SnapshotMeta};
-use crate::replica::{self, Condition, Context, ReadClosure, Refused, SharedDatabase, StateError, View};
+use crate::replica::{self, Condition, Context, Refused, SharedDatabase, StateError, View};
 use crate::storage::{DiskError, FileName};
 
 /// The shared side of a database, whose condition the test sets. Its scrub never ends.

@@ -7,10 +7,11 @@ use alloc::sync::Arc;
 use core::cell::RefCell;
 use core::mem;
 
+use crate::internal::ReadClosure;
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Condition, Context, Damaged, Durable, Export, Fingerprint, Import, RawReader, ReadClosure, Restorer,
-    SharedDatabase, StateError, StateMachine, View,
+    Condition, Context, Damaged, Durable, Export, Fingerprint, Import, RawReader, Restorer, SharedDatabase,
+    StateError, StateMachine, View,
 };
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
