@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use quorate_handle::internal::driver::Driver;
+use quorate_handle::driver::Driver;
 use quorate_mio::{CallError, Context, Model};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use quorate_handle::internal::driver::Driver;
+use quorate_handle::driver::Driver;
 use quorate_handle::{Client, Handle};
 use quorate_mio::{Access, ClientConfig, Config, Files, Mio, Model, Typed};
 use quorate_tokio::Tokio;

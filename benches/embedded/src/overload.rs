@@ -9,7 +9,7 @@ use std::task::{self, Poll, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_handle::internal::driver::Driver;
+use quorate_handle::driver::Driver;
 use quorate_mio::{Context, Model};
 use tokio::runtime::Runtime;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_databases::sqlite::Sqlite;
-use quorate_handle::internal::driver::Driver;
+use quorate_handle::driver::Driver;
 use quorate_handle::{Handle, ModelReader};
 use quorate_mio::Mio;
 use quorate_tokio::quorate_core::replica::StateMachine;

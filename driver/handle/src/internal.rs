@@ -7,10 +7,6 @@ pub mod connection {
     pub use crate::connection::*;
 }
 
-pub mod driver {
-    pub use crate::driver::*;
-}
-
 pub mod host {
     pub use crate::host::*;
 }

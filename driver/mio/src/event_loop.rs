@@ -10,8 +10,8 @@ use quorate_core::replica::{Durable, StateMachine};
 use quorate_core::time::Now;
 use quorate_files::internal::clock::micros;
 use quorate_files::{Clock, SUPERVISOR};
+use quorate_handle::driver::STACK_BYTES;
 use quorate_handle::internal::connection::NODE_LACKS_TLS;
-use quorate_handle::internal::driver::STACK_BYTES;
 use quorate_handle::internal::host::Started;
 use quorate_handle::internal::host::{Host, Site};
 

@@ -16,7 +16,7 @@ use quorate_core::raft::{Change, LogIndex, NodeId, RoleChange};
 use quorate_core::replica::{Outcome, SessionId, StateMachine};
 use quorate_core::typed::calls::{Caller, Pick, Writer, picked};
 use quorate_core::typed::{Model, OnDisk, Typed, TypedMachine};
-use quorate_handle::internal::driver::{Driver, Work};
+use quorate_handle::driver::{Driver, Work};
 
 use crate::{Applied, AsyncWatch, Failure, Freshness, Health, WatchError};
 

@@ -12,8 +12,8 @@ use mio::{Interest, Registry, Token};
 use quorate_core::node::LinkId;
 use quorate_core::raft::NodeId;
 use quorate_core::remote::Endpoint;
+use quorate_handle::driver;
 use quorate_handle::internal::connection::{Connection, FirstBytes, Refusals, Remote, Security};
-use quorate_handle::internal::driver;
 use quorate_handle::internal::streams;
 use quorate_handle::internal::streams::{Agenda, Rotation};
 

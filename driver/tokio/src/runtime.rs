@@ -2,7 +2,7 @@
 
 use quorate_core::raft::RoleChange;
 use quorate_core::time::Micros;
-use quorate_handle::internal::driver::{Driver, Work};
+use quorate_handle::driver::{Driver, Work};
 use tokio::sync::watch;
 
 /// Marks the [`Handle`](crate::Handle) of a node that runs on tokio.

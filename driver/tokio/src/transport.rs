@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll, ready};
 
 use quorate_core::raft::NodeId;
+use quorate_handle::driver::on_thread;
 use quorate_handle::internal::Exposure;
-use quorate_handle::internal::driver::on_thread;
 use quorate_handle::internal::streams;
 use quorate_handle::internal::streams::{Port, Rotation, SockRef};
 use tokio::io::{AsyncRead, AsyncWrite, Interest};

@@ -6,7 +6,7 @@ use std::{io, thread};
 
 use quorate_core::typed::TypedMachine;
 use quorate_files::Clock;
-use quorate_handle::internal::driver::{Guest, STACK_BYTES, Sockets as _};
+use quorate_handle::driver::{Guest, STACK_BYTES, Sockets as _};
 use quorate_handle::internal::{ClientHost, DoorHost};
 
 pub use self::client::{AsyncClient, Client, QueryWatch};

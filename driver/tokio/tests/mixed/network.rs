@@ -6,7 +6,7 @@
 use std::env::var;
 use std::error::Error;
 
-use quorate_handle::internal::driver::Driver;
+use quorate_handle::driver::Driver;
 use quorate_tokio::{Access, ClientConfig, Config, Tls, Typed};
 
 use super::Numbers;
