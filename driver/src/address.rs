@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
+pub(crate) use quorate::internal::address::host;
+use quorate::internal::address::split;
 use quorate::node::Addresses;
 use quorate::raft::{MAX_ADDRESS, NodeId};
-pub(crate) use quorate_tls::internal::wire::host;
+use quorate_tls::internal::port;
 
 use crate::flags::Usage;
 
@@ -25,22 +27,16 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// Returns a warning if this node's host name resolves to a loopback address although the cluster has
-    /// members on other machines, which then cannot reach this node. This is common on Debian, which maps a
-    /// machine's own name to 127.0.1.1.
+    /// Returns a warning if this node's host name leads to a loopback address, where other machines cannot reach it.
     pub(crate) fn hidden_by_name(&self) -> Option<String> {
         let own = self.members.get(&self.id)?;
-        let is_hidden = |(name, at): &(&str, SocketAddr)| {
-            at.ip().is_loopback() && *name != "localhost" && name.parse::<std::net::IpAddr>().is_err()
-        };
-        let (name, at) = [(host(&own.peer), self.listen_peer), (host(&own.client), self.listen_client)]
-            .into_iter()
-            .find(is_hidden)?;
-        let is_local = |it: &Addresses| listen("", &it.peer).is_ok_and(|at| at.ip().is_loopback());
-        let (ip, peer, client) = (at.ip(), self.listen_peer.port(), self.listen_client.port());
-        (!self.members.values().all(is_local)).then(|| format!(
-"{name} is {ip} on this machine, where no other can reach it; give --listen-peer 0.0.0.0:{peer} and \
-                 --listen-client 0.0.0.0:{client}, or correct /etc/hosts"))
+        let (peer, client) = (self.listen_peer.port(), self.listen_client.port());
+        let cure = format!("--listen-peer 0.0.0.0:{peer} and --listen-client 0.0.0.0:{client}");
+        [(&own.peer, self.listen_peer), (&own.client, self.listen_client)].into_iter().find_map(
+            |(own, bound)| {
+                port::hidden_by_name(own, bound, self.members.values().map(|it| &it.peer[..]), &cure)
+            },
+        )
     }
 }
 
@@ -52,14 +48,12 @@ pub(crate) fn host_port<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16),
     let bad = |why: &str| {
         Usage::flag(flag, format_args!("'{text}' {why}; write host:port, such as 127.0.0.1:7101"))
     };
-    let (host, port) = text.rsplit_once(':').ok_or_else(|| bad("has no port"))?;
+    let (name, port) = split(text).ok_or_else(|| bad("has no port"))?;
     let port: u16 = port.parse().map_err(|_| bad("has no port from 1 to 65535"))?;
     if port == 0 {
         return Err(bad("has port 0, which nobody can connect to: choose a fixed port"));
     }
-    let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
-    let name = bracketed.unwrap_or(host);
-    if name.is_empty() || (bracketed.is_none() && name.contains(':')) {
+    if name.is_empty() || (!text.starts_with('[') && name.contains(':')) {
         return Err(bad("has no host (IPv6 needs brackets: [::1]:7101)"));
     }
     if name.len() > 255 || name.bytes().any(|b| b.is_ascii_whitespace() || b.is_ascii_control() || b == b'/')

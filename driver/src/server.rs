@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::marker::PhantomData;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
@@ -18,6 +18,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use quorate::gateway::{Commands, Service};
+use quorate::internal::methods::*;
 use quorate::node::{Addresses, Fault, Node, Note};
 use quorate::raft::{DiskId, NodeId};
 use quorate::replica::Durable;
@@ -38,12 +39,10 @@ use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 use quorate_files::Files;
 use quorate_tls::internal::exposure::{explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::port;
 
 /// The handles through which other threads call a running node and reload its TLS settings.
 type Handles = (Handle, Weak<TlsReloader>);
-
-/// The listen backlog to request. The operating system may cap it at a lower value.
-const BACKLOG: i32 = 4096;
 
 const NO_NAME: &str = "the cluster has no name: add .set(|it| it.cluster_name = Some(\"NAME\".into())) to the Server, \
     with a NAME that all nodes of this cluster share and no other cluster has. A node that has run without a name also \
@@ -369,7 +368,7 @@ impl Prepared {
         let unix_socket = settings.unixsocket.as_ref().map(|path| {
             let failed =
                 |error| Usage::flag("unixsocket", format!("cannot listen on {}: {error}", path.display()));
-            UnixSocket::bind(path, settings.unixsocketperm, BACKLOG).map_err(failed)
+            UnixSocket::bind(path, settings.unixsocketperm, port::BACKLOG).map_err(failed)
         });
         let unix_socket = unix_socket.transpose()?;
         let disk = Files::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
@@ -421,26 +420,8 @@ impl Prepared {
     }
 }
 
-/// Calls `bind` with `address`. `[::]` means all addresses, so it becomes `0.0.0.0` if the kernel has no IPv6. The
-/// same settings then work on every machine.
-fn bind_or_fall_back<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
-    bind(address).or_else(|error| {
-        let lacks_ipv6 = rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::AFNOSUPPORT);
-        match lacks_ipv6 && address.ip().is_unspecified() {
-            true => bind((Ipv4Addr::UNSPECIFIED, address.port()).into()),
-            false => Err(error),
-        }
-    })
-}
-
-pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage> {
-    let listener = bind_or_fall_back(address, TcpListener::bind).and_then(|listener| {
-        // The standard library's backlog is only 128, and a client that finds the backlog full retries after a
-        // second. After a failover thousands of clients connect at once, so some would wait for many seconds.
-        rustix::net::listen(&listener, BACKLOG)?;
-        Ok(listener)
-    });
-    listener.map_err(|error| {
+fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage> {
+    port::open([address]).map_err(|error| {
         Usage::flag(
             flag,
             format_args!("cannot listen on {address}: {error}; choose another port, or stop what uses it"),
@@ -520,17 +501,4 @@ impl Running {
         }
         ended.map(drop)
     }
-}
-
-#[test]
-fn only_the_ipv6_wildcard_falls_back_to_ipv4_and_only_without_ipv6() {
-    use rustix::io::Errno;
-
-    let bound = |address: &str, errno: Errno| {
-        let bind = |at: SocketAddr| if at.is_ipv6() { Err(errno.into()) } else { Ok(at.to_string()) };
-        bind_or_fall_back(address.parse().unwrap(), bind).ok()
-    };
-    assert_eq!(bound("[::]:7101", Errno::AFNOSUPPORT).as_deref(), Some("0.0.0.0:7101"));
-    assert_eq!(bound("[::1]:7101", Errno::AFNOSUPPORT), None);
-    assert_eq!(bound("[::]:7101", Errno::ADDRINUSE), None);
 }

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate::gateway::{SlowCommand, SlowLog};
+use quorate::internal::Answer;
 use quorate::internal::{Hooks, RawReader, Recipient, SharedDatabase, StateKind};
 use quorate::raft::Version;
-use quorate::replica::redis::Answer;
 use quorate::replica::{Context, Durable, Export, Import, RestoreError, Restorer, StateError, StateMachine};
 use quorate::time::Millis;
 

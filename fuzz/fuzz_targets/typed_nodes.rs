@@ -49,8 +49,8 @@ fn play(moves: &[u8]) {
 libfuzzer_sys::fuzz_target!(|moves: &[u8]| {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("QUORATE_PLANTED") {
-        let bug = quorate_core::planted::find(&name).expect("QUORATE_PLANTED names a planted bug");
-        return quorate_core::planted::with(bug, || play(moves)).0;
+        let bug = quorate_core::internal::planted::find(&name).expect("QUORATE_PLANTED names a planted bug");
+        return quorate_core::internal::planted::with(bug, || play(moves)).0;
     }
     play(moves);
 });

@@ -13,8 +13,10 @@
 //! connections share about 8 ms for starting their commands.
 
 mod memory;
+pub(crate) mod work;
 
 pub use self::memory::{MemoryBudget, Pressure};
+pub(crate) use self::work::Work;
 
 /// The number of bytes of recent log entries that stay in memory for lagging followers. If an eighth of the
 /// state's size is larger, that amount is kept instead.
@@ -26,7 +28,6 @@ pub(crate) const UNAPPLIED: usize = 64 << 20;
 
 /// The bytes by which a write may exceed a node's headroom while it runs, so that a node without any headroom
 /// still takes small pops, transactions and scripts. They come out of the last sixteenth of the memory limit.
-#[doc(hidden)]
 pub const SPARE: u64 = 4 << 20;
 
 /// The default limit, in bytes, for the buffers of all client connections together. See `ClientMemory`.
@@ -91,7 +92,6 @@ pub(crate) const MESSAGES: usize = 64 << 20;
 
 /// The maximum number of pub/sub messages from a single entry. A write that may publish more is refused. If one
 /// still does, the node disconnects its subscribers, so a state machine need not keep further messages.
-#[doc(hidden)]
 pub const MESSAGES_OF_ENTRY: usize = 2 << 20;
 
 /// The maximum memory, in bytes, for the keys that clients cache (`CLIENT TRACKING`). Beyond this limit, some
@@ -110,48 +110,4 @@ pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 
 /// The number of bytes by which a cache may exceed `maxmemory` while eviction catches up. Beyond this margin,
 /// writes fail with `OOM`. The value is part of the store's feature level 1.
-#[doc(hidden)]
 pub const OVERDRAFT: u64 = 32 << 20;
-
-/// Accumulates the estimated CPU time of one kind of work, roughly in nanoseconds. Once a step has spent its
-/// budget, it starts no further task.
-#[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
-pub struct Work {
-    /// The work done since the counter was created. The value may wrap around.
-    pub(crate) total: u64,
-    /// The value of `total` at the start of the current step. `task` is the value at the start of the last
-    /// task.
-    step: u64,
-    task: u64,
-}
-
-impl Work {
-    /// Starts counting for a new step, and charges `spent` to that step up front.
-    #[inline]
-    pub(crate) fn begin_step(&mut self, spent: u64) {
-        self.step = self.total.wrapping_sub(spent);
-    }
-
-    #[inline]
-    pub(crate) fn begin_task(&mut self) {
-        self.task = self.total;
-    }
-
-    #[inline]
-    pub(crate) fn add(&mut self, work: u64) {
-        self.total = self.total.wrapping_add(work.min(1 << 48));
-    }
-
-    #[inline]
-    pub(crate) fn spent(&self) -> u64 {
-        self.total.wrapping_sub(self.step)
-    }
-
-    /// Returns the work done between the `earlier` copy of this counter and the start of the last task.
-    #[cfg(feature = "sim")]
-    #[doc(hidden)]
-    pub fn before_last_task(&self, earlier: &Self) -> u64 {
-        self.task.saturating_sub(earlier.total)
-    }
-}

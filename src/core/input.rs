@@ -72,7 +72,7 @@ impl Input {
     }
 
     /// Appends `bytes`, without copying if the buffer is empty and the bytes are not shared.
-    pub fn give(&mut self, bytes: Bytes) {
+    pub(crate) fn give(&mut self, bytes: Bytes) {
         match bytes.try_into_mut() {
             Ok(bytes) if self.filled == 0 => {
                 self.filled = bytes.len();
@@ -143,7 +143,7 @@ impl Input {
     }
 
     /// Takes an allocation from the pool `spares`, if this buffer has none.
-    pub fn lend(&mut self, spares: &mut Vec<BytesMut>) {
+    pub(crate) fn lend(&mut self, spares: &mut Vec<BytesMut>) {
         if self.buffer.capacity() == 0
             && let Some(spare) = spares.pop()
         {
@@ -154,7 +154,7 @@ impl Input {
     /// Returns this buffer's allocation to the pool `spares`, if the buffer is empty. The allocation is dropped
     /// instead if it is large, or if the pool already has `most` elements. Bytes that were taken out earlier
     /// stay valid.
-    pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
+    pub(crate) fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
         if self.filled == 0 && self.buffer.capacity() > 0 {
             let spare = mem::take(&mut self.buffer);
             if !mem::take(&mut self.large) && spares.len() < most {
@@ -172,7 +172,7 @@ impl Input {
     }
 
     /// Returns the capacity of the buffer, in bytes.
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
 }

@@ -75,7 +75,7 @@ impl<'a> Variant<'a> {
 impl Enum<'_> {
     pub(crate) fn declaration(&self, core: &TokenStream) -> TokenStream {
         let (name, doc) = (&self.name, &self.doc);
-        let serde = quote!(#core::typed::calls::support::serde);
+        let serde = quote!(#core::internal::calls::support::serde);
         let (path, variants) = (serde.to_string(), self.variants.iter().map(Variant::declaration));
         let traits = [self.debug(), self.clone_impl(), self.equality()];
         quote! {
@@ -146,7 +146,7 @@ impl Enum<'_> {
 
     pub(crate) fn arbitrary(&self, core: &TokenStream) -> TokenStream {
         let (name, count) = (&self.name, self.variants.len());
-        let arbitrary = quote!(#core::typed::calls::support::arbitrary);
+        let arbitrary = quote!(#core::internal::calls::support::arbitrary);
         let bounds = self.field_types().map(|it| quote!(#it: #arbitrary::Arbitrary<'__a>));
         let arms = self.variants.iter().enumerate().map(|(at, variant)| {
             let value = variant.with(variant.fields.iter().map(|_| quote!(bytes.arbitrary()?)));

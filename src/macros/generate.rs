@@ -127,10 +127,10 @@ impl Service {
             #[doc = #doc]
             #[allow(dead_code, missing_docs, private_bounds, private_interfaces, unreachable_pub, unreachable_patterns)]
             #[allow(clippy::all)]
-            pub trait #name: #core::typed::calls::Caller<#state> { #(#methods)* }
+            pub trait #name: #core::internal::calls::Caller<#state> { #(#methods)* }
 
             #[automatically_derived]
-            impl<#caller: #core::typed::calls::Caller<#state>> #name for #caller {}
+            impl<#caller: #core::internal::calls::Caller<#state>> #name for #caller {}
         }
     }
 
@@ -138,7 +138,7 @@ impl Service {
     fn method(&self, call: &Call) -> TokenStream {
         let (core, state, Call { method, variant, result, docs, .. }) = (&self.core, &self.state, call);
         let (calls, request, reply, value) =
-            (quote!(#core::typed::calls), self.request(call), self.item("Reply"), own("value"));
+            (quote!(#core::internal::calls), self.request(call), self.item("Reply"), own("value"));
         let (names, types): (Vec<_>, Vec<_>) = call.arguments.iter().map(|it| (&it.name, &it.given)).unzip();
         let fields = call.arguments.iter().map(|argument| {
             let name = &argument.name;

@@ -201,7 +201,7 @@ impl Service {
         };
         let support = {
             let core = &self.core;
-            quote::quote!(#core::typed::calls::support)
+            quote::quote!(#core::internal::calls::support)
         };
         let (given, owned) = match ungrouped(&input.ty) {
             other if is_context(other) => {

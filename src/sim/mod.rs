@@ -100,7 +100,7 @@ pub use workload::{KvWorkload, Requests, Workload};
 /// planted bug is active, because the simulator's own checkers must find that bug without help from the node.
 fn own_alarms_count() -> bool {
     #[cfg(any(test, feature = "planted-bugs"))]
-    return !quorate_core::planted::is_any_active();
+    return !quorate_core::internal::planted::is_any_active();
     #[cfg(not(any(test, feature = "planted-bugs")))]
     true
 }

@@ -2,8 +2,7 @@
 
 /// Splits `host:port`. An IPv6 host is returned without brackets.
 pub(crate) fn split_address(address: &str) -> (&str, i64) {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let (host, port) = crate::internal::address::split(address).unwrap_or((address, "0"));
     // Earlier builds stored addresses without validating them. Cut the host at the first separator, so that it
     // cannot inject a field or a line into CLUSTER NODES or INFO.
     (host.split(is_separator).next().unwrap_or(host), port.parse::<u16>().map_or(0, i64::from))

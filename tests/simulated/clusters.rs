@@ -11,10 +11,12 @@
 
 use std::cell::Cell;
 
+use quorate::internal::methods::*;
+use quorate::internal::{Amendment, Catalog};
 use quorate::raft::NodeId;
 use quorate::redis::client::{CallKind, ClerkError};
 use quorate::redis::resp::Value;
-use quorate::replica::{Amendment, Catalog, Outcome, Request};
+use quorate::replica::{Outcome, Request};
 use quorate::rng::Rng;
 use quorate::sim::{Answer, Checked, Cluster, Crash, Settings, Weather};
 

@@ -15,11 +15,14 @@ use std::{env, fs};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use quorate::internal::Replay;
+use quorate::internal::Settings;
+use quorate::internal::methods::*;
 use quorate::internal::{LoadSnapshot, Opened, Recovery};
 use quorate::kv::KvStore;
 use quorate::raft::{DiskId, NodeId};
-use quorate::replica::{Replay, ReplicaRestorer, Restorer, View};
-use quorate::storage::{DiskJob, DiskOp, DiskReply, DiskResult, FileName, Settings};
+use quorate::replica::{ReplicaRestorer, Restorer, View};
+use quorate::storage::{DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 
 /// The releases, each with the cluster version that it introduced.
 const RELEASES: [(&str, u16); 10] = [

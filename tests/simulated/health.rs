@@ -1,6 +1,7 @@
 //! Tests what a single node can report about the health of the whole cluster.
 
 use quorate::gateway::{Health, Process};
+use quorate::internal::methods::*;
 use quorate::node::{Event, Vitals};
 use quorate::raft::{Change, MemberChange, NodeId};
 use quorate::replica::Request;

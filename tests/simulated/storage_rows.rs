@@ -11,6 +11,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
+use quorate::internal::methods::*;
 use quorate::node::{Fault, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::{Context, Outcome, Request, RestoreError, Restorer, StateMachine, View};

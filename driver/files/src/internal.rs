@@ -5,7 +5,10 @@ pub use crate::sys::{is_in_memory, max_open_files};
 
 /// The calls that differ between operating systems.
 pub mod system {
-    pub use crate::sys::{Lock, is_same_file, read_at, try_lock, unlock, write_all_at};
+    pub use crate::sys::{
+        Directory, Lock, NO_DESCRIPTORS, drop_from_cache, is_same_file, read_at, try_lock, unlock,
+        write_all_at,
+    };
 }
 
 pub mod clock {

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 
+use quorate_core::internal::methods::*;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{StateMachine, Task, TaskDone};
 

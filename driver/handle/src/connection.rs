@@ -8,10 +8,11 @@ use std::fmt;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::IpAddr;
 
+use quorate_core::internal::address::host;
 use quorate_files::Clock;
 use quorate_tls::internal::refusals::{RateLimit, is_refusal, refusal};
 use quorate_tls::internal::stream::Stream;
-use quorate_tls::internal::wire::{Wire, host};
+use quorate_tls::internal::wire::Wire;
 
 /// The other end of a connection.
 #[derive(Debug)]

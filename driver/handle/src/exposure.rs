@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use quorate_core::node;
 use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::port::hidden_by_name;
 
 use crate::Storage;
 
@@ -68,6 +69,13 @@ impl Permit {
             Exposure::Tcp { address, has_tls } => {
                 let cure = "every node the same Config::secret, or Config::tls, or Config::insecure";
                 check_plain_text(address, has_tls || self.is_insecure, "nodes", cure)?;
+                let members = node.founders.values().map(|it| &it.peer[..]);
+                let cure = format!("Config::listen_at with 0.0.0.0:{}", address.port());
+                if let Some(own) = node.founders.get(&node.raft.id)
+                    && let Some(warning) = hidden_by_name(&own.peer, address, members, &cure)
+                {
+                    tracing::warn!("{warning}");
+                }
                 self.check_disk(is_loopback(address)).map(|is_local| is_local && are_peers_local)
             }
             // A disk in memory and a transport of the user's make a simulation, such as turmoil.

@@ -14,8 +14,9 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use quorate_core::internal::Erased;
 use quorate_core::internal::Eviction;
+use quorate_core::internal::methods::*;
 use quorate_core::raft::LogIndex;
-use quorate_core::{Context, Model, Typed};
+use quorate_core::{Context, Model};
 #[cfg(test)]
 use shuttle::sync::{Mutex, mpsc};
 
@@ -61,7 +62,7 @@ impl<M: Model + Sync> quorate_core::internal::Gate<Erased> for Gate<M> {
     fn open(&self, state: &mut Erased, context: Context) {
         let (occupied, vacancy) = mpsc::channel();
         self.replace(Some((
-            Shown { model: Typed::<M>::share(state.get_mut()), context, _occupied: occupied },
+            Shown { model: share_model(state.get_mut()), context, _occupied: occupied },
             vacancy,
         )));
     }
@@ -128,12 +129,12 @@ mod tests {
                 }
             })
         });
-        let mut state = Erased::new(Typed::from(Counter(0)));
+        let mut state = Erased::new(quorate_core::Typed::from(Counter(0)));
         gate.open(&mut state, Context::at(0, 0));
         for index in 1..=4 {
             if index == 3 {
                 gate.close();
-                state = Erased::new(Typed::from(Counter(index)));
+                state = Erased::new(quorate_core::Typed::from(Counter(index)));
             } else {
                 gate.claim().map(evict);
                 state.apply(Context::at(index, 0), b"\xf6", &mut Vec::new());

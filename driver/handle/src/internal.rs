@@ -1,5 +1,7 @@
 //! What only the other crates of Quorate use. Any release may change it, so those crates pin this crate's exact version.
 
+pub use quorate_tls::internal::port;
+
 pub use crate::exposure::Exposure;
 pub use crate::remote::{ClientHost, DoorHost};
 

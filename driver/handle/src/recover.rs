@@ -7,10 +7,11 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use quorate_core::internal::Replay;
 use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{LogId, LogIndex, NodeId};
-use quorate_core::replica::{Durable, NoRestorer, Replay, StateMachine};
+use quorate_core::replica::{Durable, NoRestorer, StateMachine};
 use quorate_files::internal::recovery::{
     Destination, Founder, Input, RecoveryError, Salvage, SourceDisk, Until, found_from_database,
     other_folders, refuse_diverged, refuse_repeated, report,

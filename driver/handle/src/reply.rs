@@ -46,7 +46,7 @@ impl Reply {
     #[inline]
     pub(crate) fn decode<S: TypedMachine>(self) -> Result<S::Reply, CallError> {
         match self {
-            Self::Short(len, short) => typed::read_reply(&short[..len]),
+            Self::Short(len, short) => quorate_core::internal::read_reply(&short[..len]),
             Self::Other(result) => typed::decode_reply(result?),
         }
     }

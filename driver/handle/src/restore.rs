@@ -3,13 +3,13 @@
 use std::io::{self, Read, Seek};
 use std::sync::mpsc::{Receiver, channel};
 
+use quorate_core::internal::methods::*;
 use quorate_core::internal::remains_of;
+use quorate_core::internal::{BackupReader, Refounding, Remains, Settings, successor_id};
 use quorate_core::node::embedded;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::{Export, RestoreError, StateError, View};
-use quorate_core::storage::{
-    BackupError, BackupReader, DiskOp, DiskReply, Refounding, Remains, Settings, successor_id,
-};
+use quorate_core::storage::{BackupError, DiskOp, DiskReply};
 use quorate_files::Files;
 
 use crate::random::random;

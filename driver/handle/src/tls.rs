@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf, absolute};
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
+use quorate_core::internal::address::host;
 use quorate_files::internal::clock::micros;
 use quorate_tls::internal::credentials;
 use quorate_tls::internal::credentials::{ForPeers, Identity};
 use quorate_tls::internal::own;
 use quorate_tls::internal::own::Renewal;
 use quorate_tls::internal::pem::{File, Unusable};
-use quorate_tls::internal::wire::host;
 
 use crate::lock;
 

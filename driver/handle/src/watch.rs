@@ -172,7 +172,8 @@ pub(crate) fn decode<S: TypedMachine>(change: &Journaled) -> Next<S> {
         Journaled::Command(context, ref command, ref reply) => Ok(Applied::Command {
             context,
             command: typed::decode(command).map_err(|it| WatchError::Unreadable(it.to_string()))?,
-            reply: typed::read_reply(reply).map_err(|it| WatchError::Unreadable(it.to_string()))?,
+            reply: quorate_core::internal::read_reply(reply)
+                .map_err(|it| WatchError::Unreadable(it.to_string()))?,
         }),
         Journaled::Expiry(context) => Ok(Applied::Expiry { context }),
         Journaled::Gap(_) => Err(WatchError::Missed),

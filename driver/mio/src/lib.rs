@@ -57,15 +57,17 @@ pub use handle::{AsyncHandle, Handle, Mio, Node, Watch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
-pub use quorate_core::clerk::CallError;
+pub use quorate_core::clerk::{Call, CallError};
+#[doc(no_inline)]
+pub use quorate_core::node::Status;
 #[doc(no_inline)]
 pub use quorate_core::node::embedded::{Freshness, Health};
 #[doc(no_inline)]
-pub use quorate_core::raft::{NodeId, Role, RoleChange};
+pub use quorate_core::raft::{Change, LogIndex, NodeId, Role, RoleChange};
 #[doc(inline)]
 pub use quorate_core::remote::Access;
 #[doc(no_inline)]
-pub use quorate_core::replica::{Durable, Export, Import, Refused, StateError};
+pub use quorate_core::replica::{Durable, Export, Import, Outcome, Refused, SessionId, StateError};
 #[doc(no_inline)]
 pub use quorate_core::typed::calls::{Interface, UntilKnown, Watching};
 #[doc(no_inline)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_handle::internal::Exposure;
 use quorate_handle::internal::connection::Security;
-use quorate_handle::internal::streams;
 use quorate_handle::internal::streams::{Rotation, SockRef};
+use quorate_handle::internal::{port, streams};
 
 /// The time after which a thread gives up one address, and so can end. The node has begun other attempts long before.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        Ok(Self { is_own: true, ..TcpListener::bind(address)?.into() })
+        Ok(Self { is_own: true, ..port::open(address.to_socket_addrs()?)?.into() })
     }
 
     /// Uses TLS for all connections, and refuses those without it. Other nodes must show a certificate, and clients need

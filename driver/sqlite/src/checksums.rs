@@ -20,8 +20,10 @@
 //!
 //! The log's checksums are kept in memory (`frames.rs`).
 
+use quorate_files::internal::system;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
 
@@ -342,7 +344,8 @@ impl Checksums {
 
     fn scrub_data(&self, from: u64) -> Result<Option<u64>, Damaged> {
         let mut bytes = vec![0; SLICE];
-        files::evict(&self.data, from, SLICE as u64);
+        // The cache may hold an intact copy of damaged data.
+        system::drop_from_cache(&self.data, from, const { NonZeroU64::new(SLICE as u64).unwrap() });
         let read = read_at(&self.data, from, &mut bytes).and_then(|()| self.wrong_blocks(from, &bytes));
         let is_suspect = !read.is_ok_and(|wrong| wrong.is_empty());
         // While the log stands still, a checkpoint can write only the pages that are in it.

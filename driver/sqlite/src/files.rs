@@ -41,8 +41,7 @@ impl Patience {
 /// SQLite's errors do not name their cause, so this tries to open as many files as a database needs.
 fn lacks_descriptors() -> bool {
     let opened = (0..8).map(|_| File::open("/dev/null")).collect::<io::Result<Vec<_>>>();
-    // These are `ENFILE` and `EMFILE` on every Unix.
-    cfg!(unix) && opened.is_err_and(|it| matches!(it.raw_os_error(), Some(23 | 24)))
+    opened.is_err_and(|it| it.raw_os_error().is_some_and(|code| system::NO_DESCRIPTORS.contains(&code)))
 }
 
 /// Opens a file for reading and writing, and creates it if it is missing.
@@ -96,17 +95,10 @@ pub(crate) fn write_at(file: &File, offset: u64, bytes: &[u8]) -> io::Result<()>
 }
 
 pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+    system::Directory::open(directory)?.sync()
 }
 
-/// Drops a range from the page cache if possible, because the cache may hold an intact copy of damaged data.
-#[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
-pub(crate) fn evict(file: &File, offset: u64, len: u64) {
-    #[cfg(target_os = "linux")]
-    let _ = rustix::fs::fadvise(file, offset, std::num::NonZero::new(len), rustix::fs::Advice::DontNeed);
-}
-
-/// Returns whether `file` was deleted, moved or replaced, so that `path` does not name it. Windows prevents that.
+/// Returns whether `file` was deleted, moved or replaced, so that `path` does not name it.
 pub(crate) fn is_gone(file: &File, path: &Path) -> bool {
     system::is_same_file(file, path)
         .map_or_else(|error| error.kind() == ErrorKind::NotFound, |is_same| !is_same)

@@ -4,7 +4,8 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_core::storage::{BackupError, ExportReader};
+use quorate_core::internal::ExportReader;
+use quorate_core::storage::BackupError;
 use rusqlite::Connection;
 use tempfile::NamedTempFile;
 

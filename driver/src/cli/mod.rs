@@ -57,6 +57,7 @@ use std::sync::OnceLock;
 
 use lexopt::Parser;
 use quorate::gateway::Service;
+use quorate::internal::methods::*;
 
 #[cfg(feature = "cli")]
 pub use store::run;

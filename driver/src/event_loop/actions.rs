@@ -4,6 +4,7 @@ use std::cell::LazyCell;
 use std::slice;
 
 use quorate::gateway::{self, Context, Push};
+use quorate::internal::methods::*;
 use quorate::node::{Action, Fault, Garbage, Job};
 use quorate::replica::StateMachine;
 

@@ -89,6 +89,7 @@ use std::sync::mpsc::Receiver;
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
 use quorate::gateway::{self, Commands, Context, Process};
+use quorate::internal::methods::*;
 use quorate::node::{Actions, Event, Fault, Garbage, Job, Node, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;

@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::{io, thread};
 
 use quorate::gateway::{Context, DriverRequest};
+use quorate::internal::methods::*;
 use quorate::kv::KvStore;
 use quorate::node::{Event, Founded, RequestId};
 use quorate::redis::resp::write;

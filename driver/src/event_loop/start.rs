@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use mio::Poll;
 use mio::net::TcpListener;
 use quorate::gateway::{CommandStats, Commands, Process, Settings};
+use quorate::internal::methods::*;
 use quorate::node::{self, Actions, Fault, Garbage, Job, Node};
 use quorate::raft::ConfigError;
 use quorate::replica::StateMachine;

@@ -2,6 +2,7 @@
 //! performs the I/O for each stage.
 
 use quorate::gateway::{self, Stop, StopFacts, StopStage};
+use quorate::internal::methods::*;
 use quorate::node::{Event, Garbage, Job};
 use quorate::replica::StateMachine;
 

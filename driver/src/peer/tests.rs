@@ -4,6 +4,7 @@ use super::*;
 use bytes::Bytes;
 use mio::{Events, Poll};
 use quorate::codec::frame::FrameError;
+use quorate::internal::methods::*;
 use quorate::replica::{Context, RestoreError, Restorer, View};
 use rustix::net;
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4};

@@ -172,14 +172,14 @@ impl Client {
     /// session in that group.
     fn change_group(&mut self, error: &[u8]) -> Option<()> {
         let (slot, address) = str::from_utf8(error.strip_prefix(b"ELSEWHERE ")?).ok()?.split_once(' ')?;
-        let (slot, (host, port)) = (slot.parse().ok()?, address.rsplit_once(':')?);
+        let slot = slot.parse().ok()?;
         let info =
             self.read(&["INFO", "quorate"]).ok().and_then(|it| node_info::text(&it).ok()).unwrap_or_default();
         let group = NodeInfo::parse(&info)
             .groups()
             .into_iter()
             .find(|it| it.ranges().any(|range| range.contains(&slot)));
-        let named = if host.contains(':') { format!("[{host}]:{port}") } else { address.into() };
+        let named = quorate::internal::address::bracketed(address);
         (self.config.endpoints, self.config.seed) =
             (group.map_or(vec![named], |it| it.nodes), random_u128().ok()?);
         self.close_session();

@@ -7,9 +7,11 @@ use std::io::{self, Read};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use quorate::internal::HistoryReader;
+use quorate::internal::Replay;
 use quorate::raft::{Entry, LogIndex};
-use quorate::replica::{Replay, StateMachine};
-use quorate::storage::{FileName, HistoryReader, Identity};
+use quorate::replica::StateMachine;
+use quorate::storage::{FileName, Identity};
 use quorate_files::internal::recovery::{Until, backup_file};
 
 use quorate_files::internal::history;

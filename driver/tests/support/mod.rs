@@ -20,6 +20,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(crate) use processes::{Alone, command, small_disk, works, write_script};
+use quorate::internal::methods::*;
 use quorate::redis::client::ClerkError;
 use quorate::redis::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
+use quorate::internal::methods::*;
 use quorate::kv::KvStore;
 use quorate::raft::{CLUSTER_VERSION, Version};
 use quorate::redis::resp::Value;

@@ -205,18 +205,23 @@ fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, &own.cert[1..], now, algorithms)
 }
 
-fn describe_own(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
-    // To learn the expiry time, verify the certificate at a time in the far future. The resulting "expired"
-    // error contains `not_after`.
-    let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {
+/// Returns the Unix time in milliseconds at which `certificate` expires.
+fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
+    // rustls shows the date only in the error of a verification at a later time.
+    let (parsed, never) =
+        (ParsedCertificate::try_from(certificate).ok()?, UnixTime::since_unix_epoch(Duration::MAX));
+    match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], never, &[]) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             Some(not_after.as_secs().saturating_mul(1000))
         }
         _ => None,
-    };
+    }
+}
+
+fn describe_own(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
     OwnCertificate {
         flag: file.setting.trim_start_matches('-'),
-        not_after,
+        not_after: own.cert.iter().filter_map(expiry).min(),
         flaw: error.map(|error| file.error(flaw(&error)).0),
     }
 }

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use crate::wire::host;
+use quorate_core::internal::address::host;
 
 /// Returns whether only this machine can reach a port that is bound to `address`.
 pub fn is_loopback(address: SocketAddr) -> bool {

@@ -27,6 +27,10 @@ pub mod pem {
     pub use crate::pem::*;
 }
 
+pub mod port {
+    pub use crate::port::*;
+}
+
 pub mod refusals {
     pub use crate::refusals::*;
 }

@@ -10,6 +10,7 @@
 //! | `wire` | the traits that hide rustls | no |
 //! | `stream` | a socket with optional TLS | no |
 //! | `refusals` | marks the errors of TLS, and limits the log lines about them | no |
+//! | `port` | opens a TCP port | no |
 //! | `exposure` | what a port beyond loopback needs | no |
 //! | `own` | what a node knows about its own certificate | no |
 //! | `credentials` | checks certificates and keys, and builds the rustls configurations | yes |
@@ -37,6 +38,7 @@ mod members;
 mod own;
 #[allow(missing_docs, reason = "only `internal` exports this module")]
 mod pem;
+mod port;
 #[allow(missing_docs, reason = "only `internal` exports this module")]
 mod refusals;
 #[cfg(feature = "rustls")]

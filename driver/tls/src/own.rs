@@ -18,7 +18,7 @@ const NOTICE_MS: u64 = 14 * DAY_MS;
 pub struct OwnCertificate {
     /// The name of the setting that gives the certificate's file.
     pub flag: &'static str,
-    /// The Unix time in milliseconds at which the certificate expires.
+    /// The Unix time in milliseconds at which the first certificate of the chain expires.
     pub not_after: Option<u64>,
     /// The reason why other nodes or clients will reject the certificate, if there is one.
     pub flaw: Option<String>,

@@ -34,8 +34,3 @@ pub trait Wire: Debug + Send + Sync {
     /// Returns whether the other side has presented a certificate, which the handshake has verified.
     fn has_certificate(&self) -> bool;
 }
-
-/// Returns the host part of `host:port`, without the brackets of an IPv6 address.
-pub fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
-}

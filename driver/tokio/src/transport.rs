@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use quorate_core::raft::NodeId;
 use quorate_handle::driver::on_thread;
 use quorate_handle::internal::Exposure;
-use quorate_handle::internal::streams;
 use quorate_handle::internal::streams::{Port, Rotation, SockRef};
+use quorate_handle::internal::{port, streams};
 use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpStream, ToSocketAddrs};
 
@@ -90,7 +90,7 @@ impl Tcp {
     ///
     /// The address is already in use, or does not belong to this machine.
     pub async fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = TcpListener::from_std(port::open(tokio::net::lookup_host(address).await?)?)?;
         Ok(Self { port: Some(OnceLock::new()), ..listener.into() })
     }
 

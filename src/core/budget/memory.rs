@@ -48,7 +48,7 @@ pub enum Pressure {
     /// Memory is getting short. The node keeps less of the log in memory, and saves snapshots faster.
     High,
     /// Memory is nearly exhausted. In addition to the measures for `High`, the driver should refuse writes
-    /// that add data. Other writes wait for a snapshot that [has outgrown](MemoryBudget::has_outgrown) its memory.
+    /// that add data. Other writes wait for a snapshot that has outgrown its memory.
     Critical,
 }
 
@@ -79,27 +79,26 @@ impl MemoryBudget {
 
     /// Returns the largest `maxmemory` that fits into the process limit, after reserving the minimum for
     /// [clients](Self::clients). Returns `None` if there is no limit.
-    pub fn fitting_maxmemory(&self) -> Option<u64> {
+    pub(crate) fn fitting_maxmemory(&self) -> Option<u64> {
         self.limit.map(|limit| (limit - (limit / 8).min(CLIENTS as u64)).saturating_sub(FIXED) / 5 * 2)
     }
 
     /// Returns the default for `maxmemory-clients`: the memory that the data leaves free, clamped to between an
     /// eighth and a quarter of the process limit, and at most 256 MiB.
-    pub fn clients(&self) -> u64 {
+    pub(crate) fn clients(&self) -> u64 {
         let left = self.limit.map(|limit| limit.saturating_sub(self.needed()).clamp(limit / 8, limit / 4));
         left.unwrap_or(u64::MAX).min(CLIENTS as u64)
     }
 
     /// Returns the maximum size of one request, which is also the memory limit for a script. The value is a
     /// small share of the process limit, because a node holds up to five copies of a request.
-    pub fn request(&self) -> usize {
+    pub(crate) fn request(&self) -> usize {
         self.limit.and_then(|limit| (limit / 12).max(16 << 20).try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present.
     /// That is half of what the process has left, because a request is copied on its way into the log.
-    #[doc(hidden)]
-    pub fn room_for_requests(&self) -> usize {
+    pub(crate) fn room_for_requests(&self) -> usize {
         let half = self.limit.map(|limit| (limit.saturating_sub(self.used) / 2).max(SPARE));
         half.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
@@ -127,7 +126,7 @@ impl MemoryBudget {
     }
 
     /// Returns the bytes by which the process may grow before the pressure is critical, or `None` without a limit.
-    pub fn free(&self) -> Option<u64> {
+    pub(crate) fn free(&self) -> Option<u64> {
         self.limit.map(|limit| (limit - margin(limit)).saturating_sub(self.used))
     }
 
@@ -150,7 +149,7 @@ impl MemoryBudget {
 
     /// Returns whether the process has grown far beyond critical pressure, so that nothing more may take memory.
     #[inline]
-    pub fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.pressure == Pressure::Critical && self.used > self.brink()
     }
 
@@ -166,7 +165,7 @@ impl MemoryBudget {
     /// critical pressure, or half of the way to [exhaustion](Self::is_exhausted) if that is more. For example, a full
     /// node that uses 226 of 256 MiB can still be backed up, until it has grown to 233 MiB.
     #[inline]
-    pub fn has_outgrown(&self, opened: &Self) -> bool {
+    pub(crate) fn has_outgrown(&self, opened: &Self) -> bool {
         // A view needs some buffers of its own, even if nothing is written.
         let least = || opened.used + self.limit.map_or(0, margin) / 16;
         // A driver may set the pressure without measuring anything.
@@ -175,8 +174,7 @@ impl MemoryBudget {
     }
 
     /// Returns the bytes of pub/sub messages beyond which a write is refused: a third of the [free](Self::free) memory.
-    #[doc(hidden)]
-    pub fn room_for_messages(&self) -> usize {
+    pub(crate) fn room_for_messages(&self) -> usize {
         self.free().and_then(|left| (left / 3).max(LEAST_FOR_MESSAGES).try_into().ok()).unwrap_or(usize::MAX)
     }
 

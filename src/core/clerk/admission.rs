@@ -21,7 +21,7 @@ pub struct Room {
 impl<T> Clerk<T> {
     /// Returns how much the clerk would take before it refuses calls as [`Refused::Busy`]. A driver can pass this on to
     /// other threads, so that they refuse the excess without encoding it.
-    pub fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> Room {
         let calls = self.config.max_calls.saturating_sub(self.pending());
         let bytes = self.config.max_bytes - self.bytes;
         Room { writes: self.writes.room().min(calls), reads: self.reads.room().min(calls), bytes }

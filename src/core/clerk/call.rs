@@ -28,10 +28,9 @@ pub enum Call {
 
 impl Call {
     /// Returns the length of the call's command or query, in bytes.
-    #[doc(hidden)]
     #[allow(clippy::len_without_is_empty)]
     #[inline]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.payload().len()
     }
 
@@ -44,8 +43,7 @@ impl Call {
     }
 
     /// Returns whether the call has a command for the state machine.
-    #[doc(hidden)]
-    pub const fn is_command(&self) -> bool {
+    pub(crate) const fn is_command(&self) -> bool {
         match self {
             Self::Write(_) | Self::WriteUntilKnown(_) => true,
             Self::Read(_) => false,
@@ -54,8 +52,7 @@ impl Call {
     }
 
     /// Returns whether the call is a linearizable read or a barrier.
-    #[doc(hidden)]
-    pub const fn is_read(&self) -> bool {
+    pub(crate) const fn is_read(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Other(Request::Read(_) | Request::Barrier))
     }
 

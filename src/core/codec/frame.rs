@@ -37,7 +37,7 @@ pub struct Frame(pub SmallVec<[Bytes; 2]>);
 impl Frame {
     /// Encodes a frame whose payload is the concatenation of `parts`. Long parts are not copied. The payload
     /// must be shorter than 4 GiB, which every valid configuration ensures; decoders reject a longer frame.
-    pub fn seal(parts: impl IntoIterator<Item = Bytes>) -> Self {
+    pub(crate) fn seal(parts: impl IntoIterator<Item = Bytes>) -> Self {
         let mut chunks: SmallVec<[Bytes; 2]> = SmallVec::new();
         chunks.push(Bytes::new());
         chunks.extend(parts);

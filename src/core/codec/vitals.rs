@@ -87,7 +87,7 @@ pub struct Vitals {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged_files: Vec<String>,
     /// The number of scrubs that the node's process has finished. See
-    /// [`Node::start_scrub`](crate::node::Node::start_scrub).
+    /// `Node::start_scrub`.
     pub scrubs: u64,
     /// The time since the node last read all its files, in a scrub or at its start, in microseconds.
     pub scrub_age_us: Micros,

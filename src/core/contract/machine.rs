@@ -61,7 +61,7 @@ pub struct Aids {
     pub survives: fn(&mut dyn FnMut()) -> bool,
 }
 
-#[doc(hidden)]
+/// Like [`check_machine`], with the `aids` of a program that has `std`.
 pub fn check_machine_with<S: StateMachine>(mut draw: impl FnMut(&mut Rng) -> Request, aids: Aids) {
     let mut rng = Rng::new(1);
     let requests: Vec<Request> = (0..COMMANDS + AFTERWARDS).map(|_| draw(&mut rng)).collect();

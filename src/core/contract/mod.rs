@@ -26,8 +26,3 @@ pub use log_store::{LogStore, check_log_store};
 pub use machine::check_machine;
 pub use monitor::{AnyAction, AnyEvent, Monitor};
 pub use rule::{Rule, Violation};
-
-/// Whether the ready drivers run under a [`Monitor`]. Debug assertions are not enough, because a user's debug build
-/// should behave like its release build.
-#[doc(hidden)]
-pub const MONITORS_DRIVERS: bool = cfg!(feature = "assertions");

@@ -139,7 +139,7 @@ impl Config {
 
     /// Returns the size in bytes of the largest frame payload that a node with these settings sends. Use it as
     /// the limit of [`frame::Decoder`](crate::codec::frame::Decoder).
-    pub const fn max_frame_bytes(&self) -> usize {
+    pub(crate) const fn max_frame_bytes(&self) -> usize {
         let entry = self.raft.max_entry_bytes + PACKED_HEADER + FORWARDED_HEADER + ANSWERED_HEADER;
         let append = if self.raft.max_append_bytes > entry { self.raft.max_append_bytes } else { entry };
         let forward = requests::BATCH_BYTES + entry;
@@ -148,8 +148,7 @@ impl Config {
         MAX_HEADER + if packed > chunk { packed } else { chunk }
     }
 
-    #[doc(hidden)]
-    pub fn replica(&self) -> replica::Config {
+    pub(crate) fn replica(&self) -> replica::Config {
         replica::Config {
             snapshot_log_bytes: self.snapshot_log_bytes,
             snapshot_growth_percent: self.snapshot_growth_percent,
@@ -163,8 +162,7 @@ impl Config {
     }
 
     /// Returns the storage settings for the data directory.
-    #[doc(hidden)]
-    pub fn storage(&self) -> Settings {
+    pub(crate) fn storage(&self) -> Settings {
         // A single log record holds all entries that a step proposes or receives. Proposals are bounded by the
         // limit on uncommitted bytes, and received entries by the limit on bytes in flight.
         let batch = self.raft.max_uncommitted_bytes.max(self.raft.max_inflight_bytes);

@@ -41,7 +41,6 @@ pub enum Event<S: StateMachine> {
     DiskRoom(bool),
     /// Disk work has waited for a while because the process has no file descriptor left (`false`), or goes on (`true`).
     /// The node behaves as on a full disk meanwhile, and its health names the cause.
-    #[doc(hidden)]
     Descriptors(bool),
     /// The number of free bytes on the disk. See
     /// [`Replica::set_free_disk_bytes`](crate::replica::Replica::set_free_disk_bytes).

@@ -42,7 +42,7 @@ impl Fault {
     pub const OUTDATED: u8 = 6;
 
     /// Returns the exit code with which the process should end after this fault.
-    pub const fn exit_code(&self) -> u8 {
+    pub(crate) const fn exit_code(&self) -> u8 {
         match self {
             Self::Directory(_) => Self::DIRECTORY,
             Self::Disk(_) | Self::State(_) => Self::DISK,

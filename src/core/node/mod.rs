@@ -340,9 +340,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns a view of the rooms, for the drivers of this project.
-    #[doc(hidden)]
     #[inline]
-    pub const fn gauges(&self) -> Gauges<'_, S> {
+    pub(crate) const fn gauges(&self) -> Gauges<'_, S> {
         Gauges(self)
     }
 
@@ -365,7 +364,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the newest cluster version that this build supports, including the feature level of its state
     /// machine.
-    pub const fn can_do(&self) -> Version {
+    pub(crate) const fn can_do(&self) -> Version {
         self.situation.can_do()
     }
 
@@ -387,8 +386,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Lets `supervisor` measure the state's code, and catch the panics of its queries. The driver must run tasks. The
     /// node forgets which work was slow.
-    #[doc(hidden)]
-    pub fn supervise(&mut self, supervisor: Supervisor) {
+    pub(crate) fn supervise(&mut self, supervisor: Supervisor) {
         self.situation.supervisor = Some(supervisor);
         if let Some(member) = &mut self.member {
             member.replica.supervise(supervisor);
@@ -440,7 +438,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns whether the node is in [`Phase::Recovering`].
-    pub const fn is_recovering(&self) -> bool {
+    pub(crate) const fn is_recovering(&self) -> bool {
         matches!(self.situation.phase, Phase::Recovering)
     }
 
@@ -477,7 +475,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether a node that [drains](Event::Drain) is still waiting for another node to take over: its
     /// leadership transfer is in progress, or it cannot reach a leader yet.
     #[inline]
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.shutdown.is_handing_over(self.scene())
     }
 
@@ -487,8 +485,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Continues a defragmentation pass over the state, between two steps.
-    #[doc(hidden)]
-    pub fn defragment(&mut self, pass: &mut defrag::Pass) -> defrag::Walk {
+    pub(crate) fn defragment(&mut self, pass: &mut defrag::Pass) -> defrag::Walk {
         self.member.as_mut().map_or(defrag::Walk::Finished, |member| member.replica.defragment(pass))
     }
 
@@ -513,8 +510,7 @@ impl<S: StateMachine> Node<S> {
     /// thread. A later step or its task calls `then` with the backup, its last entry and its digest.
     ///
     /// `then` is dropped without a call if the node halts or repairs itself first.
-    #[doc(hidden)]
-    pub fn visit_for_backup(
+    pub(crate) fn visit_for_backup(
         &mut self,
         deadline: Micros,
         then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
@@ -549,7 +545,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Asks for a scrub that begins now, or after the scrub that is in progress. Returns the value that
     /// [`Vitals::scrubs`] reaches when that scrub has ended, or `None` if this node is not running.
-    pub fn start_scrub(&mut self) -> Option<u64> {
+    pub(crate) fn start_scrub(&mut self) -> Option<u64> {
         self.files.start_scrub(&mut lend!(self))
     }
 }

@@ -42,8 +42,8 @@ macro_rules! planted {
         }
     };
     ($name:literal) => {{
-        const PLACE: usize = $crate::planted::place($name);
-        $crate::planted::is_active(PLACE)
+        const PLACE: usize = $crate::internal::planted::place($name);
+        $crate::internal::planted::is_active(PLACE)
     }};
 }
 

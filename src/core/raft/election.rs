@@ -398,8 +398,7 @@ impl Raft {
     /// With `check_quorum`, this holds at the leader itself, for one election timeout after a message from the
     /// leader, and while a follower waits for its leader on a slow connection. It also holds for one election
     /// timeout after startup, because the node may have heard from a leader just before the restart (trap 6).
-    #[doc(hidden)]
-    pub fn is_sticky(&self) -> bool {
+    pub(crate) fn is_sticky(&self) -> bool {
         self.config.check_quorum
             && (matches!(self.state, State::Leader(_))
                 || self.now.mono < self.sticky_until

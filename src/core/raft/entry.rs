@@ -142,7 +142,7 @@ pub struct Entry {
 impl Entry {
     /// Returns the encoded size of the entry in bytes, including its header. The byte limits for the log and
     /// for replication count this size.
-    pub fn packed_len(&self) -> usize {
+    pub(crate) fn packed_len(&self) -> usize {
         PACKED_HEADER + self.data.len()
     }
 
@@ -178,7 +178,7 @@ impl Entries {
     }
 
     /// Returns the number of bytes that [`pack`](Self::pack) writes.
-    pub fn packed_len(&self) -> usize {
+    pub(crate) fn packed_len(&self) -> usize {
         self.iter().map(Entry::packed_len).sum()
     }
 

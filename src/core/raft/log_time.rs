@@ -126,7 +126,7 @@ pub struct ClockCorrection {
 impl ClockCorrection {
     /// Returns a warning for the operator if the correction suggests that clocks were set or are drifting too
     /// fast. Returns `None` for the normal drift between healthy clocks.
-    pub fn trouble(&self) -> Option<String> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         self.describe(true)
     }
 

@@ -241,7 +241,6 @@ pub enum Message {
     },
     /// Tells the leader that the sender is about to stop, and ignores [`TimeoutNow`](Self::TimeoutNow) in this term.
     /// Only a whole [`Node`](crate::node::Node) sends this message.
-    #[doc(hidden)]
     Retiring {
         /// The sender's term.
         term: Term,
@@ -295,7 +294,7 @@ impl Message {
 impl Message {
     /// Returns whether this message is a reply. A reply must be accepted only from a member whose disk id
     /// matches the configuration.
-    pub fn is_reply(&self) -> bool {
+    pub(crate) fn is_reply(&self) -> bool {
         match self {
             Self::PreVoteReply { .. }
             | Self::VoteReply { .. }

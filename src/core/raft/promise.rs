@@ -79,7 +79,7 @@ pub(crate) enum Forgotten {
 impl Raft {
     /// Returns the state that this node's disk must never lose: its durable term and vote, and its last durable
     /// committed index. Writes in progress are not included.
-    pub fn promise(&self) -> Promise {
+    pub(crate) fn promise(&self) -> Promise {
         let HardState { term, vote } = if self.is_vote_durable() { self.hard } else { HardState::default() };
         Promise { term, vote, held: self.writes.persisted().min(self.commit) }
     }

@@ -70,7 +70,7 @@ impl Raft {
 
     /// Returns the version in the last upgrade entry in memory, whether committed or not. May scan the whole
     /// log.
-    pub fn raised(&self) -> Option<Version> {
+    pub(crate) fn raised(&self) -> Option<Version> {
         let raise =
             self.log.between(0, LogIndex::MAX).rev().find(|entry| entry.kind == EntryKind::Version)?;
         Version::from_cbor(&raise.data)
@@ -83,7 +83,7 @@ impl Raft {
 
     /// Returns the configuration in effect at `index`, followed by all later configurations in the log, oldest
     /// first.
-    pub fn configurations(&self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration> {
+    pub(crate) fn configurations(&self, index: LogIndex) -> impl DoubleEndedIterator<Item = &Configuration> {
         self.membership.since(index)
     }
 
@@ -106,7 +106,7 @@ impl Raft {
 
     /// Returns the encoded size, in bytes, of the entries that are not yet durable on this node. The node stops
     /// accepting entries when the size reaches [`max_uncommitted_bytes`](super::Config::max_uncommitted_bytes).
-    pub fn unwritten_bytes(&self) -> usize {
+    pub(crate) fn unwritten_bytes(&self) -> usize {
         self.writes.bytes().saturating_add(self.staged_bytes)
     }
 
@@ -168,7 +168,7 @@ impl Raft {
 
     /// Returns the current term, and the timestamps that an entry appended at `now` would get. Returns `None`
     /// unless this node is the leader.
-    pub fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
+    pub(crate) fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
         let State::Leader(lead) = &self.state else { return None };
         Some((self.hard.term, lead.reading(self.config.id, now, self.membership.latest())))
     }
@@ -212,8 +212,7 @@ impl Raft {
         matches!(self.state, State::Leader(_)) || (self.leader.is_some() && now < self.sticky_until)
     }
 
-    #[doc(hidden)]
-    pub fn last_id(&self) -> LogId {
+    pub(crate) fn last_id(&self) -> LogId {
         self.log.last()
     }
 }

@@ -78,7 +78,7 @@ pub(super) struct Handover {
 impl Raft {
     /// Returns the target of the leadership transfer that is in progress, if any. The leader accepts no
     /// proposals until the transfer ends.
-    pub fn transferring(&self) -> Option<NodeId> {
+    pub(crate) fn transferring(&self) -> Option<NodeId> {
         match &self.state {
             State::Leader(lead) => lead.handover.as_ref().map(|handover| handover.to),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => None,

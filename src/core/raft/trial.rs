@@ -48,8 +48,7 @@ struct Verdict {
 impl Raft {
     /// Makes a leader commit an entry of its own term only after the embedder has run it. [`Apply`](super::Action::Apply)
     /// then also has the entries that are [on trial](Self::is_on_trial).
-    #[doc(hidden)]
-    pub fn hold_trials(&mut self) {
+    pub(crate) fn hold_trials(&mut self) {
         self.trials.are_on = true;
         if let State::Leader(lead) = &mut self.state {
             lead.passed = lead.passed.max(self.commit);
@@ -66,9 +65,8 @@ impl Raft {
     }
 
     /// Returns whether the entry at `index`, which an `Apply` has handed out, can still be taken back.
-    #[doc(hidden)]
     #[inline]
-    pub fn is_on_trial(&self, index: LogIndex) -> bool {
+    pub(crate) fn is_on_trial(&self, index: LogIndex) -> bool {
         index >= self.first_on_trial()
     }
 
@@ -90,9 +88,8 @@ impl Raft {
     }
 
     /// Reports that the embedder has run the entries up to `index`. A step must follow.
-    #[doc(hidden)]
     #[inline]
-    pub fn pass_trials(&mut self, index: LogIndex) {
+    pub(crate) fn pass_trials(&mut self, index: LogIndex) {
         if self.is_on_trial(index)
             && let State::Leader(lead) = &mut self.state
         {
@@ -106,8 +103,7 @@ impl Raft {
     /// its place. The embedder must forget all entries from `index` on, and a step must follow.
     ///
     /// Returns `false` if the entry cannot be taken back any more.
-    #[doc(hidden)]
-    pub fn fail_trial(&mut self, index: LogIndex, void: Bytes) -> bool {
+    pub(crate) fn fail_trial(&mut self, index: LogIndex, void: Bytes) -> bool {
         if !self.is_on_trial(index) || !self.may_campaign() {
             return false;
         }

@@ -12,7 +12,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-#[doc(hidden)]
 pub use self::patterns::matches;
 pub(crate) use self::patterns::next_candidate;
 use crate::cow_map::CowMap;
@@ -30,7 +29,7 @@ pub const MAX_TOPIC_BYTES: usize = 16 << 20;
 /// Subscribers that were not counted still receive the message.
 const MOST_COUNTING: u64 = 10_000_000;
 
-#[doc(hidden)]
+/// Returns the bytes that a topic of this `name` counts against [`MAX_TOPIC_BYTES`].
 pub fn counted(name: &[u8]) -> usize {
     name.len() + 16
 }
@@ -48,7 +47,6 @@ pub enum Scope {
 
 impl Scope {
     /// All scopes, ordered by the numbers that encode them in the log and in peer messages.
-    #[doc(hidden)]
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
@@ -88,7 +86,6 @@ pub struct Message {
 
 impl Message {
     /// Returns the number of bytes that this message counts against memory budgets, including a fixed overhead.
-    #[doc(hidden)]
     pub fn memory(&self) -> usize {
         self.channel.name.len() + self.payload.len() + 128
     }
@@ -158,14 +155,12 @@ pub struct Audience {
 
 impl Audience {
     /// Returns whether any subscriber may receive keyspace events. If not, a node need not create them.
-    #[doc(hidden)]
     pub fn hears_keyspace(&self) -> bool {
         self.of_keyspace > 0
     }
 
     /// Returns the value of `notify-keyspace-events`, and the bytes that the messages of one entry may take. Only the
     /// audience that a script gets has these, and only while there are subscribers.
-    #[doc(hidden)]
     pub fn message_limit(&self) -> Option<(&[u8], usize)> {
         self.message_limit.as_ref().map(|(events, bytes)| (&events[..], *bytes))
     }
@@ -205,7 +200,6 @@ impl Audience {
 
     /// Returns the number of subscribers that a message on `channel` reaches, directly or through a pattern.
     /// Adds the cost of matching to `work`, and stops counting patterns at `MOST_COUNTING`.
-    #[doc(hidden)]
     pub fn receivers(&self, channel: &Topic, work: &mut u64) -> u64 {
         let (mut sum, mut last) = (self.subscribers(channel.scope, &channel.name), None);
         while *work < MOST_COUNTING

@@ -73,7 +73,6 @@ impl Catalog {
 
     /// The names of the records that hold [`MemoryLimit::command_limits`] as decimal numbers, from cluster
     /// version 7 on.
-    #[doc(hidden)]
     pub const COMMAND_LIMITS: [&str; 4] = [
         "config/proto-max-bulk-len",
         "config/command-max-growth",
@@ -85,16 +84,13 @@ impl Catalog {
 
     /// The name prefix of the records that hold each node's [`Priority`]. The node id follows the prefix, and
     /// both the id and the value are decimal: `priority/3`.
-    #[doc(hidden)]
     pub const PRIORITY: &str = "priority/";
 
     /// The name prefix of the records that define users.
-    #[doc(hidden)]
     pub const USER: &[u8] = b"user/";
 
     /// Returns the index of the entry that created `user`. Returns 0 if the user does not exist, or was created
     /// before cluster version 6.
-    #[doc(hidden)]
     pub fn identity(&self, user: &[u8]) -> LogIndex {
         take_u64(self.get(&[IDENTITY, user].concat())).map_or(0, |(index, _)| index)
     }
@@ -180,7 +176,6 @@ impl Catalog {
 
     /// Applies `amendment`, which is in the log entry `id`. Appends the reply to `out`: a verdict byte,
     /// followed by the resulting catalog.
-    #[doc(hidden)]
     pub fn amend(&mut self, id: LogId, version: Version, amendment: &[u8], out: &mut Vec<u8>) {
         let verdict =
             self.amended(id, version, amendment).map(|new| *self = new).err().unwrap_or(Amended::Done);

@@ -40,8 +40,8 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.replies.are_withheld = is_doubted;
-        self.stalls.is_in_doubt = true;
-        self.journal_gap();
+        self.stalls.review();
+        self.journal.note_gap(&mut self.machine);
         if is_doubted {
             self.close_gate();
             self.visits.refuse_all(super::Refused::Doubted);

@@ -53,8 +53,7 @@ impl<S> Machine<S> {
 
 impl<S: StateMachine> Replica<S> {
     /// Returns the index of the entry that was being applied when a step panicked.
-    #[doc(hidden)]
-    pub fn interrupted_entry(&self) -> Option<LogIndex> {
+    pub(crate) fn interrupted_entry(&self) -> Option<LogIndex> {
         self.machine.interrupted_entry()
     }
 

@@ -261,7 +261,7 @@ impl<S: StateMachine> Replica<S> {
     /// Takes the machine out of the replica for the next task. The placeholder that is left behind has an empty
     /// application state, but the same position, sessions and catalog.
     fn lend(&mut self, command: Bytes, work: u64, kind: Option<Kind>) -> Machine<S> {
-        self.collect_journal();
+        self.journal.collect(&mut self.machine);
         let (digest, size, usage) = (self.digest(), self.size(), self.usage());
         let (task, since) = (self.heavy.last_task + 1, self.mono);
         self.heavy.loan =
@@ -290,7 +290,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn regain(&mut self, machine: Machine<S>) -> Machine<S> {
         (self.heavy.loan, self.done.has_regained_state) = (None, true);
         let stand_in = mem::replace(&mut self.machine, machine);
-        self.collect_journal();
+        self.journal.collect(&mut self.machine);
         stand_in
     }
 

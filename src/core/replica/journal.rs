@@ -41,6 +41,52 @@ impl Journaled {
     }
 }
 
+/// The changes that no watcher has got yet. `None` while nobody watches.
+#[derive(Debug, Default)]
+pub(super) struct Journal(Option<Vec<Journaled>>);
+
+impl Journal {
+    /// Takes the records of `machine`, and tells it whether to go on. Called before a machine leaves, and after one arrives.
+    pub(super) fn collect<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
+        match &mut self.0 {
+            Some(all) => all.append(machine.journal.get_or_insert_default()),
+            None => machine.journal = None,
+        }
+    }
+
+    /// Records that the changes up to the last entry of `machine` are unknown, as after a snapshot.
+    pub(super) fn note_gap<S: StateMachine>(&mut self, machine: &mut Machine<S>) {
+        self.collect(machine);
+        planted!("snapshot-is-skipped-in-silence" => return);
+        if let Some(all) = &mut self.0 {
+            all.push(Journaled::Gap(machine.applied.index));
+        }
+    }
+
+    /// Forgets the changes of the entry at `index` and of later entries.
+    pub(super) fn truncate(&mut self, index: LogIndex) {
+        if let Some(all) = &mut self.0 {
+            all.retain(|change| change.index() < index);
+        }
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Starts or stops recording. A state that is lent begins when it is back.
+    pub(crate) fn keep_journal(&mut self, is_on: bool) {
+        self.journal = Journal(is_on.then(|| self.journal.0.take().unwrap_or_default()));
+        self.journal.collect(&mut self.machine);
+    }
+
+    /// Returns the changes since the last call, if there are any.
+    #[inline]
+    pub(crate) fn take_journal(&mut self) -> Option<Vec<Journaled>> {
+        self.journal.0.as_ref()?;
+        self.journal.collect(&mut self.machine);
+        self.journal.0.as_mut().filter(|it| !it.is_empty()).map(core::mem::take)
+    }
+}
+
 impl<S: StateMachine> Machine<S> {
     /// Records the expiry that is about to happen, if any is due.
     #[cold]
@@ -69,37 +115,6 @@ impl<S: StateMachine> Machine<S> {
             Bytes::copy_from_slice(reply),
         );
         self.journal.get_or_insert_default().push(change);
-    }
-}
-
-impl<S: StateMachine> Replica<S> {
-    /// Starts or stops recording. A state that is lent begins when it is back.
-    pub(crate) fn keep_journal(&mut self, is_on: bool) {
-        self.journal = is_on.then(|| self.journal.take().unwrap_or_default());
-        self.collect_journal();
-    }
-
-    /// Returns the changes since the last call, if there are any.
-    #[inline]
-    pub(crate) fn take_journal(&mut self) -> Option<Vec<Journaled>> {
-        self.journal.as_ref()?;
-        self.collect_journal();
-        self.journal.as_mut().filter(|it| !it.is_empty()).map(core::mem::take)
-    }
-
-    /// Takes the machine's records, and tells it whether to go on. Called before a machine leaves, and after one arrives.
-    pub(super) fn collect_journal(&mut self) {
-        match &mut self.journal {
-            Some(all) => all.append(self.machine.journal.get_or_insert_default()),
-            None => self.machine.journal = None,
-        }
-    }
-
-    /// Records that a snapshot has replaced the machine.
-    pub(super) fn journal_gap(&mut self) {
-        self.collect_journal();
-        planted!("snapshot-is-skipped-in-silence" => return);
-        self.journal.iter_mut().for_each(|it| it.push(Journaled::Gap(self.machine.applied.index)));
     }
 }
 

@@ -94,7 +94,6 @@ impl<S: StateMachine> Replay<S> {
     }
 
     /// Applies the next entry. If it `is_watched`, returns the changes that a watcher would get.
-    #[doc(hidden)]
     pub fn apply_entry(&mut self, entry: &Entry, is_watched: bool) -> Result<Vec<Journaled>, Fault> {
         self.machine.journal = is_watched.then(Vec::new);
         let effect = self.apply_one(entry)?;
@@ -118,21 +117,18 @@ impl<S: StateMachine> Replay<S> {
 
     /// Returns whether this build has repeated the results that the replay [expects](crate::node::expect_results), or
     /// `None` if there were none to repeat.
-    #[doc(hidden)]
     pub fn has_repeated_results(&self) -> Option<bool> {
         let recheck = self.recheck.as_ref().filter(|it| it.has_results())?;
         Some(recheck.changed().is_none_or(|it| it.after < recheck.start()))
     }
 
     /// Returns the command in the next `entry`, if it has one.
-    #[doc(hidden)]
     pub fn command_of(&self, entry: &Entry) -> Option<Bytes> {
         (entry.kind == EntryKind::Command).then(|| self.machine.command_of(entry)).filter(|it| !it.is_empty())
     }
 
     /// If `entry` stands for a command that has panicked, returns that command and the message. The command is empty if
     /// it was too long to keep.
-    #[doc(hidden)]
     pub fn panic_of(entry: &Entry) -> Option<(Bytes, String)> {
         let envelope = Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command)?;
         let Envelope::Void { message, request, .. } = envelope else { return None };
@@ -141,7 +137,6 @@ impl<S: StateMachine> Replay<S> {
     }
 
     /// Describes the entry that this build has refused.
-    #[doc(hidden)]
     pub fn refused_entry(&self) -> Option<String> {
         self.machine.refused_entry()
     }
@@ -152,7 +147,6 @@ impl<S: StateMachine> Replay<S> {
 
     /// Applies the next entry, and returns its effect and reply as text. The golden-file tests hash this text.
     #[cfg(feature = "sim")]
-    #[doc(hidden)]
     pub fn apply_and_describe(&mut self, entry: &Entry) -> Result<String, Fault> {
         let mut reply = Vec::new();
         let effect = self.machine.apply(entry, &mut reply)?;

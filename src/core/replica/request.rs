@@ -18,7 +18,6 @@ use crate::time::Micros;
 pub type SessionId = u64;
 
 /// The number of bits that a [`SessionId`] uses. A server with shards puts the number of the group above them.
-#[doc(hidden)]
 pub const SESSION_ID_BITS: u32 = 45;
 
 /// An operation that a client asks a replica or node to perform.
@@ -116,7 +115,6 @@ pub enum Request {
         bytes: Bytes,
     },
     /// Many calls at once. Only an embedded leader creates this variant, for itself.
-    #[doc(hidden)]
     Batch(alloc::sync::Arc<super::batch::Batch>),
 }
 
@@ -127,7 +125,7 @@ pub struct Signed {
     /// The 128-bit hash of the user who owns the write's session.
     pub(crate) owner: Option<u128>,
     pub(crate) origin: Option<Origin>,
-    #[doc(hidden)]
+    /// The write itself.
     pub request: Request,
 }
 
@@ -193,8 +191,7 @@ impl Request {
 
     /// Returns a mutable reference to the command of a `Write` or `Once` request, or to the query of a `Read`
     /// or `ReadLocal` request.
-    #[doc(hidden)]
-    pub fn command_mut(&mut self) -> Option<&mut Bytes> {
+    pub(crate) fn command_mut(&mut self) -> Option<&mut Bytes> {
         match self.bare_mut() {
             Self::Write(it) | Self::Once { command: it, .. } | Self::Read(it) | Self::ReadLocal(it) => {
                 Some(it)
@@ -250,16 +247,14 @@ impl Request {
 
     /// Returns the inner request of a `Signed` request, and any other request unchanged.
     #[inline]
-    #[doc(hidden)]
-    pub const fn bare(&self) -> &Self {
+    pub(crate) const fn bare(&self) -> &Self {
         if let Self::Signed(signed) = self { &signed.request } else { self }
     }
 
     /// Returns a mutable reference to the inner request of a `Signed` request, or to `self` for any other
     /// request.
     #[inline]
-    #[doc(hidden)]
-    pub fn bare_mut(&mut self) -> &mut Self {
+    pub(crate) fn bare_mut(&mut self) -> &mut Self {
         if let Self::Signed(signed) = self { &mut signed.request } else { self }
     }
 

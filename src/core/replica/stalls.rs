@@ -39,7 +39,19 @@ pub(super) struct Stalls {
     slow_until: Micros,
     is_damaged: bool,
     /// Whether the next step must judge the state.
-    pub(super) is_in_doubt: bool,
+    is_in_doubt: bool,
+}
+
+/// What [`Stalls::judge`] needs to know of its replica.
+struct Circumstances {
+    now: Micros,
+    /// The time after which a state that is away counts as stalled.
+    patience: Micros,
+    /// Whether writes wait for the running task or job.
+    holds_up_writes: bool,
+    is_database: bool,
+    /// What makes the state unfit, however quick it is.
+    trouble: Option<DiskTrouble>,
 }
 
 impl Stalls {
@@ -50,6 +62,45 @@ impl Stalls {
 
     pub(super) const fn end(&mut self) {
         self.running = None;
+    }
+
+    /// Makes the next step judge the state.
+    pub(super) const fn review(&mut self) {
+        self.is_in_doubt = true;
+    }
+
+    #[inline]
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    /// Returns the health of the state, and whether it is at work that has not stalled yet.
+    fn judge(&mut self, it: &Circumstances) -> (StateHealth, bool) {
+        let (purpose, since) = self.running.unwrap_or((Purpose::Entries, it.now));
+        let time = it.now - since;
+        let is_slow = time >= it.patience / 2;
+        if is_slow && purpose == Purpose::Entries {
+            // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
+            self.slow_until = it.now.saturating_add(it.patience.max(time / 2));
+        }
+        let health = if let Some(trouble) = it.trouble {
+            StateHealth::Unfit(trouble)
+        } else if self.is_damaged && !planted!("damaged-database-leads") {
+            StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
+        } else if time >= it.patience && it.holds_up_writes && !planted!("stalled-database-leads") {
+            StateHealth::Unfit(if it.is_database {
+                DiskTrouble::DatabaseStalls
+            } else {
+                DiskTrouble::StateStalls
+            })
+        } else if (is_slow || it.now < self.slow_until) && !planted!("slow-database-takes-over") {
+            StateHealth::Slow
+        } else {
+            StateHealth::Fit
+        };
+        self.is_in_doubt = health != StateHealth::Fit || self.running.is_some();
+        let is_unfit = matches!(health, StateHealth::Unfit(_));
+        (health, self.running.is_some() && time < it.patience && !is_unfit)
     }
 }
 
@@ -84,40 +135,25 @@ impl<S: StateMachine> Replica<S> {
     /// Tells the Raft core whether the state is fit for a leader.
     #[cold]
     pub(super) fn judge_state(&mut self) {
-        let (purpose, since) = self.stalls.running.unwrap_or((Purpose::Entries, self.mono));
-        let (time, patience) = (self.mono - since, self.patience());
-        let holds_up_writes = match purpose {
+        let holds_up_writes = match self.stalls.running.map_or(Purpose::Entries, |it| it.0) {
             Purpose::Entries => true,
             Purpose::Reading | Purpose::Import => self.backlog.len() > 0 || !self.queue.requests.is_empty(),
             Purpose::Visit => self.is_state_behind() || self.raft.is_on_trial(self.raft.agreed()),
             Purpose::Export => false,
         };
-        let is_slow = time >= patience / 2;
-        if is_slow && purpose == Purpose::Entries {
-            // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
-            self.stalls.slow_until = self.mono.saturating_add(patience.max(time / 2));
-        }
-        let health = if self.is_doubted() {
-            StateHealth::Unfit(DiskTrouble::StateDoubted)
-        } else if self.is_state_lost() {
-            StateHealth::Unfit(DiskTrouble::StateLost)
-        } else if self.stalls.is_damaged && !planted!("damaged-database-leads") {
-            StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
-        } else if time >= patience && holds_up_writes && !planted!("stalled-database-leads") {
-            let is_database = self.on_disk.is_some();
-            StateHealth::Unfit(if is_database {
-                DiskTrouble::DatabaseStalls
-            } else {
-                DiskTrouble::StateStalls
-            })
-        } else if (is_slow || self.mono < self.stalls.slow_until) && !planted!("slow-database-takes-over") {
-            StateHealth::Slow
+        let trouble = if self.is_doubted() {
+            Some(DiskTrouble::StateDoubted)
         } else {
-            StateHealth::Fit
+            self.is_state_lost().then_some(DiskTrouble::StateLost)
         };
-        self.stalls.is_in_doubt = health != StateHealth::Fit || self.stalls.running.is_some();
+        let (health, is_working) = self.stalls.judge(&Circumstances {
+            now: self.mono,
+            patience: self.patience(),
+            holds_up_writes,
+            is_database: self.on_disk.is_some(),
+            trouble,
+        });
         self.raft.set_state_health(health);
-        let is_unfit = matches!(health, StateHealth::Unfit(_));
-        self.raft.set_state_working(self.stalls.running.is_some() && time < patience && !is_unfit);
+        self.raft.set_state_working(is_working);
     }
 }

@@ -6,8 +6,7 @@ use crate::raft::{self, LogId, Raft, Version};
 
 impl<S: StateMachine> Replica<S> {
     /// Returns the replica's settings.
-    #[doc(hidden)]
-    pub fn config(&self) -> &Config {
+    pub(crate) fn config(&self) -> &Config {
         &self.config
     }
 
@@ -31,7 +30,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns the catalog (cluster metadata such as users and `maxmemory`) as of the last applied entry.
-    pub fn catalog(&self) -> &Catalog {
+    pub(crate) fn catalog(&self) -> &Catalog {
         &self.machine.catalog
     }
 
@@ -49,7 +48,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the state machine's memory usage and counters. The counters keep counting when a snapshot
     /// replaces the state.
-    pub fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         self.heavy
             .loan
             .as_ref()
@@ -85,7 +84,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns the total length, in bytes, of the replies that sessions store for retries.
-    pub fn session_bytes(&self) -> u64 {
+    pub(crate) fn session_bytes(&self) -> u64 {
         self.machine.sessions.bytes()
     }
 

@@ -79,7 +79,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the number of consecutive ticks (entries appended for
     /// [`next_deadline`](StateMachine::next_deadline)) that had no effect. A high number means that the state
     /// machine reports an expiry time, but does nothing when it arrives.
-    pub fn ticks_in_vain(&self) -> u32 {
+    pub(crate) fn ticks_in_vain(&self) -> u32 {
         self.tick.idle_ticks
     }
 

@@ -27,33 +27,25 @@ pub struct Usage {
     pub evicted: u64,
     /// The key counts of the store's databases 1 to 15. Database 0 holds the remaining keys of
     /// `StateMachine::size`.
-    #[doc(hidden)]
     pub other_databases: [StateSize; 15],
     /// The number of scripts in the store's script cache.
-    #[doc(hidden)]
     pub scripts: usize,
     /// The number of function libraries that are loaded in the store.
-    #[doc(hidden)]
     pub libraries: usize,
     /// The total number of functions in the loaded function libraries.
-    #[doc(hidden)]
     pub functions: usize,
     /// Whether the store is out of memory, and so refuses writes that add data.
-    #[doc(hidden)]
     pub is_full: bool,
     /// The most bytes that the state has saved by sharing values instead of copying them, even if they are gone
     /// again.
-    #[doc(hidden)]
     pub copied: u64,
     /// The bytes that the data would take if nothing were shared. Only needed if `copied` is not 0.
-    #[doc(hidden)]
     pub unshared: u64,
 }
 
 impl Usage {
     /// Returns the memory in bytes that a process which uses `used` bytes will need after it has loaded a
     /// snapshot, where no value is shared.
-    #[doc(hidden)]
     pub fn memory_after_restart(&self, used: u64) -> u64 {
         /// The memory of a server without any data.
         const EMPTY: u64 = 16 << 20;

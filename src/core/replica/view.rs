@@ -52,7 +52,6 @@ pub trait Restorer: Send + 'static {
     type State;
 
     /// Says at which cluster version the snapshot was written. A replica calls this before the first chunk.
-    #[doc(hidden)]
     fn note_version(&mut self, version: Version) {
         let _ = version;
     }

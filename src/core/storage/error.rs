@@ -111,7 +111,7 @@ pub enum OpenError {
         /// The length that the log records for the snapshot, in bytes.
         expected: u64,
     },
-    /// The state from which a [new cluster](super::Refounding) was to start cannot be saved, for this reason.
+    /// The state from which a new cluster was to start cannot be saved, for this reason.
     State(String),
     /// `take` was called before the job was done, which is a bug in the caller.
     Unfinished,

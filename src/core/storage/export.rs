@@ -2,7 +2,9 @@
 
 use alloc::string::String;
 
-use super::{BackupError, BackupReader, Remains};
+use super::BackupError;
+use super::backup::BackupReader;
+use super::refounding::Remains;
 use crate::raft::Stamp;
 use crate::replica::{Export, Exported, RestoreError, Unpacker, View};
 

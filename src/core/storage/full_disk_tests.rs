@@ -92,7 +92,7 @@ fn directory_initialization_can_be_completed_after_a_failed_fsync() {
             // Simulate a process restart. The next process also sees data that is only in the page cache.
             let mut next = disk.clone();
             match recover(&mut next) {
-                Ok(Opened::Formed { mend, .. }) => drop(next.finish(mend).take().unwrap()),
+                Ok(Opened::Formed { repair_log, .. }) => drop(next.finish(repair_log).take().unwrap()),
                 Ok(Opened::Unformed(_)) => drop(form(&mut next)),
                 Err(error) => panic!("{error}"),
             }
@@ -108,8 +108,8 @@ fn row_05_repair_rewrites_the_data_that_a_failed_fsync_has_lost() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 100));
     with_each_sync_failing(&disk, |disk| {
-        let Ok(Opened::Formed { mend, .. }) = recover(disk) else { panic!("it was sound") };
-        let done = disk.finish(mend).take().is_ok();
+        let Ok(Opened::Formed { repair_log, .. }) = recover(disk) else { panic!("it was sound") };
+        let done = disk.finish(repair_log).take().is_ok();
         let mut next = disk.clone();
         next.full_in_sync = None;
         reopen(&mut next);

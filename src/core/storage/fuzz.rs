@@ -79,7 +79,7 @@ pub fn recover_arbitrary(input: &[u8]) -> bool {
         }
     }
     match disk.finish(Recovery::new(SETTINGS)).take() {
-        Ok(Opened::Formed { mend, .. }) => disk.finish(mend).take().is_ok(),
+        Ok(Opened::Formed { repair_log, .. }) => disk.finish(repair_log).take().is_ok(),
         Ok(Opened::Unformed(_)) => true,
         Err(error) => {
             assert_ne!(error, OpenError::Unfinished, "a recovery that ended has an outcome");

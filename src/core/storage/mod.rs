@@ -61,7 +61,7 @@
 //! 7. *A vote slot is reused* only when a later vote is known to be durable, however many votes are being
 //!    written.
 //! 8. *Everything is read and checked before anything is written.* [`Recovery`] checks the directory,
-//!    [`LoadSnapshot`] (or `EarlyLoad`, concurrently) checks the snapshot, and only then does `Mend` write
+//!    [`LoadSnapshot`] (or `EarlyLoad`, concurrently) checks the snapshot, and only then does `RepairLog` write
 //!    its repairs. The repair can be interrupted at any point and repeated. Whatever is not proven to be synced
 //!    is written again, with the same bytes at the same offset, and synced before anything depends on it. The
 //!    reason is that after a failed sync, such data may exist only in the page cache.
@@ -175,7 +175,7 @@
 //! | test support | `testing.rs`, `survey.rs`, `fuzz.rs` |
 //! | tests | `tests.rs`, `crash_tests.rs`, `full_disk_tests.rs` |
 
-mod backup;
+pub(crate) mod backup;
 mod block;
 mod chunk;
 #[cfg(test)]
@@ -189,10 +189,10 @@ pub(crate) mod formation;
 mod full_disk_tests;
 #[cfg(any(test, feature = "sim"))]
 pub mod fuzz;
-mod history;
-mod identity;
+pub(crate) mod history;
+pub(crate) mod identity;
 mod log_reader;
-mod name;
+pub(crate) mod name;
 mod op;
 pub(crate) mod promises;
 pub(crate) mod raise;
@@ -200,7 +200,7 @@ mod reapply;
 mod rebuild;
 mod record;
 pub(crate) mod recovery;
-mod refounding;
+pub(crate) mod refounding;
 mod repair;
 mod replay;
 mod results;
@@ -224,23 +224,21 @@ mod verdict;
 mod vote;
 mod writer;
 
-pub use backup::{Backup, BackupError, BackupMeta, BackupReader};
+pub use backup::{Backup, BackupError, BackupMeta};
 pub(crate) use chunk::{ReadChunk, RemoveFile, WriteChunk};
 pub(crate) use doubted::KeepDoubted;
 pub(crate) use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
-pub use export::ExportReader;
 pub(crate) use formation::Formation;
-pub use history::HistoryReader;
-pub use identity::{ClusterId, Identity, Settings};
-pub use name::StoredName;
+pub(crate) use identity::Settings;
+pub use identity::{ClusterId, Identity};
+pub(crate) use name::StoredName;
 pub use op::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 pub(crate) use promises::{FoundPromises, ReadPromises, WritePromises};
 pub(crate) use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
 pub(crate) use rebuild::{Rebuild, RebuildError};
-pub(crate) use recovery::{Mend, Opened, Recovery};
-pub use refounding::{Refounding, Remains, successor_id};
+pub(crate) use recovery::{Opened, Recovery, RepairLog};
 pub(crate) use refounding::{is_successor, session_base};
 pub(crate) use results::{ReadResults, WriteResults};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};

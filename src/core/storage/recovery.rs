@@ -1,6 +1,6 @@
 //! Opens a data directory at startup: reads and checks it, and repairs what a crash has left behind.
 //!
-//! The work is split into two jobs, `Recovery` and `Mend`, so that everything is checked before anything is
+//! The work is split into two jobs, `Recovery` and `RepairLog`, so that everything is checked before anything is
 //! written. That includes the snapshot, which is loaded between the two jobs. If the directory is refused, it
 //! has not been modified.
 
@@ -34,13 +34,13 @@ pub enum Opened {
     Unformed(Identity),
     /// The directory belongs to a cluster member. Nothing has been written to it yet.
     Formed {
-        /// The directory's identity, with the incremented boot counter that `mend` will write.
+        /// The directory's identity, with the incremented boot counter that `repair_log` will write.
         identity: Identity,
         /// The state with which the Raft core starts. If it refers to a snapshot, load that snapshot before
-        /// running `mend`.
+        /// running `repair_log`.
         recovered: Recovered,
         /// The repair job, which must run before the log is used. It returns the `LogWriter`.
-        mend: Mend,
+        repair_log: RepairLog,
         /// Messages for the operator about log tails that are cut off, and about unreadable copies of the
         /// identity or the vote.
         notes: Vec<String>,
@@ -91,7 +91,7 @@ impl Recovery {
     }
 
     /// Limits the entries that are kept in memory to the last `bytes` bytes of the log. The caller must then
-    /// apply the older entries that [were skipped](Mend::skipped).
+    /// apply the older entries that [were skipped](RepairLog::skipped).
     pub(crate) fn keeping(self, bytes: usize) -> Self {
         Self { kept: bytes, ..self }
     }
@@ -99,7 +99,7 @@ impl Recovery {
     /// Creates a job that reads the directory of any node for inspection, and writes nothing. A directory that
     /// belongs to no cluster is an [error](OpenError::Unformed).
     pub fn inspecting() -> Self {
-        // Dummy settings are enough, because an inspection never writes. The caller must not run the `Mend` job
+        // Dummy settings are enough, because an inspection never writes. The caller must not run the `RepairLog` job
         // that it returns.
         let settings = Settings {
             node: NodeId(0),
@@ -310,11 +310,11 @@ impl Recovery {
         };
         let log = LogWriter::new(&self.settings, owner, stored.identity.boots, end);
         let verdict = self.files.iter().map(|&(file, _)| file).rfind(|file| file.is_verdict());
-        let mend = Mend { skipped, verdict, repair, log: Box::new(log), outcome: None };
+        let repair_log = RepairLog { skipped, verdict, repair, log: Box::new(log), outcome: None };
         let (disk, life) = (stored.identity.disk, stored.identity.boots);
         let recovered = Recovered { disk, vote: vote.state, snapshot, entries, commit, life };
         let notes = mem::take(&mut self.notes);
-        Ok(done(Opened::Formed { identity: stored.identity, recovered, mend, notes }))
+        Ok(done(Opened::Formed { identity: stored.identity, recovered, repair_log, notes }))
     }
 
     fn spares(&self) -> impl Iterator<Item = Spare> {
@@ -378,7 +378,7 @@ impl DiskJob for Recovery {
 /// [`Recovery`] has checked a member's directory. The job can be interrupted at any point, because the next
 /// recovery plans the repair again.
 #[derive(Debug)]
-pub struct Mend {
+pub struct RepairLog {
     /// The committed entries between the snapshot and the recovered entries, if recovery did not keep them in
     /// memory.
     pub(crate) skipped: Option<Skipped>,
@@ -389,7 +389,7 @@ pub struct Mend {
     outcome: Option<Result<(), DiskError>>,
 }
 
-impl Mend {
+impl RepairLog {
     /// Makes this job delete the verdict, because the state that it was about has been replaced.
     pub(crate) fn lift_verdict(&mut self) {
         if let Some(file) = self.verdict.take() {
@@ -404,7 +404,7 @@ impl Mend {
     }
 }
 
-impl DiskJob for Mend {
+impl DiskJob for RepairLog {
     fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
         if self.outcome.is_some() {
             return None;

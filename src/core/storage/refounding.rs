@@ -72,7 +72,6 @@ impl<V: View> Remains<V> {
     }
 
     /// Moves the state to the position `last`.
-    #[doc(hidden)]
     pub fn skip_to(self, last: LogId) -> Remains<impl View> {
         let Self { term, stamp, view, peer_address, client_address, .. } = self;
         Remains { term, last, stamp, view: Relabelled::new(view, last), peer_address, client_address }
@@ -323,7 +322,9 @@ mod tests {
 
         // The new cluster can append entries after the snapshot.
         let mut member = match disk.finish(Recovery::new(new_settings())).take() {
-            Ok(Opened::Formed { mend, recovered, .. }) => (disk.finish(mend).take().unwrap(), recovered),
+            Ok(Opened::Formed { repair_log, recovered, .. }) => {
+                (disk.finish(repair_log).take().unwrap(), recovered)
+            }
             other => panic!("{other:?}"),
         };
         let entries: Entries = [entry(5, 10)].into_iter().collect();

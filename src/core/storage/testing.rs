@@ -96,8 +96,7 @@ fn apply(names: &mut BTreeMap<FileName, usize>, change: Name) {
 impl MemoryDisk {
     /// Creates a faster disk for a node that never loses power. The disk stores only the current content of
     /// each file, and no separate fsynced copy. Do not [crash](Self::crash) it.
-    #[doc(hidden)]
-    pub fn unbreakable() -> Self {
+    pub(crate) fn unbreakable() -> Self {
         Self { is_unbreakable: true, ..Self::default() }
     }
 

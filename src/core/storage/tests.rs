@@ -3,6 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::refounding::successor_id;
 use super::testing::MemoryDisk;
 use super::*;
 use crate::raft::*;
@@ -59,7 +60,7 @@ pub(super) fn recover_within(disk: &mut MemoryDisk, fuel: &mut usize) -> bool {
     let mut recovery = Recovery::new(settings());
     disk.run(&mut recovery, fuel)
         && match recovery.take() {
-            Ok(Opened::Formed { mut mend, .. }) => disk.run(&mut mend, fuel),
+            Ok(Opened::Formed { mut repair_log, .. }) => disk.run(&mut repair_log, fuel),
             Ok(Opened::Unformed(_)) | Err(_) => true,
         }
 }
@@ -74,8 +75,8 @@ pub(super) struct Member {
 
 pub(super) fn reopen(disk: &mut MemoryDisk) -> Member {
     match recover(disk) {
-        Ok(Opened::Formed { identity, recovered, mend, notes }) => {
-            let log = disk.finish(mend).take().expect("a disk in order");
+        Ok(Opened::Formed { identity, recovered, repair_log, notes }) => {
+            let log = disk.finish(repair_log).take().expect("a disk in order");
             Member { identity, recovered, log, notes }
         }
         other => panic!("{other:?}"),
@@ -588,8 +589,8 @@ fn row_12_directory_initialization_survives_a_crash_at_any_operation() {
                     disk.finish(Formation::new(settings(), identity, CLUSTER, &founding())).take().unwrap();
                     reopen(&mut disk)
                 }
-                Ok(Opened::Formed { identity, recovered, mend, notes }) => {
-                    let log = disk.finish(mend).take().unwrap();
+                Ok(Opened::Formed { identity, recovered, repair_log, notes }) => {
+                    let log = disk.finish(repair_log).take().unwrap();
                     Member { identity, recovered, log, notes }
                 }
                 Err(error) => panic!("seed {seed}, stop {stop}: {error}"),
@@ -718,16 +719,16 @@ fn row_14_preloaded_snapshot_is_used_only_if_its_metadata_matches() {
 fn row_14_recovery_writes_nothing_before_the_snapshot_is_verified() {
     let (mut disk, _) = formed();
     let before = disk.clone();
-    let Ok(Opened::Formed { identity, mend, .. }) = recover(&mut disk) else { panic!("not formed") };
+    let Ok(Opened::Formed { identity, repair_log, .. }) = recover(&mut disk) else { panic!("not formed") };
     for file in before.clone().names() {
         assert_eq!(before.bytes(file), disk.bytes(file), "{file}");
     }
-    assert!(repair_and_count(&mut disk, mend) == identity.boots && identity.boots > 1);
+    assert!(repair_and_count(&mut disk, repair_log) == identity.boots && identity.boots > 1);
 }
 
 /// Runs the repair job, and returns the boot counter that it has stored on the disk.
-fn repair_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
-    disk.finish(mend).take().expect("a disk in order");
+fn repair_and_count(disk: &mut MemoryDisk, repair_log: RepairLog) -> u64 {
+    disk.finish(repair_log).take().expect("a disk in order");
     let Ok(Opened::Formed { identity, .. }) = recover(disk) else { panic!("not formed") };
     identity.boots - 1
 }

@@ -5,7 +5,7 @@ use super::{DiskError, DiskJob, DiskOp, DiskResult, FileName};
 
 impl FileName {
     /// Returns whether this file keeps a node from starting in its directory.
-    pub const fn is_verdict(self) -> bool {
+    pub(crate) const fn is_verdict(self) -> bool {
         matches!(self, Self::Diverged { .. } | Self::Claimed { .. })
     }
 }

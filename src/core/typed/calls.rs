@@ -2,10 +2,14 @@
 //!
 //! The generated methods reach a node, a remote client or a test cluster through hidden traits, which may change.
 
+pub(crate) mod generated;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::generated::{Caller, Pick, Watcher, Writer};
 use super::{Database, Model, OnDisk};
+#[cfg(doc)]
 use crate::clerk::CallError;
 
 /// The three types that a remote client needs. It is implemented for each [`Model`], for [`OnDisk`] of each [`Database`],
@@ -56,38 +60,6 @@ where
     type Reply = R;
 }
 
-/// Takes the result of one call out of the reply that all calls of `M` share. Returns `None` for another call's reply.
-#[doc(hidden)]
-pub type Pick<M, T> = fn(<M as Model>::Reply) -> Option<T>;
-
-/// Applies `pick` to a `reply`. Another call's reply can only come from a build with other calls.
-#[doc(hidden)]
-pub fn picked<R, T>(reply: Result<R, CallError>, pick: fn(R) -> Option<T>) -> Result<T, CallError> {
-    pick(reply?).ok_or_else(|| CallError::UnreadableReply("it belongs to another call".into()))
-}
-
-/// Whatever can make the queries of the model `M`.
-#[doc(hidden)]
-pub trait Caller<M: Model>: Sized {
-    /// What a call returns whose method returns `T`: a `Result<T, CallError>`, or a future of that.
-    type Output<T: 'static>;
-
-    /// Makes a linearizable read.
-    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Output<T>;
-}
-
-/// Whatever can make the commands of the model `M` too.
-#[doc(hidden)]
-pub trait Writer<M: Model>: Caller<M> {
-    /// Runs `command` exactly once. `until_known` has the meaning of [`Call::WriteUntilKnown`](crate::clerk::Call).
-    fn call_command<T: 'static>(
-        self,
-        command: M::Command,
-        until_known: bool,
-        pick: Pick<M, T>,
-    ) -> Self::Output<T>;
-}
-
 /// Makes a write go on waiting where it would fail as [undetermined](CallError::Undetermined), as `write_until_known`
 /// does. For example, `UntilKnown(&node).append(key, tail)`.
 #[derive(Debug, Clone, Copy)]
@@ -112,32 +84,12 @@ impl<M: Model, C: Writer<M>> Writer<M> for UntilKnown<C> {
 #[derive(Debug, Clone, Copy)]
 pub struct Watching<C>(pub C);
 
-/// Whatever can watch the queries of the model `M`.
-#[doc(hidden)]
-pub trait Watcher<M: Model> {
-    type Watch<T: 'static>;
-
-    fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Watch<T>;
-}
-
 impl<M: Model, C: Watcher<M>> Caller<M> for Watching<C> {
     type Output<T: 'static> = C::Watch<T>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Watch<T> {
         self.0.watch_query(query, pick)
     }
-}
-
-/// What generated code needs, whichever crates its user has.
-#[doc(hidden)]
-pub mod support {
-    pub use alloc::borrow::ToOwned;
-    pub use alloc::string::String;
-    pub use alloc::vec::Vec;
-
-    #[cfg(feature = "testing")]
-    pub use arbitrary;
-    pub use serde;
 }
 
 /// Keeps its items only if this crate has the feature `testing`, which a procedural macro cannot know.

@@ -1,6 +1,7 @@
 //! Checks that a node stays within its limits on memory, work per step, sessions and uncommitted log entries.
 
 use super::Cluster;
+use crate::internal::methods::*;
 use crate::raft::{EntryKind, NodeId, Role, Status};
 use crate::replica::StateMachine;
 

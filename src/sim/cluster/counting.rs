@@ -2,6 +2,7 @@
 //! the nodes. The event names are in [`met`].
 
 use super::{Cluster, Machine, Moment};
+use crate::internal::methods::*;
 use crate::node::Fault;
 use crate::raft::{Configuration, LogIndex, NodeId, Role, SnapshotId, Status};
 use crate::replica::{Outcome, Refused, Replica, SessionError, StateMachine};

@@ -6,6 +6,7 @@ use super::Happening;
 use super::counting::{Failures, Shown};
 use super::state_jobs::StateTimes;
 use crate::gateway;
+use crate::internal::methods::*;
 use crate::node::{self, Actions, Event, Fault, Node, Status};
 use crate::replica::StateMachine;
 use crate::rng::Rng;
@@ -109,7 +110,7 @@ pub(super) struct Process<S: StateMachine> {
     /// The graceful shutdown in progress, if any, and whether the node has reported that it has stopped.
     pub(super) stop: Option<(gateway::Stop, bool)>,
     /// The node's work counters before its last step, from which the work of that step is computed.
-    pub(super) work_before: [crate::budget::Work; 3],
+    pub(super) work_before: [crate::internal::Work; 3],
     pub(super) inbox: Vec<Event<S>>,
     pub(super) log: LogLane,
     pub(super) log_busy: bool,

@@ -4,6 +4,7 @@
 use super::clients::Wire;
 use super::{Answer, Checked, Cluster, Happening, counting};
 use crate::codec::frame::{FRAME_HEADER, Frame};
+use crate::internal::methods::*;
 use crate::node::{Action, Actions, Event, Fault, LinkId};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;

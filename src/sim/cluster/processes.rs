@@ -1,6 +1,7 @@
 //! Starts and ends the processes of simulated machines, and replaces their disks.
 
 use super::{Answer, Checked, Cluster, Crash, Happening, machine, settings};
+use crate::internal::methods::*;
 use crate::node::{Actions, Config, Fault, LinkId, Node, RequestId};
 use crate::raft::{ConfigError, Configuration, Member, NodeId};
 use crate::replica::StateMachine;

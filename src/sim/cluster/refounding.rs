@@ -4,13 +4,16 @@
 
 use super::settings::addresses;
 use super::{Checked, Cluster};
+use crate::internal::Replay;
+use crate::internal::methods::*;
+use crate::internal::{BackupReader, Refounding, Remains, successor_id};
 use crate::internal::{LoadSnapshot, Opened, RaiseIdentity, Recovery};
 use crate::node::Addresses;
 use crate::raft::{Configuration, Entry, EntryKind, LogId, LogIndex, Member, NodeId, Term};
-use crate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
+use crate::replica::{ReplicaRestorer, Restorer, StateMachine};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
-use crate::storage::{BackupReader, FileName, Refounding, Remains, successor_id};
+use crate::storage::FileName;
 
 /// The number of indexes that a restored cluster skips.
 const JUMP: LogIndex = 5;

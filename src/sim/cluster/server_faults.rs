@@ -5,6 +5,7 @@ use super::gateways::CLIENT_BYTES;
 use super::{Cluster, Crash, Happening};
 use crate::budget::MemoryBudget;
 use crate::gateway::{self, Options, Stop, StopFacts, StopStage};
+use crate::internal::methods::*;
 use crate::node::{Event, Node};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;

@@ -9,11 +9,13 @@ use super::observe::written_bytes;
 use super::promises::PROMISING;
 use super::safety::{Breach, Step};
 use super::{Checked, Cluster, Committed};
+use crate::internal::methods::*;
 use crate::internal::peer::PeerMessage;
+use crate::internal::request_of;
 use crate::internal::{Opened, Recovery};
 use crate::node::Fault;
 use crate::raft::{Configuration, DiskId, LogIndex, NodeId, Recovered};
-use crate::replica::{StateMachine, request_of};
+use crate::replica::StateMachine;
 use crate::rng::Rng;
 use crate::sim::check::Times;
 use crate::sim::disk::Disk;
@@ -54,7 +56,7 @@ impl<S: StateMachine> Cluster<S> {
         let ticks = self.committed().iter().filter(|entry| is_tick(entry));
         ticks.for_each(|entry| times.tick(entry.id.index));
         for entry in self.committed() {
-            if let Some(base) = entry.command.as_deref().and_then(crate::replica::session_base_of) {
+            if let Some(base) = entry.command.as_deref().and_then(crate::internal::session_base_of) {
                 times.open_session(entry.id.index, base);
             }
         }

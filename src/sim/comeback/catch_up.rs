@@ -2,6 +2,7 @@
 //! the follower takes entries faster than they are written.
 
 use super::world::{MS, SECOND, Sim, World, files, is_segment, raft, running};
+use crate::internal::methods::*;
 use crate::node::Event;
 use crate::raft::NodeId;
 use crate::sim::{Checked, Crash, Settings};

@@ -2,6 +2,7 @@
 
 use super::scrubs::DAMAGE;
 use super::world::{MS, SECOND, Sim, World, files, is_segment, running};
+use crate::internal::methods::*;
 use crate::node::Fault;
 use crate::raft::{Change, ChangeRefused, DiskId, MemberChange, NodeId};
 use crate::replica::{Outcome, Refused, Request};

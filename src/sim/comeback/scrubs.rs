@@ -1,6 +1,7 @@
 //! Scenarios in which running nodes read their files, and replace the damaged files from memory.
 
 use super::world::{MS, SECOND, Sim, World, files, is_segment, running};
+use crate::internal::methods::*;
 use crate::node::Options;
 use crate::raft::NodeId;
 use crate::sim::{Checked, Crash, DiskFault, Settings};

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::internal::request_of;
 use crate::kv::{Call, KvStore, parse};
 use crate::node::{Counters, Node, Options, RequestId};
 use crate::raft::{Configuration, NodeId, Status};
-use crate::replica::{Outcome, Request, request_of};
+use crate::replica::{Outcome, Request};
 use crate::rng::Rng;
 use crate::sim::{Answer, Checked, Cluster, Settings};
 use crate::storage::FileName;

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::bounds::Bounds;
 use super::member::{Applied, BEAT, Effects, Flight, LAPSE, Member};
+use crate::internal::methods::*;
 use crate::raft::{self, Configuration, DiskId, Entry, LogId, LogIndex, NodeId, Recovered, Role, Term};
 
 pub(super) type MemberId = u32;

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::bounds::Bounds;
 use super::disk::Disk;
+use crate::internal::methods::*;
 use crate::raft::{
     Action, Actions, Config, Entry, EntryKind, Event, HardState, LogIndex, Message, NodeId, Raft, ReadId,
     Recovered, Role, SnapshotId, SnapshotMeta, SnapshotProgress, Stamp, Status,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::nemesis::Deed;
 use super::{Fault, Nemesis, Who};
+use crate::internal::methods::*;
 use crate::node::{Fault as Halt, Phase};
 use crate::raft::{Configuration, NodeId};
 use crate::replica::StateMachine;

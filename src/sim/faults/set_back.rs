@@ -16,6 +16,7 @@ use super::replacement::Replacement;
 use super::silence::Silence;
 use super::witnesses::{Witnesses, Word};
 use super::{Fault, Nemesis, Who, duration};
+use crate::internal::methods::*;
 use crate::node::Fault as Halt;
 use crate::raft::{DiskId, NodeId};
 use crate::replica::StateMachine;

@@ -25,7 +25,7 @@ pub use connection::connection;
 pub use decoders::decoders;
 pub use recovery::recovery;
 
-use crate::raft::testing::Source;
+use crate::internal::Source;
 use crate::script::Script;
 
 /// An alias for [`Script::new`].

@@ -1,11 +1,12 @@
 //! A fuzz target that runs storage recovery on a data directory with arbitrary contents.
 
 use super::Source;
+use crate::internal::Settings;
 use crate::internal::{Opened, Recovery};
 use crate::raft::{DiskId, NodeId};
 use crate::rng::Rng;
 use crate::sim::disk::Disk;
-use crate::storage::{FileName, Settings};
+use crate::storage::FileName;
 
 /// Runs recovery on a data directory built from `data`, which either describes changes to a valid directory or
 /// supplies the raw files.
@@ -61,9 +62,9 @@ fn open(disk: &mut Disk) -> Option<(u64, u64, Option<NodeId>)> {
     let mut job = Recovery::new(settings);
     disk.run(&mut job, &mut Rng::new(0));
     match job.take() {
-        Ok(Opened::Formed { recovered, mut mend, .. }) => {
-            disk.run(&mut mend, &mut Rng::new(0));
-            mend.take().expect("a disk in order");
+        Ok(Opened::Formed { recovered, mut repair_log, .. }) => {
+            disk.run(&mut repair_log, &mut Rng::new(0));
+            repair_log.take().expect("a disk in order");
             let last = recovered.entries.last_id().map_or(0, |last| last.index);
             Some((last, recovered.vote.term, recovered.vote.vote))
         }

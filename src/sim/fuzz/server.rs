@@ -7,12 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::gateway::{Action, Actions, Connection, Context, Event, Process, Settings};
+use crate::internal::Catalog;
 use crate::internal::Hooks;
 use crate::kv::KvStore;
 use crate::node::{Addresses, Counters, Phase, Status};
 use crate::raft::{self, CLUSTER_VERSION, LogId, NodeId, Role, Version};
 use crate::redis::resp::{Value, reply_length, write};
-use crate::replica::{self, Catalog, Outcome, Request, StateMachine};
+use crate::replica::{self, Outcome, Request, StateMachine};
 use crate::time::Now;
 
 /// The fixed current time. The clock never advances, so that replies do not depend on how many steps a run

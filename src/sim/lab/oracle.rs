@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::tester::Tester;
+use crate::internal::request_of;
 use crate::raft::{LogIndex, NodeId};
-use crate::replica::{Replica, Request, request_of};
+use crate::replica::{Replica, Request};
 use crate::sim::cluster::Committed;
 
 /// The committed client commands, and how many of them each server has applied. Commands are numbered from 1,

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::world::{MS, Sim};
+use crate::internal::Amendment;
+use crate::internal::methods::*;
 use crate::node::RequestId;
 use crate::raft::NodeId;
-use crate::replica::{Amendment, Outcome, Request, SessionId};
+use crate::replica::{Outcome, Request, SessionId};
 use crate::rng::Rng;
 use crate::sim::Answer;
 use crate::time::Micros;

@@ -56,7 +56,7 @@ macro_rules! tests {
         #[test]
         fn every_planted_bug_of_a_state_on_disk_has_a_scenario() {
             let hunted = [$($($bug,)*)+];
-            let bugs = quorate_core::planted::guards().iter().filter(|bug| bug.expects == "on disk");
+            let bugs = quorate_core::internal::planted::guards().iter().filter(|bug| bug.expects == "on disk");
             assert_eq!(bugs.filter(|bug| !hunted.contains(&bug.name)).count(), 0);
         }
     };

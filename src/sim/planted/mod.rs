@@ -24,4 +24,4 @@ mod tests;
 pub use grounds::grounds;
 pub use hunt::{Found, Hunt, Outcome, Profile, hunt};
 #[doc(inline)]
-pub use quorate_core::planted::{Bug, Module, all, find, with};
+pub use quorate_core::internal::planted::{Bug, Module, all, find, with};

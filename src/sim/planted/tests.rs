@@ -2,8 +2,8 @@
 //! simulation finds within a few seeds. `recorded.rs` checks all bugs.
 
 use super::*;
+use quorate_core::internal::planted::{guards, is_any_active};
 use quorate_core::planted;
-use quorate_core::planted::{guards, is_any_active};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,7 +2,9 @@
 //! with the committed log, and collects the counters.
 
 use super::Run;
-use crate::replica::{Request, joined_request_of};
+use crate::internal::joined_request_of;
+use crate::internal::methods::*;
+use crate::replica::Request;
 use crate::sim::census::met;
 use crate::sim::check::{Committed, Model, SessionLimits, replay_timed};
 use crate::sim::cluster::Checked;

@@ -46,6 +46,7 @@ use super::queue::Queue;
 use super::tally::Tally;
 use super::trace::TraceEvent;
 use super::workload::Workload;
+use crate::internal::methods::*;
 use crate::raft::NodeId;
 use crate::rng::Rng;
 use crate::time::Micros;

@@ -5,6 +5,7 @@
 //! same keys.
 
 use super::{MS, Run};
+use crate::internal::methods::*;
 use crate::raft::NodeId;
 use crate::redis::resp::Value;
 use crate::rng::Rng;

@@ -9,6 +9,7 @@ use super::collections::LIMITS;
 use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
 use super::tracking::Cached;
 use super::{cache, queues};
+use crate::internal::methods::*;
 use crate::kv::KvStore;
 use crate::raft::{LogIndex, NodeId};
 use crate::redis::resp::{Value, reply_length, write};

@@ -2,6 +2,7 @@
 //! errors.
 
 use super::{MS, Run, SECOND};
+use crate::internal::methods::*;
 use crate::node::Event;
 use crate::raft::NodeId;
 use crate::replica::Request;

@@ -160,7 +160,8 @@ pub(super) fn failovers(
         let is_refused = is_refusal(reply) || call.spoilt_by.iter().any(is_refusal);
         let is_behind_a_timeout = answered.at - call.sent.at >= timeout / 2 - timeout / 100
             && answered.undetermined > call.sent.undetermined;
-        // A connection whose user loses a permission revokes the writes that are on their way.
+        // A connection whose user loses a permission revokes the writes that are on their way. Each new grant takes
+        // away the key of the old grant.
         let rules = |state: &State| user.and_then(|(user, _)| Some(state.users[user]?.grant));
         let is_revoked = || {
             states(log, call.sent.applied, answered.applied)

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::ops::words;
 use super::pressure::{has_error, requests};
 use super::{MS, Run, SECOND};
+use crate::internal::methods::*;
 use crate::raft::NodeId;
 use crate::redis::resp::Value;
 use crate::sim::cluster::Tasks;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clients::{Ask, History};
 use super::{MS, Run, SECOND};
+use crate::internal::methods::*;
 use crate::kv::KvStore;
 use crate::raft::{EntryKind, NodeId};
 use crate::redis::resp::Value;

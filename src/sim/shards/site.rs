@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::SECOND;
+use crate::internal::methods::*;
 use crate::kv::KvStore;
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Replica, StateMachine, View};

@@ -58,6 +58,7 @@ use quorate_core::internal::Hooks;
 use bytes::Bytes;
 
 use super::{Action, Actions, Connection, Context, Event, Process, Settings};
+use crate::internal::methods::*;
 use crate::kv::KvStore;
 use crate::node::{Addresses, Counters, Phase, Status};
 use crate::raft::{self, LogId, NodeId, Role};
@@ -123,7 +124,7 @@ pub(super) struct Harness {
     pub(super) closed: bool,
     pub(super) is_revoked: bool,
     pub(super) actions: Actions,
-    pub(super) catalog: replica::Catalog,
+    pub(super) catalog: crate::internal::Catalog,
     pub(super) audit: Vec<String>,
     applied: u64,
 }
@@ -166,7 +167,7 @@ impl Harness {
             closed: false,
             is_revoked: false,
             actions: Actions::new(),
-            catalog: replica::Catalog::default(),
+            catalog: crate::internal::Catalog::default(),
             audit: Vec::new(),
             applied: 0,
         }

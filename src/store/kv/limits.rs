@@ -11,7 +11,7 @@
 
 use crate::command::CommandError;
 pub use crate::command::{MAX_KEY, MAX_KEYS, MAX_VALUE};
-use crate::replica::redis::MemoryLimit;
+use crate::internal::MemoryLimit;
 
 /// The maximum number of keys that one SCAN call reads, regardless of its COUNT.
 pub const MAX_SCAN_KEYS: usize = 10_000;

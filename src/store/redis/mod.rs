@@ -9,4 +9,4 @@
 pub mod client;
 pub mod resp;
 
-pub use quorate_core::redis::pubsub;
+pub use quorate_core::internal::pubsub;

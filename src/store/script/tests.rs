@@ -193,7 +193,7 @@ fn only_long_running_scripts_may_exceed_the_keys_command_limit() {
 /// popped was lost.
 #[test]
 fn script_that_hits_a_limit_is_aborted_without_any_effect() {
-    let (store, mut limit) = (&mut store_at(KvStore::LEVEL), crate::replica::redis::MemoryLimit::default());
+    let (store, mut limit) = (&mut store_at(KvStore::LEVEL), crate::internal::MemoryLimit::default());
     limit.command_limits[..2].copy_from_slice(&[8 << 20, 10 << 20]);
     store.limit_memory(limit);
     assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
@@ -225,7 +225,7 @@ fn xreadgroup_in_a_script_returns_all_entries_or_aborts_the_script() {
     // The reply limit is 16 MiB here, and each entry has about 1 MiB. Outside a script, XREADGROUP stops at
     // half of the limit. Below feature level 3, it also does so within a script.
     for (level, entries, delivered) in [(3, 12, 12), (3, 20, 0), (2, 12, 9)] {
-        let (store, mut limit) = (&mut store_at(level), crate::replica::redis::MemoryLimit::default());
+        let (store, mut limit) = (&mut store_at(level), crate::internal::MemoryLimit::default());
         limit.command_limits[0] = 1 << 20;
         store.limit_memory(limit);
         run(store, script(0, "XGROUP CREATE s g 0 MKSTREAM"));

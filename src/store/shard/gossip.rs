@@ -16,12 +16,12 @@ use super::gossip_message::{Failures, GossipMessage, Stopwatch, UNLIKE};
 use super::{Group, GroupId, Table};
 use crate::command::Call;
 use crate::gateway::serves;
+use crate::internal::Catalog;
 use crate::internal::checksum;
 use crate::kv::KvStore;
 use crate::node::Status;
 use crate::raft::LogIndex;
 use crate::redis::resp::Value;
-use crate::replica::Catalog;
 use crate::shard_table::news::{self, Kind, News, Position, REPLACED, Report};
 use crate::time::Micros;
 

@@ -3,7 +3,7 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::replica::redis::MemoryLimit;
+use crate::internal::MemoryLimit;
 
 /// The total size in bytes of the keys in each non-empty slot, as `maxmemory` counts it.
 pub type Sizes = BTreeMap<u16, u64>;

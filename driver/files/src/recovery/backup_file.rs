@@ -2,8 +2,9 @@
 
 use std::io::{self, Read};
 
+use quorate_core::internal::BackupReader;
 use quorate_core::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
-use quorate_core::storage::{BackupError, BackupMeta, BackupReader};
+use quorate_core::storage::{BackupError, BackupMeta};
 
 /// Reads the whole file and verifies its checksum, passing the serialized state to `push` in chunks. Returns
 /// the file's metadata.

@@ -7,9 +7,10 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
 use bytes::Bytes;
+use quorate_core::internal::Replay;
 use quorate_core::internal::salvage::{Base, Run};
 use quorate_core::raft::Entry;
-use quorate_core::replica::{Context, Journaled, Replay, StateMachine};
+use quorate_core::replica::{Context, Journaled, StateMachine};
 use quorate_core::storage::FileName;
 
 use super::input::failed;

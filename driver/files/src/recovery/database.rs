@@ -2,11 +2,12 @@
 
 use std::io;
 
+use quorate_core::internal::Remains;
 use quorate_core::internal::Survivor;
 use quorate_core::node::Addresses;
 use quorate_core::raft::{NodeId, Version};
 use quorate_core::replica::{StateError, StateMachine};
-use quorate_core::storage::{FileName, Remains};
+use quorate_core::storage::FileName;
 
 use super::founding::refound;
 use super::{Destination, RecoveryError, Salvage};

@@ -5,10 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::internal::RaiseIdentity;
+use quorate_core::internal::Replay;
+use quorate_core::internal::{Refounding, Remains, Settings, successor_id};
 use quorate_core::node::Addresses;
 use quorate_core::raft::{DiskId, LogId, NodeId, Term, Version};
-use quorate_core::replica::{Replay, StateMachine, View};
-use quorate_core::storage::{ClusterId, DiskOp, FileName, Refounding, Remains, Settings, successor_id};
+use quorate_core::replica::{StateMachine, View};
+use quorate_core::storage::{ClusterId, DiskOp, FileName};
 
 use super::{RecoveryError, SourceDisk};
 use crate::directory::{Files, SEGMENT_BYTES};

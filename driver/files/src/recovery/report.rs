@@ -4,9 +4,10 @@ use std::fmt::{Display, Write as _};
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use quorate_core::internal::Replay;
 use quorate_core::internal::salvage::{LogEnd, Plan};
 use quorate_core::raft::LogIndex;
-use quorate_core::replica::{Replay, StateMachine};
+use quorate_core::replica::StateMachine;
 use quorate_core::storage::Identity;
 
 use super::Salvage;

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use quorate_core::internal::Replay;
 use quorate_core::internal::difference_of_states;
 use quorate_core::internal::salvage::{Base, Directory, Mismatch, Plan};
 use quorate_core::internal::{differing_peers, expect_results};
 use quorate_core::raft::LogIndex;
-use quorate_core::replica::{Replay, StateMachine};
+use quorate_core::replica::StateMachine;
 use quorate_core::storage::FileName;
 use quorate_core::time::Millis;
 

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::path::Path;
 
+use quorate_core::internal::Replay;
 use quorate_core::internal::{LoadSnapshot, Opened, Recovery};
 use quorate_core::raft::{Config, Configuration, LogId, LogIndex, Raft, Term};
-use quorate_core::replica::{Replay, ReplicaRestorer, StateMachine};
+use quorate_core::replica::{ReplicaRestorer, StateMachine};
 use quorate_core::storage::{FileName, Identity, OpenError};
 use quorate_core::time::Now;
 

@@ -7,13 +7,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorate_core::internal::Settings;
 use quorate_core::internal::{Formation, Opened, Recovery};
 use quorate_core::node::Addresses;
 use quorate_core::raft::{
     Configuration, DiskId, Entries, Entry, EntryKind, LogId, Member, NodeId, Recovered, Stamp,
 };
 use quorate_core::replica::testing::Tape;
-use quorate_core::storage::{FileName, Settings};
+use quorate_core::storage::FileName;
 use tempfile::TempDir;
 
 use super::error::TRY_ANOTHER;

@@ -1,6 +1,6 @@
 //! Lets the methods that `#[calls]` generates work on a handle.
 
-use quorate_core::typed::calls::{Caller, Pick, Writer, picked};
+use quorate_core::internal::calls::{Caller, Pick, Writer, picked};
 use quorate_core::{Model, Typed};
 
 use super::Handle;

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use quorate_core::Model;
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
+use quorate_core::internal::methods::*;
+use quorate_core::internal::read_reply;
 use quorate_core::replica::Outcome;
-use quorate_core::typed::calls::{Caller, Interface, Pick, Watcher, Writer, picked};
-use quorate_core::typed::{self, read_reply};
+use quorate_core::typed::calls::Interface;
+use quorate_core::typed::{self};
 
 use super::client_host::{Mailbox, Request};
 use super::{ClientHost, QueryWatch};

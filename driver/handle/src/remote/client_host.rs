@@ -6,6 +6,7 @@ use std::{io, mem};
 
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::*;
 use quorate_core::remote::{self, Action};
 use quorate_core::replica::Refused;
 use quorate_core::time::Micros;

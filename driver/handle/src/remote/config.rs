@@ -88,7 +88,7 @@ impl ClientConfig {
     #[doc(hidden)]
     pub fn over_tcp(&self) -> std::io::Result<Security> {
         let has_port = |address: &&String| {
-            address.rsplit_once(':').is_some_and(|(host, port)| {
+            quorate_core::internal::address::split(address).is_some_and(|(host, port)| {
                 !host.is_empty()
                     && !host.contains(['/', ',', ' '])
                     && port.parse::<u16>().is_ok_and(|it| it > 0)

@@ -7,7 +7,9 @@ use std::task::Waker;
 use std::{fmt, io};
 
 use quorate_core::clerk::{Call, CallError};
-use quorate_core::remote::{Access, Action, Door};
+use quorate_core::internal::methods::*;
+use quorate_core::remote::Access;
+use quorate_core::remote::{Action, Door};
 use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
 

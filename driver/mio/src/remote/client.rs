@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::typed::calls::{Caller, Pick, Watcher, Writer, picked};
+use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
 
 use crate::handle::{wait, wait_at_most};
 use crate::{CallError, Interface, Model};

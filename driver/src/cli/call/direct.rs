@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use quorate::internal::address;
 use quorate::redis::resp::Value;
 
 use super::show;
@@ -34,10 +35,8 @@ impl Meaning {
         let Value::Error(text) = reply else { return Self::Done };
         let text = String::from_utf8_lossy(text);
         let mut words = text.split(' ');
-        match (words.next().unwrap_or_default(), words.nth(1).and_then(|it| it.rsplit_once(':'))) {
-            // A redirect has no brackets around an IPv6 address.
-            ("MOVED", Some((host, port))) if host.contains(':') => Self::Redirect(format!("[{host}]:{port}")),
-            ("MOVED", Some((host, port))) => Self::Redirect(format!("{host}:{port}")),
+        match (words.next().unwrap_or_default(), words.nth(1).and_then(address::split)) {
+            ("MOVED", Some((host, port))) => Self::Redirect(address::join(host, port)),
             ("CLUSTERDOWN" | "TRYAGAIN" | "LOADING", _) => Self::Later,
             ("UNDETERMINED", _) => Self::Failed(NOT_KNOWN),
             _ => Self::Failed(NOT_DONE),

@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
+use quorate::internal::Replay;
 use quorate::kv::KvStore;
 use quorate::node::Addresses;
 use quorate::raft::SnapshotPoint;
-use quorate::replica::{Replay, StateMachine, View};
+use quorate::replica::{StateMachine, View};
 use quorate::storage::Backup;
 use quorate_files::internal::recovery::report::{line, owner};
 use quorate_files::internal::recovery::{

@@ -11,6 +11,7 @@ use std::panic::{self, AssertUnwindSafe};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
+use quorate::internal::methods::*;
 use quorate::node::{Fault, Node};
 use quorate::raft::NodeId;
 use quorate::storage::{FileName, Identity};
@@ -242,7 +243,6 @@ fn announce(site: &Site) {
 mod tests {
     use super::*;
 
-    use crate::server::bind;
     use quorate::{node, raft::DiskId};
 
     fn node(options: &Options) -> node::Config {
@@ -272,20 +272,6 @@ mod tests {
     fn start_without_a_name_says_what_to_add() {
         let refused = parsed("--id 1 --data-dir d --cluster 1=127.0.0.1:7201/127.0.0.1:7101").unwrap_err();
         assert!(refused.0.contains("add --cluster-name NAME"), "{}", refused.0);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn listen_backlog_is_larger_than_the_standard_library_default() {
-        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
-        let clients = allowed.trim().parse().map_or(0, |allowed: usize| allowed.min(300));
-        let listener = bind("listen-client", "127.0.0.1:0".parse().unwrap()).unwrap();
-        let address = listener.local_addr().unwrap();
-        // The test never accepts these connections, so any connection beyond the listen backlog would time out.
-        let patience = std::time::Duration::from_secs(5);
-        let connect = |_| std::net::TcpStream::connect_timeout(&address, patience);
-        let waiting: Result<Vec<_>, _> = (0..clients).map(connect).collect();
-        assert_eq!(waiting.map(|streams| streams.len()).ok(), Some(clients));
     }
 
     #[test]

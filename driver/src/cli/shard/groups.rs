@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::internal::MemoryLimit;
 use quorate::redis::resp::Value;
-use quorate::replica::redis::MemoryLimit;
 use quorate::shard::{AdminCommand, Capacity, GroupId, Sizes, Survey, Table};
 
 use super::site::{GREETING, Site, refusal_in};

@@ -16,9 +16,11 @@ use std::time::Duration;
 
 use lexopt::Parser;
 use quorate::gateway::{Access, Service};
+use quorate::internal::Replay;
+use quorate::internal::methods::*;
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
-use quorate::replica::{Replay, Restored, StateMachine, Summary};
+use quorate::replica::{Restored, StateMachine, Summary};
 use quorate::storage::BackupMeta;
 use quorate_files::internal::recovery::{Destination, Founder, backup_file};
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate::internal::methods::*;
 use quorate::node::{Event, Fault, Garbage, Job};
 use quorate::replica::StateMachine;
 use quorate::storage::DiskError;

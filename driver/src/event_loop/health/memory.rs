@@ -3,6 +3,7 @@
 
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::internal::defrag::{Defragmenter, LoadMeter};
+use quorate::internal::methods::*;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 

@@ -8,6 +8,7 @@ use std::mem;
 use std::sync::Arc;
 
 use quorate::gateway::Health;
+use quorate::internal::methods::*;
 use quorate::kv::KvStore;
 use quorate::node::{Event, Reports, Vitals};
 use quorate::raft::LogIndex;

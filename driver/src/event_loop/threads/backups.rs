@@ -32,6 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
 use quorate::budget::MemoryBudget;
+use quorate::internal::methods::*;
 use quorate::kv::KvStore;
 use quorate::kv::dump::rdb::{Dialect, Writer};
 use quorate::kv::dump::{Entry, show};

@@ -18,6 +18,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use quorate::internal::methods::*;
 use quorate::kv::{Call, KvStore};
 use quorate::redis::resp::Value;
 use quorate::replica::{Request, StateMachine};

@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use quorate_core::codec::frame::{Decoder, Frame};
+use quorate_core::internal::methods::*;
 use quorate_core::rng::Rng;
 use quorate_core::typed::encode_checked;
 

@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use quorate_core::internal::Replay;
 use quorate_core::raft::{self, Entry, EntryKind, LogId, Stamp};
-use quorate_core::replica::{Reason, Replay, ReplicaRestorer, RestoreError, Restorer, View};
+use quorate_core::replica::{Reason, ReplicaRestorer, RestoreError, Restorer, View};
 use quorate_core::typed::{decode_checked, encode_checked};
 use quorate_core::{Context, Model, Typed};
 use serde::de::{DeserializeOwned, IgnoredAny};

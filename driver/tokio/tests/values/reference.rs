@@ -19,7 +19,11 @@ pub fn compare<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) -> bool {
         ciborium::de::from_reader_with_buffer::<T, _>(&mut rest, &mut vec![0; bytes.len().max(256)]);
     let expected = expected.ok().filter(|_| rest.is_empty());
     // The texts are compared, because NaN does not equal itself.
-    assert_eq!(format!("{:?}", typed::read_reply::<T>(bytes).ok()), format!("{expected:?}"), "{bytes:x?}");
+    assert_eq!(
+        format!("{:?}", quorate_core::internal::read_reply::<T>(bytes).ok()),
+        format!("{expected:?}"),
+        "{bytes:x?}"
+    );
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     if let Some(value) = expected.as_ref().filter(|it| typed::encode(it, &mut ours).is_ok()) {
         ciborium::into_writer(value, &mut theirs).unwrap();

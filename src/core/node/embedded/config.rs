@@ -63,7 +63,7 @@ impl Config {
 
     /// Like [`new`](Self::new), but with the given settings of the `node`. `random` replaces their `fresh_disk` and
     /// their `raft.seed`.
-    pub fn of_node(mut node: node::Config, random: u128) -> Self {
+    pub(crate) fn of_node(mut node: node::Config, random: u128) -> Self {
         (node.fresh_disk, node.raft.seed) = (DiskId(random), random as u64);
         let is_learner = node.is_learner;
         Self {

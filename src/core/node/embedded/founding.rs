@@ -50,8 +50,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     /// Turns [`Options::may_found`](crate::node::Options::may_found) off, because a driver has opened a port to other
     /// machines since the start.
-    #[doc(hidden)]
-    pub fn await_founding_call(&mut self) {
+    pub(crate) fn await_founding_call(&mut self) {
         self.node.await_founding_call();
     }
 

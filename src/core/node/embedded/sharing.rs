@@ -30,9 +30,11 @@ pub struct Confirmation {
 impl Freshness {
     /// Returns the least index of a state that is fresh enough, or `None` if the reader must ask for an admission.
     /// `confirmed` gives the index of the last [`Confirmation`], and its age.
-    #[doc(hidden)]
     #[inline]
-    pub fn least_index(self, confirmed: impl FnOnce() -> Option<(LogIndex, Micros)>) -> Option<LogIndex> {
+    pub(crate) fn least_index(
+        self,
+        confirmed: impl FnOnce() -> Option<(LogIndex, Micros)>,
+    ) -> Option<LogIndex> {
         match self {
             Self::Any => Some(0),
             Self::MinIndex(index) => Some(index),
@@ -54,15 +56,13 @@ pub(super) fn recess(waited: Micros) -> Option<Micros> {
 
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Shows the state to other threads through `gate`, from the next step on.
-    #[doc(hidden)]
-    pub fn share(&mut self, gate: Arc<dyn Gate<S>>) {
+    pub(crate) fn share(&mut self, gate: Arc<dyn Gate<S>>) {
         self.gate = Some(gate);
         self.is_stirred = true;
     }
 
     /// Returns the newest proof of the state's age.
-    #[doc(hidden)]
-    pub const fn confirmation(&self) -> Option<Confirmation> {
+    pub(crate) const fn confirmation(&self) -> Option<Confirmation> {
         self.local.confirmation
     }
 

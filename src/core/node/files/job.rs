@@ -15,8 +15,8 @@ use crate::replica::{
 };
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, KeepDoubted, LoadSnapshot,
-    Mend, RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, ReadResults, Reapply, Rebuild, Recovery,
-    RemoveFile, RewriteIdentity, SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk,
+    RaiseIdentity, ReadChunk, ReadEntries, ReadPromises, ReadResults, Reapply, Rebuild, Recovery, RemoveFile,
+    RepairLog, RewriteIdentity, SaveSnapshot, Scrub, SetAside, StoreVerdict, Upkeep, WriteChunk,
     WritePromises, WriteResults,
 };
 
@@ -64,7 +64,7 @@ pub(in crate::node) enum Work<S: StateMachine> {
     /// Loads the state of a running node again.
     Rebuild(Box<Rebuild<S>>),
     /// Repairs what a crash left in the data directory, after recovery has accepted the directory.
-    Mend(Mend),
+    RepairLog(RepairLog),
     /// Loads the chunks of an incoming snapshot that are already on disk, while the leader is still sending the
     /// rest.
     LoadWritten { reception: u64, load: Box<LoadSnapshot<ReplicaRestorer<S>>> },
@@ -146,8 +146,7 @@ impl<S: StateMachine> Job<S> {
     }
 
     /// Returns the index of the entry that was being applied when this job panicked.
-    #[doc(hidden)]
-    pub fn interrupted_entry(&self) -> Option<LogIndex> {
+    pub(crate) fn interrupted_entry(&self) -> Option<LogIndex> {
         match &*self.work {
             Work::Reapply(job) => job.replay().interrupted_entry(),
             Work::Rebuild(job) => job.interrupted_entry(),
@@ -167,7 +166,7 @@ impl<S: StateMachine> Job<S> {
             Work::Load(_) => "load snapshot",
             Work::Reapply(_) => "apply log",
             Work::Rebuild(_) => "rebuild state",
-            Work::Mend(_) => "mending",
+            Work::RepairLog(_) => "mending",
             Work::LoadWritten { .. } => "load on",
             Work::Install { .. } => "install snapshot",
             Work::Save { .. } => "save snapshot",
@@ -203,8 +202,8 @@ impl<S: StateMachine> Job<S> {
     ///
     /// Both jobs only overwrite existing data, which needs free space only on copy-on-write file systems. If
     /// the disk is full, a driver may wait for free space instead of failing such a job.
-    pub fn is_needed_to_start(&self) -> bool {
-        matches!(*self.work, Work::Recover(_) | Work::Mend(_))
+    pub(crate) fn is_needed_to_start(&self) -> bool {
+        matches!(*self.work, Work::Recover(_) | Work::RepairLog(_))
     }
 
     /// Returns whether the job checks what is on the storage medium. The driver should then evict a file from
@@ -220,7 +219,7 @@ impl<S: StateMachine> Job<S> {
             | Work::Form(_)
             | Work::Load(_)
             | Work::Rebuild(_)
-            | Work::Mend(_)
+            | Work::RepairLog(_)
             | Work::LoadWritten { .. }
             | Work::Install { .. }
             | Work::Verify { .. }
@@ -362,7 +361,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
                 let is_raised = load.state().is_some_and(|state| state.version() != Version::FIRST);
                 op.or_else(|| if is_raised { raise.next(last) } else { None })
             }
-            Self::Mend(job) => job.next(last),
+            Self::RepairLog(job) => job.next(last),
             Self::LoadWritten { load, .. } => load.next(last),
             Self::Save { raise, save } => {
                 if let Some(op) = raise.as_mut().and_then(|job| job.next(last.take())) {

@@ -30,8 +30,7 @@ fn one_line(text: &str) -> String {
 
 impl Reports {
     /// Returns for how long the peer `id` has been silent, if that is too long.
-    #[doc(hidden)]
-    pub fn silence(&self, id: NodeId) -> Option<Micros> {
+    pub(crate) fn silence(&self, id: NodeId) -> Option<Micros> {
         Some(self.made_at.saturating_sub(*self.heard_at.get(&id)?)).filter(|time| *time >= SILENT)
     }
 

@@ -19,7 +19,7 @@ use crate::node::outbox::Outbox;
 use crate::node::{Action, Garbage};
 use crate::raft::{LogIndex, Recovered};
 use crate::replica::{Handed, Replayed, Replica, ReplicaRestorer, Restored, Runner, StateMachine};
-use crate::storage::{EarlyLoad, Mend};
+use crate::storage::{EarlyLoad, RepairLog};
 
 /// The state to which the recovered entries are applied: the loaded snapshot, if any, or the result of
 /// replaying the beginning of a long log on top of it.
@@ -37,7 +37,7 @@ pub(in crate::node) struct Startup<S: StateMachine> {
     early: Option<EarlyLoad<ReplicaRestorer<S>>>,
     /// The result of recovery and the pending repair job. Kept while the snapshot is loaded and the beginning
     /// of the log is replayed.
-    loading: Option<(Recovered, Mend)>,
+    loading: Option<(Recovered, RepairLog)>,
     /// The recovered log and the loaded state from which the replica will start. Kept while the repair job
     /// runs.
     repairing: Option<(Recovered, State<S>)>,

@@ -204,8 +204,7 @@ impl Options {
     }
 
     /// Makes the node send snapshots even in place of a shorter log, so that small tests install some.
-    #[doc(hidden)]
-    pub const fn prefer_snapshots(self, prefers_snapshots: bool) -> Self {
+    pub(crate) const fn prefer_snapshots(self, prefers_snapshots: bool) -> Self {
         Self { prefers_snapshots, ..self }
     }
 }

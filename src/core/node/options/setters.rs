@@ -42,7 +42,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Changes [`Options::thrifty`], also while the node runs.
-    pub fn set_thrifty(&mut self, is_thrifty: bool) {
+    pub(crate) fn set_thrifty(&mut self, is_thrifty: bool) {
         self.situation.options.is_thrifty = is_thrifty;
         if let Some(member) = &mut self.member {
             member.replica.set_thrifty(is_thrifty);
@@ -50,26 +50,25 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Changes [`Options::scrub_interval`], also while the node runs.
-    pub fn scrub_every(&mut self, interval: Option<Micros>) {
+    pub(crate) fn scrub_every(&mut self, interval: Option<Micros>) {
         if mem::replace(&mut self.situation.options.scrub_interval, interval) != interval {
             self.files.reschedule_scrubs();
         }
     }
 
     /// Changes [`Options::keep_segments`], also while the node runs.
-    pub fn keep_segments(&mut self, keeps: bool) {
+    pub(crate) fn keep_segments(&mut self, keeps: bool) {
         self.situation.options.keeps_segments = keeps;
     }
 
     /// Changes [`Options::max_tracked_keys`], also while the node runs.
-    pub fn limit_tracked_keys(&mut self, most: usize) {
+    pub(crate) fn limit_tracked_keys(&mut self, most: usize) {
         self.situation.options.max_tracked_keys = most;
     }
 
     /// Changes [`Options::heavy_work`] between two steps, so that a test can choose which work is heavy.
     #[cfg(any(test, feature = "sim"))]
-    #[doc(hidden)]
-    pub fn defer_heavy_work(&mut self, threshold: u64) {
+    pub(crate) fn defer_heavy_work(&mut self, threshold: u64) {
         if self.situation.has_database {
             return;
         }

@@ -188,8 +188,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Reports that the peer at `address` has accepted a dial, whose TLS handshake is still to come.
-    #[doc(hidden)]
-    pub fn reach(&mut self, address: &str) {
+    pub(crate) fn reach(&mut self, address: &str) {
         self.belonging.reach(address, self.situation.now.mono);
     }
 

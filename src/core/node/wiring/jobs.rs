@@ -77,7 +77,7 @@ impl<S: StateMachine> Node<S> {
                 }
             }
             Work::Rebuild(job) => self.files.rebuilt(job, &mut lend!(self)),
-            Work::Mend(mend) => match (self.startup.take_repaired(), mend.take()) {
+            Work::RepairLog(repair_log) => match (self.startup.take_repaired(), repair_log.take()) {
                 (Some((recovered, state)), Ok(log)) => self.start_replica(recovered, state, log),
                 (Some(_), Err(error)) => self.out.halt(Fault::Disk(error)),
                 (None, _) => {}

@@ -41,10 +41,10 @@ impl<S: StateMachine> Node<S> {
                 }
                 self.begin_forming(identity);
             }
-            Ok(Opened::Formed { identity, recovered, mut mend, notes }) => {
+            Ok(Opened::Formed { identity, recovered, mut repair_log, notes }) => {
                 let has_new_state = self.startup.database().is_some_and(|it| it.is_new());
-                match mend.verdict.filter(|_| !planted!("restart-forgets-a-verdict")) {
-                    Some(FileName::Diverged { .. }) if has_new_state => mend.lift_verdict(),
+                match repair_log.verdict.filter(|_| !planted!("restart-forgets-a-verdict")) {
+                    Some(FileName::Diverged { .. }) if has_new_state => repair_log.lift_verdict(),
                     Some(verdict) => return self.out.halt(verdict::fault_of(verdict)),
                     None => {}
                 }
@@ -54,14 +54,14 @@ impl<S: StateMachine> Node<S> {
                 self.situation.identity = Some(identity);
                 if self.situation.has_database {
                     if let Some(finding) =
-                        self.startup.fit_database(&identity, recovered, mend, &mut lend!(self))
+                        self.startup.fit_database(&identity, recovered, repair_log, &mut lend!(self))
                     {
                         self.apply_on_trial(finding);
                     }
                 } else {
                     self.startup.log_found(
                         recovered,
-                        mend,
+                        repair_log,
                         |log| self.divergence.begin_recheck(log, &self.situation),
                         &mut lend!(self),
                     );

@@ -426,16 +426,17 @@ fn is_answer(action: &Action, to: Option<ProposalId>) -> bool {
 
 /// Fuzz input, from which choices are read byte by byte. The methods return `None` when the input runs out,
 /// which ends the run.
-#[doc(hidden)]
 pub struct Source<'a>(pub &'a [u8]);
 
 impl<'a> Source<'a> {
+    /// Reads one byte.
     pub fn byte(&mut self) -> Option<u8> {
         let (&first, rest) = self.0.split_first()?;
         self.0 = rest;
         Some(first)
     }
 
+    /// Reads eight bytes, in little-endian order.
     pub fn word(&mut self) -> Option<u64> {
         let (head, rest) = self.0.split_first_chunk()?;
         self.0 = rest;

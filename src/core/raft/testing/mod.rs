@@ -52,12 +52,12 @@
 
 pub(super) mod cluster;
 mod disk;
-pub(super) mod fuzz;
+pub(crate) mod fuzz;
 mod one;
 
 pub use cluster::{Cluster, Flight};
 pub use disk::Disk;
-pub use fuzz::{Source, fuzz_messages};
+pub use fuzz::fuzz_messages;
 pub use one::One;
 
 use alloc::vec::Vec;

@@ -19,7 +19,6 @@ const WORK_OF_STEP: u64 = 2;
 
 /// Returns whether `pattern` matches `channel`, and adds the cost to `work`. The number of matching steps has a
 /// linear limit, so a pattern that needs quadratic time on a long name counts as not matching.
-#[doc(hidden)]
 pub fn matches(pattern: &[u8], channel: &[u8], work: &mut u64) -> bool {
     let most = 16_384 + 16 * (pattern.len() + channel.len()) as u64;
     let mut steps = most;

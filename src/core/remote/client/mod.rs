@@ -192,7 +192,6 @@ impl<T> Client<T> {
 
     /// Returns whether the [`deadline`](Self::deadline) is now because the client expects further calls. A driver should let
     /// the callers run before the next step, and need not be woken by them.
-    #[doc(hidden)]
     pub fn is_gathering(&self) -> bool {
         self.gathering.wake_at == Some(0)
     }

@@ -122,8 +122,7 @@ impl Door {
     }
 
     /// Keeps the number of sockets at or below `most`, whatever the `Access` allows.
-    #[doc(hidden)]
-    pub fn limit_sockets(&mut self, most: usize) {
+    pub(crate) fn limit_sockets(&mut self, most: usize) {
         self.max_connections = self.max_connections.min(most.saturating_sub(SPARE_CONNECTIONS).max(1));
     }
 
@@ -174,8 +173,7 @@ impl Door {
     }
 
     /// Returns the bytes of the replies and the requests that the door holds.
-    #[doc(hidden)]
-    pub fn memory(&self) -> usize {
+    pub(crate) fn memory(&self) -> usize {
         let buffers = self.connections.values().map(|it| it.pipe.held() + it.pipe.decoder.unfinished());
         buffers.sum::<usize>() + self.totals.watches
     }

@@ -139,7 +139,7 @@ impl<S: StateMachine> Replica<S> {
             return None;
         }
         self.snapshot_asked = false;
-        self.see_time();
+        self.read_times.advance(&self.raft, &mut self.machine);
         let on_disk = self.on_disk.as_mut()?;
         on_disk.place = Place::InBatch;
         let purpose = match (ending, visits.len(), entries.len()) {
@@ -434,7 +434,7 @@ impl<S: StateMachine> Replica<S> {
         self.take_back(*panic);
         mem::swap(&mut before.state, &mut self.machine.state);
         self.machine = before;
-        self.collect_journal();
+        self.journal.collect(&mut self.machine);
         self.snapshot_asked |= ending == Ending::Checkpoint;
         self.on_disk.iter_mut().for_each(|it| it.queries_since = None);
         if let Err(error) = rollback {

@@ -75,7 +75,6 @@ pub type StateError = Box<dyn core::error::Error + Send + Sync>;
 pub type Export = Box<dyn Iterator<Item = Result<Vec<u8>, StateError>> + Send>;
 
 /// A [`Reader`](crate::typed::Reader) that takes a query as bytes, and appends its reply.
-#[doc(hidden)]
 pub type RawReader = Box<dyn FnMut(Context, &[u8], &mut Vec<u8>) -> Result<(), StateError> + Send>;
 
 /// One step of replacing a database's content. See [`Durable::import`].

@@ -11,31 +11,30 @@ pub struct MemoryLimit {
     pub evicts: bool,
     /// The LRU, LFU or random eviction policy, if one is selected. Only the key-value store implements these
     /// policies.
-    #[doc(hidden)]
     pub choice: Option<Choice>,
     /// The limits on a single command, in the order of `Catalog::COMMAND_LIMITS`. A value of 0 selects the
     /// default.
-    #[doc(hidden)]
     pub command_limits: [u64; 4],
 }
 
 /// An eviction policy under which the leader chooses the keys to evict: which keys are eligible, and how they
 /// are ranked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Choice {
     /// Whether only keys with a TTL may be evicted.
-    #[doc(hidden)]
     pub is_volatile: bool,
-    #[doc(hidden)]
+    /// Which of those keys go first.
     pub rank: Rank,
 }
 
+/// The order in which keys are evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Rank {
+    /// The least recently used key goes first.
     Lru,
+    /// The least frequently used key goes first.
     Lfu,
+    /// Any key goes first.
     Random,
 }
 
@@ -57,7 +56,6 @@ impl MemoryLimit {
 
     /// Creates a limit of `bytes` with the policy that Redis calls `policy`. An unknown name is treated as
     /// `noeviction`.
-    #[doc(hidden)]
     pub fn named(bytes: u64, policy: &[u8]) -> Self {
         let choice = CHOICES.iter().find(|(name, _)| name.as_bytes() == policy).map(|(_, it)| *it);
         Self { bytes, evicts: policy == b"volatile-ttl", choice, command_limits: [0; 4] }
@@ -74,7 +72,6 @@ impl MemoryLimit {
 
     /// Returns whether the policy evicts keys, which is true of every policy except `noeviction`.
     #[inline]
-    #[doc(hidden)]
     pub const fn is_cache(&self) -> bool {
         self.evicts || self.choice.is_some()
     }
@@ -84,7 +81,6 @@ impl MemoryLimit {
     ///
     /// A smaller excess is normal: the last write usually overshoots the limit a little, and the next write
     /// evicts to make up for it.
-    #[doc(hidden)]
     pub const fn is_far_below(&self, used: u64) -> bool {
         self.bytes > 0 && used.saturating_sub(self.bytes) > 64 << 10
     }

@@ -16,7 +16,7 @@
 //! | `queries.rs` | read-only scripts, and queries that kill a long script |
 
 pub(super) mod blocked;
-pub(super) mod eviction;
+pub(crate) mod eviction;
 pub(super) mod fork;
 pub(super) mod headroom;
 pub(super) mod job;
@@ -25,9 +25,9 @@ pub(super) mod notifications;
 pub(super) mod queries;
 pub(super) mod scripts;
 
-pub use super::state_machine::Answer;
+pub(crate) use super::state_machine::Answer;
 pub use super::usage::{StateSize, Usage};
-pub use eviction::{Demand, Evictor};
+pub(crate) use eviction::Evictor;
 pub use job::{Kill, LongScript, ScriptDone, StopFlag};
-pub use memory_limit::MemoryLimit;
+pub(crate) use memory_limit::MemoryLimit;
 pub use scripts::{Ran, Runner};

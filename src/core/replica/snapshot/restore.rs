@@ -92,7 +92,7 @@ pub struct Summary {
 
 impl<S: StateMachine> Restored<S> {
     /// Returns an overview of the restored state.
-    pub fn summary(&self) -> Summary {
+    pub(crate) fn summary(&self) -> Summary {
         Summary {
             unix_ms: self.unix.at(self.stamp.unix_ms),
             version: self.version,
@@ -169,15 +169,13 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         if let Stage::Sessions(left) = self.stage { left } else { 0 }
     }
 
-    #[doc(hidden)]
-    pub fn state_mut(&mut self) -> &mut S::Restorer {
+    pub(crate) fn state_mut(&mut self) -> &mut S::Restorer {
         &mut self.state
     }
 
     /// Returns the snapshot's log time, and the milliseconds by which Unix time is ahead of it. Both are 0
     /// until the header has been read.
-    #[doc(hidden)]
-    pub fn time(&self) -> (Millis, i64) {
+    pub(crate) fn time(&self) -> (Millis, i64) {
         (self.stamp.unix_ms, self.unix.offset)
     }
 

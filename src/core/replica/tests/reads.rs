@@ -99,7 +99,8 @@ fn reads_use_a_time_from_the_leader_only_once_its_index_is_applied() {
     }
     assert_eq!(node.read_times.len(), 1);
     for expected in [(2, 0), (3, 800), (4, 850)] {
-        node.see_time();
+        let replica = &mut *node;
+        replica.read_times.advance(&replica.raft, &mut replica.machine);
         assert_eq!((node.applied().index, node.machine.read_time), expected);
         node.pass(0);
     }
@@ -184,7 +185,7 @@ fn query_gets_the_wall_clock_of_its_step_before_cluster_version_3() {
 fn read_waits_for_the_index_from_which_its_time_is_valid() {
     let mut node = Solo::<Shelf>::follower(config(1));
     node.perform(raft::Action::ReadReady { read: 0, index: 2 }, &mut Actions::new()).unwrap();
-    assert!(node.read_times.is_empty(), "no time is known yet");
+    assert_eq!(node.read_times.len(), 0, "no time is known yet");
     node.backlog.is_postponed = true;
     node.follow(&["push"]);
     node.hear_read_time(800);

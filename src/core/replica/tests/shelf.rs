@@ -5,10 +5,10 @@ use core::mem;
 
 use bytes::Bytes;
 
+use crate::internal::Demand;
 use crate::internal::{Hooks, StateKind};
 use crate::raft::{LogIndex, Version};
 use crate::redis::pubsub::{Message, Scope, Topic};
-use crate::replica::redis::Demand;
 use crate::replica::{
     Answer, Context, Demands, Evictor, Fingerprint, MemoryLimit, Outline, Program, RestoreError,
     StateMachine, Usage, View, Whole,

@@ -105,6 +105,6 @@ fn node_is_unfit_for_as_long_as_its_database_is_damaged() {
         [(true, StateHealth::Unfit(DiskTrouble::DatabaseDamaged)), (false, StateHealth::Fit)]
     {
         node.set_damaged(is_damaged);
-        assert_eq!((health_after(0, &mut node), node.stalls.is_in_doubt), (health, is_damaged));
+        assert_eq!((health_after(0, &mut node), node.stalls.is_in_doubt()), (health, is_damaged));
     }
 }

@@ -1,7 +1,8 @@
 //! Runs in which the state's code seems slow, so that the nodes lend their states to tasks.
 
+use quorate_core::internal::planted;
 use quorate_core::node::testing::Scenario;
-use quorate_core::{Context, Typed, planted};
+use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
 use crate::{finds, model, panic_of};

@@ -1,6 +1,7 @@
 //! Rolling upgrades and rollbacks between two builds of a program, of which the second may have a mistake.
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::*;
 use quorate_core::node;
 use quorate_core::replica::{Refused, Request};
 

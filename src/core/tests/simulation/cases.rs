@@ -1,7 +1,7 @@
 //! Situations in which an embedded node must keep serving. Each test also fails with the planted bugs that it names.
 
 use quorate_core::clerk::CallError;
-use quorate_core::planted::assert_fails;
+use quorate_core::internal::planted::assert_fails;
 use quorate_core::time::Micros;
 
 use crate::calls::{Op, Record};

@@ -2,6 +2,7 @@
 //! bugs that it names.
 
 use quorate_core::clerk::Call;
+use quorate_core::internal::methods::*;
 use quorate_core::raft::{NodeId, Role};
 use quorate_core::replica::Request;
 use quorate_core::time::Micros;

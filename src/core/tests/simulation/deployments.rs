@@ -1,6 +1,7 @@
 //! What happens around a cluster: a neighbour gets its addresses, and its program gets a second build.
 
 use quorate_core::clerk::Call;
+use quorate_core::internal::methods::*;
 use quorate_core::node;
 use quorate_core::raft::{CLUSTER_VERSION, Version};
 use quorate_core::replica::Request;
@@ -40,7 +41,10 @@ fn clusters_stay_apart_when_an_address_changes_hands() {
 }
 
 fn passes_with(bug: &str, test: fn()) {
-    quorate_core::planted::with(quorate_core::planted::find(bug).expect("the bug is in the catalogue"), test);
+    quorate_core::internal::planted::with(
+        quorate_core::internal::planted::find(bug).expect("the bug is in the catalogue"),
+        test,
+    );
 }
 
 pub fn deploy(world: &mut World, host: usize, build: Build) {

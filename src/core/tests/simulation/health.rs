@@ -4,7 +4,7 @@ use quorate_core::storage::DiskOp;
 use quorate_core::time::Micros;
 
 use crate::SECOND;
-use quorate_core::planted::assert_fails;
+use quorate_core::internal::planted::assert_fails;
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, ready};

@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::panic::catch_unwind;
 
-use quorate_core::planted;
+use quorate_core::internal::planted;
 
 use crate::calls::Op;
 use crate::effort::{is_thorough, seed_count};

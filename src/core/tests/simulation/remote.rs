@@ -3,7 +3,7 @@
 use std::panic::catch_unwind;
 
 use quorate_core::clerk::CallError;
-use quorate_core::planted;
+use quorate_core::internal::planted;
 use quorate_core::replica::SessionError;
 
 use crate::calls::Op;

@@ -1,6 +1,7 @@
 //! The first calls of a new cluster, and of a node that has restarted.
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::*;
 use quorate_core::raft::{CLUSTER_VERSION, Version};
 use quorate_core::replica::{Outcome, Request, SessionError};
 

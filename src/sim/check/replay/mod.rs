@@ -87,7 +87,7 @@ pub struct Committed {
     pub stamp: Stamp,
     /// The time at which the first node applied the entry, on the same clock as the history. `None` if unknown.
     pub applied: Option<Micros>,
-    /// The request in the entry, decoded by [`request_of`](crate::replica::request_of). `None` if the entry
+    /// The request in the entry, decoded by [`request_of`](crate::internal::request_of). `None` if the entry
     /// holds no command.
     pub request: Option<Request>,
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::super::ops::words;
 use super::super::{MS, Run};
 use crate::internal::Hooks;
+use crate::internal::methods::*;
 use crate::kv::{Call, KvStore};
 use crate::raft::Term;
 use crate::redis::resp::Value;

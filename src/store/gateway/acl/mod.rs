@@ -34,7 +34,7 @@ pub(super) use refusals::{Reason, Refusal};
 pub(super) use rule::{Hash, Rule, is_of_redis, is_password, is_word, words};
 pub(super) use user::{Denial, User};
 
-use crate::replica::Catalog;
+use crate::internal::Catalog;
 use refusals::Refusals;
 
 /// The user of a connection that has not logged in.

@@ -25,6 +25,7 @@ use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help, is_of_sentinel, running_function, without_subscribers};
 use crate::gateway::table::CommandSpec;
 use crate::gateway::trace::Terms;
+use crate::internal::methods::*;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Request;
 use crate::rng::Rng;

@@ -79,6 +79,7 @@ use super::table::Commands;
 use super::topology::Look;
 use crate::command::Call;
 use crate::input::Input;
+use crate::internal::methods::*;
 use crate::kv::Prefix;
 use crate::redis::resp::RequestParser;
 use crate::replica::{Outcome, Request};

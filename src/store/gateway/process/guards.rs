@@ -5,6 +5,7 @@ use core::cell::Cell;
 
 use super::{Options, Process};
 use crate::budget::{MemoryBudget, Pressure};
+use crate::internal::methods::*;
 use crate::raft::{LogId, NodeId};
 use crate::time::Micros;
 

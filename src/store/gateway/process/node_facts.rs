@@ -3,6 +3,7 @@
 
 use super::{Process, masters};
 use crate::internal::Tracked;
+use crate::internal::methods::*;
 use crate::kv::CommandLimits;
 use crate::node::Node;
 use crate::replica::StateMachine;

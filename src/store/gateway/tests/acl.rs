@@ -3,9 +3,10 @@
 
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
+use crate::internal::Catalog;
 use crate::internal::Owner;
 use crate::redis::pubsub::{Delivery, Message, Scope, Topic};
-use crate::replica::{Catalog, Outcome, Request};
+use crate::replica::{Outcome, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";
 const NO_KEY: &str = "NOPERM No permissions to access a key|";
@@ -117,7 +118,7 @@ fn deleting_a_user_closes_its_connection_even_if_the_user_is_recreated() {
         let mut h = Harness::raised("");
         assert_eq!(h.run("acl setuser app on >leaked +get;auth app leaked"), "+OK|+OK|");
         for rules in [&b""[..], b"on nopass ~* +@all"].into_iter().skip(usize::from(!deletes)) {
-            let mut amendment = crate::replica::Amendment::default();
+            let mut amendment = crate::internal::Amendment::default();
             amendment.set(&h.catalog, b"user/app", rules);
             h.outcome(&amendment.into_request());
         }
@@ -143,7 +144,7 @@ fn follower_ends_the_requests_of_a_user_who_has_lost_permissions() {
         assert_eq!(h.run("set k secret;acl setuser app on >p ~k +get +set;auth app p"), "+OK|+OK|+OK|");
         h.process.node.leads = false;
         h.feed(format!("{command}\r\n").as_bytes());
-        let mut amendment = crate::replica::Amendment::default();
+        let mut amendment = crate::internal::Amendment::default();
         amendment.set(&h.catalog, b"user/app", rules.as_bytes());
         h.outcome(&amendment.into_request());
         h.process.access.adopt(&h.catalog);

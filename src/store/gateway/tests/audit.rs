@@ -2,7 +2,7 @@
 
 use super::Harness;
 use crate::gateway::{Commands, UserFile};
-use crate::replica::{Amendment, Catalog};
+use crate::internal::{Amendment, Catalog};
 
 fn harness() -> Harness {
     let mut h = Harness::new();

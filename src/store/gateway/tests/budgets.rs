@@ -225,7 +225,7 @@ fn lone_write_at_an_offset_keeps_to_the_growth_limit_from_level_4() {
     for command in ["SETRANGE k 2000000 x\r\n", "SETBIT k 16000000 1\r\n", "BITFIELD k SET u8 16000000 1\r\n"]
     {
         for (level, len, is_refused) in [(3, 1, false), (4, 1, true), (4, 1_000_000, false)] {
-            let (mut h, mut limit) = (Harness::new(), replica::redis::MemoryLimit::default());
+            let (mut h, mut limit) = (Harness::new(), crate::internal::MemoryLimit::default());
             limit.command_limits[1] = 1 << 20;
             h.store.raised(level);
             h.process.version = raft::Version::new(raft::CLUSTER_VERSION, level);

@@ -3,6 +3,7 @@
 use super::Harness;
 use crate::command::CommandInfo;
 use crate::gateway::{Commands, Connection, Event, Settings};
+use crate::internal::methods::*;
 use crate::kv;
 use crate::replica::{Outcome, Refused, Request};
 use quorate_core::internal::Hooks;

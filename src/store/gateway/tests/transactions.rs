@@ -253,7 +253,7 @@ fn command_getkeys_and_command_info_report_the_keys_of_watch() {
 /// after it still ran.
 #[test]
 fn command_that_exceeds_a_size_limit_aborts_its_transaction() {
-    let (mut h, mut limit) = (Harness::new(), crate::replica::redis::MemoryLimit::default());
+    let (mut h, mut limit) = (Harness::new(), crate::internal::MemoryLimit::default());
     limit.command_limits[1] = 1 << 20;
     quorate_core::internal::Hooks::limit_memory(&mut h.store, limit);
     let reply = h.say("SET old 1\r\nMULTI\r\nSETBIT new 100000000 1\r\nDEL old\r\nEXEC\r\nEXISTS old\r\n");

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 
 pub(in crate::kv) use self::reads::Asker;
 use self::reads::Reads;
+use crate::internal::Answer;
 use crate::internal::EXPIRED_BY_ENTRY;
 use crate::kv::commands::keys::expiry::Expire;
 use crate::kv::commands::{lists, sorted_sets, streams};
@@ -26,7 +27,6 @@ use crate::kv::scripted::is_read;
 use crate::kv::store::{KvStore, Placed};
 use crate::kv::{level, reply, table};
 use crate::replica::Context;
-use crate::replica::redis::Answer;
 
 /// The opcode of a pipeline of writes. `READS` is the opcode of a pipeline of reads.
 pub(in crate::kv) const WRITES: u8 = 0x41;
@@ -101,7 +101,7 @@ pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
 ///
 /// The reply to a pipeline of writes contains one reply for each command. If the replies to a pipeline of reads
 /// would be too long together, only the first reads are answered, but always at least one. [`unanswered`]
-/// returns the remaining reads. A reply that is streamed in [chunks](crate::replica::redis::Answer::Pieces) answers
+/// returns the remaining reads. A reply that is streamed in [chunks](crate::internal::Answer::Pieces) answers
 /// only the first read.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
     join(commands, !commands.first().is_some_and(|first| is_read(first)), space)

@@ -15,10 +15,10 @@ use super::meter::Meter;
 use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
 use crate::command::{Call, CommandError, CommandInfo};
+use crate::internal::Answer;
 use crate::kv::Returns;
 use crate::kv::limits::CommandLimits;
 use crate::kv::store::{Db, DbMut};
-use crate::replica::redis::Answer;
 
 /// A cost threshold in nanoseconds. If a command's worst-case cost is no higher, looking at the data for a
 /// better estimate is not worth the time.

@@ -24,6 +24,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::command::{Call, CommandError};
 use crate::internal::EXPIRED_BY_ENTRY;
+use crate::internal::MemoryLimit;
 use crate::internal::glob;
 use crate::kv::encoding::{Done, Packer, Refused, Unpacker, fields};
 use crate::kv::headroom::{DOES_NOT_FIT, Tally};
@@ -31,7 +32,7 @@ use crate::kv::limits::{CommandLimits, MAX_REPLY, old};
 use crate::kv::store::{KvStore, Libraries, Library, Shelf, Sources, sha_of};
 use crate::kv::{MessageLimit, Prefix, level, reply, table};
 use crate::redis::pubsub::{Audience, Scope};
-use crate::replica::redis::{MemoryLimit, StateSize, Usage};
+use crate::replica::redis::{StateSize, Usage};
 use crate::replica::{Context, StateMachine};
 use crate::time::Millis;
 

@@ -79,10 +79,10 @@ pub use snapshot::{
 };
 pub(super) use value::{Entry, Value};
 
+use crate::internal::MemoryLimit;
 use crate::internal::defrag::{Pass, Walk};
 use crate::kv::limits::CommandLimits;
 use crate::kv::shard::{Outbox, Sharding};
-use crate::replica::redis::MemoryLimit;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {

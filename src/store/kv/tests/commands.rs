@@ -166,9 +166,10 @@ fn log_encoding_of_commands_matches_the_released_bytes() {
 /// Regression test: a store that was used without a node answered HSET with an "unknown opcode" error.
 #[test]
 fn hset_works_on_a_store_used_without_a_raft_node() {
+    use crate::internal::Replay;
     use crate::kv::{Call, KvStore, parse};
     use crate::raft::{DiskId, Recovered, testing::configuration};
-    use crate::replica::{Context, Replay, Replica, StateMachine};
+    use crate::replica::{Context, Replica, StateMachine};
 
     let formed = Recovered::formed_at(DiskId(1), &configuration(&[1], &[]), Replica::<KvStore>::NEWEST, 7);
     let mut replay = Replay::<KvStore>::new(None, None).unwrap();

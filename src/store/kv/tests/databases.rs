@@ -2,8 +2,8 @@
 //! as MOVE, COPY and SWAPDB that take a database number.
 
 use super::*;
+use crate::internal::MemoryLimit;
 use crate::kv::{CommandInfo, Prefix, may_join, pipeline, transaction, versions};
-use crate::replica::redis::MemoryLimit;
 use quorate_core::internal::Hooks;
 
 fn database(number: &str) -> Prefix {

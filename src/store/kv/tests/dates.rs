@@ -72,7 +72,7 @@ pub(super) fn what_died_at_a_date_stays_dead_when_the_clocks_are_set_back() {
 #[test]
 fn expired_keys_do_not_reappear_when_the_clock_moves_back() {
     what_died_at_a_date_stays_dead_when_the_clocks_are_set_back();
-    quorate_core::planted::assert_fails(
+    quorate_core::internal::planted::assert_fails(
         "dates-live-twice",
         what_died_at_a_date_stays_dead_when_the_clocks_are_set_back,
     );

@@ -3,10 +3,10 @@
 //! reply is limited.
 
 use super::*;
+use crate::internal::Answer;
 use crate::kv::encoding::prefix::Prefix;
 use crate::kv::{MAX_REPLY, pipeline, transaction, unanswered};
 use crate::redis::resp::{Downgrade, is_whole_reply};
-use crate::replica::redis::Answer;
 
 const LEN: usize = 10_000;
 

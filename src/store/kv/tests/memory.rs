@@ -1,9 +1,9 @@
 //! Tests of `maxmemory`, the eviction policies, and the counters for memory use, hits, misses and removed keys.
 
 use super::*;
+use crate::internal::{Demand, Evictor, MemoryLimit};
 use crate::kv::{pipeline, transaction};
 use crate::replica::Restorer;
-use crate::replica::redis::{Demand, Evictor, MemoryLimit};
 use crate::rng::Rng;
 use quorate_core::internal::Hooks;
 

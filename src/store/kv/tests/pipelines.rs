@@ -7,9 +7,9 @@ use quorate_core::internal::Hooks;
 use super::super::encoding::Packer;
 use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, unanswered};
 use super::{Client, SEED, words};
+use crate::internal::Answer;
 use crate::kv::batches::pipeline::{READS, WRITES};
 use crate::kv::{pipeline, transaction};
-use crate::replica::redis::Answer;
 use crate::replica::{Context, StateMachine};
 use crate::rng::Rng;
 

@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use quorate_core::internal::Hooks;
 
+use crate::internal::MemoryLimit;
 use crate::kv::store::DbIndex;
 use crate::kv::{Call, Draft, Effects, KvStore, Shelf, parse, sha_of, transaction};
-use crate::replica::redis::MemoryLimit;
 use crate::replica::{Context, Restorer, StateMachine, View};
 use crate::rng::Rng;
 

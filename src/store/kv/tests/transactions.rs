@@ -146,7 +146,7 @@ fn with_backlog(level: u64) -> Client {
 /// unread data.
 #[test]
 fn transaction_that_exceeds_a_limit_is_rolled_back_completely() {
-    let (mut client, mut limit) = (with_backlog(2), crate::replica::redis::MemoryLimit::default());
+    let (mut client, mut limit) = (with_backlog(2), crate::internal::MemoryLimit::default());
     limit.command_limits[0] = 8 << 20;
     client.store.limit_memory(limit);
     client.store.keep_published(Some(b"AKE"));

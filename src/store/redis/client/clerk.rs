@@ -13,6 +13,8 @@ use super::calls::Calls;
 use super::endpoints::Endpoints;
 use super::{Action, CallId, CallKind, ClerkError, Config, Event, LinkId};
 use crate::input::Input;
+use crate::internal::address::bracketed;
+use crate::internal::methods::*;
 use crate::redis::resp::{ReplyParser, Value, write};
 use crate::time::Micros;
 
@@ -515,13 +517,4 @@ fn is_denial(text: &[u8]) -> bool {
     ["DENIED ", "NOAUTH ", "NOPERM ", "WRONGPASS ", "ERR this port speaks "]
         .iter()
         .any(|start| text.starts_with(start.as_bytes()))
-}
-
-/// Puts an IPv6 host in brackets, so that `::1:6379` becomes `[::1]:6379`. Servers omit the brackets in
-/// redirects, but configured endpoints have them.
-fn bracketed(endpoint: &str) -> String {
-    match endpoint.rsplit_once(':') {
-        Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
-        _ => endpoint.into(),
-    }
 }

@@ -2,7 +2,7 @@
 //! eviction, planning by size, and corrupted messages.
 
 use super::*;
-use crate::replica::redis::MemoryLimit;
+use crate::internal::MemoryLimit;
 use quorate_core::internal::Hooks;
 
 /// Creates two groups. Group 0 has keys of all types with the hash tag `b`, and a plan to migrate all its slots

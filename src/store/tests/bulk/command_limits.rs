@@ -2,8 +2,8 @@
 //! limits, and a command that exceeds a limit changes nothing.
 
 use quorate_core::internal::Hooks;
+use quorate_core::internal::{Answer, MemoryLimit};
 use quorate_core::replica::StateMachine;
-use quorate_core::replica::redis::{Answer, MemoryLimit};
 use quorate_store::kv::test_client::{Client, packed, words};
 use quorate_store::kv::{Call, transaction};
 

@@ -1,8 +1,8 @@
 //! Tests that need very many commands, or values of many megabytes.
 
+use quorate_core::internal::Answer;
 use quorate_core::internal::Hooks;
 use quorate_core::internal::defrag::{Pass, Walk};
-use quorate_core::replica::redis::Answer;
 use quorate_core::replica::{Context, StateMachine};
 use quorate_core::rng::Rng;
 use quorate_store::kv::test_client::{Client, exec, packed, read_all, watch};

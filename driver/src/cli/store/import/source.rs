@@ -96,14 +96,14 @@ impl Source {
         if !seed.is_in_cluster() {
             return Ok(vec![seed]);
         }
-        let own_host = self.address.rsplit_once(':').unwrap_or_default().0;
+        let own_host = address::host(&self.address);
         let addresses = items(seed.ask(0, &[b"CLUSTER", b"SLOTS"])?).into_iter().filter_map(|range| {
             let [host, Value::Integer(port), ..] = &items(items(range).into_iter().nth(2)?)[..] else {
                 return None;
             };
             let host =
                 host.text().and_then(|it| str::from_utf8(it).ok()).filter(|it| !matches!(*it, "" | "?"));
-            Some(joined(host.unwrap_or(own_host), port))
+            Some(quorate::internal::address::join(host.unwrap_or(own_host), port))
         });
         let all = addresses
             .collect::<BTreeSet<_>>()
@@ -159,14 +159,6 @@ impl Source {
             all.push(ids.filter(|id| id.contains(|digit| digit != '0')).map(Into::into).collect());
         }
         Ok(Mark { name, address: self.address.clone(), ids: all })
-    }
-}
-
-pub(super) fn joined(host: &str, port: impl fmt::Display) -> String {
-    if host.contains(':') && !host.starts_with('[') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
     }
 }
 

@@ -48,8 +48,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Returns whether this node has ended because it has left its cluster, or was removed.
-    #[doc(hidden)]
-    pub const fn is_removed(&self) -> bool {
+    pub(crate) const fn is_removed(&self) -> bool {
         self.node.belonging.is_removed()
     }
 

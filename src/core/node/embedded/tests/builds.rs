@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::hosts::RUNNING;
 use super::*;
+use crate::internal::BackupReader;
 use crate::internal::Eviction;
 use crate::node::Belonging;
 use crate::replica::{Context, ReplicaRestorer, Restorer};
-use crate::storage::{BackupReader, DiskOp, DiskReply, FileName};
+use crate::storage::{DiskOp, DiskReply, FileName};
 use crate::typed::{Model, Typed, decode_reply, encode_checked};
 
 thread_local! {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::codec::announcement::Announcement;
+use crate::internal::{Refounding, Remains, successor_id};
 use crate::raft::{LogId, Version};
-use crate::storage::{Refounding, Remains, successor_id};
 
 const SECOND: Micros = 1_000_000;
 

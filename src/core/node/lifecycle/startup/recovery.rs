@@ -28,8 +28,8 @@ use crate::replica::{
     StateMachine,
 };
 use crate::storage::{
-    ClusterId, DiskError, EarlyLoad, FileName, Identity, LoadError, LoadSnapshot, Mend, OpenError,
-    ReadPromises, Reapply, ReapplyError, Recovery,
+    ClusterId, DiskError, EarlyLoad, FileName, Identity, LoadError, LoadSnapshot, OpenError, ReadPromises,
+    Reapply, ReapplyError, Recovery, RepairLog,
 };
 
 /// The bytes at the end of the log that a start keeps in memory. It applies the earlier entries while it reads them.
@@ -38,9 +38,9 @@ const KEPT_LOG: u64 = 4 << 20;
 impl<S: StateMachine> Startup<S> {
     /// Starts the job that repairs what a crash left in the data directory. The directory has passed every
     /// check by now, so it is safe to modify.
-    fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Outbox<S>) {
+    fn repair(&mut self, recovered: Recovered, state: State<S>, repair_log: RepairLog, out: &mut Outbox<S>) {
         self.repairing = Some((recovered, state));
-        out.start(Work::Mend(mend));
+        out.start(Work::RepairLog(repair_log));
     }
 
     /// Handles the end of the job that reads the database's records, and goes on with the data directory.
@@ -130,7 +130,7 @@ impl<S: StateMachine> Startup<S> {
         &mut self,
         identity: &Identity,
         recovered: Recovered,
-        mend: Mend,
+        repair_log: RepairLog,
         cx: &mut Context<'_, S>,
     ) -> Option<String> {
         let database = self.database.as_ref()?;
@@ -140,10 +140,10 @@ impl<S: StateMachine> Startup<S> {
             (Err(misfit), _) if repairs => return Some(misfit.finding),
             (Err(misfit), _) => cx.out.halt(Fault::Directory(misfit.message())),
             (Ok(Start::Import), Some(snapshot)) => {
-                self.load_snapshot(identity, snapshot, (recovered, mend), cx)
+                self.load_snapshot(identity, snapshot, (recovered, repair_log), cx)
             }
             (Ok(Start::Import | Start::Resume), _) => {
-                self.repair(recovered, State::Snapshot(None), mend, cx.out)
+                self.repair(recovered, State::Snapshot(None), repair_log, cx.out)
             }
         }
         None
@@ -154,7 +154,7 @@ impl<S: StateMachine> Startup<S> {
         &mut self,
         identity: &Identity,
         snapshot: SnapshotMeta,
-        found: (Recovered, Mend),
+        found: (Recovered, RepairLog),
         cx: &mut Context<'_, S>,
     ) {
         let file = FileName::snapshot(snapshot.id.last);
@@ -179,11 +179,11 @@ impl<S: StateMachine> Startup<S> {
     pub(in crate::node) fn log_found(
         &mut self,
         recovered: Recovered,
-        mend: Mend,
+        repair_log: RepairLog,
         recheck: impl FnOnce(Range) -> Recheck,
         cx: &mut Context<'_, S>,
     ) {
-        self.loading = Some((recovered, mend));
+        self.loading = Some((recovered, repair_log));
         self.load_state(recheck, cx);
     }
 
@@ -192,18 +192,18 @@ impl<S: StateMachine> Startup<S> {
     /// have ended.
     fn load_state(&mut self, recheck: impl FnOnce(Range) -> Recheck, cx: &mut Context<'_, S>) {
         let Startup { loading, early, .. } = &mut *self;
-        let Some((recovered, mend)) = loading.take_if(|_| early.is_some()) else { return };
+        let Some((recovered, repair_log)) = loading.take_if(|_| early.is_some()) else { return };
         let (Some(early), Some(identity)) = (early.take(), cx.node.identity) else { return };
         let Some(snapshot) = recovered.snapshot.clone() else {
-            return self.apply_skipped(recovered, None, mend, recheck, cx);
+            return self.apply_skipped(recovered, None, repair_log, recheck, cx);
         };
         if let Some(restored) = early.take(&identity, &snapshot) {
-            return self.apply_skipped(recovered, Some(restored), mend, recheck, cx);
+            return self.apply_skipped(recovered, Some(restored), repair_log, recheck, cx);
         }
         // The early load did not produce the snapshot that the log refers to. Either that snapshot is
         // unreadable, and this job will report why, or the node crashed after saving a newer snapshot but
         // before the log referred to it.
-        self.load_snapshot(&identity, snapshot, (recovered, mend), cx);
+        self.load_snapshot(&identity, snapshot, (recovered, repair_log), cx);
     }
 
     /// Handles the result of loading the snapshot that recovery found. If the snapshot cannot be loaded, the
@@ -214,9 +214,9 @@ impl<S: StateMachine> Startup<S> {
         recheck: impl FnOnce(Range) -> Recheck,
         cx: &mut Context<'_, S>,
     ) {
-        let Some((recovered, mend)) = self.loading.take() else { return };
+        let Some((recovered, repair_log)) = self.loading.take() else { return };
         match loaded {
-            Ok(restored) => self.apply_skipped(recovered, Some(restored), mend, recheck, cx),
+            Ok(restored) => self.apply_skipped(recovered, Some(restored), repair_log, recheck, cx),
             Err(LoadError::Disk(error @ DiskError::Io(..))) => cx.out.halt(Fault::Disk(error)),
             Err(LoadError::Restore(RestoreError::Version(_))) => {
                 cx.out.halt(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
@@ -249,12 +249,12 @@ impl<S: StateMachine> Startup<S> {
         &mut self,
         recovered: Recovered,
         restored: Option<Restored<S>>,
-        mut mend: Mend,
+        mut repair_log: RepairLog,
         recheck: impl FnOnce(Range) -> Recheck,
         cx: &mut Context<'_, S>,
     ) {
-        let Some(skipped) = mend.skipped.take() else {
-            return self.repair(recovered, State::Snapshot(restored), mend, cx.out);
+        let Some(skipped) = repair_log.skipped.take() else {
+            return self.repair(recovered, State::Snapshot(restored), repair_log, cx.out);
         };
         let snapshot = recovered.snapshot.as_ref();
         let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
@@ -267,16 +267,16 @@ impl<S: StateMachine> Startup<S> {
             }
             Err(error) => cx.out.halt(Fault::Directory(error.to_string())),
         }
-        self.loading = Some((recovered, mend));
+        self.loading = Some((recovered, repair_log));
     }
 
     /// Handles the result of applying the beginning of a long log, and starts the repair job. Returns the error
     /// if the log could not be read again.
     pub(in crate::node) fn reapplied(&mut self, job: Reapply<S>, out: &mut Outbox<S>) -> Option<OpenError> {
-        let (recovered, mend) = self.loading.take()?;
+        let (recovered, repair_log) = self.loading.take()?;
         let entry = job.replay().refused_entry();
         match job.take() {
-            Ok(replayed) => self.repair(recovered, State::Replayed(replayed), mend, out),
+            Ok(replayed) => self.repair(recovered, State::Replayed(replayed), repair_log, out),
             Err(ReapplyError::Log(error)) => return Some(error),
             Err(ReapplyError::Entry(fault)) => out.halt_at_entry(fault, entry),
         }

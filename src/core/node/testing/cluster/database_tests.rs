@@ -4,12 +4,13 @@ use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::clerk::Call;
+use crate::internal::Refounding;
 use crate::internal::remains_of;
 use crate::node::Event;
 use crate::node::testing::conformance::tests::{Adder, Content, Flaw};
 use crate::raft::{Change, Member, MemberChange};
 use crate::replica::Request;
-use crate::storage::{FileName, Refounding};
+use crate::storage::FileName;
 use crate::typed::OnDisk;
 
 const SECOND: Micros = 1_000_000;

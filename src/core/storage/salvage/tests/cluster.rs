@@ -6,6 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
+use crate::internal::BackupReader;
 use crate::raft::*;
 use crate::storage::salvage::{Base, Directory, Plan, Scan};
 use crate::storage::testing::MemoryDisk;
@@ -91,8 +92,8 @@ impl Node {
 
     pub(super) fn restart(&mut self) {
         let opened = self.disk.finish(Recovery::new(self.settings)).take();
-        let Ok(Opened::Formed { mend, recovered, .. }) = opened else { panic!("{opened:?}") };
-        self.writer = self.disk.finish(mend).take().unwrap();
+        let Ok(Opened::Formed { repair_log, recovered, .. }) = opened else { panic!("{opened:?}") };
+        self.writer = self.disk.finish(repair_log).take().unwrap();
         (self.is_leader, self.commit) = (false, recovered.commit as usize);
     }
 

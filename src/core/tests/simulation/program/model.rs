@@ -123,7 +123,7 @@ where
     }
 
     fn share(&mut self) -> SharedState {
-        let ledger = Self::share(self);
+        let ledger = quorate_core::internal::methods::share_model(self);
         Arc::new(move |query| query.answer(ledger.writes.len(), |id| ledger.writes.contains_key(&id)))
     }
 }

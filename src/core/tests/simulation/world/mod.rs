@@ -22,6 +22,7 @@ mod remote;
 mod threads;
 
 use bytes::Bytes;
+use quorate_core::internal::methods::*;
 use quorate_core::internal::sim_parts::disk::Disk;
 use quorate_core::internal::sim_parts::journal::{Files, Readers, Style};
 use quorate_core::internal::sim_parts::safety::{Safety, Step};

@@ -4,8 +4,10 @@
 use bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::contract::Monitor;
+use quorate_core::internal::methods::*;
 use quorate_core::internal::sim_parts::journal::Files;
-use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health, Standing};
+use quorate_core::node::embedded::Standing;
+use quorate_core::node::embedded::{Action, Config, Embedded, Freshness, Health};
 use quorate_core::node::{self, Event, Fault, LinkId, Status};
 use quorate_core::raft::{self, ConfigError, NodeId, Raft, RoleChange};
 use quorate_core::replica::{Journaled, Outcome};

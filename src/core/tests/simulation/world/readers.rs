@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_core::clerk::CallError;
 use quorate_core::internal::Eviction;
+use quorate_core::internal::methods::*;
 use quorate_core::node::embedded::{Embedded, Freshness};
 use quorate_core::replica::{Context, Outcome, Refused};
 use quorate_core::rng::Rng;

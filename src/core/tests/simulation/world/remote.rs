@@ -5,12 +5,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Buf, Bytes};
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::*;
+use quorate_core::internal::read_reply;
 use quorate_core::node::LinkId;
-use quorate_core::remote::{Access, Action, Client, Config, Door, Endpoint};
+use quorate_core::remote::Access;
+use quorate_core::remote::{Action, Client, Config, Door, Endpoint};
 use quorate_core::replica::{Outcome, Request};
 use quorate_core::rng::Rng;
 use quorate_core::time::Micros;
-use quorate_core::typed::{Typed, decode_checked, encode_checked, read_reply};
+use quorate_core::typed::{Typed, decode_checked, encode_checked};
 
 use super::{Ask, World};
 use crate::program::{Command, Ledger, Query, Reply, SUPERVISOR};

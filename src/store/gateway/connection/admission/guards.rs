@@ -13,8 +13,10 @@ use crate::gateway::connection::{Connection, NodeRequest, Step};
 use crate::gateway::process::{Options, OutputLimit};
 use crate::gateway::reply::Reply;
 use crate::gateway::table::CommandSpec;
+use crate::internal::Catalog;
+use crate::internal::methods::*;
 use crate::kv::{self, MessageLimit, TOO_MANY_MESSAGES, script_flags};
-use crate::replica::{Catalog, Request};
+use crate::replica::Request;
 use crate::time::Micros;
 
 pub(in crate::gateway::connection) const NO_ROOM_FOR_REQUEST: &str = "OOM the request is too long for the \

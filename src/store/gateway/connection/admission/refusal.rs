@@ -15,6 +15,7 @@ use alloc::boxed::Box;
 
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step, batching::pipeline};
 use crate::gateway::reply::{self, Reply};
+use crate::internal::methods::*;
 use crate::replica::Request;
 
 /// Tracks which later commands of a connection must be refused because an earlier command was refused.

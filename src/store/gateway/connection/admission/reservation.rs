@@ -31,6 +31,7 @@ use crate::gateway::connection::step::Held;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::gateway::table::CommandId;
+use crate::internal::methods::*;
 use crate::kv::{self, Returns};
 use crate::replica::Request;
 use crate::time::Micros;

@@ -10,6 +10,7 @@
 use core::mem;
 
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
+use crate::internal::methods::*;
 use crate::kv::scripted::is_script;
 use crate::replica::{Outcome, Refused, Request};
 

@@ -19,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::gateway::table::Joining;
+use crate::internal::methods::*;
 use crate::kv;
 use crate::redis::resp::reply_length;
 use crate::replica::{Outcome, Refused, Request};

@@ -28,6 +28,7 @@ use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Reply};
 use crate::gateway::server::{InMulti, ServerCommand};
 use crate::gateway::table::{CommandSpec, Transactions};
 use crate::gateway::topology;
+use crate::internal::methods::*;
 use crate::kv::{self, Prefix};
 use crate::redis::resp::{RequestLimits, write};
 use crate::replica::{Outcome, Request};

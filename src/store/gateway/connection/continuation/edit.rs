@@ -15,8 +15,9 @@ use crate::gateway::acl::{Rule, User, record_of};
 use crate::gateway::connection::{Continuation, DriverRequest, Kind, NodeRequest};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
+use crate::internal::{Amended, Amendment, Catalog};
 use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority};
-use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
+use crate::replica::{Outcome, Request};
 
 /// The maximum number of attempts for a change that keeps conflicting with concurrent changes of the same
 /// records.

@@ -16,6 +16,7 @@ use crate::gateway::connection::replies::queue::Stamp;
 use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, DriverRequest, NodeRequest, Step};
 use crate::gateway::table::CommandSpec;
+use crate::internal::methods::*;
 use crate::kv::{self, Prefix, scripted};
 use crate::replica::Outcome;
 

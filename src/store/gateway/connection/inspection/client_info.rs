@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::gateway::connection::Connection;
 use crate::gateway::table::{CommandId, Commands};
+use crate::internal::methods::*;
 use crate::kv::Prefix;
 use crate::redis::resp::write;
 use crate::time::{Micros, Now};

@@ -16,6 +16,7 @@ use crate::gateway::connection::{Connection, Step};
 use crate::gateway::process::{Clocks, SlowCommand};
 use crate::gateway::table::CommandSpec;
 use crate::gateway::trace::Report;
+use crate::internal::methods::*;
 use crate::kv::scripted::is_read;
 use crate::redis::resp::write;
 use crate::replica::Request;

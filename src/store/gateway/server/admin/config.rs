@@ -18,10 +18,10 @@ use crate::gateway::server::{
     ADMIN, Answer, ServerCommand, answer, container, help, ok, rest, retain_matching,
 };
 use crate::gateway::settings::parse_size;
+use crate::internal::Catalog;
+use crate::internal::MemoryLimit;
 use crate::kv::{CommandLimits, MAX_BULK_LEN};
 use crate::redis::resp::write;
-use crate::replica::Catalog;
-use crate::replica::redis::MemoryLimit;
 
 #[rustfmt::skip]
 pub(in crate::gateway::server) const CONFIG: ServerCommand = container("config", Group::Server, "2.0.0", "Settings.", &[

@@ -21,7 +21,8 @@ use crate::gateway::server::{
     Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned,
 };
 use crate::internal::Owner;
-use crate::replica::{MAX_NONCE, Request, SESSION_ID_BITS, SessionId};
+use crate::internal::SESSION_ID_BITS;
+use crate::replica::{MAX_NONCE, Request, SessionId};
 
 /// The number of low bits of a session id that identify the session within its Raft group. In the ids that
 /// clients of a sharded cluster see, the higher bits hold the group's number.

@@ -29,11 +29,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{ENOUGH, is_joinable_listing};
+use crate::internal::Answer;
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::store::KvStore;
 use crate::kv::{reply, table};
 use crate::redis::resp::reply_length;
-use crate::replica::redis::Answer;
 use crate::replica::{Context, StateMachine, View};
 
 const TOO_LONG: &[u8] = b"ERR the replies before this one are too long together: send the read again";

@@ -13,12 +13,12 @@ use core::ops::Range;
 
 use super::write_entry;
 use crate::command::CommandError;
+use crate::internal::Answer;
 use crate::kv::encoding::{Done, Operation, OperationSpec, Refused, Replied, Run, admitted, fail, whole};
 use crate::kv::limits::{CommandLimits, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
 use crate::replica::View;
-use crate::replica::redis::Answer;
 
 /// The maximum size, in bytes, of a reply that is written at once instead of being streamed. A client may have
 /// about a thousand replies pending, and the driver disconnects a client that has 64 MiB of unsent output, so a

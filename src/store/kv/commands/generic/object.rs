@@ -7,12 +7,12 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Pack, READ, command, help,
 };
+use crate::internal::Answer;
 use crate::kv::encoding::meter::{FIND, walking};
 use crate::kv::encoding::*;
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Collection, Db, Kind, Value};
-use crate::replica::redis::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

@@ -1,8 +1,8 @@
 //! Helpers for the tests of hash commands, and tests that cover several commands.
 
+use crate::internal::MemoryLimit;
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, transaction};
-use crate::replica::redis::MemoryLimit;
 use crate::replica::{Context, StateMachine};
 use quorate_core::internal::Hooks;
 

@@ -5,11 +5,11 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::internal::Hooks;
 
 use super::read::{LastIds, ReadGroup, ReadStreams, block_ms};
+use crate::internal::MemoryLimit;
 use crate::kv::encoding::{Blocks, Operation, Parser};
 use crate::kv::store::DbIndex;
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix};
-use crate::replica::redis::MemoryLimit;
 use crate::replica::{Context, StateMachine};
 
 /// Creates a store with a stream `s` that has the entries 1-0 to `len`-0, and a group `g` that has not read any

@@ -218,9 +218,9 @@ mod tests {
     use quorate_core::internal::Hooks;
 
     use super::*;
+    use crate::internal::MemoryLimit;
     use crate::kv::tests::{Client, packed};
     use crate::replica::StateMachine;
-    use crate::replica::redis::MemoryLimit;
 
     fn flat<const N: usize>(all: [&[u8]; N]) -> [Text<'_>; N] {
         all.map(Text::Flat)

@@ -7,11 +7,11 @@ use bytes::{Bytes, BytesMut};
 
 use super::long_reply::{ReturnsStrings, Strings};
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command};
+use crate::internal::Answer;
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::store::{Db, DbMut, Entry, Text};
 use crate::kv::{Returns, reply};
-use crate::replica::redis::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

@@ -8,11 +8,11 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::internal::Answer;
 use crate::kv::encoding::{Done, OperationSpec, Read, Refused, Run, read, whole};
 use crate::kv::reply;
 use crate::kv::store::{Db, SharedString};
 use crate::replica::View;
-use crate::replica::redis::Answer;
 
 /// A read that returns strings, and whose reply can be streamed if it is long. Its `run` method must check the
 /// reply limit before it copies a long string.

@@ -12,10 +12,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::victims::{self, Victim};
 use super::{BY_NOMINATION, NOMINATION};
 use crate::internal::{Choice, Rank};
+use crate::internal::{Demand, Evictor};
 use crate::kv::store::KvStore;
 use crate::raft::LogIndex;
 use crate::replica::StateMachine;
-use crate::replica::redis::{Demand, Evictor};
 use crate::rng::Rng;
 
 /// The number of keys that one round of eviction samples.

@@ -29,10 +29,10 @@ use self::victims::{Victim, Victims};
 use super::KvStore;
 use super::access::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
+use crate::internal::MemoryLimit;
 use crate::internal::Rank;
 use crate::kv::level;
 use crate::kv::limits::{CommandLimits, MAX_VALUE};
-use crate::replica::redis::MemoryLimit;
 use crate::rng::Rng;
 
 /// The opcode of a nomination: the log entry in which the leader names the keys to evict. Its arguments are

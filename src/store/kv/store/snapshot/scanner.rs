@@ -4,6 +4,7 @@
 use core::fmt;
 
 use super::{KvRestorer, StoredStream};
+use crate::internal::methods::*;
 use crate::kv::store::KvStore;
 use crate::kv::store::access::database::{Db, DbIndex};
 use crate::kv::store::collection::{Collection, Kind, StreamRef};

@@ -232,7 +232,7 @@ impl Replay {
             store.raised(KvStore::LEVEL);
             // Disable the command limits during the replay. The cluster applies its own limits when the result
             // is imported.
-            let mut limit = quorate::replica::redis::MemoryLimit::default();
+            let mut limit = quorate::internal::MemoryLimit::default();
             limit.command_limits[..3].fill(u64::MAX);
             store.limit_memory(limit);
             store.correct_unix_time(-1);

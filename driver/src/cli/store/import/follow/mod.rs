@@ -44,7 +44,7 @@ use super::census::Census;
 use super::functions::{self, UNFINISHED};
 use super::sender::Sender;
 use super::server::{Batch, Done, Server, info_of};
-use super::source::{Master, RESTARTED, Source, joined};
+use super::source::{Master, RESTARTED, Source};
 use crate::cli::store::dump::{DATABASES, Dump, Value};
 use crate::cli::{Failure, NOT_DONE, complain, say};
 use crate::os::temporary::TemporaryDirectory;
@@ -198,7 +198,7 @@ impl Follower<'_> {
         master.check()?;
         let info = info_of(&master.ask(0, &[b"INFO", b"replication"])?);
         if let Some((host, port)) = info.text("master_host").zip(info.text("master_port")) {
-            let address = joined(host, port);
+            let address = quorate::internal::address::join(host, port);
             let error = io::Error::other(format!("it is no master; follow its master {address} instead"));
             from.ok_or(error)?;
             *master = self.source.master(address)?;
