@@ -3,12 +3,9 @@
 //! The leader saves a snapshot while 256 callers overwrite random keys. Then one node restarts, and a new node joins. In
 //! the end all nodes must have the same state.
 
-use std::io::{BufRead, BufReader, Lines, Write};
 use std::net::TcpListener;
-use std::path::Path;
-use std::process::{self, Child, ChildStdout, Stdio};
+use std::thread;
 use std::time::{Duration, Instant};
-use std::{env, io, thread};
 
 use quorate_mio::{Config, Files};
 use tokio::runtime::Runtime;
@@ -16,6 +13,7 @@ use tokio::runtime::Runtime;
 use crate::Result;
 use crate::map::{Map, fill, overwrite};
 use crate::nodes::{Node, Spawn, leadership, peak_mib, reset_peak};
+use crate::process::{Process, free_addresses, take_orders};
 
 /// Runs the node `id`, which obeys the lines of its input. The last of the `addresses` is that of no founder.
 pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &[&str]) -> Result<()> {
@@ -24,10 +22,7 @@ pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &
     config.call_timeout = Duration::from_secs(600);
     let port = TcpListener::bind(addresses[id as usize - 1])?;
     let node = D::spawn::<Map>(runtime, config, Files::open(directory.as_ref())?, port)?;
-    for line in io::stdin().lines() {
-        let numbers = obey(runtime, &node, &Vec::from_iter(line?.split(' ')))?;
-        println!("{}", Vec::from_iter(numbers.iter().map(u64::to_string)).join(" "));
-    }
+    take_orders(|words| obey(runtime, &node, words))?;
     Ok(runtime.block_on(node.shutdown())?)
 }
 
@@ -66,45 +61,10 @@ fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Res
     })
 }
 
-/// A process that runs `serve`.
-struct Process(Child, Lines<BufReader<ChildStdout>>);
-
-impl Process {
-    fn start<D: Spawn>(id: usize, root: &Path, addresses: &[String]) -> Result<Self> {
-        let mut command = process::Command::new(env::current_exe()?);
-        command.args([D::NAME, "node", &id.to_string()]).arg(root.join(id.to_string())).args(addresses);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let lines = BufReader::new(child.stdout.take().ok_or("no pipe")?).lines();
-        Ok(Self(child, lines))
-    }
-
-    fn ask<const N: usize>(&mut self, order: &str) -> Result<[u64; N]> {
-        writeln!(self.0.stdin.as_ref().ok_or("no pipe")?, "{order}")?;
-        let line = self.1.next().ok_or("a node has ended")??;
-        let numbers =
-            line.split_whitespace().map(str::parse).collect::<std::result::Result<Vec<u64>, _>>()?;
-        Ok(numbers.try_into().map_err(|_| format!("`{line}` is no answer to `{order}`"))?)
-    }
-
-    /// Closes the input, at which the node shuts down.
-    fn stop(&mut self) -> Result<()> {
-        self.0.wait()?.success().then_some(()).ok_or("a node has failed".into())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // A process that has ended needs neither.
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 pub fn run<D: Spawn>(is_persistent: bool, len: u64, count: usize) -> Result<()> {
-    let ports = (0..=count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<io::Result<Vec<_>>>()?;
-    let addresses =
-        ports.into_iter().map(|it| Ok(it.local_addr()?.to_string())).collect::<Result<Vec<_>>>()?;
+    let addresses = free_addresses(count + 1)?;
     let root = tempfile::tempdir()?;
-    let start = |id| Process::start::<D>(id, root.path(), &addresses);
+    let start = |id| Process::start::<D>("node", id, root.path(), &addresses);
     let mut nodes = (1..=count).map(start).collect::<Result<Vec<_>>>()?;
     let [term, leader] = nodes[0].ask("leadership")?;
     let leader = leader as usize - 1;

@@ -10,15 +10,25 @@
 //! | `reads` | `reads.rs` | local reads beside a plain `RwLock`, and writes beside a reader |
 //! | `remote [ETCD ETCDBENCH]` | `remote.rs` | a remote client's writes beside local ones, and beside etcd's |
 //! | `large plain\|persistent ENTRIES NODES` | `large.rs` | a snapshot, a restart and a new node |
+//! | `crowd CLIENTS` | `crowd.rs` | thousands of remote clients through the loss of the leader |
+//! | `watchers [ETCD]` | `watchers.rs` | 1,000 watchers of one query, beside etcd's |
+//! | `shapes [NAME]` | `shapes.rs` | the memory for commands of 16 MiB |
 //!
-//! `nodes.rs` starts the nodes, and `map.rs` is the state of the last three cases. Memory is measured only on Linux.
+//! `nodes.rs`, `process.rs` and `etcd.rs` start the nodes, and `map.rs` and `tally.rs` are the states. Memory is measured
+//! only on Linux.
 
+mod crowd;
+mod etcd;
 mod large;
 mod map;
 mod nodes;
 mod overload;
+mod process;
 mod reads;
 mod remote;
+mod shapes;
+mod tally;
+mod watchers;
 
 use quorate_mio::Mio;
 use quorate_tokio::Tokio;
@@ -28,7 +38,7 @@ use crate::nodes::Spawn;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-const USAGE: &str = "usage: embedded mio|tokio short|long|slow|reads|(remote [ETCD ETCDBENCH])|(large plain|persistent ENTRIES NODES)";
+const USAGE: &str = "usage: embedded mio|tokio CASE; benches/embedded/src/main.rs lists the cases";
 
 fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
     match *case {
@@ -37,6 +47,12 @@ fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
         ["remote", ref etcd @ ..] => remote::run::<D>(runtime, etcd),
         ["large", map @ ("plain" | "persistent"), entries, nodes] => {
             large::run::<D>(map == "persistent", entries.parse()?, nodes.parse()?)
+        }
+        ["crowd", clients] => crowd::run::<D>(runtime, clients.parse()?),
+        ["watchers", ref etcd @ ..] => watchers::run::<D>(runtime, etcd.first().copied()),
+        ["shapes", ref filter @ ..] => shapes::run::<D>(runtime, &filter.concat()),
+        ["tally", id, directory, ref addresses @ ..] => {
+            tally::serve::<D>(runtime, id.parse()?, directory, addresses)
         }
         ["node", id, directory, ref addresses @ ..] => {
             large::serve::<D>(runtime, id.parse()?, directory, addresses)

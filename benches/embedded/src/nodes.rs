@@ -25,13 +25,10 @@ pub trait Spawn: Driver + Sized {
         port: TcpListener,
     ) -> Result<Node<M, Self>>;
 
-    /// Lets `node` serve anyone at `port`, and returns a client on the same driver.
-    fn serve_and_connect<M: Model>(
-        runtime: &Runtime,
-        node: &Node<M, Self>,
-        port: TcpListener,
-        config: ClientConfig,
-    ) -> Result<Client<M>>;
+    /// Lets `node` serve anyone at `port`.
+    fn serve<M: Model>(runtime: &Runtime, node: &Node<M, Self>, port: TcpListener) -> Result<()>;
+
+    fn connect<M: Model>(runtime: &Runtime, config: ClientConfig) -> Result<Client<M>>;
 }
 
 impl Spawn for Mio {
@@ -46,13 +43,11 @@ impl Spawn for Mio {
         Ok(quorate_mio::spawn(config, files, port.into())?.as_async().clone())
     }
 
-    fn serve_and_connect<M: Model>(
-        _: &Runtime,
-        node: &Node<M, Self>,
-        port: TcpListener,
-        config: ClientConfig,
-    ) -> Result<Client<M>> {
-        quorate_mio::serve(&node.clone().into(), port.into(), Access::anyone())?;
+    fn serve<M: Model>(_: &Runtime, node: &Node<M, Self>, port: TcpListener) -> Result<()> {
+        Ok(quorate_mio::serve(&node.clone().into(), port.into(), Access::anyone())?)
+    }
+
+    fn connect<M: Model>(_: &Runtime, config: ClientConfig) -> Result<Client<M>> {
         Ok(quorate_mio::connect(config)?.as_async().clone())
     }
 }
@@ -72,16 +67,15 @@ impl Spawn for Tokio {
         Ok(quorate_tokio::spawn(config, files, tcp)?)
     }
 
-    fn serve_and_connect<M: Model>(
-        runtime: &Runtime,
-        node: &Node<M, Self>,
-        port: TcpListener,
-        config: ClientConfig,
-    ) -> Result<Client<M>> {
+    fn serve<M: Model>(runtime: &Runtime, node: &Node<M, Self>, port: TcpListener) -> Result<()> {
         let _entered = runtime.enter();
         port.set_nonblocking(true)?;
         let tcp = quorate_tokio::Tcp::from(tokio::net::TcpListener::from_std(port)?);
-        quorate_tokio::serve(node, tcp, Access::anyone()).expect("the port is on loopback");
+        Ok(quorate_tokio::serve(node, tcp, Access::anyone())?)
+    }
+
+    fn connect<M: Model>(runtime: &Runtime, config: ClientConfig) -> Result<Client<M>> {
+        let _entered = runtime.enter();
         Ok(quorate_tokio::connect(config)?)
     }
 }
@@ -130,4 +124,12 @@ pub fn reset_peak() -> u64 {
     // Other systems have no such file, and report no memory.
     let _ = fs::write("/proc/self/clear_refs", "5");
     kib("VmRSS:") >> 10
+}
+
+/// Prints the median and the range of `values`.
+pub fn report(name: &str, digits: usize, mut values: Vec<f64>) {
+    values.sort_by(f64::total_cmp);
+    if let [least, .., most] = values[..] {
+        println!("{name}: {:.digits$} ({least:.digits$}–{most:.digits$})", values[values.len() / 2]);
+    }
 }

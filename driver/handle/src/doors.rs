@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::task::Waker;
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::metrics::DoorCounts;
 use quorate_core::node::embedded::Standing;
 use quorate_core::replica::Outcome;
 
@@ -22,8 +23,16 @@ pub(crate) struct Doors {
 struct News {
     /// `None` once the node has ended.
     standing: Option<Standing>,
-    /// The answers for each door, by its number.
-    doors: Vec<(Vec<Answer>, Waker)>,
+    /// The doors, by their numbers.
+    doors: Vec<Door>,
+}
+
+struct Door {
+    answers: Vec<Answer>,
+    waker: Waker,
+    /// Whether the door's watches wait for the next change of the standing.
+    awaits_change: bool,
+    counts: DoorCounts,
 }
 
 impl Doors {
@@ -35,18 +44,23 @@ impl Doors {
     /// Adds a door that `waker` wakes, and returns its number.
     pub(crate) fn add(&self, waker: Waker) -> u32 {
         let doors = &mut lock(&self.news).doors;
-        doors.push((Vec::new(), waker));
+        doors.push(Door { answers: Vec::new(), waker, awaits_change: false, counts: DoorCounts::default() });
         doors.len() as u32 - 1
     }
 
-    /// Publishes the outcome of a step, which wakes each door at most once.
+    /// Publishes the outcome of a step, and wakes the doors that it concerns.
     pub(crate) fn publish(&self, standing: Standing, answers: impl Iterator<Item = (u32, Answer)>) {
         let (mut news, mut wakers) = (lock(&self.news), Vec::new());
-        news.standing = Some(standing);
+        if news.standing.replace(standing) != Some(standing) {
+            for door in news.doors.iter_mut().filter(|it| it.awaits_change) {
+                door.awaits_change = false;
+                wakers.push(door.waker.clone());
+            }
+        }
         for (door, answer) in answers {
-            let (waiting, waker) = &mut news.doors[door as usize];
-            wakers.extend(waiting.is_empty().then(|| waker.clone()));
-            waiting.push(answer);
+            let door = &mut news.doors[door as usize];
+            wakers.extend(door.answers.is_empty().then(|| door.waker.clone()));
+            door.answers.push(answer);
         }
         drop(news);
         wakers.into_iter().for_each(Waker::wake);
@@ -55,7 +69,7 @@ impl Doors {
     pub(crate) fn end(&self) {
         let mut news = lock(&self.news);
         news.standing = None;
-        let wakers = Vec::from_iter(news.doors.iter().map(|it| it.1.clone()));
+        let wakers = Vec::from_iter(news.doors.iter().map(|it| it.waker.clone()));
         drop(news);
         wakers.into_iter().for_each(Waker::wake);
     }
@@ -63,7 +77,23 @@ impl Doors {
     /// Moves the answers for `door` into `empty`. Returns the node's standing, or `None` if the node has ended.
     pub(crate) fn take(&self, door: u32, empty: &mut Vec<Answer>) -> Option<Standing> {
         let mut news = lock(&self.news);
-        std::mem::swap(&mut news.doors[door as usize].0, empty);
+        std::mem::swap(&mut news.doors[door as usize].answers, empty);
         news.standing
+    }
+
+    /// Takes the figures of `door` after its step. With `seen`, the door is woken as soon as the standing is another.
+    pub(crate) fn report(&self, door: u32, counts: DoorCounts, seen: Option<Standing>) {
+        let mut news = lock(&self.news);
+        let has_changed = seen.is_some() && seen != news.standing;
+        let door = &mut news.doors[door as usize];
+        (door.counts, door.awaits_change) = (counts, seen.is_some());
+        let waker = has_changed.then(|| door.waker.clone());
+        drop(news);
+        waker.into_iter().for_each(Waker::wake);
+    }
+
+    pub(crate) fn metrics(&self) -> String {
+        let counts = Vec::from_iter(lock(&self.news).doors.iter().map(|it| it.counts));
+        DoorCounts::metrics(&counts)
     }
 }

@@ -1,6 +1,6 @@
 //! Applies [the rule for ports beyond loopback](quorate_tls::internal::exposure) to the ports of an embedded node.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use quorate_core::node;
@@ -41,6 +41,8 @@ pub(crate) struct Permit {
     is_insecure: bool,
     /// A directory of the node that is in memory, unless the program allows that.
     tmpfs: Option<PathBuf>,
+    /// A warning that the other nodes cannot reach the port, because its name has led to a loopback address.
+    hidden_port: Option<String>,
 }
 
 impl Permit {
@@ -52,13 +54,18 @@ impl Permit {
     ) -> Self {
         Self {
             is_insecure,
+            hidden_port: None,
             tmpfs: directories.find(|it| !may_lose_data && quorate_files::internal::is_in_memory(it)),
         }
     }
 
+    pub(crate) fn hidden_port(&self) -> Option<&str> {
+        self.hidden_port.as_deref()
+    }
+
     /// Checks the port for other nodes. Returns whether the whole cluster is on this machine.
     pub(crate) fn check_peers(
-        &self,
+        &mut self,
         port: Exposure,
         node: &node::Config,
         storage: &Storage,
@@ -75,6 +82,7 @@ impl Permit {
                     && let Some(warning) = hidden_by_name(&own.peer, address, members, &cure)
                 {
                     tracing::warn!("{warning}");
+                    self.hidden_port = Some(warning);
                 }
                 self.check_disk(is_loopback(address)).map(|is_local| is_local && are_peers_local)
             }
@@ -86,6 +94,13 @@ impl Permit {
     /// Checks a port for clients. Returns whether it is known to reach beyond this machine.
     pub(crate) fn check_door(&self, port: Exposure, takes_tokens: bool) -> Result<bool, String> {
         let Exposure::Tcp { address, has_tls } = port else { return Ok(false) };
+        if address.ip() == Ipv4Addr::new(127, 0, 1, 1) {
+            tracing::warn!(
+                "clients are served at {address}, where no other machine can reach them; Debian gives that address to a \
+                 machine's own name, so listen at 0.0.0.0:{}, or correct /etc/hosts",
+                address.port()
+            );
+        }
         let cure = "that port a certificate with Tcp::with_tls, or the node Config::insecure";
         check_plain_text(address, has_tls || self.is_insecure || !takes_tokens, "clients with tokens", cure)?;
         self.check_disk(is_loopback(address)).map(|is_local| !is_local)

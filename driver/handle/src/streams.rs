@@ -1,6 +1,7 @@
 //! What the sockets of both drivers have in common.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -140,7 +141,8 @@ impl Drop for Port {
     }
 }
 
-/// Counts the lookups of each name that has several addresses, so that each attempt to connect begins at the next.
+/// Counts the lookups of each name that has several addresses, so that each attempt to connect begins at the next. The
+/// first begins anywhere, so that the clients of one name spread over its nodes.
 #[derive(Debug, Default)]
 pub struct Rotation(Mutex<BTreeMap<String, usize>>);
 
@@ -152,9 +154,9 @@ impl Rotation {
         all.sort_unstable();
         if let count @ 2.. = all.len() {
             let mut turns = lock(&self.0);
-            let turn = turns.entry(name.into()).or_default();
+            let turn = turns.entry(name.into()).or_insert_with(|| RandomState::new().hash_one(name) as usize);
             all.rotate_left(*turn % count);
-            *turn += 1;
+            *turn = turn.wrapping_add(1);
         }
         all
     }

@@ -119,8 +119,11 @@ impl<T: Transport> Links<T> {
     }
 
     /// Passes the new connections and the bytes that have arrived to `machine`.
-    pub(crate) fn read(&mut self, cx: &mut Context<'_>, machine: &mut impl Endpoint) {
-        if let Some(Poll::Ready(incoming)) = self.accepting.as_mut().map(|it| it.as_mut().poll(cx)) {
+    pub(crate) fn read<E: Endpoint>(&mut self, cx: &mut Context<'_>, machine: &mut E) {
+        for _ in 0..E::ACCEPTS_PER_STEP {
+            let Some(Poll::Ready(incoming)) = self.accepting.as_mut().map(|it| it.as_mut().poll(cx)) else {
+                break;
+            };
             self.listen();
             if let Some(link) = machine.accept() {
                 let (transport, security) = (Arc::clone(&self.transport), self.security.clone());

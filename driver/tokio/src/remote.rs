@@ -12,7 +12,7 @@ use quorate_core::typed::TypedMachine;
 use quorate_handle::driver::{Guest, Sockets};
 use quorate_handle::internal::connection::Security;
 use quorate_handle::internal::streams::Rotation;
-use quorate_handle::internal::{ClientHost, DoorHost};
+use quorate_handle::internal::{ClientHost, DoorHost, Exposure};
 use tokio::net::TcpStream;
 use tracing::Instrument;
 
@@ -64,8 +64,7 @@ pub fn serve<S: TypedMachine>(
 ///
 /// Panics if called outside a tokio runtime with timers and I/O enabled.
 pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
-    let security = config.over_tcp()?;
-    start_client(config, Dialler::default(), security)
+    start_client(config, Dialler::default(), None)
 }
 
 /// Like [`connect`], but dials the addresses through `transport`, whose `accept` is never called.
@@ -78,19 +77,19 @@ pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
 ///
 /// Panics if called outside a tokio runtime with timers enabled.
 pub fn connect_over<I: Interface>(config: ClientConfig, transport: impl Transport) -> io::Result<Client<I>> {
-    config.over_transport(transport.exposure())?;
-    start_client(config, transport, Security::Plain)
+    let exposure = transport.exposure();
+    start_client(config, transport, Some(exposure))
 }
 
 fn start_client<I: Interface>(
     config: ClientConfig,
     transport: impl Transport,
-    security: Security,
+    exposure: Option<Exposure>,
 ) -> io::Result<Client<I>> {
     let waker = Arc::new(TaskWaker::default());
-    let host = ClientHost::new::<I>(config, Arc::clone(&waker).into())?;
+    let host = ClientHost::new::<I>(config, exposure, Arc::clone(&waker).into())?;
     let client = Client::of(&host);
-    let links = Links::new(transport, security, ClientHost::LACKS_TLS, Arc::clone(&waker).into());
+    let links = Links::new(transport, host.security(), ClientHost::LACKS_TLS, Arc::clone(&waker).into());
     tokio::spawn(run(host, links, waker).in_current_span());
     Ok(client)
 }
@@ -116,7 +115,8 @@ fn run<G: Guest, T: Transport>(
             }
             timer.set(&clock, now, guest.deadline().unwrap_or(now + LONG_SLEEP), cx).map(|()| true)
         };
-        while poll_fn(&mut turn).await {
+        // Tokio grants a task 128 operations on sockets in each poll, which the oldest connections would always use up.
+        while tokio::task::unconstrained(poll_fn(&mut turn)).await {
             tokio::task::yield_now().await;
         }
         links.shut_down().await;

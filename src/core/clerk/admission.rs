@@ -1,6 +1,7 @@
 //! Decides whether a new call is refused, queued in its lane or sent, and lets queued calls go on.
 
 use alloc::vec::Vec;
+use core::mem;
 
 use super::lane::Lane;
 use super::{Action, Call, CallError, Clerk, Pending};
@@ -56,6 +57,11 @@ impl<T> Clerk<T> {
     fn accept(&mut self, tag: T, call: Call, out: &mut Vec<Action<T>>) {
         self.bytes += call.len();
         self.last_ordinal += 1;
+        if call.is_command()
+            && self.now - mem::replace(&mut self.written_at, self.now) >= self.config.long_rest
+        {
+            self.session.rest();
+        }
         let (deadline, is_read) = (self.now.saturating_add(self.config.call_timeout), call.is_read());
         let ordinal = if is_read { self.doubts.awaited } else { self.last_ordinal };
         let kind = (self.config.starts_slowly && call.is_command()).then(|| Kind::of_command(call.payload()));

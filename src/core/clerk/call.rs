@@ -189,7 +189,10 @@ impl fmt::Display for CallError {
                  build on all members, then upgrade the cluster"
             ),
             Self::Session(why) => f.write_str(match why {
-                SessionError::TooMany => "not done: all sessions are in use; close some, or raise max_sessions",
+                SessionError::TooMany => {
+"not done: all sessions are in use; call again in a minute, let clients close theirs before they \
+                     exit, or raise max_sessions"
+}
                 SessionError::BeyondWindow => "not done: the number is too far above the acknowledged ones",
                 SessionError::RepliesFull => "not done: the session keeps too many replies; acknowledge some",
                 SessionError::Expired => {

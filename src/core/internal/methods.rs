@@ -210,7 +210,13 @@ expose! {
         fn share(self: &mut Self, gate: Arc<dyn Gate<S>>);
     }
 
+    impl ClientConfigMethods for crate::remote::Config {
+        fn validate(self: &Self) -> Result<(), crate::raft::ConfigError>;
+    }
+
     impl DoorMethods for Door {
+        fn awaits_change(self: &Self) -> bool;
+        fn counts(self: &Self) -> super::metrics::DoorCounts;
         fn limit_sockets(self: &mut Self, most: usize);
         fn memory(self: &Self) -> usize;
     }

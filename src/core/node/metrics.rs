@@ -31,6 +31,7 @@ const NODE: &[MetricSpec<Status>] = &[
     ("quorate_members", "Members of the cluster.", |it| it.members.len() as u64),
     ("quorate_members_connected", "Members that this node is connected to, including itself.",
         |it| it.members.keys().filter(|id| it.connected.contains(id)).count() as u64),
+    ("quorate_sessions", "Sessions that are open.", |it| it.sessions as u64),
     ("quorate_feature_level", "The feature level of the cluster.", |it| it.version.machine),
     ("quorate_build_feature_level", "The highest feature level that this node's build supports.", |it| it.build_version.machine),
     ("quorate_log_written_bytes_total", "Bytes written to the log.", |it| it.counters.log_bytes),

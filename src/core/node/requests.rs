@@ -408,7 +408,7 @@ impl Requests {
     ///
     /// The tag may belong to a write or a read of a local client, a request that a peer forwarded, a blocking command that
     /// was set aside, or a marker entry. Returns the outcome if the tag may belong to another room instead.
-    #[inline]
+    #[inline(always)]
     pub(super) fn finish<S: StateMachine>(
         &mut self,
         tag: Tag,
@@ -430,7 +430,7 @@ impl Requests {
 
     /// Emits the single reply to a client's request. A refused write is recorded, so that the rest of its
     /// pipeline is refused too.
-    #[inline]
+    #[inline(always)]
     fn answer<S: StateMachine>(&mut self, asked: &Asked, mut outcome: Outcome, out: &mut Outbox<S>) {
         match outcome {
             Outcome::Refused(_) if asked.request.is_write() => {

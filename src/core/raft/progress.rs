@@ -48,8 +48,8 @@ pub(super) struct Progress {
     /// The send time of the first heartbeat since the peer was last heard from. Meaningful only if it is later
     /// than `contact`.
     pub(super) asked: Micros,
-    /// Until this time, the quorum check does not count the peer as silent, because its connection is known to
-    /// be slow.
+    /// Until this time, the peer's connection is known to be slow. The quorum check does not count the peer as
+    /// silent, and nothing is sent to it again.
     pub(super) excused_until: Micros,
     /// The last round of heartbeats that the peer answered.
     pub(super) round: Round,
@@ -300,14 +300,23 @@ impl Progress {
         }
     }
 
+    /// Returns whether messages to the peer have lately taken longer than its timeouts. What it has not acknowledged is
+    /// then probably on its way. A second copy would queue behind the first, delay the next message, and so cause the
+    /// next retry.
+    pub(super) fn is_on_slow_link(&self, now: Micros) -> bool {
+        now < self.excused_until && !planted!("retry-ignores-a-slow-link")
+    }
+
     /// Detects lost appends when the peer answers a heartbeat. The peer is evidently reachable, so appends or
     /// probes that have gone unacknowledged for too long are treated as lost.
     pub(super) fn alive(&mut self, now: Micros, config: &Config) {
+        let is_slow = self.is_on_slow_link(now);
         match &mut self.sending {
             Sending::Replicate(window) => {
                 // The peer may just have a slow disk, so wait for a full election timeout before treating the
                 // appends as lost.
-                if !window.is_empty() && now.saturating_sub(window.since) >= config.election_timeout {
+                let is_overdue = now.saturating_sub(window.since) >= config.election_timeout;
+                if is_overdue && !is_slow && !window.is_empty() {
                     self.probe(self.matched + 1);
                 }
             }

@@ -310,9 +310,10 @@ impl Raft {
         let State::Leader(lead) = &mut self.state else { return };
         for (to, peer) in lead.peers.iter_mut() {
             let silent = now.saturating_sub(peer.contact) > self.config.election_timeout;
+            let is_slow = peer.is_on_slow_link(now);
             let Sending::Snapshot(transfer) = &mut peer.sending else { continue };
             // Do not retry for an unreachable peer, because reading the chunks from disk would be wasted work.
-            if silent || now < transfer.deadline {
+            if silent || is_slow || now < transfer.deadline {
                 continue;
             }
             // Switch a stalled transfer to the newest snapshot. The embedder may have deleted the older file

@@ -166,6 +166,11 @@ impl Raft {
         peers.filter(move |(_, peer)| peer.silent_since().is_some_and(is_long)).map(|(id, _)| id)
     }
 
+    /// Returns whether this node has begun to receive a snapshot.
+    pub(crate) const fn receives_snapshot(&self) -> bool {
+        self.incoming.is_some()
+    }
+
     /// Returns the current term, and the timestamps that an entry appended at `now` would get. Returns `None`
     /// unless this node is the leader.
     pub(crate) fn reading(&self, now: Now) -> Option<(Term, Stamp)> {

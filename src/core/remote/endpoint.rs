@@ -50,6 +50,9 @@ pub enum Action<T = u64> {
 /// A machine that takes the bytes of sockets, so that one part of a driver serves nodes, doors and clients. Each method
 /// means what its namesake of [`Embedded`] means, and ignores a link that the machine has forgotten.
 pub trait Endpoint {
+    /// The most connections to accept between two steps. A node takes one, so that a flood cannot delay its heartbeats.
+    const ACCEPTS_PER_STEP: usize = 1;
+
     /// Returns the id for an incoming connection, or `None` if the driver must drop it.
     fn accept(&mut self) -> Option<LinkId>;
 

@@ -37,8 +37,13 @@ impl Model for Number {
     }
 }
 
-pub(super) const STANDING: Standing =
-    Standing { cluster: Some(7), has_leader: true, version: Version { cluster: 10, machine: 0 }, applied: 0 };
+pub(super) const STANDING: Standing = Standing {
+    cluster: Some(7),
+    has_leader: true,
+    version: Version { cluster: 10, machine: 0 },
+    applied: 0,
+    hindrance: None,
+};
 
 pub(super) fn framed(payload: &[u8]) -> Vec<u8> {
     Frame::seal([Bytes::copy_from_slice(payload)]).0.concat()

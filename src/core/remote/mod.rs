@@ -35,7 +35,7 @@
 
 mod access;
 mod client;
-mod door;
+pub(crate) mod door;
 mod endpoint;
 #[cfg(feature = "testing")]
 pub(crate) mod fuzz;

@@ -88,6 +88,14 @@ impl<S: StateMachine> Replica<S> {
         self.machine.sessions.bytes()
     }
 
+    /// Returns whether some user would be refused a new session at the Unix time `wall`.
+    pub(crate) fn lacks_sessions(&self, max_sessions: usize, wall: crate::time::Millis) -> bool {
+        // The clock of the sessions moves only with entries, of which a quiet cluster has none.
+        let machine = &self.machine;
+        let quiet = wall.saturating_sub(machine.unix.at(machine.stamp.unix_ms));
+        machine.sessions.are_short(max_sessions, machine.stamp.cluster_ms.saturating_add(quiet))
+    }
+
     /// Returns the number of open sessions and the number of requests in progress, in that order.
     pub fn load(&self) -> (usize, usize) {
         (self.machine.sessions.len(), self.pending.len() + self.queue.requests.len() + self.held_reads())

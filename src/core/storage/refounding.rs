@@ -11,7 +11,7 @@ use super::{
 use crate::raft::{
     Configuration, Entries, HardState, LogId, Member, Recovered, SnapshotMeta, SnapshotPoint, Stamp, Term,
 };
-use crate::replica::{Relabelled, SESSION_ID_BITS, SessionId, View};
+use crate::replica::{Relabelled, View};
 use crate::time::Millis;
 
 /// The lowest 32 bits of the id of a cluster that goes on from another cluster's state. Every later member knows the id,
@@ -27,13 +27,6 @@ pub const fn successor_id(random: u128) -> ClusterId {
 /// Returns whether `cluster` goes on from another cluster's state.
 pub(crate) const fn is_successor(cluster: ClusterId) -> bool {
     cluster as u32 == SUCCESSOR
-}
-
-/// Returns the number that `cluster` adds to a log index to make a [session id](SessionId), so that the id of another
-/// cluster's session matches none of its own. It takes less than half of the ids, and leaves the rest to the index.
-pub(crate) fn session_base(cluster: ClusterId) -> SessionId {
-    const LEAST: SessionId = 1 << (SESSION_ID_BITS - 2);
-    LEAST + crate::checksum::of(&cluster.to_le_bytes(), 0) % LEAST
 }
 
 /// The state that was salvaged from the old cluster, and the addresses of the node that starts the new cluster.

@@ -1117,20 +1117,11 @@ fn storage_follows_the_contract_for_log_stores() {
     crate::contract::check_log_store(&mut formed());
 }
 
-/// Each member derives the base from the cluster's id, whichever build has restored the cluster.
+/// Each member recognizes the id, whichever build has restored the cluster.
 #[test]
-fn restored_cluster_keeps_the_id_and_the_session_base_of_release_0_1_9() {
+fn restored_cluster_keeps_the_id_of_release_0_1_9() {
     let cluster = successor_id(0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
     assert_eq!(cluster, 0x89ab_cdef_fedc_ba98_7777_7777_5ecc_e550);
-    assert_eq!(session_base(cluster), 10_358_237_389_947);
-}
-
-#[test]
-fn session_ids_of_a_restored_cluster_leave_room_for_the_number_of_a_group() {
-    for random in 0..100 {
-        let base = session_base(successor_id(random));
-        assert!((1 << 43..1 << 44).contains(&base), "{base}");
-    }
 }
 
 #[test]

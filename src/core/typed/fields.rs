@@ -1,10 +1,14 @@
 //! Finds fields in encoded CBOR without knowing its type: the path to an offset, and the fields that one encoding
 //! has and another lacks.
+//!
+//! Every node checks every command, so memory must stay in proportion to the input. A search keeps a hash of 8 bytes for
+//! each field or text, nothing for other values, and only as many suspects as will be examined.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 use core::ops::Range;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -164,11 +168,9 @@ fn each_field(
     (path, depth): (u64, usize),
     visit: &mut dyn FnMut(Field),
 ) -> u64 {
-    let members: Vec<_> = members(bytes, item.start, depth).collect();
-    if members.is_empty() {
-        return xxh3_64(&bytes[item]);
-    }
-    let keys = members.iter().map(|it| xxh3_64(&bytes[it.key.clone()])).fold(0, u64::wrapping_add);
+    let members = || members(bytes, item.start, depth);
+    let keys = members().take_while(|it| !it.key.is_empty()).map(|it| xxh3_64(&bytes[it.key]));
+    let keys = keys.fold(0, u64::wrapping_add);
     let hash = |(position, entry): (u64, Member)| {
         let (key, position) = (&bytes[entry.key.clone()], position.to_le_bytes());
         // A key can be a struct too. All keys of a map share one path, because a key changes when it loses a field.
@@ -185,69 +187,133 @@ fn each_field(
         }
         content
     };
-    (0..).zip(members).map(hash).fold(0, u64::wrapping_add)
+    (0..).zip(members()).map(hash).reduce(u64::wrapping_add).unwrap_or_else(|| xxh3_64(&bytes[item.clone()]))
 }
 
 /// Returns the fields that `input` has and `output` lacks, in the order of the input. The first list has the first
 /// field of each kind, and the second list has the others. The third has a field of each kind that seems only to have
-/// moved, which may be a coincidence.
-pub(super) fn vanished(input: &[u8], output: &[u8]) -> [Vec<Member>; 3] {
-    let (mut paths, mut contents) = (Vec::new(), Vec::new());
-    each_field(output, 0..output.len(), (0, 0), &mut |field| {
-        paths.push(field.path);
-        contents.push(field.content);
-    });
-    paths.sort_unstable();
-    contents.sort_unstable();
-    let (mut moved, mut found) = (Vec::new(), Vec::new());
+/// moved, which may be a coincidence. Each list ends after `limit` fields.
+pub(super) fn vanished(input: &[u8], output: &[u8], limit: usize) -> [Vec<Member>; 3] {
+    let hashes = |bytes: &[u8], hash: fn(Field) -> u64| {
+        Hashes::of(|add| _ = each_field(bytes, 0..bytes.len(), (0, 0), &mut |field| add(hash(field))))
+    };
+    let (paths, mut contents, mut moved) = (hashes(output, |it| it.path), None, Vec::new());
     each_field(input, 0..input.len(), (0, 0), &mut |field| {
-        found.push(field.content);
-        if paths.binary_search(&field.path).is_err() {
-            moved.push(field);
+        if paths.count(field.path) > 0 {
+            return;
+        }
+        // A field that has only moved, within a `HashSet` or with a renamed parent, occurs as often as before.
+        let [before, after] =
+            contents.get_or_insert_with(|| [input, output].map(|it| hashes(it, |it| it.content)));
+        moved.push((before.count(field.content) > after.count(field.content), field));
+        if moved.len() / 4 > limit {
+            sort_out(&mut moved, limit);
         }
     });
-    found.sort_unstable();
-    // A field that has only moved, within a `HashSet` or with a renamed parent, occurs as often as before.
-    let count =
-        |all: &[u64], hash| all.partition_point(|it| *it <= hash) - all.partition_point(|it| *it < hash);
-    moved.sort_unstable_by_key(|field| field.entry.key.start);
+    sort_out(&mut moved, limit)
+}
+
+/// Returns the three lists of [`vanished`] for these `fields`, and drops those that are in no list. The flag says whether a
+/// field is lost.
+fn sort_out(fields: &mut Vec<(bool, Field)>, limit: usize) -> [Vec<Member>; 3] {
+    fields.sort_unstable_by_key(|(_, field)| field.entry.key.start);
     let (mut kinds, mut lists) = (BTreeSet::new(), <[Vec<Member>; 3]>::default());
-    for field in moved {
-        let is_lost = count(&found, field.content) > count(&contents, field.content);
-        match (is_lost, kinds.insert((is_lost, field.kind))) {
-            (true, is_first) => lists[usize::from(!is_first)].push(field.entry),
-            (false, true) => lists[2].push(field.entry),
-            (false, false) => {}
-        }
-    }
+    fields.retain(|(is_lost, field)| {
+        let list = match (is_lost, kinds.insert((*is_lost, field.kind))) {
+            (true, is_first) => &mut lists[usize::from(!is_first)],
+            (false, true) => &mut lists[2],
+            (false, false) => return false,
+        };
+        let is_kept = list.len() < limit;
+        list.extend(is_kept.then(|| field.entry.clone()));
+        is_kept
+    });
     lists
 }
 
-/// Returns a hash of the encoded value that ignores the order within its maps and lists.
-pub(super) fn content_hash(bytes: &[u8]) -> u64 {
-    each_field(bytes, 0..bytes.len(), (0, 0), &mut |_| {})
-}
+/// A multiset of hashes.
+pub(super) struct Hashes(Vec<u64>);
 
-/// Returns the values that are texts, and that `input` has more often than `output`.
-pub(super) fn vanished_texts(input: &[u8], output: &[u8]) -> Vec<Member> {
-    let (mut found, mut surplus) = (texts(input), BTreeMap::<&[u8], isize>::new());
-    for (bytes, texts, sign) in [(input, &found, 1), (output, &texts(output), -1)] {
-        texts.iter().for_each(|it| *surplus.entry(&bytes[it.key.end..it.end]).or_default() += sign);
+impl Hashes {
+    /// Collects the hashes that `fill` passes to its argument.
+    pub(super) fn of(fill: impl FnOnce(&mut dyn FnMut(u64))) -> Self {
+        let mut all = Vec::new();
+        fill(&mut |hash| all.push(hash));
+        all.sort_unstable();
+        all.shrink_to_fit();
+        Self(all)
     }
-    found.retain(|it| surplus[&input[it.key.end..it.end]] > 0);
-    found
+
+    /// Returns each hash once with its count, in ascending order.
+    pub(super) fn distinct(&self) -> impl Iterator<Item = (u64, usize)> {
+        self.0.chunk_by(u64::eq).map(|it| (it[0], it.len()))
+    }
+
+    pub(super) fn count(&self, hash: u64) -> usize {
+        self.0.partition_point(|it| *it <= hash) - self.0.partition_point(|it| *it < hash)
+    }
 }
 
-fn texts(bytes: &[u8]) -> Vec<Member> {
-    let mut open = Vec::from([Member { container: 0, key: 0..0, end: bytes.len(), depth: 0 }]);
-    let mut found = Vec::new();
-    while let Some(member) = open.pop() {
-        match head(bytes, member.key.end) {
-            Some(Head { major: TEXT, .. }) => found.push(member),
-            _ => open.extend(members(bytes, member.key.end, member.depth)),
+/// Returns whether two encodings differ only in the order within their maps and lists. This takes one pass over each.
+pub(super) fn have_same_content(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|bytes| content_hash(bytes, &mut 0, 0));
+    one.is_some() && one == other
+}
+
+/// Returns a hash of the item at `at`, and moves `at` past that item. Returns `None` if the item is malformed.
+#[inline(always)]
+fn content_hash(bytes: &[u8], at: &mut usize, depth: usize) -> Option<u64> {
+    let head = head(bytes, *at)?;
+    let start = mem::replace(at, head.end);
+    match head.major {
+        LIST | MAP | TAG => return hash_of_members(bytes, at, &head, depth + 1),
+        BYTES | TEXT => *at = end_of(bytes, start, depth)?,
+        _ => {}
+    }
+    Some(xxh3_64(&bytes[start..*at]))
+}
+
+fn hash_of_members(bytes: &[u8], at: &mut usize, head: &Head, depth: usize) -> Option<u64> {
+    let (count, mut sum) =
+        if head.major == TAG { (1, head.argument?) } else { (head.argument.unwrap_or(u64::MAX), 0) };
+    for _ in 0..(depth < MAX_DEPTH).then_some(count)? {
+        if head.argument.is_none() && *bytes.get(*at)? == BREAK {
+            *at += 1;
+            break;
         }
+        let mut hash = content_hash(bytes, at, depth)?;
+        if head.major == MAP {
+            hash = xxh3_64_with_seed(&content_hash(bytes, at, depth)?.to_le_bytes(), hash);
+        }
+        sum = sum.wrapping_add(hash);
+    }
+    Some(xxh3_64_with_seed(&sum.to_le_bytes(), head.major.into()))
+}
+
+/// Returns the last `limit` values that are texts, and that `input` has more often than `output`. The last comes first.
+pub(super) fn vanished_texts(input: &[u8], output: &[u8], limit: usize) -> VecDeque<Member> {
+    let whole = |bytes: &[u8]| Member { container: 0, key: 0..0, end: bytes.len(), depth: 0 };
+    let [before, after] = [input, output]
+        .map(|bytes| Hashes::of(|add| each_text(bytes, whole(bytes), &mut |_, hash| add(hash))));
+    let mut found = VecDeque::new();
+    if before.0 != after.0 {
+        each_text(input, whole(input), &mut |text, hash| {
+            if before.count(hash) > after.count(hash) {
+                found.push_front(text);
+                found.truncate(limit);
+            }
+        });
     }
     found
+}
+
+/// Calls `visit` for each value within `member` that is a text, and passes its hash.
+fn each_text(bytes: &[u8], member: Member, visit: &mut dyn FnMut(Member, u64)) {
+    if let Some(Head { major: TEXT, .. }) = head(bytes, member.key.end) {
+        let hash = xxh3_64(&bytes[member.key.end..member.end]);
+        return visit(member, hash);
+    }
+    members(bytes, member.key.end, member.depth).for_each(|it| each_text(bytes, it, visit));
 }
 
 impl Member {
@@ -278,5 +344,59 @@ impl Member {
             );
         }
         copy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ciborium::cbor;
+
+    use super::*;
+
+    fn encoded(value: Result<ciborium::Value, ciborium::value::Error>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        ciborium::into_writer(&value.unwrap(), &mut bytes).unwrap();
+        bytes
+    }
+
+    #[test]
+    fn content_ignores_order_but_not_which_value_belongs_to_which_key() {
+        let one = encoded(cbor!({"a" => [1, 2], "b" => {"c" => "d"}}));
+        for (other, is_same) in [
+            (cbor!({"b" => {"c" => "d"}, "a" => [2, 1]}), true),
+            (cbor!({"b" => [1, 2], "a" => {"c" => "d"}}), false),
+            (cbor!({"a" => [1, 2], "b" => {"d" => "c"}}), false),
+            (cbor!({"a" => [1, 2, 2], "b" => {"c" => "d"}}), false),
+        ] {
+            assert_eq!(have_same_content(&one, &encoded(other)), is_same);
+        }
+        assert!(
+            have_same_content(b"\x9f\x01\xff", b"\x81\x01") && !have_same_content(b"\x82\x01", b"\x82\x01")
+        );
+    }
+
+    /// A log must replay with the verdicts of earlier releases, which kept all suspects.
+    #[test]
+    fn short_lists_of_suspects_are_the_beginnings_of_the_whole_lists() {
+        let record =
+            |at: u32| cbor!({format!("k{}", at * 7 % 11) => {"x" => at % 5}, "y" => "text"}).unwrap();
+        let input = encoded(cbor!(Vec::from_iter((0..200).map(record))));
+        let output = encoded(cbor!(Vec::from_iter((100..150).map(record))));
+        let starts = |limit| {
+            vanished(&input, &output, limit).map(|it| Vec::from_iter(it.iter().map(|it| it.key.start)))
+        };
+        let whole = starts(usize::MAX);
+        for limit in [1, 3, 20] {
+            assert_eq!(starts(limit), whole.clone().map(|it| Vec::from_iter(it.into_iter().take(limit))));
+            assert!(
+                vanished_texts(&input, &output, limit).iter().map(|it| it.end).eq(vanished_texts(
+                    &input, &output, 999
+                )
+                .iter()
+                .map(|it| it.end)
+                .take(limit))
+            );
+        }
+        assert!(whole[0].len() > 20 && whole[1].len() > 20);
     }
 }

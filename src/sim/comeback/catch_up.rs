@@ -77,6 +77,27 @@ pub(super) fn long_absence(seed: u64) -> Checked<()> {
     world.finish()
 }
 
+/// A follower needs a snapshot of four chunks of the default size, each of which takes over a second on its link.
+pub(super) fn slow_chunks(seed: u64) -> Checked<()> {
+    const BANDWIDTH: u64 = 100_000;
+    let mut settings = settings(seed, 3);
+    settings.node.raft.snapshot_chunk_bytes = 128 << 10;
+    let mut world = filled(World::new(CHECKER, settings, &[])?, 450)?;
+    let (leader, followers) = world.roles()?;
+    world.cluster.crash(followers[0], Crash::Process);
+    world.write_many(900)?;
+    world.cluster.tell(leader, Event::TakeSnapshot);
+    world.run_for(2 * SECOND)?;
+    let len = running(&mut world.cluster, leader).map_or(0, |it| it.status().size.keys * 1_000);
+    let began = world.cluster.now();
+    world.cluster.network.limit_bandwidth(Some(BANDWIDTH));
+    world.cluster.start(followers[0])?;
+    catches_up(&mut world, followers[0], 1)?;
+    let took = world.cluster.now() - began;
+    world.require(took < 2 * len * SECOND / BANDWIDTH, || format!("{len} bytes have taken {took} µs"))?;
+    world.finish()
+}
+
 /// A follower lacks entries that have left the leader's memory, but are still on its disk. For odd seeds, one
 /// of those records is damaged, and must not be sent.
 pub(super) fn short_absence(seed: u64) -> Checked<()> {

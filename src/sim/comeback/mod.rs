@@ -45,6 +45,7 @@ macro_rules! scenarios {
 /// The scenarios in which a follower lags behind.
 pub const CATCH_UP: &[Scenario] = scenarios![
     catch_up::long_absence,
+    catch_up::slow_chunks,
     catch_up::short_absence,
     catch_up::overwritten_entries,
     catch_up::replaced_suffix,

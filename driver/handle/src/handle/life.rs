@@ -57,7 +57,11 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// The node has stopped.
     pub async fn health(&self) -> Result<Health, CallError> {
-        self.report(|machine, _| machine.health()).await
+        let mut health = self.report(|machine, _| machine.health()).await?;
+        if !health.is_ready() {
+            health.warnings.extend(self.0.node.permit.hidden_port().map(String::from));
+        }
+        Ok(health)
     }
 
     /// Returns the node's metrics in the text format of Prometheus. They have the server's names, so its alerts apply.
@@ -66,10 +70,10 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     ///
     /// The node has stopped.
     pub async fn metrics(&self) -> Result<String, CallError> {
-        self.report(|machine, lanes| {
+        let own = self.report(|machine, lanes| {
             machine.metrics(&machine.health()) + &lanes.map(Lanes::metrics).unwrap_or_default()
-        })
-        .await
+        });
+        Ok(own.await? + &self.0.node.doors.metrics())
     }
 
     /// Returns the [`warnings`](Health::warnings) of the node's health, such as a member that is down, a state that cannot

@@ -1,8 +1,8 @@
 //! `Client`, through which any task or thread of a process calls a cluster of which it is no member.
 
-use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use quorate_core::Model;
 use quorate_core::bytes::Bytes;
@@ -28,7 +28,7 @@ use crate::reply::{CallFuture, Reply};
 ///
 /// The first write opens a session, of which a cluster has 16,384 by default. Dropping the last clone closes it, but only if
 /// the process lives for another moment. So [`close`](Self::close) a client before its process exits. Otherwise the session
-/// stays for an hour.
+/// stays for an hour, or for a minute if other clients need its place.
 pub struct Client<I>(pub(super) Arc<Owner>, PhantomData<fn() -> I>);
 
 /// What the clones of a client share. Dropping it closes the client.
@@ -146,6 +146,35 @@ impl<I: Interface> Client<I> {
     /// Returns a watch of the reply to `query`. Nothing is sent until [`changed`](QueryWatch::changed) is called.
     pub fn watch(&self, query: I::Query) -> QueryWatch<I::Reply> {
         QueryWatch::new(Arc::clone(&self.0), typed::encode_checked(&query), read_reply)
+    }
+
+    /// Replaces the addresses of `client` and all its clones, for example after machines were replaced. Calls and watches
+    /// go on, and an address that stays keeps its connection.
+    ///
+    /// This is no method, so that it hides no call of your model. Write `Client::set_addresses(&client, addresses)`.
+    ///
+    /// # Errors
+    ///
+    /// The client could not have been started with these addresses. It keeps those that it has.
+    pub fn set_addresses(
+        client: &Self,
+        addresses: impl IntoIterator<Item = impl ToString>,
+    ) -> io::Result<()> {
+        let addresses = addresses.into_iter().map(|it| it.to_string()).collect();
+        client.0.0.reconfigure(|config| config.addresses = addresses)
+    }
+
+    /// Replaces the token of `client` and all its clones. Calls and watches go on. Write `Client::set_token(&client, token)`.
+    ///
+    /// The token should name the same user, because a session belongs to its user. Otherwise a write in progress may end
+    /// as undetermined, and later reads do not wait for it.
+    ///
+    /// # Errors
+    ///
+    /// The client could not have been started with this token. It keeps the token that it has.
+    pub fn set_token(client: &Self, token: impl Into<String>) -> io::Result<()> {
+        let token = token.into();
+        client.0.0.reconfigure(|config| config.token = token)
     }
 
     /// Closes the client with all its clones, and frees its session. This takes at most a second. Calls in progress get no

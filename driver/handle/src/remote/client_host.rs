@@ -13,7 +13,9 @@ use quorate_core::time::Micros;
 use quorate_core::typed::calls::Interface;
 
 use super::{ClientConfig, invalid};
+use crate::connection::Security;
 use crate::driver::{Channel, Guest, Sockets};
+use crate::exposure::Exposure;
 use crate::lock;
 use crate::random::random;
 
@@ -31,6 +33,9 @@ pub(super) enum Request {
 pub(super) struct Mailbox {
     inbox: Mutex<Inbox>,
     waker: Waker,
+    /// The present settings, and the transport of the user's if there is one.
+    config: Mutex<ClientConfig>,
+    transport: Option<Exposure>,
 }
 
 #[derive(Default)]
@@ -38,6 +43,8 @@ struct Inbox {
     calls: Vec<(Channel, Request)>,
     bytes: usize,
     has_abandoned: bool,
+    /// New settings, which have been checked.
+    config: Option<remote::Config>,
     is_closed: bool,
     /// Whether the host will take the calls without being woken.
     is_awake: bool,
@@ -73,6 +80,17 @@ impl Mailbox {
         self.put(|inbox| inbox.has_abandoned = true);
     }
 
+    /// Applies `change` to the settings, unless they would be invalid.
+    pub(super) fn reconfigure(&self, change: impl FnOnce(&mut remote::Config)) -> io::Result<()> {
+        let mut present = lock(&self.config);
+        let mut config = present.clone();
+        change(&mut config.core);
+        config.check(self.transport).map_err(|why| invalid(format!("the client is unchanged: {why}")))?;
+        self.put(|inbox| inbox.config = Some(config.core.clone()));
+        *present = config;
+        Ok(())
+    }
+
     /// Closes the client, and returns a channel that ends with its host.
     pub(super) fn close(&self) -> crate::Receiver<()> {
         let (sender, ended) = crate::channel();
@@ -102,13 +120,24 @@ impl std::fmt::Debug for ClientHost {
 }
 
 impl ClientHost {
-    /// `waker` is woken whenever a turn is needed.
-    pub fn new<I: Interface>(config: ClientConfig, waker: Waker) -> io::Result<Self> {
-        let machine = remote::Client::new(config.core.with_levels_of::<I>(), random()?)
-            .map_err(|error| invalid(format!("no client was started: {}", error.0)))?;
+    /// `transport` is that of the user, if the client does not use TCP. `waker` is woken whenever a turn is needed.
+    pub fn new<I: Interface>(
+        config: ClientConfig,
+        transport: Option<Exposure>,
+        waker: Waker,
+    ) -> io::Result<Self> {
+        let refuse = |why: &str| invalid(format!("no client was started: {why}"));
+        config.check(transport).map_err(|why| refuse(&why))?;
+        let machine = remote::Client::new(config.core.clone().with_levels_of::<I>(), random()?)
+            .map_err(|error| refuse(error.0))?;
         let inbox = Mutex::new(Inbox { awaiting_end: Some(Vec::new()), ..Inbox::default() });
-        let mailbox = Arc::new(Mailbox { inbox, waker });
+        let mailbox = Arc::new(Mailbox { inbox, waker, config: Mutex::new(config), transport });
         Ok(Self { machine, mailbox, is_closed: false, calls: Vec::new(), actions: Vec::new() })
+    }
+
+    /// Returns what the driver puts around the client's streams.
+    pub fn security(&self) -> Security {
+        lock(&self.mailbox.config).security.clone()
     }
 
     fn collect(&mut self) {
@@ -117,7 +146,11 @@ impl ClientHost {
         (inbox.bytes, inbox.is_awake) = (0, true);
         let has_abandoned = mem::take(&mut inbox.has_abandoned);
         self.is_closed = inbox.is_closed;
+        let config = inbox.config.take();
         drop(inbox);
+        if let Some(config) = config {
+            self.machine.reconfigure(config).expect("the mailbox has checked the settings");
+        }
         // A read that came after the abandoned write must wait for it. So all writes go first, and the reads last.
         let is_write =
             |it: &mut (Channel, Request)| matches!(&it.1, Request::Call(call) if call.is_command());
@@ -160,8 +193,10 @@ impl Guest for ClientHost {
         // any two callers.
         if !self.machine.is_gathering() {
             let mut inbox = lock(&self.mailbox.inbox);
-            let has_news =
-                !inbox.calls.is_empty() || inbox.has_abandoned || inbox.is_closed != self.is_closed;
+            let has_news = !inbox.calls.is_empty()
+                || inbox.has_abandoned
+                || inbox.config.is_some()
+                || inbox.is_closed != self.is_closed;
             inbox.is_awake = has_news;
             drop(inbox);
             if has_news {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::methods::*;
 use quorate_core::remote;
 use quorate_files::internal::clock::micros;
 use quorate_tls::internal::exposure::names_loopback;
@@ -27,7 +28,7 @@ impl ClientConfig {
     ///
     /// `addresses` are the ports at which nodes serve clients, each as `host:port`. Any node takes any call, so one address
     /// of a load balancer is enough. The client tries them in this order, and stays at the first that works. Shuffle them to
-    /// spread many clients. A host name is resolved again for each connection.
+    /// spread many clients. A host name is resolved again for each connection, and its clients spread over its addresses.
     pub fn new(cluster: impl Into<String>, addresses: impl IntoIterator<Item = impl ToString>) -> Self {
         Self { core: remote::Config::new(cluster, addresses), security: Security::Plain, is_insecure: false }
     }
@@ -84,9 +85,9 @@ impl ClientConfig {
         Ok(Self { security: Security::Client(dialler), ..self })
     }
 
-    /// Returns the security for connections by TCP. Fails if an address is no `host:port`.
-    #[doc(hidden)]
-    pub fn over_tcp(&self) -> std::io::Result<Security> {
+    /// Fails with the reason why these settings cannot be used over the user's `transport`, or else over TCP.
+    pub(super) fn check(&self, transport: Option<Exposure>) -> Result<(), String> {
+        self.core.validate().map_err(|it| it.0)?;
         let has_port = |address: &&String| {
             quorate_core::internal::address::split(address).is_some_and(|(host, port)| {
                 !host.is_empty()
@@ -94,37 +95,23 @@ impl ClientConfig {
                     && port.parse::<u16>().is_ok_and(|it| it > 0)
             })
         };
-        match self.core.addresses.iter().find(|it| !has_port(it)) {
-            Some(address) => {
-                Err(super::invalid(format!("no client was started: {address:?} is not one `host:port`")))
+        let is_plain_tcp = match transport {
+            None => match self.core.addresses.iter().find(|it| !has_port(it)) {
+                Some(address) => return Err(format!("{address:?} is not one `host:port`")),
+                None => self.security.is_plain(),
+            },
+            Some(port) if self.security.is_plain() => matches!(port, Exposure::Tcp { has_tls: false, .. }),
+            Some(_) => {
+                return Err("a transport of your own brings its own security, so leave out `trusting`".into());
             }
-            None if self.security.is_plain() => self.check_plain_token().map(|()| Security::Plain),
-            None => Ok(self.security.clone()),
-        }
-    }
-
-    /// Fails if plain TCP would take the token to another machine.
-    fn check_plain_token(&self) -> std::io::Result<()> {
-        let is_allowed = self.is_insecure || self.core.token.is_empty();
-        match self.core.addresses.iter().find(|it| !is_allowed && !names_loopback(it)) {
-            Some(address) => Err(super::invalid(format!(
-                "no client was started: its token would reach {address:?} in plain text; give ClientConfig::trusting \
-                 for TLS, or ClientConfig::insecure if you trust the network"
-            ))),
+        };
+        let shows_token = is_plain_tcp && !self.is_insecure && !self.core.token.is_empty();
+        match self.core.addresses.iter().find(|it| shows_token && !names_loopback(it)) {
+            Some(address) => Err(format!(
+                "its token would reach {address:?} in plain text; give ClientConfig::trusting for TLS, or \
+                 ClientConfig::insecure if you trust the network"
+            )),
             None => Ok(()),
         }
-    }
-
-    /// Fails if the settings ask for TLS, which a transport of the user's would ignore, or if `transport` is plain TCP and
-    /// the token forbids that.
-    #[doc(hidden)]
-    pub fn over_transport(&self, transport: Exposure) -> std::io::Result<()> {
-        if self.security.is_plain() {
-            let is_plain_tcp = matches!(transport, Exposure::Tcp { has_tls: false, .. });
-            return if is_plain_tcp { self.check_plain_token() } else { Ok(()) };
-        }
-        Err(super::invalid(
-            "no client was started: a transport of your own brings its own security, so leave out `trusting`",
-        ))
     }
 }

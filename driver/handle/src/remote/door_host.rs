@@ -93,6 +93,11 @@ impl<S: TypedMachine> Guest for DoorHost<S> {
             let refuse = |tag, why| self.door.answer(tag, Err(CallError::Refused(why)));
             self.node.mailbox.offer_all(self.number, self.calls.drain(..), refuse);
         }
+        self.node.doors.report(
+            self.number,
+            self.door.counts(),
+            standing.filter(|_| self.door.awaits_change()),
+        );
         standing.is_some()
     }
 

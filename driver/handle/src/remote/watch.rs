@@ -13,8 +13,8 @@ type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, CallError> + Send + Sync>;
 
 /// Follows the reply to a query, through any change of the node. It keeps its [client](crate::Client) running.
 ///
-/// A watch may skip values, but never goes back, and always reaches the last value. A change shows within about 20 ms. A
-/// reply that depends only on the time is read again at least every quarter of the call timeout. Replies are compared by
+/// A watch may skip values, but never goes back, and always reaches the last value. A change shows at once, or within
+/// about 20 ms while the cluster is busy. A reply that depends only on the time is read again at least every quarter of the call timeout. Replies are compared by
 /// their encoding, so keep a `HashMap` out of them.
 #[must_use = "a watch does nothing until `changed` is called"]
 pub struct QueryWatch<T> {

@@ -1,8 +1,8 @@
 //! The blocking form of a remote client.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
 
@@ -73,6 +73,19 @@ impl<I: Interface> Client<I> {
     /// Returns a watch of the reply to `query`.
     pub fn watch(&self, query: I::Query) -> QueryWatch<I::Reply> {
         QueryWatch(self.as_async().watch(query))
+    }
+
+    /// Replaces the addresses of `client`. See [the details and errors](quorate_handle::Client::set_addresses).
+    pub fn set_addresses(
+        client: &Self,
+        addresses: impl IntoIterator<Item = impl ToString>,
+    ) -> io::Result<()> {
+        AsyncClient::set_addresses(client.as_async(), addresses)
+    }
+
+    /// Replaces the token of `client`. See [the details and errors](quorate_handle::Client::set_token).
+    pub fn set_token(client: &Self, token: impl Into<String>) -> io::Result<()> {
+        AsyncClient::set_token(client.as_async(), token)
     }
 
     /// Closes the client with all its clones, and frees its session. This takes at most a second.

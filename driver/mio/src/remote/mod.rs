@@ -46,8 +46,8 @@ pub fn serve<S: TypedMachine>(
 /// A setting is invalid, or the operating system refuses a thread or a descriptor.
 pub fn connect<I: Interface>(config: ClientConfig) -> io::Result<Client<I>> {
     let poller = Poller::new()?;
-    let sockets = poller.sockets(config.over_tcp()?, ClientHost::LACKS_TLS)?;
-    let host = ClientHost::new::<I>(config, poller.waker())?;
+    let host = ClientHost::new::<I>(config, None, poller.waker())?;
+    let sockets = poller.sockets(host.security(), ClientHost::LACKS_TLS)?;
     let client = AsyncClient::of(&host);
     run(host, poller, sockets, tracing::Span::current())?;
     Ok(client.into())

@@ -253,6 +253,15 @@ fn unusable_certificates_are_explained_at_the_start() {
     assert!(error.contains("absent.pem cannot be read"), "{error}");
 }
 
+#[test]
+fn certificate_expires_with_the_first_of_its_chain() {
+    let ours = Authority::new();
+    let [ca, own, key] = ours.issue(|it| it.not_after = date_time_ymd(2080, 1, 1));
+    let [_, link, _] = ours.issue(|it| it.not_after = date_time_ymd(2070, 1, 1));
+    let metrics = load([ca, own + &link, key]).unwrap().metrics();
+    assert!(metrics.contains(" 3155760000\n"), "{metrics}");
+}
+
 async fn can_connect(dialler: &Tls, listener: &Tls) -> bool {
     let [from, to] = [dialler, listener].map(|tls| tcp(&port()).with_tls(tls.clone()));
     let address = to.local_addr().unwrap().to_string();

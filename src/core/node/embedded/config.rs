@@ -106,6 +106,8 @@ impl Config {
             max_window: usize::try_from(self.node.session_window).unwrap_or(usize::MAX),
             member: Some(self.node.raft.id),
             starts_slowly: true,
+            // A member's session ends only by its TTL.
+            long_rest: (self.node.session_ttl_ms / 2).saturating_mul(1_000),
             // A batch ends below twice this size, so that the node never takes it for a long request.
             batch_bytes: BATCH_BYTES.min(self.node.raft.max_entry_bytes / 4),
             ..default

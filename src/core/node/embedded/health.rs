@@ -40,6 +40,8 @@ pub struct Standing {
     pub(crate) has_leader: bool,
     pub(crate) version: Version,
     pub(crate) applied: LogIndex,
+    /// The reason why calls would wait for long, although the node knows a leader.
+    pub(crate) hindrance: Option<&'static str>,
 }
 
 /// The condition of one node. Its `Display` is the text for a readiness probe: `ready` or `not ready: WHY`, and a line
@@ -106,6 +108,19 @@ impl<S: StateMachine, T> Embedded<S, T> {
             has_leader: self.node.leader().is_some() && !self.node.scene().is_doubted(),
             version: self.node.version(),
             applied: self.applied(),
+            hindrance: self.hindrance(),
+        }
+    }
+
+    fn hindrance(&self) -> Option<&'static str> {
+        let replica = self.node.replica()?;
+        let is_behind = |at: Micros| self.now.mono - at > 2 * INTERVAL && replica.raft().receives_snapshot();
+        if replica.stall().or(replica.query_stall()).is_some() {
+            Some("the node's state is held up by a slow command, query or inspection")
+        } else if replica.raft().disk_stall().is_some() {
+            Some("the node's disk hangs")
+        } else {
+            self.local.confirmed_at().is_none_or(is_behind).then_some("the node has not caught up yet")
         }
     }
 

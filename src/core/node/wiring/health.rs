@@ -112,12 +112,14 @@ impl<S: StateMachine> Node<S> {
         Some(format!("{what} {}", self.belonging.obstacle(&self.situation)))
     }
 
-    /// Returns a warning if clients can open no session.
+    /// Returns a warning if clients may be refused a session.
     pub(in crate::node) fn session_shortage(&self) -> Option<String> {
-        let (open, _) = self.replica()?.load();
-        (open >= self.situation.config.max_sessions).then(|| {
-            format!("has {open} open sessions, so no client can open another; close the unused ones, or raise the limit")
-        })
+        let most = self.situation.config.max_sessions;
+        let (open, _) = self.replica().filter(|it| it.lacks_sessions(most, self.situation.now.wall))?.load();
+        Some(format!(
+            "has {open} open sessions of {most}, so new clients may be unable to write; let clients close their \
+             sessions before they exit, or raise the limit"
+        ))
     }
 
     /// Returns a sentence for each lasting problem that needs an operator: a snapshot that cannot be saved or

@@ -112,8 +112,7 @@ impl<S: StateMachine> Node<S> {
             replica.supervise(supervisor);
         }
         replica.set_differing(self.divergence.is_wrong());
-        replica.session_base =
-            self.situation.identity.and_then(|it| it.cluster).map_or(0, crate::storage::session_base);
+        replica.session_base = crate::replica::session_base(self.situation.name_process());
         replica.raft_mut().campaign_if_alone();
         if let Some(runner) = self.startup.take_runner() {
             replica.run_scripts(runner);

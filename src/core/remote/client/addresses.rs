@@ -3,6 +3,10 @@
 //! An attempt waits for a new connection for at most a second, and then goes to the next address. The dial goes on
 //! meanwhile, because a slow name server needs patience, while another dial may begin, because a silent address needs
 //! another try. No attempt waits for an address that has been silent.
+//!
+//! One address may stand for many nodes, as that of a balancer does. So a client that leaves a node also *retires* its
+//! connection: later attempts dial the address again. The old connection stays until no call waits for it, so a slow call
+//! cuts no other call short.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,6 +16,7 @@ use super::links::Link;
 use super::{Client, Stage};
 use crate::clerk::{AttemptId, CallError, Event};
 use crate::node::LinkId;
+use crate::raft::NodeId;
 use crate::remote::wire::Question;
 use crate::remote::{Action, SECOND, TICK};
 use crate::replica::Refused;
@@ -44,7 +49,7 @@ pub(super) enum Failure {
 }
 
 impl Address {
-    pub(super) const fn new(text: String) -> Self {
+    const fn new(text: String) -> Self {
         Self { text, open: None, waiting: None, dial_at: 0, failure: None }
     }
 
@@ -54,12 +59,53 @@ impl Address {
 }
 
 impl<T> Client<T> {
-    /// Sends an attempt to the address at the position `at`.
-    pub(super) fn send(&mut self, at: usize, question: Question) {
-        let address = &mut self.addresses[at];
-        if let Some(link) = address.open {
-            return self.write(link, question);
+    /// Replaces the addresses. Those that stay keep their connections.
+    pub(super) fn set_addresses(&mut self, texts: Vec<String>) {
+        let mut order = Vec::new();
+        for text in texts {
+            let known = self.addresses.iter().find(|(_, it)| it.text == text).map(|(at, _)| *at);
+            let at = known.unwrap_or(NodeId(self.addresses.last_key_value().map_or(0, |(at, _)| at.0 + 1)));
+            self.addresses.entry(at).or_insert(Address::new(text));
+            if !order.contains(&at) {
+                order.push(at);
+            }
         }
+        for at in Vec::from_iter(self.addresses.keys().copied().filter(|it| !order.contains(it))) {
+            self.start_over(at);
+            self.addresses.remove(&at);
+        }
+        self.clerk.set_nodes(order);
+    }
+
+    /// Retires the connections to the address `at`, and forgets what they have shown.
+    pub(super) fn start_over(&mut self, at: NodeId) {
+        self.links.values_mut().filter(|it| it.address == Some(at)).for_each(|it| it.address = None);
+        let Some(address) = self.addresses.get_mut(&at) else { return };
+        (address.open, address.dial_at, address.failure) = (None, 0, None);
+        let waiting = address.waiting.take().unwrap_or_default();
+        self.events.extend(waiting.iter().map(|it| Event::Unsent { attempt: it.id }));
+        self.is_stirred = true;
+    }
+
+    pub(super) fn close_retired_links(&mut self) {
+        self.links.retain(|&id, link| {
+            let stays =
+                link.address.is_some() || link.sent.iter().any(|it| self.clerk.call_of(it.0).is_some());
+            self.actions.extend((!stays).then_some(Action::Close(id)));
+            stays
+        });
+    }
+
+    /// Sends an attempt to the address `at`.
+    pub(super) fn send(&mut self, at: NodeId, question: Question) {
+        if let Some(id) = self.addresses.get(&at).and_then(|it| it.open) {
+            let oldest = self.links.get(&id).and_then(|it| it.sent.first());
+            if oldest.is_none_or(|(_, (_, sent_at))| self.now - sent_at <= self.patience) {
+                return self.write(id, question);
+            }
+            self.start_over(at);
+        }
+        let Some(address) = self.addresses.get_mut(&at) else { return };
         if address.dial_at <= self.now && self.stage != Stage::Ended {
             address.dial_at = self.now.saturating_add(u64::from(PATIENCE) * TICK);
             if !matches!(address.failure, Some(Failure::Silent(_))) {
@@ -76,22 +122,22 @@ impl<T> Client<T> {
     }
 
     /// Tells the clerk that an attempt was not sent. Its call fails at once if every address refuses the client.
-    fn give_back(&mut self, at: usize, attempt: AttemptId) {
-        let is_hopeless = self.addresses.iter().all(|it| it.refusal().is_some());
-        self.events.push(match self.addresses[at].refusal().filter(|_| is_hopeless) {
+    fn give_back(&mut self, at: NodeId, attempt: AttemptId) {
+        let is_hopeless = self.addresses.values().all(|it| it.refusal().is_some());
+        self.events.push(match self.addresses[&at].refusal().filter(|_| is_hopeless) {
             Some(error) => Event::Rejected { attempt, error: error.clone() },
             None => Event::Unsent { attempt },
         });
     }
 
     /// Makes `link` the connection of its address, and sends the attempts that have waited for it.
-    pub(super) fn open(&mut self, link: LinkId, at: usize) {
+    pub(super) fn open(&mut self, link: LinkId, at: NodeId) {
         self.links.retain(|&id, it| {
-            let is_rival = it.address == at && id != link;
+            let is_rival = it.address == Some(at) && id != link;
             self.actions.extend(is_rival.then_some(Action::Close(id)));
             !is_rival
         });
-        let address = &mut self.addresses[at];
+        let Some(address) = self.addresses.get_mut(&at) else { return };
         (address.open, address.failure) = (Some(link), None);
         for question in address.waiting.take().unwrap_or_default() {
             self.write(link, question);
@@ -103,15 +149,16 @@ impl<T> Client<T> {
         let Some(link) = self.links.remove(&id) else { return };
         self.actions.push(Action::Close(id));
         self.events.extend(link.sent.iter().map(|(attempt, _)| Event::Lost { attempt }));
-        let address = &mut self.addresses[link.address];
+        let Some(address) = link.address.and_then(|at| self.addresses.get_mut(&at)) else { return };
         let pause = if matches!(failure, Failure::Lasting(_)) { LONG_PAUSE } else { PAUSE };
         (address.open, address.dial_at) = (None, self.now.saturating_add(pause));
         self.fail_address(link.address, failure);
     }
 
-    fn fail_address(&mut self, at: usize, failure: Failure) {
-        self.addresses[at].failure = Some(failure);
-        for question in self.addresses[at].waiting.take().unwrap_or_default() {
+    fn fail_address(&mut self, at: Option<NodeId>, failure: Failure) {
+        let Some((at, address)) = at.and_then(|at| Some((at, self.addresses.get_mut(&at)?))) else { return };
+        address.failure = Some(failure);
+        for question in address.waiting.take().unwrap_or_default() {
             self.give_back(at, question.id);
         }
     }
@@ -140,11 +187,11 @@ impl<T> Client<T> {
             return CallError::Refused(Refused::Stopping);
         } else if !is_timeout {
             return error;
-        } else if self.addresses.iter().any(|it| it.open.is_some()) {
+        } else if self.links.values().any(Link::is_open) {
             return CallError::TimedOut;
         }
         // One address of another cluster proves nothing while the client's own nodes are only down.
-        let refusals = || self.addresses.iter().map(Address::refusal);
+        let refusals = || self.addresses.values().map(Address::refusal);
         let is_telling =
             |it: &&CallError| !matches!(it, CallError::OtherCluster(_)) || refusals().all(|it| it.is_some());
         if let Some(refusal) = refusals().flatten().find(is_telling) {
@@ -155,6 +202,6 @@ impl<T> Client<T> {
             Some(Failure::Lasting(CallError::OtherCluster(why))) => why.clone(),
             Some(Failure::Lasting(_)) | None => format!("{}: no answer yet", address.text),
         };
-        CallError::Unreachable(Vec::from_iter(self.addresses.iter().map(line)).join("; "))
+        CallError::Unreachable(Vec::from_iter(self.addresses.values().map(line)).join("; "))
     }
 }

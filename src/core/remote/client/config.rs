@@ -5,13 +5,16 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::clerk;
-use crate::raft::{ConfigError, NodeId};
+use crate::raft::ConfigError;
 use crate::remote::wire::MAX_TOKEN;
 use crate::time::Micros;
 use crate::typed::{self, calls::Interface};
 
 /// The most writes in flight, which is also what a door takes from one connection.
 const WINDOW: usize = 1 << 10;
+
+/// The time without a write after which a client confirms its session. The client does not know the cluster's TTL.
+const LONG_REST: Micros = 5_000_000;
 
 /// The settings of a [`Client`](super::Client). Their `Debug` leaves out the token.
 #[derive(Clone)]
@@ -59,7 +62,7 @@ impl Config {
         Self { level_of: |command| typed::decode_checked(command).map_or(0, |it| I::level_of(&it)), ..self }
     }
 
-    pub(super) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let flaw = if self.addresses.is_empty() {
             "a client needs the address of at least one node's port for clients"
         } else if self.cluster.len() > 255 {
@@ -74,7 +77,7 @@ impl Config {
         Err(ConfigError(flaw))
     }
 
-    /// The clerk's "nodes" are the positions of the addresses.
+    /// The clerk's "nodes" are the numbers of the addresses, which the client gives it.
     ///
     /// An attempt gets half of the time, so a call has a second chance at a node that is alive but stuck. A node that is
     /// dead or cut off is noticed much sooner, without cutting a slow call short.
@@ -84,7 +87,8 @@ impl Config {
             attempt_timeout: self.call_timeout / 2,
             max_window: WINDOW,
             starts_slowly: true,
-            ..clerk::Config::new((0..self.addresses.len() as u64).map(NodeId), nonce)
+            long_rest: LONG_REST,
+            ..clerk::Config::new([], nonce)
         }
     }
 }

@@ -10,11 +10,13 @@ use super::Client;
 use super::addresses::Failure;
 use crate::clerk::{CallError, Event};
 use crate::node::LinkId;
+use crate::raft::NodeId;
 use crate::remote::pipe::Pipe;
 use crate::remote::wire::{self, Answer, Ask, MAX_HEAD, MAX_REPLY, Notice, Question, Reason};
 use crate::remote::{Action, Endpoint};
 use crate::replica::{Outcome, Refused};
 use crate::tags::Tagged;
+use crate::time::Micros;
 
 /// The bytes that one connection may bring into a step.
 const INPUT_PER_STEP: usize = 1 << 20;
@@ -23,13 +25,13 @@ const NO_DOOR: &str =
     "it does not speak the protocol for clients; is this the port that the node serves to them?";
 
 pub(super) struct Link {
-    /// The position of its address.
-    pub(super) address: usize,
+    /// The number of its address, or `None` if the link is retired.
+    pub(super) address: Option<NodeId>,
     pub(super) pipe: Pipe,
     /// The longest command that the door takes, once it has welcomed the client.
     max_command: Option<usize>,
-    /// The attempts without an answer, and the number of those that are no watches.
-    pub(super) sent: Tagged<Kind>,
+    /// The attempts without an answer with their times, and the number of those that are no watches.
+    pub(super) sent: Tagged<(Kind, Micros)>,
     pub(super) calls: usize,
     /// The ticks since the dial, or since an open connection was last heard from.
     pub(super) silent: u32,
@@ -45,9 +47,9 @@ pub(super) enum Kind {
 }
 
 impl Link {
-    pub(super) fn new(address: usize) -> Self {
+    pub(super) fn new(address: NodeId) -> Self {
         let (pipe, sent) = (Pipe::new(), Tagged::default());
-        Self { address, pipe, max_command: None, sent, calls: 0, silent: 0, received: 0 }
+        Self { address: Some(address), pipe, max_command: None, sent, calls: 0, silent: 0, received: 0 }
     }
 
     pub(super) const fn is_open(&self) -> bool {
@@ -74,7 +76,7 @@ impl<T> Client<T> {
             let outcome = Outcome::Refused(Refused::TooLarge);
             return self.events.push(Event::Answer { attempt: question.id, outcome });
         }
-        link.sent.insert(question.id, kind);
+        link.sent.insert(question.id, (kind, self.now));
         link.pipe.send(question);
         if kind != Kind::Watch {
             link.calls += 1;
@@ -85,7 +87,7 @@ impl<T> Client<T> {
 
     /// Ends the watches, which would hold up the end of the client.
     pub(super) fn give_up_watches(&mut self) {
-        let watches = self.links.values().flat_map(|it| it.sent.iter()).filter(|it| *it.1 == Kind::Watch);
+        let watches = self.links.values().flat_map(|it| it.sent.iter()).filter(|it| it.1.0 == Kind::Watch);
         // Unlike a lost attempt, this refusal does not make the clerk change to an address without a connection.
         let refuse = |(attempt, _)| Event::Answer { attempt, outcome: Outcome::Refused(Refused::Busy) };
         self.events.extend(watches.map(refuse));
@@ -112,11 +114,13 @@ impl<T> Client<T> {
                     self.take_welcome(id, cluster, max_command)?;
                 }
                 (Some(Notice::Farewell(reason, why)), is_open) => {
-                    return Err(failure_of(&self.addresses[link.address].text, reason, why, is_open));
+                    let address = link.address.map_or("", |at| &self.addresses[&at].text);
+                    return Err(failure_of(address, reason, why, is_open));
                 }
                 (Some(Notice::Pulse), true) => {}
                 (Some(Notice::Answer(attempt, answer)), true) => {
-                    let Some(kind) = link.sent.get(attempt).copied().filter(|it| it.may_end_with(&answer))
+                    let Some(kind) =
+                        link.sent.get(attempt).map(|it| it.0).filter(|it| it.may_end_with(&answer))
                     else {
                         return Err(Failure::Passing("it has answered a request that was not made".into()));
                     };
@@ -125,19 +129,8 @@ impl<T> Client<T> {
                         link.calls -= 1;
                         self.answered += 1;
                     }
-                    self.events.push(match answer {
-                        Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
-                        Answer::Rejected(error) => Event::Rejected { attempt, error },
-                        Answer::Unreadable(cluster, why) => {
-                            let command = self.clerk.call_of(attempt).filter(|it| it.is_command());
-                            // The caller sees the same error during an upgrade, whichever build its node runs.
-                            let error = match command.map_or(0, |it| (self.level_of)(it.payload())) {
-                                needed if needed > cluster => CallError::NotUpgraded { needed, cluster },
-                                _ => CallError::UnreadableCommand(why),
-                            };
-                            Event::Rejected { attempt, error }
-                        }
-                    });
+                    let address = link.address;
+                    self.take_answer(address, attempt, answer);
                 }
                 (_, true) => return Err(Failure::Passing("its answer is malformed".into())),
                 (_, false) => return Err(Failure::Passing(NO_DOOR.into())),
@@ -146,14 +139,40 @@ impl<T> Client<T> {
         Ok(())
     }
 
+    /// Passes an answer to the clerk. `address` is that of its link, unless the link is retired.
+    fn take_answer(&mut self, address: Option<NodeId>, attempt: u64, answer: Answer) {
+        // The node's own timeout has passed before that of this client.
+        if let (Some(at), Answer::Outcome(Outcome::Refused(Refused::TimedOut) | Outcome::Undetermined)) =
+            (address, &answer)
+        {
+            self.start_over(at);
+        }
+        self.events.push(match answer {
+            Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
+            // The denial may be meant for a token that has been replaced.
+            Answer::Rejected(CallError::Denied(_)) if address.is_none() => Event::Unsent { attempt },
+            Answer::Rejected(error) => Event::Rejected { attempt, error },
+            Answer::Unreadable(cluster, why) => {
+                let command = self.clerk.call_of(attempt).filter(|it| it.is_command());
+                // The caller sees the same error during an upgrade, whichever build its node runs.
+                let error = match command.map_or(0, |it| (self.level_of)(it.payload())) {
+                    needed if needed > cluster => CallError::NotUpgraded { needed, cluster },
+                    _ => CallError::UnreadableCommand(why),
+                };
+                Event::Rejected { attempt, error }
+            }
+        });
+    }
+
     fn take_welcome(&mut self, id: LinkId, cluster: u128, max_command: u32) -> Result<(), Failure> {
-        let Some(link) = self.links.get_mut(&id) else { return Ok(()) };
-        let at = link.address;
+        let Some((at, link)) = self.links.get_mut(&id).and_then(|it| Some((it.address?, it))) else {
+            return Ok(());
+        };
         if *self.cluster.get_or_insert(cluster) != cluster && !planted!("client-takes-any-cluster") {
             return Err(Failure::Lasting(CallError::OtherCluster(format!(
                 "{}: the node is not in the cluster that this client has used, although the names are equal; check \
                  the address, and create a new client only if your cluster was restored or founded again",
-                self.addresses[at].text
+                self.addresses[&at].text
             ))));
         }
         (link.max_command, link.silent) = (Some(max_command as usize), 0);

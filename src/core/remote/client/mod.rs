@@ -27,7 +27,7 @@ use crate::clerk::batches::{Load, READS, WRITES};
 use crate::clerk::{self, Call, CallError, Clerk, Event};
 use crate::node::LinkId;
 use crate::node::embedded::gathering::Gathering;
-use crate::raft::ConfigError;
+use crate::raft::{ConfigError, NodeId};
 use crate::replica::Request;
 use crate::time::{Micros, earliest};
 
@@ -55,11 +55,14 @@ pub struct Client<T = u64> {
     clerk_wake: Option<Micros>,
 
     level_of: fn(&[u8]) -> u64,
-    addresses: Vec<Address>,
+    /// The addresses, by the numbers under which the clerk knows them.
+    addresses: BTreeMap<NodeId, Address>,
     links: BTreeMap<LinkId, Link>,
     last_link: LinkId,
     /// The ticks for which a door may be silent while it owes an answer.
     silence: u32,
+    /// The time for which a door may owe an answer before the client looks for another node.
+    patience: Micros,
     tick_at: Option<Micros>,
     /// Whether input for the links waits for a step.
     is_stirred: bool,
@@ -95,7 +98,7 @@ impl<T> Client<T> {
     /// A setting is outside the bounds that [`Config`] gives.
     pub fn new(config: Config, random: u128) -> Result<Self, ConfigError> {
         config.validate()?;
-        Ok(Self {
+        let mut client = Self {
             now: 0,
             stage: Stage::Serving,
             cluster: None,
@@ -106,6 +109,7 @@ impl<T> Client<T> {
             links: BTreeMap::new(),
             last_link: 0,
             silence: u32::try_from(config.call_timeout / 5 / TICK).unwrap_or(u32::MAX).max(2 * SECOND),
+            patience: (config.call_timeout / 2).max(1_000_000),
             tick_at: None,
             is_stirred: false,
             gathering: Gathering::default(),
@@ -113,9 +117,26 @@ impl<T> Client<T> {
             answered: 0,
             actions: Vec::new(),
             level_of: config.level_of,
-            addresses: config.addresses.into_iter().map(Address::new).collect(),
+            addresses: BTreeMap::new(),
             greeting: Greeting { version: wire::VERSION, cluster: config.cluster, token: config.token },
-        })
+        };
+        client.set_addresses(config.addresses);
+        Ok(client)
+    }
+
+    /// Takes the addresses and the token of `config`, and ignores its other settings. Calls in progress go on.
+    ///
+    /// # Errors
+    ///
+    /// A setting is outside the bounds that [`Config`] gives. Nothing is changed.
+    pub fn reconfigure(&mut self, config: Config) -> Result<(), ConfigError> {
+        config.validate()?;
+        if self.greeting.token != config.token {
+            self.greeting.token = config.token;
+            Vec::from_iter(self.addresses.keys().copied()).into_iter().for_each(|at| self.start_over(at));
+        }
+        self.set_addresses(config.addresses);
+        Ok(())
     }
 
     /// Starts a write or a read, which ends with exactly one [`Action::Done`] that returns `tag`. A [`Call::Other`] is
@@ -164,6 +185,7 @@ impl<T> Client<T> {
             self.events.push(Event::Wake);
         }
         self.step_clerk();
+        self.close_retired_links();
         self.flush();
         if self.tick_at.is_none() && self.links.values().any(Link::is_awaited) {
             self.tick_at = Some(self.now.saturating_add(TICK));
@@ -204,7 +226,7 @@ impl<T> Client<T> {
             for action in actions.drain(..) {
                 match action {
                     clerk::Action::Send { to, attempt, timeout, request } => {
-                        self.send(to.0 as usize, Question { id: attempt, ask: ask_of(request, timeout) });
+                        self.send(to, Question { id: attempt, ask: ask_of(request, timeout) });
                     }
                     clerk::Action::Done { tag, result } => {
                         let result = result.map_err(|error| self.explain(error));

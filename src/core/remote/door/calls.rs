@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Door;
 use super::connection::{Connection, Stage};
-use super::watches::Watch;
+use super::topics::Watch;
 use crate::clerk::{Call, CallError};
 use crate::codec::frame::FrameError;
 use crate::node::LinkId;
@@ -29,12 +29,11 @@ pub(super) struct InProgress {
     purpose: Purpose,
 }
 
-pub(super) enum Purpose {
+enum Purpose {
     Read,
     Write,
     /// A barrier, after which the node knows whether the cluster has the version and the level for this write.
     Level(u64, Box<Request>),
-    Watch(Box<Watch>),
 }
 
 /// A client's user, and the owner of that user's sessions.
@@ -46,21 +45,17 @@ fn detach(bytes: Bytes) -> Bytes {
 }
 
 impl Door {
-    /// Begins the calls of `connection`, as far as the limits allow.
-    pub(super) fn take_requests(&mut self, connection: &mut Connection) {
+    /// Takes at `most` this many requests of `connection`, as far as the limits allow, and returns their number.
+    pub(super) fn take_requests(&mut self, connection: &mut Connection, most: usize) -> usize {
         // All these requests were sent before this step, so one look at the token serves them all.
-        let mut identity = None;
-        while let Stage::Open { token } = &connection.stage
+        let (mut identity, mut taken) = (None, 0);
+        while taken < most
             && connection.has_requests()
+            && self.has_room(connection)
+            && let Stage::Open { token } = &connection.stage
         {
             let identity = identity.get_or_insert_with(|| self.identify(token));
-            if !self.has_room(connection) {
-                return;
-            }
-            if let Some(watch) = connection.due.pop_front() {
-                self.read_for(connection, watch, identity.as_ref().map(|it| it.0.as_str()));
-                continue;
-            }
+            taken += 1;
             let malformed = FrameError::Malformed("a request ends early or has an unknown kind");
             let frame = connection.pipe.decoder.next_frame();
             match frame.and_then(|it| it.and_then(Question::decode).ok_or(malformed)) {
@@ -68,6 +63,7 @@ impl Door {
                 Err(error) => self.hang_up_on_error(connection, error),
             }
         }
+        taken
     }
 
     fn identify(&self, token: &str) -> Identity {
@@ -90,8 +86,9 @@ impl Door {
         connection.sending.complete();
         self.end_upload(connection);
         if let Ask::Watch { seen, wait, query } = ask {
-            let user = identity.as_ref().map(|it| it.0.as_str());
-            return self.begin_watch(connection, Watch::new(id, detach(query), seen, self.now, wait), user);
+            let user = identity.as_ref().map(|it| it.0.as_str()).map_err(Clone::clone);
+            let watch = Watch { link: connection.link, id, seen, wait };
+            return self.begin_watch(connection, watch, detach(query), user);
         }
         match identity.as_ref().map_err(Clone::clone).and_then(|(user, owner)| self.check(ask, user, *owner))
         {
@@ -138,7 +135,7 @@ impl Door {
         }
     }
 
-    pub(super) fn call(&mut self, connection: &mut Connection, id: u64, call: Call, purpose: Purpose) {
+    fn call(&mut self, connection: &mut Connection, id: u64, call: Call, purpose: Purpose) {
         let reserved = connection.share.begin_call();
         self.totals.reserved += reserved;
         self.last_tag += 1;
@@ -147,25 +144,23 @@ impl Door {
     }
 
     pub(super) fn take_results(&mut self) {
-        let (mut results, mut connections) = (mem::take(&mut self.results), mem::take(&mut self.connections));
-        for (tag, result) in results.drain(..) {
-            let Some(call) = self.calls.remove(tag) else { continue };
-            self.totals.reserved -= call.reserved;
-            match connections.get_mut(&call.link).filter(|it| matches!(it.stage, Stage::Open { .. })) {
-                Some(connection) => {
-                    if !mem::replace(&mut connection.is_stirred, true) {
-                        self.stirred.push(call.link);
-                    }
-                    self.end_call(connection, call, result);
-                }
-                None => {
-                    if let Purpose::Watch(watch) = call.purpose {
-                        self.totals.watches -= watch.bytes();
-                    }
-                }
+        let mut results = mem::take(&mut self.results);
+        for (tag, mut result) in results.drain(..) {
+            if matches!(&result, Ok(Outcome::Reply(reply)) if reply.len() > MAX_REPLY) {
+                result = Ok(Outcome::Reply(Bytes::from_static(TOO_LONG)));
             }
+            let Some(call) = self.calls.remove(tag) else {
+                self.topics.end_read(tag, &result, self.now, self.standing.applied);
+                continue;
+            };
+            self.totals.reserved -= call.reserved;
+            self.with_connection(call.link, |door, connection| {
+                if matches!(connection.stage, Stage::Open { .. }) {
+                    door.end_call(connection, call, result);
+                }
+            });
         }
-        (self.results, self.connections) = (results, connections);
+        self.results = results;
     }
 
     fn end_call(
@@ -183,15 +178,8 @@ impl Door {
                 Ok(()) => return self.call(connection, call.id, Call::Other(*write), Purpose::Write),
                 Err(error) => result = Err(error),
             },
-            Purpose::Watch(watch) => {
-                if self.keep_waiting(connection, *watch, &result) {
-                    return;
-                }
-            }
         }
-        if len > MAX_REPLY {
-            result = Ok(Outcome::Reply(Bytes::from_static(TOO_LONG)));
-        } else if self.totals.must_drop(len, connection.pipe.held()) {
+        if self.totals.must_drop(len, connection.pipe.held()) {
             result =
                 Err(if has_effect { CallError::Undetermined } else { CallError::Refused(Refused::Busy) });
         }

@@ -1,6 +1,5 @@
 //! One client's connection, from its greeting to its end.
 
-use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,7 +7,6 @@ use core::mem;
 
 use super::Door;
 use super::limits::Share;
-use super::watches::Watch;
 use crate::clerk::CallError;
 use crate::codec::frame::{Decoder, FrameError};
 use crate::node::LinkId;
@@ -37,8 +35,8 @@ const PROGRESS: usize = 64 << 10;
 /// The ticks after which a connection without calls is closed, because its client may be gone.
 const IDLE: u32 = 300 * SECOND;
 
-/// The ticks between two pulses.
-const PULSE: u32 = SECOND / 2;
+/// The time between two pulses.
+const PULSE: Micros = 500_000;
 
 /// The ticks without a leader after which the clients are sent to other nodes. An election is usually over by then.
 const LEADERLESS: u32 = SECOND;
@@ -62,9 +60,8 @@ pub(super) struct Connection {
     pub(super) stage: Stage,
     pub(super) pipe: Pipe,
     pub(super) share: Share,
-    /// The watches that must read again.
-    pub(super) due: VecDeque<Watch>,
     pub(super) is_stirred: bool,
+    pub(super) is_in_line: bool,
     pub(super) has_declined_input: bool,
     /// The ticks since the stage has begun, or since an open connection last had a call.
     pub(super) age: u32,
@@ -102,8 +99,8 @@ impl Connection {
             stage: Stage::Greeting,
             pipe: Pipe::new(),
             share: Share::new(),
-            due: VecDeque::new(),
             is_stirred: false,
+            is_in_line: false,
             has_declined_input: false,
             age: 0,
             sending: Transfer::default(),
@@ -111,9 +108,9 @@ impl Connection {
         }
     }
 
-    /// Returns whether a whole request or a watch waits for its turn.
+    /// Returns whether a whole request waits for its turn.
     pub(super) fn has_requests(&self) -> bool {
-        !self.due.is_empty() || self.pipe.decoder.has_frame()
+        matches!(self.stage, Stage::Open { .. }) && self.pipe.decoder.has_frame()
     }
 
     pub(super) fn wants_input(&self) -> bool {
@@ -164,17 +161,18 @@ impl Connection {
 
 impl Door {
     pub(super) fn send(&mut self, connection: &mut Connection, notice: Notice) {
+        self.counts.note(&notice);
         self.totals.output += connection.pipe.send(notice);
     }
 
-    /// Welcomes the client of `connection` or turns it away, if its greeting has arrived.
-    pub(super) fn greet(&mut self, connection: &mut Connection) {
+    /// Welcomes the client of `connection` or turns it away, if its greeting has arrived. The door has other `clients`.
+    pub(super) fn greet(&mut self, connection: &mut Connection, clients: usize) {
         let greeting = match connection.pipe.decoder.next_frame() {
             Ok(None) => return,
             Ok(Some(frame)) => Greeting::decode(frame),
             Err(_) => None,
         };
-        match self.admit(greeting) {
+        match self.admit(greeting, clients) {
             Ok((Greeting { version, token, .. }, cluster)) => {
                 self.strangers.remove(&connection.link);
                 (connection.stage, connection.age) = (Stage::Open { token }, 0);
@@ -191,7 +189,11 @@ impl Door {
     }
 
     /// Returns the greeting with the cluster's id, or the farewell. No warning quotes the client, whose text may be a token.
-    fn admit(&mut self, greeting: Option<Greeting>) -> Result<(Greeting, u128), (Reason, String)> {
+    fn admit(
+        &mut self,
+        greeting: Option<Greeting>,
+        clients: usize,
+    ) -> Result<(Greeting, u128), (Reason, String)> {
         let Some(greeting) = greeting else {
             self.warn("refused a connection to the port for clients: it does not speak their protocol");
             return Err((
@@ -212,8 +214,7 @@ impl Door {
             self.warn("refused a client whose token is missing or unknown");
             return Err((Reason::Denied, why));
         }
-        // The connection that is being served is among the strangers, but not in the map.
-        if self.connections.len() + 1 - self.strangers.len() >= self.max_connections {
+        if clients >= self.max_connections {
             self.warn(
                 "refused a client, because too many are connected: raise max_connections and ulimit -n",
             );
@@ -221,7 +222,12 @@ impl Door {
             return Err((Reason::Unavailable, why));
         }
         match self.standing.cluster.filter(|_| self.standing.has_leader) {
-            Some(cluster) => Ok((greeting, cluster)),
+            // Behind a balancer, the client's next connection may reach another node. Those that are connected stay, because
+            // one slow command stalls all nodes alike.
+            Some(cluster) => match self.standing.hindrance {
+                Some(why) => Err((Reason::Unavailable, why.into())),
+                None => Ok((greeting, cluster)),
+            },
             None => Err((Reason::Unavailable, NO_LEADER.into())),
         }
     }
@@ -259,7 +265,10 @@ impl Door {
 
     /// Ends the connections whose time is over, and tells the clients that wait that the door is alive.
     pub(super) fn tick(&mut self) {
-        self.ticks = self.ticks.wrapping_add(1);
+        let is_pulse = self.pulse_at <= self.now;
+        if is_pulse {
+            self.pulse_at = self.now.saturating_add(PULSE);
+        }
         self.leaderless = if self.standing.has_leader { 0 } else { self.leaderless.saturating_add(1) };
         if self.leaderless > LEADERLESS {
             self.hang_up_on_clients(NO_LEADER);
@@ -281,7 +290,7 @@ impl Door {
                         "dropped a client that has stopped reading its replies, or sending its request",
                     );
                 }
-            } else if is_waiting && self.ticks.is_multiple_of(PULSE) && connection.pipe.held() == 0 {
+            } else if is_waiting && is_pulse && connection.pipe.held() == 0 {
                 self.send(connection, Notice::Pulse);
                 connection.pipe.flush();
                 self.actions.push(Action::Write(link));

@@ -12,6 +12,7 @@ use core::mem;
 
 use super::Door;
 use super::connection::{Connection, Stage};
+use crate::node::LinkId;
 use crate::remote::pipe::CHUNK;
 
 /// The most calls in progress for one connection, and for all. The node takes twice as many, so its own callers go on.
@@ -43,7 +44,6 @@ pub(super) struct Totals {
     pub(super) output: usize,
     pub(super) reserved: usize,
     uploads: usize,
-    pub(super) watches: usize,
 }
 
 impl Totals {
@@ -54,7 +54,7 @@ impl Totals {
     }
 }
 
-/// What one connection holds.
+/// What one connection holds. The reads for all watches together have a share too.
 pub(super) struct Share {
     pub(super) calls: usize,
     /// The most calls in progress. Each answer adds one.
@@ -96,7 +96,17 @@ impl Share {
         self.calls -= 1;
         self.reserved -= reserved;
         self.window = OWN_CALLS.min(self.window + 1);
+        self.expect(len);
+    }
+
+    /// Notes that a reply had `len` bytes.
+    pub(super) fn expect(&mut self, len: usize) {
         self.expected = len.max(self.expected - self.expected / 8);
+    }
+
+    /// Returns whether another call fits into this share, beside `held` bytes of unwritten replies.
+    pub(super) const fn has_room(&self, held: usize) -> bool {
+        self.calls < self.window && held + self.reserved < OWN_REPLIES
     }
 }
 
@@ -116,7 +126,7 @@ impl Door {
         }
         let share = &mut connection.share;
         let held = connection.pipe.held() + share.reserved;
-        if share.calls >= share.window || held >= OWN_REPLIES {
+        if !share.has_room(connection.pipe.held()) {
             return false;
         }
         let may_call = share.calls == 0 || self.calls.len() < ALL_CALLS;
@@ -130,7 +140,13 @@ impl Door {
     }
 
     pub(super) fn has_room_to_watch(&self, connection: &Connection) -> bool {
-        connection.share.watches < OWN_WATCHES && self.totals.watches < ALL_WATCHES
+        connection.share.watches < OWN_WATCHES && self.topics.bytes() < ALL_WATCHES
+    }
+
+    /// Returns whether a watch may be told a reply of `len` bytes. Half of a connection's share stays for its calls.
+    pub(super) fn has_room_to_tell(&self, connection: &Connection, len: usize) -> bool {
+        let held = connection.pipe.held();
+        held < OWN_REPLIES / 2 && (self.has_shared_room() || (len <= SHORT && held < LEAST_REPLIES))
     }
 
     /// Returns whether a step would let a waiting connection go on.
@@ -139,15 +155,17 @@ impl Door {
             || (!self.uploads.is_empty() && self.totals.uploads < ALL_UPLOADS)
     }
 
-    pub(super) fn serve_starved(&mut self) {
-        while self.has_shared_room()
-            && let Some(link) = self.starved.pop_front()
-        {
-            if let Some(connection) = self.connections.get_mut(&link) {
-                connection.share.is_starved = false;
-                self.serve(link);
+    /// Returns the connection that has waited longest for other clients, if it can go on.
+    pub(super) fn next_starved(&mut self) -> Option<LinkId> {
+        while self.has_shared_room() {
+            let link = self.starved.pop_front()?;
+            let Some(connection) = self.connections.get_mut(&link) else { continue };
+            connection.share.is_starved = false;
+            if !connection.is_in_line {
+                return Some(link);
             }
         }
+        None
     }
 
     /// Queues `connection` if its next request does not fit into the buffer that every connection has.
@@ -185,7 +203,9 @@ impl Door {
     /// Gives back what a connection holds that takes no further requests.
     pub(super) fn release(&mut self, connection: &mut Connection) {
         self.end_upload(connection);
-        self.totals.watches -= connection.due.drain(..).map(|it| it.bytes()).sum::<usize>();
+        if mem::take(&mut connection.share.watches) > 0 {
+            self.topics.forget(connection.link);
+        }
         if mem::take(&mut connection.share.is_starved) {
             self.starved.retain(|it| *it != connection.link);
         }

@@ -1,16 +1,25 @@
 //! A member's side of the connections of remote clients.
 //!
+//! Every queue is served in turns. A connection with requests joins the *line*, takes a few at its turn, and goes to the end
+//! again. A step takes a bounded number of requests, and answers a bounded number of watches. So new connections, answers
+//! and pulses never wait for long, however many clients are busy and however slow the program's `Access` is.
+//!
 //! | file | job |
 //! | --- | --- |
 //! | `mod.rs` | the machine, its steps and its sockets |
 //! | `connection.rs` | greets a client, and ends a connection that is stalled or idle |
 //! | `calls.rs` | checks requests, passes them to the node, and answers them |
-//! | `watches.rs` | holds reads until their replies change |
+//! | `watches.rs` | checks and answers watches |
+//! | `topics.rs`, `turns.rs` | decides when a watched query is read; a queue that is fair to connections |
 //! | `limits.rs` | decides when the door takes more from a connection |
+//! | `counts.rs` | the metrics |
 
 mod calls;
 mod connection;
+mod counts;
 mod limits;
+mod topics;
+mod turns;
 mod watches;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,8 +31,9 @@ use bytes::Bytes;
 
 use self::calls::InProgress;
 use self::connection::{Connection, Stage};
+pub use self::counts::DoorCounts;
 use self::limits::Totals;
-use self::watches::Watches;
+use self::topics::Topics;
 use super::access::Judge;
 use super::wire::Reason;
 use super::{Access, Action, Endpoint, TICK};
@@ -37,6 +47,10 @@ use crate::typed::TypedMachine;
 
 /// The connections above the limit, which exist to be told of that limit.
 const SPARE_CONNECTIONS: usize = 64;
+
+/// The most requests that a step takes from one queue, and the most that a connection gets at one turn.
+const PER_STEP: usize = 256;
+const PER_TURN: usize = 16;
 
 /// The port at which a member takes the calls of remote [clients](super::Client). See [the module](super).
 ///
@@ -54,8 +68,10 @@ pub struct Door {
     last_link: LinkId,
     /// The connections that have not been welcomed, or that the door has hung up on.
     strangers: BTreeSet<LinkId>,
-    /// The connections that the next step serves. Each knows whether it is in this list, and in the next two.
+    /// The connections with new input or output. Each knows whether it is in this list, and in the next three.
     stirred: Vec<LinkId>,
+    /// The connections whose requests wait for their turn.
+    line: VecDeque<LinkId>,
     /// The connections that wait for other clients' calls and replies to go.
     starved: VecDeque<LinkId>,
     /// The connections that wait for the memory to receive a long request.
@@ -66,11 +82,12 @@ pub struct Door {
     calls: Tagged<InProgress>,
     last_tag: u64,
     results: Vec<(u64, Result<Outcome, CallError>)>,
-    watches: Watches,
+    topics: Topics,
     totals: Totals,
+    counts: DoorCounts,
 
-    ticks: u32,
     tick_at: Micros,
+    pulse_at: Micros,
     /// The number of ticks for which the node has known no leader.
     leaderless: u32,
     warned_at: BTreeMap<&'static str, Micros>,
@@ -105,16 +122,18 @@ impl Door {
             last_link: 0,
             strangers: BTreeSet::new(),
             stirred: Vec::new(),
+            line: VecDeque::new(),
             starved: VecDeque::new(),
             uploads: VecDeque::new(),
             has_input_left: false,
             calls: Tagged::default(),
             last_tag: 0,
             results: Vec::new(),
-            watches: Watches::default(),
+            topics: Topics::new(),
             totals: Totals::default(),
-            ticks: 0,
+            counts: DoorCounts::default(),
             tick_at: 0,
+            pulse_at: 0,
             leaderless: 0,
             warned_at: BTreeMap::new(),
             actions: Vec::new(),
@@ -143,25 +162,40 @@ impl Door {
         if self.tick_at <= self.now {
             self.tick_at = self.now.saturating_add(TICK);
             self.tick();
+            self.topics.tick(self.now);
         }
+        self.tend_stirred();
+        // The connections that have waited for memory come before the others.
+        self.serve(Self::next_starved);
+        self.serve(|door| door.line.pop_front());
         self.tend_watches();
-        // The connections that have waited come before those that bring new requests.
-        self.serve_starved();
-        while !self.stirred.is_empty() || self.grant_uploads() {
-            for link in mem::take(&mut self.stirred) {
-                self.serve(link);
-            }
-        }
+        self.tend_stirred();
         out.append(&mut self.actions);
     }
 
     /// Returns the time in microseconds at which the door needs its next step, or `None` if only input can make it go on.
+    ///
+    /// Watches learn of a change sooner if the door also steps whenever the node's standing has changed.
     pub fn deadline(&self) -> Option<Micros> {
         let has_input = !(self.stirred.is_empty() && self.results.is_empty() && self.actions.is_empty());
-        if has_input || self.has_input_left || self.can_serve_waiting() {
+        let has_turns = !self.line.is_empty() || self.can_serve_waiting() || self.topics.has_news();
+        if has_input || has_turns || self.has_input_left {
             return Some(self.now);
         }
-        earliest([(!self.connections.is_empty()).then_some(self.tick_at), self.watches.wake_at()])
+        let needs_ticks = !(self.connections.is_empty() && self.topics.is_empty());
+        earliest([needs_ticks.then_some(self.tick_at), self.topics.wake_at(self.now)])
+    }
+
+    /// Returns whether a step should follow as soon as the node has applied another entry.
+    pub(crate) fn awaits_change(&self) -> bool {
+        self.topics.awaits_change(self.now)
+    }
+
+    pub(crate) fn counts(&self) -> DoorCounts {
+        let mut counts = self.counts;
+        counts.clients = (self.connections.len() - self.strangers.len()) as u64;
+        counts.watches = self.topics.watchers() as u64;
+        counts
     }
 
     /// Ends the door, because its node has ended. Appends the last actions to `out`, of which [`Action::Ended`] is the last.
@@ -175,7 +209,7 @@ impl Door {
     /// Returns the bytes of the replies and the requests that the door holds.
     pub(crate) fn memory(&self) -> usize {
         let buffers = self.connections.values().map(|it| it.pipe.held() + it.pipe.decoder.unfinished());
-        buffers.sum::<usize>() + self.totals.watches
+        buffers.sum::<usize>() + self.topics.bytes()
     }
 
     fn stir(&mut self, link: LinkId) {
@@ -186,24 +220,63 @@ impl Door {
         }
     }
 
-    /// Takes what a connection has brought as far as the limits allow, and lets its output go.
-    fn serve(&mut self, link: LinkId) {
-        // The connection leaves the map meanwhile, so that the door's other methods can work on both.
-        let Some(mut connection) = self.connections.remove(&link) else { return };
-        connection.is_stirred = false;
-        if matches!(connection.stage, Stage::Greeting) {
-            self.greet(&mut connection);
+    /// Runs `work` on the connection of `link`, and stirs it. Does nothing if that has ended.
+    fn with_connection(&mut self, link: LinkId, work: impl FnOnce(&mut Self, &mut Connection)) {
+        // The map leaves the door meanwhile, so that the door's other methods can work on both.
+        let mut connections = mem::take(&mut self.connections);
+        if let Some(connection) = connections.get_mut(&link) {
+            if !mem::replace(&mut connection.is_stirred, true) {
+                self.stirred.push(link);
+            }
+            work(self, connection);
         }
-        self.take_requests(&mut connection);
-        self.ask_for_upload(&mut connection);
-        connection.pipe.decoder.release();
-        if connection.has_declined_input && connection.wants_input() {
-            (connection.has_declined_input, self.has_input_left) = (false, true);
+        self.connections = connections;
+    }
+
+    /// Gives turns to the connections that `next` names, until the step has taken enough requests.
+    fn serve(&mut self, next: impl Fn(&mut Self) -> Option<LinkId>) {
+        let mut taken = 0;
+        while (taken < PER_STEP || planted!("door-serves-all-at-once"))
+            && let Some(link) = next(self)
+        {
+            self.with_connection(link, |door, connection| {
+                connection.is_in_line = false;
+                taken += door.take_requests(connection, PER_TURN);
+                door.join_line(connection);
+            });
         }
-        if connection.pipe.flush() {
-            self.actions.push(Action::Write(link));
+    }
+
+    fn join_line(&mut self, connection: &mut Connection) {
+        if !connection.is_in_line && connection.has_requests() && self.has_room(connection) {
+            connection.is_in_line = true;
+            self.line.push_back(connection.link);
         }
-        self.connections.insert(link, connection);
+    }
+
+    /// Greets the stirred connections or puts them in line, and lets their output go.
+    fn tend_stirred(&mut self) {
+        while !self.stirred.is_empty() || self.grant_uploads() {
+            let mut connections = mem::take(&mut self.connections);
+            let count = connections.len();
+            for link in mem::take(&mut self.stirred) {
+                let Some(connection) = connections.get_mut(&link) else { continue };
+                connection.is_stirred = false;
+                if matches!(connection.stage, Stage::Greeting) {
+                    self.greet(connection, count - self.strangers.len());
+                }
+                self.join_line(connection);
+                self.ask_for_upload(connection);
+                connection.pipe.decoder.release();
+                if connection.has_declined_input && connection.wants_input() {
+                    (connection.has_declined_input, self.has_input_left) = (false, true);
+                }
+                if connection.pipe.flush() {
+                    self.actions.push(Action::Write(link));
+                }
+            }
+            self.connections = connections;
+        }
     }
 
     fn hang_up_on_clients(&mut self, why: &str) {
@@ -224,6 +297,9 @@ impl Door {
 }
 
 impl Endpoint for Door {
+    /// The clients of a node that has died all come at once.
+    const ACCEPTS_PER_STEP: usize = 256;
+
     /// At the limit, the new connection takes the place of the oldest one that is not a client's. So connections that stay
     /// silent keep nobody out.
     fn accept(&mut self) -> Option<LinkId> {

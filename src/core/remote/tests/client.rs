@@ -271,3 +271,82 @@ fn settings_are_checked_and_never_show_the_token() {
     ];
     assert!(flawed.into_iter().all(|it| Client::<u64>::new(it, 1).is_err()));
 }
+
+#[test]
+fn client_with_one_address_dials_again_when_its_node_only_pulses() {
+    let client = Client::new(Config::new("shop", ["a"]), 1).expect("valid settings");
+    let mut it = Caller { client, ..Caller::new() };
+    it.call(Call::Read(number(1)));
+    it.welcome("a", 7);
+    let (stuck, first) = (it.links["a"], it.question("a").ask);
+    for second in 1..=5 {
+        it.run(1_000_000);
+        it.tell("a", Notice::Pulse);
+        if second == 4 {
+            it.call(Call::Read(number(2)));
+        }
+    }
+    let slow = it.question("a").id;
+    it.run(200_000);
+    assert_ne!(it.links["a"], stuck);
+    it.welcome("a", 7);
+    assert_eq!(it.answer("a", Answer::Outcome(reply(b"\x01"))), first);
+
+    // The old connection stays for the call that is still within its time.
+    feed(&mut it.client, stuck, &encoded(Notice::Answer(slow, Answer::Outcome(reply(b"\x02")))));
+    it.run(0);
+    assert_eq!(it.results, [Ok(reply(b"\x01")), Ok(reply(b"\x02"))]);
+    assert!(it.client.input(stuck).is_none());
+}
+
+#[test]
+fn write_goes_on_at_new_addresses_and_an_address_that_stays_keeps_its_connection() {
+    let (mut it, first) = Caller::writing();
+    let old = it.links["a"];
+    it.client.reconfigure(Config::new("shop", ["c", "a"])).expect("valid settings");
+    it.call(Call::Read(number(2)));
+    it.answer("a", Answer::Outcome(reply(b"\x01")));
+    assert!(it.client.reconfigure(Config::new("shop", [""; 0])).is_err());
+
+    it.client.reconfigure(Config::new("shop", ["d"])).expect("valid settings");
+    it.client.closed(old, "reset");
+    it.run(0);
+    it.welcome("d", 7);
+    assert_eq!(it.question("d").ask, first);
+}
+
+#[test]
+fn call_that_is_denied_with_the_old_token_goes_on_with_the_new_token() {
+    let client = Client::new(Config { token: "old".into(), ..Config::new("shop", ["a"]) }, 1);
+    let mut it = Caller { client: client.expect("valid settings"), ..Caller::new() };
+    it.call(Call::Read(number(2)));
+    it.client.connected(it.links["a"]);
+    assert_eq!(drain(&mut it.client, it.links["a"]), greeting("shop", "old"));
+    it.tell("a", Notice::Welcome { version: 1, cluster: 7, max_command: 10 });
+    it.client.reconfigure(Config::new("shop", ["a"])).expect("valid settings");
+    it.answer("a", Answer::Rejected(CallError::Denied("why".into())));
+    it.welcome("a", 7);
+    it.answer("a", Answer::Outcome(reply(b"\x01")));
+    assert_eq!(it.results, [Ok(reply(b"\x01"))]);
+}
+
+#[test]
+fn write_after_a_rest_is_not_sent_until_its_session_is_confirmed() {
+    for confirmed in [9, 8] {
+        let mut it = Caller::new();
+        it.call(Call::Write(number(2)));
+        it.welcome("a", 7);
+        let opening = it.answer("a", Answer::Outcome(Outcome::SessionOpened(9)));
+        it.answer("a", Answer::Outcome(reply(b"\x01")));
+        it.run(5_000_000);
+        it.call(Call::Write(number(2)));
+        assert_eq!(it.question("a").ask, opening);
+        it.client.closed(it.links["a"], "reset");
+        it.run(0);
+        it.welcome("b", 7);
+        assert_eq!(it.answer("b", Answer::Outcome(Outcome::SessionOpened(confirmed))), opening);
+        let write = Ask::Write { session: confirmed, seq: 2, ack: 2, command: number(2) };
+        assert_eq!(it.answer("b", Answer::Outcome(reply(b"\x02"))), write);
+        assert_eq!(it.results[1], Ok(reply(b"\x02")));
+    }
+}

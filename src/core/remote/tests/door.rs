@@ -127,6 +127,7 @@ fn revoked_token_ends_calls_and_watches_of_an_open_connection() {
     is_valid.store(false, Relaxed);
     rig.standing.applied += 1;
     rig.wait(1);
+    rig.answer(&reply(b"\x02"));
     assert!(is_denied(&rig.only_answer(link)));
     rig.ask(link, Ask::Read { query: number(2) });
     assert!(is_denied(&rig.only_answer(link)) && rig.at_node.is_empty());
@@ -152,32 +153,6 @@ fn command_above_the_level_waits_for_a_barrier_that_may_bring_the_upgrade() {
     };
     test();
     assert_fails("door-ignores-the-level", test);
-}
-
-#[test]
-fn watch_reads_again_only_after_a_change_even_one_during_its_read() {
-    let test = || {
-        let mut rig = Rig::new(Access::anyone());
-        let link = rig.open("");
-        rig.ask(link, Ask::Watch { seen: hash(b"\x01"), wait: 2_000_000, query: number(2) });
-        rig.standing.applied += 1;
-        assert_eq!(rig.answer(&reply(b"\x01")), 1);
-        rig.wait(1);
-        assert_eq!(rig.answer(&reply(b"\x01")), 1);
-        rig.wait(5);
-        assert_eq!(rig.answer(&reply(b"\x02")), 0);
-        rig.standing.applied += 1;
-        rig.wait(1);
-        rig.answer(&reply(b"\x02"));
-        assert_eq!(rig.only_answer(link), Answer::Outcome(reply(b"\x02")));
-
-        rig.ask(link, Ask::Watch { seen: hash(b"\x02"), wait: 2_000_000, query: number(2) });
-        rig.answer(&reply(b"\x02"));
-        rig.wait(21);
-        assert_eq!((rig.only_answer(link), rig.door.memory()), (Answer::Outcome(reply(b"")), 0));
-    };
-    test();
-    assert_fails("watch-misses-a-change-during-its-read", test);
 }
 
 #[test]
@@ -211,4 +186,34 @@ fn silent_stalled_and_idle_connections_end_in_their_time() {
         assert_eq!(core::mem::take(&mut rig.closed), expected);
     }
     assert_eq!(rig.door.deadline(), None);
+}
+
+#[test]
+fn hindered_node_keeps_its_clients_and_turns_new_ones_away() {
+    let mut rig = Rig::new(Access::anyone());
+    let old = rig.open("");
+    rig.standing.hindrance = Some("it is stuck");
+    rig.wait(30);
+    let new = rig.dial(&greeting("shop", ""));
+    assert_eq!(rig.notices(new), [Notice::Farewell(Reason::Unavailable, "it is stuck".into())]);
+    assert_eq!(rig.notices(old), []);
+}
+
+#[test]
+fn metrics_count_clients_watches_and_refusals() {
+    let mut rig = Rig::new(Access::token("secret").commands(|_, _| false));
+    let link = rig.open("secret");
+    rig.dial(&greeting("shop", "wrong"));
+    rig.ask(link, write(number(2)));
+    rig.ask(link, Ask::Watch { seen: 0, wait: 1, query: number(2) });
+    let page = crate::remote::door::DoorCounts::metrics(&[rig.door.counts(); 2]);
+    let samples = page.lines().filter(|it| !it.starts_with('#') && !it.ends_with(" 0"));
+    assert_eq!(
+        Vec::from_iter(samples),
+        [
+            "quorate_door_clients 2",
+            "quorate_door_watches 2",
+            "quorate_door_refusals_total{reason=\"denied\"} 4"
+        ]
+    );
 }

@@ -51,6 +51,7 @@ fn window_of_a_connection_doubles_up_to_its_limit() {
     let mut round = || {
         for _ in 0..3 {
             taken += rig.send(link, &requests[taken..]);
+            rig.settle();
         }
         rig.notices(link);
         rig.answer(&reply(b"\x01"))
@@ -113,7 +114,7 @@ fn watches_of_one_connection_are_limited() {
     let (link, seen) = (rig.open(""), crate::remote::wire::hash(b"\x01"));
     let accepted = (0..10_000).take_while(|_| {
         rig.ask(link, Ask::Watch { seen, wait: 1_000_000, query: number(2) });
-        rig.answer(&reply(b"\x01")) == 1
+        rig.door.output(link).next().is_none()
     });
     assert_eq!(accepted.count(), MIB.div_ceil(129));
     assert_eq!(rig.only_answer(link), Answer::Outcome(Outcome::Refused(Refused::Busy)));

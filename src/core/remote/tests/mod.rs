@@ -2,7 +2,9 @@
 
 mod client;
 mod door;
+mod fairness;
 mod limits;
+mod watches;
 mod wire;
 
 use alloc::string::String;
@@ -83,6 +85,13 @@ impl Rig {
                 Action::Write(_) => {}
                 other => panic!("{other:?}"),
             }
+        }
+    }
+
+    /// Steps the door until it has nothing left to do at this time.
+    fn settle(&mut self) {
+        while self.door.deadline() == Some(self.now) {
+            self.step();
         }
     }
 

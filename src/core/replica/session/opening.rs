@@ -5,21 +5,29 @@
 //! get that start's replies. So the nonce of an embedded node names only its owner, and is never looked up. From cluster
 //! version 10 on, the new session also closes the member's earlier one. Members have a reserve above `max_sessions`.
 //!
-//! **Each cluster gives out other ids.** A client can bring its session id to another cluster: one that was restored or
-//! founded again at the same addresses, or group 0 after its own cluster has become a further group. If ids were plain
-//! indexes, it would share a session with a client of that cluster. So each cluster adds a random *base* to the index.
+//! **Each leader gives out other ids.** A client can bring its session id to another history: a cluster that was restored
+//! or founded again at the same addresses, or a sole node whose directory was rolled back. If ids were plain indexes, it
+//! would share a session with a client of that history, and get its replies. So each process draws a random *base*, which
+//! it adds to the index while it leads. The entry carries that base.
 
 use alloc::vec::Vec;
 
 use super::{Limits, Sessions};
 use crate::raft::NodeId;
 use crate::replica::envelope::Envelope;
-use crate::replica::{Replica, StateMachine};
+use crate::replica::{Replica, SESSION_ID_BITS, SessionId, StateMachine};
 
 const MEMBER: &[u8] = b"\xffmember\xff";
 
 /// The number of sessions above `max_sessions` that only members may open.
 const RESERVE: u64 = 1024;
+
+/// Returns the base for the process with the random number `process`. The base takes less than half of the ids, and
+/// leaves the rest to the index.
+pub(crate) const fn session_base(process: u64) -> SessionId {
+    const LEAST: SessionId = 1 << (SESSION_ID_BITS - 2);
+    LEAST + process % LEAST
+}
 
 /// Returns the bytes with which the nonces of the member `node` begin.
 pub(crate) fn member_nonce(node: NodeId) -> Vec<u8> {
@@ -27,7 +35,7 @@ pub(crate) fn member_nonce(node: NodeId) -> Vec<u8> {
 }
 
 /// Returns the part of `nonce` that names a member, or `None` for a client's nonce.
-fn member_in(nonce: &[u8]) -> Option<&[u8]> {
+pub(super) fn member_in(nonce: &[u8]) -> Option<&[u8]> {
     nonce.get(..MEMBER.len() + 8).filter(|it| it.starts_with(MEMBER))
 }
 

@@ -54,6 +54,7 @@ mod program;
 mod random;
 mod readers;
 mod remote;
+mod slow_links;
 mod space;
 mod starts;
 mod watchers;

@@ -161,6 +161,49 @@ fn abandoned_sessions_of_one_user_keep_out_neither_another_user_nor_a_member() {
     });
 }
 
+/// Starts tools at twenty a second, each of which writes once and exits without closing its session.
+fn run_tools(count: usize, max_sessions: Option<usize>) {
+    let mut world = World::new(1, |it| it.max_sessions = max_sessions);
+    let resting = world.add_client("tool", 0, 10 * SECOND);
+    world.call(resting, Op::Write(0));
+    for at in 0..count {
+        let (tool, next_at) = (world.add_client("tool", at, 10 * SECOND), world.now + 50 * MS);
+        let write = world.call(tool, Op::Write(0));
+        world.run_for(next_at - world.now);
+        assert!(is_done(&world.calls.all[write]), "tool {at}: {:?}", world.calls.all[write]);
+        world.kill_last_client();
+    }
+    let write = world.call(resting, Op::WriteUntilKnown);
+    world.judge();
+    assert!(is_done(&world.calls.all[write]));
+}
+
+#[test]
+fn tools_that_never_close_their_sessions_lock_nobody_out() {
+    run_tools(2_000, Some(1_400));
+}
+
+#[test]
+#[ignore = "takes minutes; `.ci/release remote` runs it"]
+fn hundred_thousand_tools_are_served_with_the_default_limit() {
+    run_tools(100_000, None);
+}
+
+#[test]
+fn health_warns_while_a_user_is_refused_sessions() {
+    let mut world = World::new(1, |it| it.max_sessions = Some(20));
+    let warns =
+        |world: &World| world.processes().all(|it| it.health().to_string().contains("open sessions of 20"));
+    for at in 0..18 {
+        let tool = world.add_client("tool", at, 10 * SECOND);
+        world.call(tool, Op::Write(0));
+    }
+    world.run_for(5 * SECOND);
+    assert!(warns(&world));
+    world.run_for(60 * SECOND);
+    assert!(world.processes().all(|it| it.health().warnings.is_empty()));
+}
+
 #[test]
 fn client_leaves_a_node_that_is_killed_or_cut_off_within_seconds() {
     for (fault, longest) in [(Fault::Kill, SECOND), (Fault::Partition, 2_500 * MS)] {

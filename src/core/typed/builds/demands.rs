@@ -4,7 +4,7 @@
 //! `cents`, and a null in its field `memo`. A place is named by the nearest struct or variant. So a program has about as
 //! many demands as its types have fields, however its commands combine and nest them.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -15,7 +15,7 @@ use super::walk::{Container, Leaf, RustType, Sink, walk};
 use super::{mix, width};
 use crate::replica::Demands;
 use crate::typed::cbor;
-use crate::typed::fields::{BYTES, Head, TEXT, head};
+use crate::typed::fields::{BYTES, Hashes, Head, TEXT, have_same_content, head};
 
 /// The number of nested collections that have places of their own. A `serde_json::Value` would have ever more.
 const NESTING: u8 = 4;
@@ -26,7 +26,7 @@ pub(super) fn of<C: Serialize>(command: &C, bytes: &[u8]) -> Result<Demands, Str
     walk(command, &mut list)
         .and_then(|()| cbor::write(command, &mut again))
         .map_err(|problem| problem.to_string())?;
-    let dialect = if again == bytes { 0 } else { dialect(bytes, &again) };
+    let dialect = if again == bytes || have_same_content(bytes, &again) { 0 } else { dialect(bytes, &again) };
     let all = list.all.into_iter().map(|it| it ^ dialect).collect();
     Ok(Demands { all, follow_from_skeleton: !list.has_names_as_values, sample_len: bytes.len() })
 }
@@ -36,20 +36,31 @@ pub(super) fn of<C: Serialize>(command: &C, bytes: &[u8]) -> Result<Demands, Str
 /// The voters answer for the bytes that they get. If an old build has left out a new field, or has used an `alias`, their
 /// answer must not count for this build's encoding of the same value.
 fn dialect(theirs: &[u8], ours: &[u8]) -> u64 {
-    let mut surplus = BTreeMap::<(u8, &[u8]), i64>::new();
-    for (bytes, sign) in [(theirs, 1), (ours, -1)] {
-        let mut at = 0;
-        while let Some(Head { major, argument, end }) = head(bytes, at) {
-            let len = argument.filter(|_| matches!(major, BYTES | TEXT)).unwrap_or(0);
-            at = end.saturating_add(usize::try_from(len).unwrap_or(usize::MAX));
-            let text = bytes.get(end..at).filter(|_| major == TEXT).unwrap_or_default();
-            *surplus.entry((major, text)).or_default() += sign;
-        }
+    // Texts are compared by their hashes, and other items only by their kinds.
+    let [theirs, ours] = [theirs, ours].map(|bytes| {
+        let (mut at, mut kinds) = (0, [0_usize; 8]);
+        let texts = Hashes::of(|add| {
+            while let Some(Head { major, argument, end }) = head(bytes, at) {
+                let len = argument.filter(|_| matches!(major, BYTES | TEXT)).unwrap_or(0);
+                at = end.saturating_add(usize::try_from(len).unwrap_or(usize::MAX));
+                match bytes.get(end..at).filter(|_| major == TEXT) {
+                    Some(text) => add(xxh3_64(text)),
+                    None => kinds[usize::from(major)] += 1,
+                }
+            }
+        });
+        (texts, kinds)
+    });
+    let surplus = |(texts, kinds): &(Hashes, [usize; 8]), other: &(Hashes, [usize; 8])| {
+        let texts = texts.distinct().filter(|&(hash, count)| count > other.0.count(hash)).map(|it| it.0);
+        texts
+            .chain((0..8).filter(|&major| kinds[major] > other.1[major]).map(|major| major as u64))
+            .fold(0, mix)
+    };
+    match [surplus(&theirs, &ours), surplus(&ours, &theirs)] {
+        [0, 0] => 0,
+        [more, fewer] => mix(more, fewer),
     }
-    surplus.retain(|_, count| *count != 0);
-    surplus.into_iter().fold(0, |hash, ((major, text), count)| {
-        mix(hash, xxh3_64_with_seed(text, 2 * u64::from(major) + u64::from(count > 0)))
-    })
 }
 
 /// A container whose end has not come yet.

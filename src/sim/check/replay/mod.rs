@@ -103,6 +103,8 @@ pub struct Times {
     readings: Vec<(Micros, Millis)>,
     /// The number that each entry which opens a session adds to its index. It is 0 for an entry that is missing here.
     session_bases: BTreeMap<LogIndex, u64>,
+    /// The index from which a full table of sessions drops an idle session.
+    replaces_idle_from: Option<LogIndex>,
 }
 
 impl Times {
@@ -120,6 +122,11 @@ impl Times {
     /// Records that the session which the entry at `index` opens has the id `index + base`.
     pub fn open_session(&mut self, index: LogIndex, base: u64) {
         self.session_bases.insert(index, base);
+    }
+
+    /// Records that the entry at `index` raises the cluster to a version at which idle sessions give way.
+    pub fn replace_idle_sessions(&mut self, index: LogIndex) {
+        self.replaces_idle_from.get_or_insert(index);
     }
 
     /// Returns the maximum number of expired items that the state machine processes at the entry at `index`.

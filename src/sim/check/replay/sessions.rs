@@ -14,6 +14,9 @@ use crate::time::Millis;
 /// The maximum number of sessions that expire at one log entry.
 const EXPIRED_PER_ENTRY: usize = 64;
 
+/// The idle time after which a session gives way in a full table.
+const LONG_IDLE: Millis = 60_000;
+
 /// The limits that the leaders of a run give to new sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionLimits {
@@ -93,13 +96,20 @@ impl Sessions {
     }
 
     /// Applies an `OpenSession` entry, whose session gets the id `new`. Opens no new session if a live
-    /// session has the same nonce, or if the session limit is reached.
-    pub(super) fn open(&mut self, new: SessionId, nonce: &Bytes, now: Millis) {
+    /// session has the same nonce, or if the session limit is reached and no session gives way.
+    pub(super) fn open(&mut self, new: SessionId, nonce: &Bytes, now: Millis, replaces_idle: bool) {
         let same = self.open.iter().find(|(_, session)| !nonce.is_empty() && session.nonce == nonce);
         if let Some(id) = same.map(|(&id, _)| id)
             && self.touch(id, now).is_some()
         {
             return;
+        }
+        if replaces_idle
+            && self.open.len() == self.limits.max_sessions
+            && let Some((used, id)) = self.open.iter().map(|(&id, session)| (session.used, id)).min()
+            && used + LONG_IDLE <= now
+        {
+            self.open.remove(&id);
         }
         if self.open.len() < self.limits.max_sessions {
             let session = Session { nonce: nonce.clone(), used: now, floor: 0, ran: BTreeMap::new() };

@@ -166,7 +166,8 @@ impl<'a, M: Model> Sweep<'a, M> {
             }
             Some(Request::OpenSession { nonce }) => {
                 let base = self.times.session_bases.get(&entry.index).unwrap_or(&0);
-                self.sessions.open(entry.index + base, nonce, now)
+                let replaces_idle = self.times.replaces_idle_from.is_some_and(|from| from < entry.index);
+                self.sessions.open(entry.index + base, nonce, now, replaces_idle)
             }
             Some(Request::CloseSession { session }) => self.sessions.close(*session),
             Some(

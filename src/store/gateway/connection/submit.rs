@@ -79,7 +79,7 @@ impl Connection {
         } else if !may_be_long {
             self.start(data, joins, step);
         } else {
-            match self.reserve(&data, step.now.mono) {
+            match self.reserve(&mut data, step.now.mono) {
                 Admission::Now(reserved) => {
                     self.start(data, joins, step);
                     self.queue.expect_long_reply(reserved);

@@ -122,6 +122,22 @@ fn blocked_blpop_releases_its_reply_memory_reservation() {
 }
 
 #[test]
+fn new_workers_that_find_nothing_begin_to_wait_without_delaying_each_other() {
+    for command in ["XREADGROUP GROUP g c COUNT 10 BLOCK 1000 STREAMS s >", "BLMPOP 1 1 jobs LEFT COUNT 10"] {
+        let mut memory = ClientMemory::new(8 * MIB);
+        for id in 1..20 {
+            let mut h = consumer(&mut memory, id);
+            h.store_runs("XGROUP CREATE s g $ MKSTREAM");
+            ask(&mut memory, &mut h, &format!("{command}\r\n"));
+            assert_eq!(h.waiting(), "W", "{command} of worker {id}");
+            h.answer(Outcome::Reply("_\r\n".into()));
+            memory.count(&mut h.connection);
+            assert_eq!(h.waiting(), "B");
+        }
+    }
+}
+
+#[test]
 fn write_reply_is_dropped_only_for_a_stalled_client_or_above_the_hard_limit() {
     let (mut memory, mut holders) = full_room();
     let mut stalled = |memory: &mut ClientMemory, seconds: u64, reader: Option<usize>| {

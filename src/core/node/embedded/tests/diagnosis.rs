@@ -286,7 +286,7 @@ fn report_has_the_position_and_the_troubles_of_its_node() {
     assert_eq!((report.last, report.applied), (last.index, last.index));
     assert_eq!((report.version, report.stall_us, node.watch.stall()), (node.version().cluster, 7, 0));
     assert!(report.is_unready && report.ailment.unwrap().starts_with("cannot open a file"));
-    assert!(report.warnings.concat().contains("no client can open another"));
+    assert!(report.warnings.concat().contains("new clients may be unable to write"));
     assert!(report.lacks_memory && node.reports().first_leader_at.is_some());
 }
 

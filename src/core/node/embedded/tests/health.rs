@@ -204,7 +204,7 @@ fn node_warns_when_its_last_session_is_in_use() {
     assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
     for (most, is_short) in [(2, false), (1, true)] {
         hosts[1].node.situation.config.max_sessions = most;
-        assert_eq!(hosts[1].health().to_string().contains("no client can open another"), is_short);
+        assert_eq!(hosts[1].health().to_string().contains("new clients may be unable to write"), is_short);
     }
 }
 

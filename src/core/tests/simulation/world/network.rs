@@ -9,6 +9,10 @@ use quorate_core::time::Micros;
 
 use super::agenda::Agenda;
 use super::{Input, World};
+use crate::SECOND;
+
+/// The bytes that arrive together on a slow connection.
+const SEGMENT: usize = 1_400;
 
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,6 +34,10 @@ pub struct Network {
     pub delay: Micros,
     /// The time that the lookup of a name takes.
     pub lookup: Micros,
+    /// The bytes that a connection carries in a second in each direction, or `None` for any number.
+    pub bandwidth: Option<u64>,
+    /// The bytes that all connections have carried.
+    pub carried: usize,
     /// The number of the next attempts to connect that never end.
     pub silent_attempts: usize,
     /// For each end, the other end and the time at which the last bytes arrive there.
@@ -39,7 +47,15 @@ pub struct Network {
 
 impl Network {
     pub(super) const fn new() -> Self {
-        Self { delay: 100, lookup: 0, silent_attempts: 0, links: BTreeMap::new(), packets: Agenda::new() }
+        Self {
+            delay: 100,
+            lookup: 0,
+            bandwidth: None,
+            carried: 0,
+            silent_attempts: 0,
+            links: BTreeMap::new(),
+            packets: Agenda::new(),
+        }
     }
 
     pub(super) fn next_at(&self) -> Option<Micros> {
@@ -82,10 +98,15 @@ impl World {
     }
 
     /// Sends `bytes`, or closes the link if there are none.
-    pub(super) fn send(&mut self, host: usize, link: LinkId, bytes: Bytes) {
+    pub(super) fn send(&mut self, host: usize, link: LinkId, mut bytes: Bytes) {
+        while self.network.bandwidth.is_some() && bytes.len() > SEGMENT {
+            self.send(host, link, bytes.split_to(SEGMENT));
+        }
+        self.network.carried += bytes.len();
         let near = self.end(host, link);
         let Some(&(far, last)) = self.network.links.get(&near) else { return };
         let at = last.max(self.arrival(host, far.host) + self.rng.below(100));
+        let at = at + self.network.bandwidth.map_or(0, |it| bytes.len() as u64 * SECOND / it);
         if bytes.is_empty() {
             self.network.links.remove(&near);
         } else {

@@ -134,6 +134,17 @@ impl World {
         FIRST_CLIENT + self.remote.clients.len() - 1
     }
 
+    /// Ends the latest client without a word, as when its process exits.
+    pub fn kill_last_client(&mut self) {
+        let client = self.remote.clients.len() - 1;
+        for wire in self.remote.wires.extract_if(.., |it| it.client == client) {
+            if let Some((door, link)) = self.remote.doors.get_mut(&wire.host).zip(wire.links[1]) {
+                door.closed(link, "reset");
+            }
+        }
+        self.remote.clients.pop();
+    }
+
     pub fn client(&mut self, number: usize) -> &mut Caller {
         &mut self.remote.clients[number - FIRST_CLIENT]
     }

@@ -21,6 +21,9 @@
 //! If a guess was right and its client does not read either, further guesses must not pile up replies. So while
 //! any client has an unread long reply to the same command, a guess counts as a prediction.
 //!
+//! A blocking pop of many elements guesses so high that only a few run at a time. So it first tries without blocking,
+//! and gives its memory back as soon as it has found nothing.
+//!
 //! # Refusals
 //!
 //! A write that waits only for writes in progress is not refused, however long those take, for example behind a
@@ -193,7 +196,11 @@ impl Connection {
     /// first call stores a `Reservation` and returns `Later`, and the write is held back. The driver then calls
     /// `ClientMemory::count`, which grants the reservation or puts it into the wait queue. The write is retried
     /// at later steps until this function returns `Now` or `Refused`.
-    pub(in crate::gateway::connection) fn reserve(&mut self, data: &NodeRequest, now: Micros) -> Admission {
+    pub(in crate::gateway::connection) fn reserve(
+        &mut self,
+        data: &mut NodeRequest,
+        now: Micros,
+    ) -> Admission {
         let Some(reservations) = self.reservations.as_deref_mut().filter(|_| data.kind == Kind::Write) else {
             return Admission::Now(None);
         };
@@ -241,7 +248,10 @@ impl Connection {
             next.checked_at = now;
             return Admission::Later;
         }
-        if matches!(data.continuation, Continuation::Block(_)) {
+        if let Continuation::Block(blocking) = &mut data.continuation {
+            if next.is_guess && returns == Returns::Many {
+                data.request = blocking.try_first();
+            }
             reservations.releases_at = Some(now + BLOCKED_AFTER);
         }
         Admission::Now(reservations.next.take().map(|it| it.bytes.try_into().unwrap_or(u32::MAX)))

@@ -10,7 +10,8 @@
 //!
 //! A pop waits at the leader until it can run. A query such as XREAD is first tried as a plain read, and waits
 //! only if that returns nothing. XREADGROUP also begins with a non-blocking attempt, which marks its consumer
-//! as active. With CLAIM, it repeats that attempt periodically.
+//! as active. With CLAIM, it repeats that attempt periodically. So does, once, a pop that holds much memory for its reply
+//! on a guess (`admission/reservation.rs`).
 //!
 //! The connection, not the node, tracks the timeout. At the timeout it withdraws the command; if a reply is
 //! already in flight, that reply wins. The leader may have been deposed without knowing it, so a linearizable
@@ -128,6 +129,12 @@ impl Blocking {
             Call::Write(command) => kv::returns(command),
             Call::Read(_) => kv::Returns::Status,
         }
+    }
+
+    /// Makes a pop that has not begun try once without blocking, and returns that request.
+    pub(in crate::gateway) fn try_first(&mut self) -> Request {
+        self.stage = Stage::Trying;
+        self.request(0)
     }
 
     fn request(&self, now: Micros) -> Request {

@@ -60,7 +60,11 @@ impl Connection {
                 // Time spent in a blocking command counts neither as command latency nor as client idle time.
                 self.queue.stamp(number).into_iter().for_each(|stamp| stamp.parsed = step.now.mono);
                 self.client.note_activity(step.now);
-                blocking.next(reply, self.protocol, step.now.mono)
+                let next = blocking.next(reply, self.protocol, step.now.mono);
+                if matches!(next, Ok(Request::Block { .. })) {
+                    self.queue.release_reserved();
+                }
+                next
             }
             // If the node has no leader or is stopping, close the connection instead of replying with an error.
             // Worker libraries reconnect after a closed connection, but may exit after an error.

@@ -1,0 +1,294 @@
+//! Decides when a watched query is read, and who is told the reply.
+//!
+//! A watch follows a query and not the log. So it reveals only what that query may, resumes at any node, and costs a
+//! client that lags nothing. All watches of equal queries form one *topic*, and share its reads.
+//!
+//! ```text
+//!  new ──► queued ──► being read ──► resting ──► forgotten, once it has no watcher
+//!            ▲                          │
+//!            └── the node has applied ──┘
+//!                an entry
+//! ```
+//!
+//! A watcher is told only of a read that has begun after its arrival. An earlier read may be older than the reply that the
+//! client has got from another node, and its watch would go back.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+
+use super::limits::Share;
+use super::turns::Turns;
+use crate::clerk::CallError;
+use crate::node::LinkId;
+use crate::raft::LogIndex;
+use crate::remote::wire;
+use crate::replica::Outcome;
+use crate::tags::Tagged;
+use crate::time::Micros;
+
+/// The least time between two looks at the resting topics, and so between two reads of a topic.
+const INTERVAL: Micros = 20_000;
+
+/// The longest time for which a watch waits.
+const MAX_WAIT: Micros = 60_000_000;
+
+/// The bytes that a topic or a watcher counts beside its query.
+pub(super) const OVERHEAD: usize = 128;
+
+/// The reads that may be in progress however few calls the clients make. Beyond that, watches get as many as calls have.
+const LEAST_READS: usize = 64;
+
+/// A client's request to watch a query.
+pub(super) struct Watch {
+    pub(super) link: LinkId,
+    pub(super) id: u64,
+    /// The hash of the client's reply.
+    pub(super) seen: u128,
+    /// The time after which the client is told that nothing has changed.
+    pub(super) wait: Micros,
+}
+
+struct Watcher {
+    watch: Watch,
+    arrived_at: Micros,
+    /// Whether the watcher has arrived during the read in progress.
+    is_late: bool,
+}
+
+/// The end of a watch.
+pub(super) struct News {
+    pub(super) watch: Watch,
+    pub(super) query: Bytes,
+    /// The result of the read, or `None` if nothing has changed.
+    pub(super) result: Option<Result<Outcome, CallError>>,
+}
+
+#[derive(Default)]
+struct Topic {
+    watchers: Vec<Watcher>,
+    stage: Stage,
+    /// The hash of the last reply.
+    known: Option<u128>,
+    /// The node's applied index before the last read, or `None` if the topic needs a read whatever that index is.
+    applied: Option<LogIndex>,
+    began_at: Micros,
+    /// The earliest time for the next read.
+    rests_until: Micros,
+}
+
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Queued,
+    Reading,
+    Resting,
+}
+
+pub(super) struct Topics {
+    all: BTreeMap<Bytes, Topic>,
+    /// The topics that wait for a read. Each waits in the queue of one of its watchers' connections.
+    queued: Turns<Bytes>,
+    /// The topic of each read in progress, and the bytes that it has reserved.
+    reads: Tagged<(Bytes, usize)>,
+    share: Share,
+    resting: Vec<Bytes>,
+    /// The applied index that all resting topics have seen, if there is one.
+    settled: Option<LogIndex>,
+    look_at: Micros,
+    /// The end of the last read that has succeeded.
+    succeeded_at: Micros,
+    news: Turns<News>,
+    /// The connections that have ended with watches since the last tick.
+    gone: BTreeSet<LinkId>,
+    watchers: usize,
+    /// The bytes of all topics.
+    bytes: usize,
+}
+
+impl Topics {
+    pub(super) fn new() -> Self {
+        Self {
+            all: BTreeMap::new(),
+            queued: Turns::default(),
+            reads: Tagged::default(),
+            share: Share::new(),
+            resting: Vec::new(),
+            settled: None,
+            look_at: 0,
+            succeeded_at: 0,
+            news: Turns::default(),
+            gone: BTreeSet::new(),
+            watchers: 0,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) const fn watchers(&self) -> usize {
+        self.watchers
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes + self.watchers * OVERHEAD
+    }
+
+    pub(super) fn add(&mut self, mut watch: Watch, query: Bytes, now: Micros) {
+        let topic = self.all.entry(query).or_insert_with_key(|query| {
+            self.bytes += query.len() + OVERHEAD;
+            self.queued.push(watch.link, query.clone());
+            Topic::default()
+        });
+        if topic.stage == Stage::Resting && topic.known != Some(watch.seen) {
+            topic.applied = None;
+        }
+        if topic.stage == Stage::Resting && topic.applied != self.settled {
+            self.settled = None;
+        }
+        watch.wait = watch.wait.min(MAX_WAIT);
+        topic.watchers.push(Watcher { watch, arrived_at: now, is_late: topic.stage == Stage::Reading });
+        self.watchers += 1;
+    }
+
+    /// Drops the watches of `link` at the next tick.
+    pub(super) fn forget(&mut self, link: LinkId) {
+        self.gone.insert(link);
+    }
+
+    /// Returns the time of the next look at the resting topics.
+    pub(super) fn wake_at(&self, now: Micros) -> Option<Micros> {
+        let at = if self.awaits_change(now) { now.saturating_add(INTERVAL) } else { self.look_at.max(now) };
+        (!self.resting.is_empty()).then_some(at)
+    }
+
+    /// Returns whether the next entry that the node applies would begin a read at once.
+    pub(super) fn awaits_change(&self, now: Micros) -> bool {
+        !self.resting.is_empty() && self.settled.is_some() && self.look_at <= now
+    }
+
+    /// Queues the resting topics that may have changed, now that the node has `applied` its log.
+    pub(super) fn look(&mut self, now: Micros, applied: LogIndex) {
+        if now < self.look_at || self.settled == Some(applied) || self.resting.is_empty() {
+            return;
+        }
+        self.look_at = now.saturating_add(INTERVAL);
+        self.settled = Some(applied);
+        self.resting.retain(|query| {
+            let topic = self.all.get_mut(query).filter(|it| it.applied != Some(applied));
+            let Some(topic) = topic else { return true };
+            let Some(watcher) = topic.watchers.last() else { return true };
+            if now < topic.rests_until {
+                self.settled = None;
+                return true;
+            }
+            topic.stage = Stage::Queued;
+            self.queued.push(watcher.watch.link, query.clone());
+            false
+        });
+    }
+
+    /// Returns whether a read can begin, while the clients have this number of other `calls` in progress. No read begins
+    /// while news waits, so the door holds the replies of at most one window of reads.
+    pub(super) fn may_read(&self, calls: usize) -> bool {
+        !self.queued.is_empty()
+            && self.news.is_empty()
+            && self.share.calls < calls.max(LEAST_READS)
+            && self.share.has_room(0)
+    }
+
+    /// Begins the read with this `tag`, and returns its query. Returns `None` if the next topic has lost its watchers.
+    pub(super) fn begin_read(&mut self, tag: u64, now: Micros, applied: LogIndex) -> Option<Bytes> {
+        let query = self.queued.pop()?;
+        let Some(topic) = self.all.get_mut(&query).filter(|it| !it.watchers.is_empty()) else {
+            self.all.remove(&query);
+            self.bytes -= query.len() + OVERHEAD;
+            return None;
+        };
+        (topic.stage, topic.applied, topic.began_at) = (Stage::Reading, Some(applied), now);
+        self.reads.insert(tag, (query.clone(), self.share.begin_call()));
+        Some(query)
+    }
+
+    /// Takes the `result` of the read with this `tag`.
+    pub(super) fn end_read(
+        &mut self,
+        tag: u64,
+        result: &Result<Outcome, CallError>,
+        now: Micros,
+        applied: LogIndex,
+    ) {
+        let Some((query, reserved)) = self.reads.remove(tag) else { return };
+        let reply = if let Ok(Outcome::Reply(reply)) = result { Some(reply) } else { None };
+        self.share.end_call(reserved, reply.map_or(0, Bytes::len));
+        let Some(topic) = self.all.get_mut(&query) else { return };
+        if reply.is_some() {
+            self.succeeded_at = now;
+        }
+        (topic.stage, topic.known) = (Stage::Resting, reply.map(|it| wire::hash(it)));
+        // A pause as long as the read leaves the node half of its time, however slow the query is.
+        topic.rests_until = now.saturating_add(now - topic.began_at);
+        if planted!("watch-misses-a-change-during-its-read") {
+            topic.applied = Some(applied);
+        }
+        let ended = topic.watchers.extract_if(.., |it| {
+            let is_late = mem::take(&mut it.is_late) && !planted!("watch-takes-an-earlier-read");
+            let differs = topic.known != Some(it.watch.seen);
+            if differs && is_late {
+                topic.applied = None;
+            }
+            differs && !is_late
+        });
+        for Watcher { watch, .. } in ended {
+            self.news.push(watch.link, News { watch, query: query.clone(), result: Some(result.clone()) });
+        }
+        if topic.applied != self.settled {
+            self.settled = None;
+        }
+        self.resting.push(query);
+    }
+
+    /// Ends the watches whose time is over, and forgets the topics without watchers.
+    pub(super) fn tick(&mut self, now: Micros) {
+        let (gone, count) = (mem::take(&mut self.gone), self.all.len());
+        self.all.retain(|query, topic| {
+            let is_resting = topic.stage == Stage::Resting;
+            if is_resting && topic.watchers.is_empty() {
+                self.bytes -= query.len() + OVERHEAD;
+                return false;
+            }
+            // A reply may depend on the time, and only a read shows that the node has lost its majority.
+            if is_resting && topic.watchers.iter().any(|it| it.watch.wait <= now - topic.began_at) {
+                (topic.applied, self.settled) = (None, None);
+            }
+            // A client leaves a node that does not answer. So while reads hang, nobody is told that all is well.
+            let is_well = |it: &Watcher| match topic.stage {
+                Stage::Resting => true,
+                Stage::Queued => it.arrived_at <= self.succeeded_at,
+                Stage::Reading => false,
+            };
+            let is_over = |it: &mut Watcher| {
+                (it.watch.wait <= now - it.arrived_at && is_well(it)) || gone.contains(&it.watch.link)
+            };
+            for Watcher { watch, .. } in topic.watchers.extract_if(.., is_over) {
+                self.news.push(watch.link, News { watch, query: query.clone(), result: None });
+            }
+            true
+        });
+        if self.all.len() < count {
+            self.resting.retain(|it| self.all.contains_key(it));
+        }
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        !self.news.is_empty()
+    }
+
+    pub(super) fn next_news(&mut self) -> Option<News> {
+        self.news.pop().inspect(|_| self.watchers -= 1)
+    }
+}
