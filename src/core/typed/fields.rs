@@ -190,10 +190,10 @@ fn each_field(
     (0..).zip(members()).map(hash).reduce(u64::wrapping_add).unwrap_or_else(|| xxh3_64(&bytes[item.clone()]))
 }
 
-/// Returns the fields that `input` has and `output` lacks, in the order of the input. The first list has the first
-/// field of each kind, and the second list has the others. The third has a field of each kind that seems only to have
-/// moved, which may be a coincidence. Each list ends after `limit` fields.
-pub(super) fn vanished(input: &[u8], output: &[u8], limit: usize) -> [Vec<Member>; 3] {
+/// Returns the fields that `input` has and `output` lacks, in the order of the input. The first list has the lost fields,
+/// and begins with the first field of each kind. The second has a field of each kind that seems only to have moved, which
+/// may be a coincidence. Each list ends after `limit` fields.
+pub(super) fn vanished(input: &[u8], output: &[u8], limit: usize) -> [Vec<Member>; 2] {
     let hashes = |bytes: &[u8], hash: fn(Field) -> u64| {
         Hashes::of(|add| _ = each_field(bytes, 0..bytes.len(), (0, 0), &mut |field| add(hash(field))))
     };
@@ -210,11 +210,12 @@ pub(super) fn vanished(input: &[u8], output: &[u8], limit: usize) -> [Vec<Member
             sort_out(&mut moved, limit);
         }
     });
-    sort_out(&mut moved, limit)
+    let [firsts, others, moved] = sort_out(&mut moved, limit);
+    [firsts.into_iter().chain(others).take(limit).collect(), moved]
 }
 
-/// Returns the three lists of [`vanished`] for these `fields`, and drops those that are in no list. The flag says whether a
-/// field is lost.
+/// Returns the first lost field of each kind, the other lost fields, and the first moved field of each kind. Drops the
+/// `fields` that are beyond the `limit` of their list. The flag says whether a field is lost.
 fn sort_out(fields: &mut Vec<(bool, Field)>, limit: usize) -> [Vec<Member>; 3] {
     fields.sort_unstable_by_key(|(_, field)| field.entry.key.start);
     let (mut kinds, mut lists) = (BTreeSet::new(), <[Vec<Member>; 3]>::default());
@@ -386,7 +387,7 @@ mod tests {
             vanished(&input, &output, limit).map(|it| Vec::from_iter(it.iter().map(|it| it.key.start)))
         };
         let whole = starts(usize::MAX);
-        for limit in [1, 3, 20] {
+        for limit in [1, 3, 20, 60] {
             assert_eq!(starts(limit), whole.clone().map(|it| Vec::from_iter(it.into_iter().take(limit))));
             assert!(
                 vanished_texts(&input, &output, limit).iter().map(|it| it.end).eq(vanished_texts(
@@ -397,6 +398,6 @@ mod tests {
                 .take(limit))
             );
         }
-        assert!(whole[0].len() > 20 && whole[1].len() > 20);
+        assert!(whole[0].len() > 4 * 60);
     }
 }

@@ -41,7 +41,7 @@ fn members_write_while_clients_hold_all_sessions() {
     for host in 0..3 {
         restart_and_write(&mut world, host);
     }
-    assert!(world.node(2).health().warnings.concat().contains("no client can open another"));
+    assert!(world.node(2).health().warnings.concat().contains("new clients may be unable to write"));
 }
 
 #[test]
