@@ -115,8 +115,8 @@ trait Rules: Send {
     fn query(&self, user: &str, query: &[u8]) -> Result<(), CallError>;
 }
 
-/// An `Access`, and the function that gives the level of a command.
-struct Typed<C, Q>(Access<C, Q>, fn(&C) -> u64);
+/// An `Access`, and the function that gives the level of a command, or `None` if only nodes may send that command.
+struct Typed<C, Q>(Access<C, Q>, fn(&C) -> Option<u64>);
 
 impl<C: Serialize + DeserializeOwned, Q: Serialize + DeserializeOwned> Rules for Typed<C, Q> {
     fn user(&self, token: &str) -> Option<String> {
@@ -130,7 +130,9 @@ impl<C: Serialize + DeserializeOwned, Q: Serialize + DeserializeOwned> Rules for
     fn command(&self, user: &str, command: &[u8]) -> Result<u64, CallError> {
         match permit(self.0.commands.as_ref(), user, command, "command") {
             Err(CallError::UnreadableCommand(_)) if planted!("door-passes-an-unknown-command") => Ok(0),
-            result => result.map(|it| self.1(&it)),
+            result => {
+                self.1(&result?).ok_or_else(|| CallError::Denied("only a node may send this command".into()))
+            }
         }
     }
 
@@ -163,7 +165,11 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new<C, Q>(access: Access<C, Q>, level: fn(&C) -> u64, supervisor: Supervisor) -> Self
+    pub(super) fn new<C, Q>(
+        access: Access<C, Q>,
+        level: fn(&C) -> Option<u64>,
+        supervisor: Supervisor,
+    ) -> Self
     where
         C: Serialize + DeserializeOwned + 'static,
         Q: Serialize + DeserializeOwned + 'static,

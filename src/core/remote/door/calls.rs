@@ -87,7 +87,7 @@ impl Door {
         self.end_upload(connection);
         if let Ask::Watch { seen, wait, query } = ask {
             let user = identity.as_ref().map(|it| it.0.as_str()).map_err(Clone::clone);
-            let watch = Watch { link: connection.link, id, seen, wait };
+            let watch = Watch { link: connection.link, id, seen, wait, load: connection.share.watches };
             return self.begin_watch(connection, watch, detach(query), user);
         }
         match identity.as_ref().map_err(Clone::clone).and_then(|(user, owner)| self.check(ask, user, *owner))
@@ -194,6 +194,7 @@ pub(super) fn answer_of(result: Result<Outcome, CallError>, standing: &Standing)
         // Another node may forward what this one does not.
         Err(CallError::Refused(Refused::NotLeader(_))) => Outcome::Refused(Refused::NoLeader),
         Err(CallError::Refused(why)) => Outcome::Refused(why),
+        Err(CallError::NotMigrated(_)) => Outcome::Refused(Refused::Stopping),
         Err(CallError::TimedOut) => Outcome::Refused(Refused::TimedOut),
         Err(CallError::Session(why)) => Outcome::Session(why),
         Err(CallError::UnreadableCommand(why)) => return Answer::Unreadable(standing.version.machine, why),

@@ -221,14 +221,11 @@ impl Door {
             let why = format!("the node has its limit of {} clients", self.max_connections);
             return Err((Reason::Unavailable, why));
         }
-        match self.standing.cluster.filter(|_| self.standing.has_leader) {
-            // Behind a balancer, the client's next connection may reach another node. Those that are connected stay, because
-            // one slow command stalls all nodes alike.
-            Some(cluster) => match self.standing.hindrance {
-                Some(why) => Err((Reason::Unavailable, why.into())),
-                None => Ok((greeting, cluster)),
-            },
-            None => Err((Reason::Unavailable, NO_LEADER.into())),
+        // Behind a balancer, the client's next connection may reach another node. Those that are connected stay, because
+        // one slow command stalls all nodes alike.
+        match (self.standing.cluster.filter(|_| self.standing.has_leader), self.standing.hindrance) {
+            (Some(cluster), None) => Ok((greeting, cluster)),
+            (_, hindrance) => Err((Reason::Unavailable, hindrance.unwrap_or(NO_LEADER).into())),
         }
     }
 
@@ -271,7 +268,7 @@ impl Door {
         }
         self.leaderless = if self.standing.has_leader { 0 } else { self.leaderless.saturating_add(1) };
         if self.leaderless > LEADERLESS {
-            self.hang_up_on_clients(NO_LEADER);
+            self.hang_up_on_clients(self.standing.hindrance.unwrap_or(NO_LEADER));
         }
         let is_pressed = self.is_under_pressure() && !planted!("door-keeps-stalled-clients");
         let patience = if is_pressed { STALL_UNDER_PRESSURE } else { STALL };

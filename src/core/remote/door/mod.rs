@@ -116,7 +116,7 @@ impl Door {
             name: cluster.into(),
             max_command,
             max_connections: access.max_connections,
-            judge: Judge::new(access, S::level, supervisor),
+            judge: Judge::new(access, |it| S::is_for_clients(it).then(|| S::level(it)), supervisor),
             standing: Standing::default(),
             connections: BTreeMap::new(),
             last_link: 0,

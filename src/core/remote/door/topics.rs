@@ -38,8 +38,17 @@ const MAX_WAIT: Micros = 60_000_000;
 /// The bytes that a topic or a watcher counts beside its query.
 pub(super) const OVERHEAD: usize = 128;
 
-/// The reads that may be in progress however few calls the clients make. Beyond that, watches get as many as calls have.
+/// The quick reads that may be in progress however few calls the clients make. Beyond that, watches get as many reads as
+/// there are calls.
 const LEAST_READS: usize = 64;
+
+/// Other clients' calls wait behind the reads in progress. So a read *weighs* as much as one quick read for each such time
+/// that its topic has last taken beyond the quickest read. The first read of a topic has a weight between the extremes.
+const TIME_PER_WEIGHT: Micros = 4_000;
+const FIRST_WEIGHT: usize = 8;
+
+/// The longest pause between two reads of a slow query.
+const MAX_PAUSE: Micros = 2_000_000;
 
 /// A client's request to watch a query.
 pub(super) struct Watch {
@@ -49,6 +58,8 @@ pub(super) struct Watch {
     pub(super) seen: u128,
     /// The time after which the client is told that nothing has changed.
     pub(super) wait: Micros,
+    /// The bytes of the connection's earlier watches.
+    pub(super) load: usize,
 }
 
 struct Watcher {
@@ -75,6 +86,10 @@ struct Topic {
     /// The node's applied index before the last read, or `None` if the topic needs a read whatever that index is.
     applied: Option<LogIndex>,
     began_at: Micros,
+    /// The time that the last read has taken, if that has succeeded.
+    took: Option<Micros>,
+    /// The load of the connection in whose queue the topic waits.
+    load: usize,
     /// The earliest time for the next read.
     rests_until: Micros,
 }
@@ -89,10 +104,14 @@ enum Stage {
 
 pub(super) struct Topics {
     all: BTreeMap<Bytes, Topic>,
-    /// The topics that wait for a read. Each waits in the queue of one of its watchers' connections.
+    /// The topics that wait for a read. Each waits in the queue of the watcher with the fewest watches. A topic that has
+    /// moved to a shorter queue leaves an entry behind.
     queued: Turns<Bytes>,
-    /// The topic of each read in progress, and the bytes that it has reserved.
-    reads: Tagged<(Bytes, usize)>,
+    /// The topic of each read in progress, the bytes that it has reserved, and its weight.
+    reads: Tagged<(Bytes, usize, usize)>,
+    weight: usize,
+    /// The time of the quickest read so far, which a query without any cost would take too.
+    quickest: Micros,
     share: Share,
     resting: Vec<Bytes>,
     /// The applied index that all resting topics have seen, if there is one.
@@ -114,6 +133,8 @@ impl Topics {
             all: BTreeMap::new(),
             queued: Turns::default(),
             reads: Tagged::default(),
+            weight: 0,
+            quickest: Micros::MAX,
             share: Share::new(),
             resting: Vec::new(),
             settled: None,
@@ -139,11 +160,14 @@ impl Topics {
     }
 
     pub(super) fn add(&mut self, mut watch: Watch, query: Bytes, now: Micros) {
-        let topic = self.all.entry(query).or_insert_with_key(|query| {
+        let topic = self.all.entry(query.clone()).or_insert_with_key(|query| {
             self.bytes += query.len() + OVERHEAD;
-            self.queued.push(watch.link, query.clone());
-            Topic::default()
+            Topic { load: usize::MAX, ..Topic::default() }
         });
+        if topic.stage == Stage::Queued && watch.load < topic.load / 2 {
+            topic.load = watch.load;
+            self.queued.push(watch.link, query);
+        }
         if topic.stage == Stage::Resting && topic.known != Some(watch.seen) {
             topic.applied = None;
         }
@@ -181,12 +205,12 @@ impl Topics {
         self.resting.retain(|query| {
             let topic = self.all.get_mut(query).filter(|it| it.applied != Some(applied));
             let Some(topic) = topic else { return true };
-            let Some(watcher) = topic.watchers.last() else { return true };
+            let Some(watcher) = topic.watchers.iter().min_by_key(|it| it.watch.load) else { return true };
             if now < topic.rests_until {
                 self.settled = None;
                 return true;
             }
-            topic.stage = Stage::Queued;
+            (topic.stage, topic.load) = (Stage::Queued, watcher.watch.load);
             self.queued.push(watcher.watch.link, query.clone());
             false
         });
@@ -198,19 +222,26 @@ impl Topics {
         !self.queued.is_empty()
             && self.news.is_empty()
             && self.share.calls < calls.max(LEAST_READS)
+            && self.weight < LEAST_READS.max(4 * calls)
             && self.share.has_room(0)
     }
 
-    /// Begins the read with this `tag`, and returns its query. Returns `None` if the next topic has lost its watchers.
+    /// Begins the read with this `tag`, and returns its query. Returns `None` if the next topic needs none.
     pub(super) fn begin_read(&mut self, tag: u64, now: Micros, applied: LogIndex) -> Option<Bytes> {
         let query = self.queued.pop()?;
-        let Some(topic) = self.all.get_mut(&query).filter(|it| !it.watchers.is_empty()) else {
+        let topic = self.all.get_mut(&query).filter(|it| it.stage == Stage::Queued)?;
+        if topic.watchers.is_empty() {
             self.all.remove(&query);
             self.bytes -= query.len() + OVERHEAD;
             return None;
+        }
+        let weigh = |took: Micros| {
+            (took.saturating_sub(self.quickest) / TIME_PER_WEIGHT).clamp(1, LEAST_READS as u64) as usize
         };
+        let weight = topic.took.map_or(FIRST_WEIGHT, weigh);
+        self.weight += weight;
         (topic.stage, topic.applied, topic.began_at) = (Stage::Reading, Some(applied), now);
-        self.reads.insert(tag, (query.clone(), self.share.begin_call()));
+        self.reads.insert(tag, (query.clone(), self.share.begin_call(), weight));
         Some(query)
     }
 
@@ -222,16 +253,20 @@ impl Topics {
         now: Micros,
         applied: LogIndex,
     ) {
-        let Some((query, reserved)) = self.reads.remove(tag) else { return };
+        let Some((query, reserved, weight)) = self.reads.remove(tag) else { return };
+        self.weight -= weight;
         let reply = if let Ok(Outcome::Reply(reply)) = result { Some(reply) } else { None };
         self.share.end_call(reserved, reply.map_or(0, Bytes::len));
         let Some(topic) = self.all.get_mut(&query) else { return };
-        if reply.is_some() {
-            self.succeeded_at = now;
+        let took = reply.map(|_| now - topic.began_at);
+        if let Some(took) = took {
+            (self.succeeded_at, self.quickest) = (now, self.quickest.min(took));
         }
         (topic.stage, topic.known) = (Stage::Resting, reply.map(|it| wire::hash(it)));
-        // A pause as long as the read leaves the node half of its time, however slow the query is.
-        topic.rests_until = now.saturating_add(now - topic.began_at);
+        // A pause as long as the read leaves the node half of its time, if the query is slow. A single slow read may only
+        // have waited behind a slow command, so the shorter of the last two counts.
+        let pause = mem::replace(&mut topic.took, took).min(took).unwrap_or(0);
+        topic.rests_until = now.saturating_add(pause.min(MAX_PAUSE));
         if planted!("watch-misses-a-change-during-its-read") {
             topic.applied = Some(applied);
         }

@@ -137,3 +137,20 @@ fn long_reply_to_a_crowd_that_does_not_read_takes_bounded_memory() {
     assert_eq!(rig.only_answer(links[0]), Answer::Outcome(long));
     assert_eq!(rig.only_answer(links[2_999]), Answer::Outcome(reply(b"")), "the client asks again");
 }
+
+#[test]
+fn one_read_behind_a_slow_command_causes_no_pause_but_two_slow_reads_do() {
+    let mut rig = Rig::new(Access::anyone());
+    let link = rig.open("");
+    rig.ask(link, Ask::Watch { seen: hash(b"\x01"), wait: 60_000_000, query: number(2) });
+    rig.answer(&reply(b"\x01"));
+    change(&mut rig);
+    for reads_at_once in [true, false] {
+        rig.wait(10);
+        rig.answer(&reply(b"\x01"));
+        change(&mut rig);
+        assert_eq!(rig.at_node.len(), usize::from(reads_at_once));
+    }
+    rig.wait(9);
+    assert_eq!(rig.at_node.len(), 1);
+}
