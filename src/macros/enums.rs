@@ -145,10 +145,12 @@ impl Enum<'_> {
     }
 
     pub(crate) fn arbitrary(&self, core: &TokenStream) -> TokenStream {
-        let (name, count) = (&self.name, self.variants.len());
+        let variants = Vec::from_iter(self.variants.iter().filter(|it| !it.call.is_own));
+        let (name, count) = (&self.name, variants.len());
         let arbitrary = quote!(#core::internal::calls::support::arbitrary);
-        let bounds = self.field_types().map(|it| quote!(#it: #arbitrary::Arbitrary<'__a>));
-        let arms = self.variants.iter().enumerate().map(|(at, variant)| {
+        let types = variants.iter().flat_map(|it| &it.fields).map(|it| it.owned);
+        let bounds = types.map(|it| quote!(#it: #arbitrary::Arbitrary<'__a>));
+        let arms = variants.iter().enumerate().map(|(at, variant)| {
             let value = variant.with(variant.fields.iter().map(|_| quote!(bytes.arbitrary()?)));
             quote!(#at => ::core::result::Result::Ok(#value),)
         });

@@ -23,27 +23,29 @@ pub(crate) fn service(service: &Service) -> TokenStream {
         commands.arbitrary(core),
         queries.declaration(core),
         replies.declaration(core),
-        service.model(),
+        service.app.as_ref().map_or_else(|| service.model(), |app| app.implementation(service)),
         service.caller(),
     ];
     quote!(#(#items)*)
 }
 
 /// Returns a name for a variable that no argument of the user can hide.
-fn own(name: &str) -> Ident {
+pub(crate) fn own(name: &str) -> Ident {
     Ident::new(name, Span::mixed_site())
 }
 
 impl Service {
-    fn item(&self, suffix: &str) -> Ident {
+    pub(crate) fn item(&self, suffix: &str) -> Ident {
         format_ident!("{}{suffix}", self.name, span = Span::call_site())
     }
 
-    fn calls(&self, is_command: bool) -> impl Iterator<Item = &Call> {
-        self.calls.iter().filter(move |it| it.is_command == is_command)
+    pub(crate) fn calls(&self, is_command: bool) -> impl Iterator<Item = &Call> {
+        self.calls
+            .iter()
+            .filter(move |it| it.is_command == is_command && !(it.is_own && it.arguments.is_empty()))
     }
 
-    fn request(&self, call: &Call) -> TokenStream {
+    pub(crate) fn request(&self, call: &Call) -> TokenStream {
         let (kind, variant) = (self.item(if call.is_command { "Command" } else { "Query" }), &call.variant);
         quote!(#kind::#variant)
     }
@@ -54,9 +56,7 @@ impl Service {
         let [context, request] = [own("context"), own("request")];
         let [commands, queries] =
             [true, false].map(|it| Vec::from_iter(self.calls(it).map(|call| self.arm(call))));
-        let (patterns, levels): (Vec<_>, Vec<_>) =
-            self.calls.iter().filter_map(|call| Some((self.request(call), call.level.as_ref()?))).unzip();
-        let least = self.level.as_ref().map_or(quote!(0), |it| quote!(#it));
+        let (levels, level_arms) = self.levels(quote!(0));
         let hooks = self.hooks.iter().map(|hook| match hook.to_string().as_str() {
             "expire" => {
                 quote!(fn expire(&mut self, #context: #core::Context) { Self::#hook(self, #context) })
@@ -75,11 +75,7 @@ impl Service {
                 type Query = #query;
                 type Reply = #reply;
 
-                const LEVEL: u64 = {
-                    let highest: u64 = #least;
-                    #(let highest = if highest < #levels { #levels } else { highest };)*
-                    highest
-                };
+                #levels
 
                 fn apply(&mut self, #context: #core::Context, #request: #command) -> #reply {
                     match #request { #(#commands),* }
@@ -90,7 +86,7 @@ impl Service {
                 }
 
                 fn level(#request: &#command) -> u64 {
-                    match #request { #(#patterns { .. } => #levels,)* _ => 0 }
+                    match #request { #level_arms }
                 }
 
                 #(#hooks)*
@@ -98,9 +94,31 @@ impl Service {
         }
     }
 
-    /// Returns the arm of `apply` or `query` that runs `call`.
+    /// Returns the constant `LEVEL`, which is at least `least`, and the arms that give the level of a command.
+    pub(crate) fn levels(&self, least: TokenStream) -> (TokenStream, TokenStream) {
+        let (patterns, levels): (Vec<_>, Vec<_>) =
+            self.calls.iter().filter_map(|call| Some((self.request(call), call.level.as_ref()?))).unzip();
+        let all = Vec::from_iter(levels.iter().copied().chain(&self.level));
+        let constant = quote! {
+            const LEVEL: u64 = {
+                let highest: u64 = #least;
+                #(let highest = if highest < #all { #all } else { highest };)*
+                highest
+            };
+        };
+        (constant, quote!(#(#patterns { .. } => #levels,)* _ => 0))
+    }
+
+    /// Returns the arm of a model's `apply` or `query` that runs `call`.
     fn arm(&self, call: &Call) -> TokenStream {
-        let (request, reply, Call { method, variant, .. }) = (self.request(call), self.item("Reply"), call);
+        let ((pattern, result), reply, variant) =
+            (self.invocation(call, quote!(self)), self.item("Reply"), &call.variant);
+        quote!(#pattern => #reply::#variant(#result))
+    }
+
+    /// Returns the pattern of the request for `call`, and the expression that runs it with the argument `first`.
+    pub(crate) fn invocation(&self, call: &Call, first: TokenStream) -> (TokenStream, TokenStream) {
+        let (request, method) = (self.request(call), &call.method);
         // If the user's `Context` is another type than ours, the error points at it.
         let context = call.context.as_ref().map(|written| {
             let context = own("context");
@@ -115,14 +133,15 @@ impl Service {
                 quote!(#name)
             }
         });
-        quote!(#request { #(#names),* } => #reply::#variant(Self::#method(self, #context #(#values),*)))
+        (quote!(#request { #(#names),* }), quote!(Self::#method(#first, #context #(#values),*)))
     }
 
     fn caller(&self) -> TokenStream {
         let (core, state, name) = (&self.core, &self.state, self.item("Calls"));
         let doc =
             format!("The calls of `{}`, for a node's handle, a remote client and a test cluster.", self.name);
-        let (methods, caller) = (self.calls.iter().map(|call| self.method(call)), own("Anything"));
+        let (methods, caller) =
+            (self.calls.iter().filter(|it| !it.is_own).map(|call| self.method(call)), own("Anything"));
         quote! {
             #[doc = #doc]
             #[allow(dead_code, missing_docs, private_bounds, private_interfaces, unreachable_pub, unreachable_patterns)]
@@ -149,9 +168,13 @@ impl Service {
             }
         });
         let request = quote!(#request { #(#fields),* });
+        let arms = match &self.app {
+            Some(_) => crate::sqlite::pick(&reply, variant, &value),
+            None => quote!(#reply::#variant(#value) => ::core::option::Option::Some(#value),),
+        };
         let pick = quote! {
             |#value| match #value {
-                #reply::#variant(#value) => ::core::option::Option::Some(#value),
+                #arms
                 _ => ::core::option::Option::None,
             }
         };

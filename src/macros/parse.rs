@@ -9,6 +9,9 @@ use syn::{
     Result, ReturnType, Type, parse_quote,
 };
 
+use crate::Target;
+use crate::sqlite::App;
+
 /// The methods of the handles and the clients. Rust prefers those to the methods of a trait, so a call `remove(5)` would
 /// remove a member of the cluster. A test compares this list with the drivers' sources.
 pub(crate) const TAKEN: &str = "add_learner align_states as_async backup backup_local call change_members clone close \
@@ -34,6 +37,8 @@ pub(crate) struct Service {
     pub(crate) level: Option<syn::Expr>,
     pub(crate) calls: Vec<Call>,
     pub(crate) hooks: Vec<Ident>,
+    /// `None` for a `Model`.
+    pub(crate) app: Option<App>,
 }
 
 pub(crate) struct Call {
@@ -47,6 +52,8 @@ pub(crate) struct Call {
     pub(crate) context: Option<Type>,
     pub(crate) arguments: Vec<Argument>,
     pub(crate) result: Type,
+    /// Whether the macro has added this call, which then has only its variants.
+    pub(crate) is_own: bool,
 }
 
 pub(crate) struct Argument {
@@ -63,7 +70,7 @@ impl Argument {
     }
 }
 
-fn refuse<T>(tokens: impl ToTokens, message: impl std::fmt::Display) -> Result<T> {
+pub(crate) fn refuse<T>(tokens: impl ToTokens, message: impl std::fmt::Display) -> Result<T> {
     Err(Error::new_spanned(tokens, message))
 }
 
@@ -73,15 +80,20 @@ fn take_attributes(attributes: &mut Vec<Attribute>, name: &str) -> Vec<Attribute
 
 /// Returns the calls of `block` that have no mistake, and the mistakes. Removes the attributes that only this macro knows.
 pub(crate) fn service(
-    core: TokenStream,
+    target: Target,
     options: TokenStream,
     block: &mut ItemImpl,
 ) -> (Option<Service>, Vec<Error>) {
-    let (mut service, mut errors) = match Service::new(core, options, block) {
+    let (mut service, mut errors) = match Service::new(target, options, block) {
         Ok(service) => (Some(service), Vec::new()),
         Err(error) => (None, vec![error]),
     };
     for item in &mut block.items {
+        if let (ImplItem::Const(setting), Some(app)) =
+            (&item, service.as_mut().and_then(|it| it.app.as_mut()))
+        {
+            app.add_setting(setting);
+        }
         let ImplItem::Fn(method) = item else { continue };
         errors.extend(service.as_mut().and_then(|it| it.add(method).err()));
         take_attributes(&mut method.attrs, "call");
@@ -100,13 +112,25 @@ pub(crate) fn service(
 }
 
 impl Service {
-    fn new(mut core: TokenStream, options: TokenStream, block: &ItemImpl) -> Result<Self> {
-        let mut level = None;
+    fn new(target: Target, options: TokenStream, block: &ItemImpl) -> Result<Self> {
+        let is_app = matches!(target, Target::Sqlite(_));
+        let (Target::Model(mut path) | Target::Sqlite(mut path)) = target;
+        let (mut level, mut folder) = (None, None);
         let option = syn::meta::parser(|option| {
             if option.path.is_ident("crate") {
-                core = option.value()?.parse::<syn::Path>()?.into_token_stream();
+                path = option.value()?.parse::<syn::Path>()?.into_token_stream();
             } else if option.path.is_ident("level") {
                 level = Some(option.value()?.parse()?);
+            } else if is_app && option.path.is_ident("migrations") {
+                folder = Some(option.value()?.parse()?);
+            } else if is_app {
+                return Err(option.error(
+                    "the options of #[calls] are `migrations = \"folder\"`, `level = number` and `crate = path`",
+                ));
+            } else if option.path.is_ident("migrations") {
+                return Err(
+                    option.error("only a database has migrations; import `calls` from `quorate::sqlite`")
+                );
             } else {
                 return Err(option.error("the options of #[calls] are `level = number` and `crate = path`"));
             }
@@ -121,19 +145,22 @@ impl Service {
         let Some(name) = last_name(&block.self_ty) else {
             return refuse(&block.self_ty, "the state must be a struct or an enum");
         };
+        let app = is_app.then(|| App::new(path.clone(), folder)).transpose()?;
         Ok(Self {
-            core,
+            core: if is_app { quote::quote!(#path::internal::quorate_core) } else { path },
             state: (*block.self_ty).clone(),
             name: name.unraw(),
             level,
-            calls: Vec::new(),
+            calls: app.iter().flat_map(App::own_calls).collect(),
             hooks: Vec::new(),
+            app,
         })
     }
 
-    fn add(&mut self, method: &ImplItemFn) -> Result<()> {
-        let (signature, name) = (&method.sig, method.sig.ident.unraw().to_string());
-        let Some(receiver) = signature.receiver() else { return Ok(()) };
+    /// Returns whether a model's `method` is a command, or `None` if it is no call.
+    fn classify(&mut self, method: &ImplItemFn, name: &str) -> Result<Option<bool>> {
+        let signature = &method.sig;
+        let Some(receiver) = signature.receiver() else { return Ok(None) };
         if let Some((_, inputs, expected)) = HOOKS.iter().find(|it| it.0 == name) {
             if signature.inputs.len() != *inputs || method.attrs.iter().any(|it| it.path().is_ident("call")) {
                 return refuse(
@@ -142,15 +169,26 @@ impl Service {
                 );
             }
             self.hooks.push(signature.ident.clone());
-            return Ok(());
+            return Ok(None);
         }
-        let ReceiverKind::Reference(_, _, mutability) = &receiver.kind else {
-            return refuse(receiver, "a command takes `&mut self`, and a query takes `&self`");
+        match &receiver.kind {
+            ReceiverKind::Reference(_, _, mutability) => Ok(Some(mutability.is_some())),
+            _ => refuse(receiver, "a command takes `&mut self`, and a query takes `&self`"),
+        }
+    }
+
+    fn add(&mut self, method: &ImplItemFn) -> Result<()> {
+        let (signature, name) = (&method.sig, method.sig.ident.unraw().to_string());
+        let is_command = match &mut self.app {
+            Some(app) => app.classify(signature)?,
+            None => self.classify(method, &name)?,
         };
+        let Some(is_command) = is_command else { return Ok(()) };
         check_signature(method, &name)?;
         let mut inputs = signature
             .inputs
             .iter()
+            .skip(1)
             .filter_map(|it| if let FnArg::Typed(it) = it { Some(it) } else { None })
             .peekable();
         let mut call = Call {
@@ -158,9 +196,10 @@ impl Service {
             variant: variant_of(&signature.ident)?,
             stored_name: name,
             docs: method.attrs.iter().filter(|it| it.path().is_ident("doc")).cloned().collect(),
-            is_command: mutability.is_some(),
+            is_command,
+            is_own: false,
             level: None,
-            context: inputs.next_if(|it| is_context(&it.ty)).map(|it| (*it.ty).clone()),
+            context: inputs.next_if(|it| self.app.is_none() && is_context(&it.ty)).map(|it| (*it.ty).clone()),
             arguments: inputs.map(|it| self.argument(it)).collect::<Result<_>>()?,
             result: match &signature.output {
                 ReturnType::Default => parse_quote!(()),
@@ -177,6 +216,12 @@ impl Service {
         if let Some(other) =
             self.calls.iter().find(|it| it.stored_name == call.stored_name || it.variant == call.variant)
         {
+            if other.is_own {
+                return refuse(
+                    &call.method,
+                    "#[calls] needs this name for a variant of its own; choose another",
+                );
+            }
             let message =
                 format!("this call and `{}` would have the same name in the log or in an enum", other.method);
             return refuse(&call.method, message);
@@ -204,6 +249,9 @@ impl Service {
             quote::quote!(#core::internal::calls::support)
         };
         let (given, owned) = match ungrouped(&input.ty) {
+            other if is_context(other) && self.app.is_some() => {
+                return refuse(other, "leave this argument out, and call `context()` on the transaction");
+            }
             other if is_context(other) => {
                 return refuse(other, "the `Context` must be the first argument after `self`");
             }
@@ -296,11 +344,11 @@ impl Call {
 }
 
 /// Looks through the invisible group that a declarative macro puts around a type.
-fn ungrouped(written: &Type) -> &Type {
+pub(crate) fn ungrouped(written: &Type) -> &Type {
     if let Type::Group(group) = written { ungrouped(&group.elem) } else { written }
 }
 
-fn last_name(written: &Type) -> Option<&Ident> {
+pub(crate) fn last_name(written: &Type) -> Option<&Ident> {
     if let Type::Path(it) = ungrouped(written) { it.path.segments.last().map(|it| &it.ident) } else { None }
 }
 

@@ -143,7 +143,7 @@ fn each_mistake_gets_one_error_with_advice() {
     assert!(errors(quote!(impl Model for Store {}))[0].contains("a plain `impl` block"));
     assert!(
         crate::expand(
-            quote!(core),
+            crate::Target::Model(quote!(core)),
             quote!(),
             quote!(
                 struct Store;

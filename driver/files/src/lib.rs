@@ -121,3 +121,13 @@ pub use supervisor::SUPERVISOR;
 /// The stack of the threads that run the user's code. A program's main thread usually has as much.
 #[doc(hidden)]
 pub const STACK_BYTES: usize = 8 << 20;
+
+/// A [`Database`](quorate_core::typed::Database) that needs only a directory, so that a driver's `start_on_disk` can open it.
+pub trait FromDirectory: quorate_core::typed::Database + Sized {
+    /// Opens the database in `directory`, and creates both if they are missing.
+    ///
+    /// # Errors
+    ///
+    /// The error is shown to the operator, so it should name the directory.
+    fn from_directory(directory: &std::path::Path) -> Result<Self, quorate_core::replica::StateError>;
+}

@@ -274,11 +274,15 @@ pub(crate) struct Directories {
     left_out: Vec<Input>,
 }
 
+pub(crate) fn is_on_disk<S: StateMachine>() -> bool {
+    TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>()
+}
+
 impl Directories {
     pub(crate) fn open<S: StateMachine>(
         paths: impl IntoIterator<Item = impl AsRef<Path>>,
     ) -> io::Result<Self> {
-        if TypeId::of::<S::Restorer>() == TypeId::of::<NoRestorer<S>>() {
+        if is_on_disk::<S>() {
             let text = "a state on disk cannot be recovered from data directories alone, and nothing was done; keep \
                         all databases and directories, and pass them to Recovery::read_on_disk; or call backup_local \
                         at a node that still starts, and pass that to restore";

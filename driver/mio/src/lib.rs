@@ -20,7 +20,7 @@
 //! | await calls on any executor, or have many in flight | [`Handle::as_async`] |
 //! | call the cluster from other processes | [`serve`] with an [`Access`], and [`connect`] |
 //! | read at the speed of memory | [`Handle::reader`] |
-//! | keep the state in a database, such as SQLite | [`Database`], [`spawn_on_disk`] |
+//! | keep the state in a database, such as SQLite | [`start_on_disk`], [`Database`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
 //! | do something only on the leader | [`Handle::role`], [`Handle::next_role`] |
@@ -52,7 +52,7 @@ mod remote;
 mod sockets;
 mod tcp;
 
-pub use event_loop::{spawn, spawn_on_disk, start};
+pub use event_loop::{spawn, spawn_on_disk, start, start_on_disk};
 pub use handle::{AsyncHandle, Handle, Mio, Node, Watch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
@@ -75,7 +75,7 @@ pub use quorate_core::typed::{Database, OnDisk};
 #[doc(no_inline)]
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
-pub use quorate_files::Files;
+pub use quorate_files::{Files, FromDirectory};
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
@@ -85,6 +85,6 @@ pub use quorate_handle::{
 };
 #[doc(inline)]
 pub use quorate_macros::calls_in_mio as calls;
-pub use reader::{AsyncModelReader, ModelReader};
+pub use reader::{AsyncDatabaseReader, AsyncModelReader, DatabaseReader, ModelReader};
 pub use remote::{AsyncClient, Client, QueryWatch, connect, serve};
 pub use tcp::Tcp;

@@ -1,10 +1,12 @@
-//! The blocking form of a `ModelReader`.
+//! The blocking forms of the reads that run on the caller's thread.
 
 use std::fmt;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::clerk::CallError;
+use quorate_core::internal::Lender;
+use quorate_core::typed::OnDisk;
 use quorate_core::{Model, Typed};
 
 use crate::handle::{check_thread, without_blocking_calls};
@@ -93,13 +95,99 @@ impl<M: Model + Sync> ModelReader<M> {
     }
 }
 
-/// Runs `read`. Most local reads are ready at once, and are spared the making of a waker.
+/// A [`DatabaseReader`] whose reads are futures. Any executor can await them.
+pub type AsyncDatabaseReader<B> = quorate_handle::DatabaseReader<B, Mio>;
+
+/// Methods for `quorate-sqlite`, whose connection is a `rusqlite::Connection`.
+impl<B: Lender> Handle<OnDisk<B>> {
+    /// Returns a handle whose reads run on the caller's thread, without encoding. Keep it, and clone it as needed.
+    pub fn reader(&self) -> DatabaseReader<B> {
+        DatabaseReader(self.as_async().reader())
+    }
+
+    /// Does the same as [`DatabaseReader::read_with`].
+    pub fn read_with<T>(&self, read: impl FnOnce(&B::Connection) -> T) -> Result<T, CallError> {
+        self.reader().read_with(read)
+    }
+
+    /// Does the same as [`DatabaseReader::read_local_with`].
+    pub fn read_local_with<T>(
+        &self,
+        freshness: Freshness,
+        read: impl FnOnce(&B::Connection) -> T,
+    ) -> Result<T, CallError> {
+        self.reader().read_local_with(freshness, read)
+    }
+}
+
+/// Reads a node's SQLite database on the caller's thread, while writes go on. The [async
+/// reader](quorate_handle::DatabaseReader) documents the errors of each call.
+#[must_use = "the node stops when its last handle is dropped"]
+pub struct DatabaseReader<B: Lender>(AsyncDatabaseReader<B>);
+
+impl<B: Lender> Clone for DatabaseReader<B> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<B: Lender> fmt::Debug for DatabaseReader<B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl<B: Lender> DatabaseReader<B> {
+    /// Returns the same reader with reads that are futures.
+    pub const fn as_async(&self) -> &AsyncDatabaseReader<B> {
+        &self.0
+    }
+
+    /// Calls `read` with a read-only connection that shows every acknowledged write.
+    pub fn read_with<T>(&self, read: impl FnOnce(&B::Connection) -> T) -> Result<T, CallError> {
+        wait_for_database(self.0.read_with(read))
+    }
+
+    /// Calls `read` with a read-only connection to this node's data, once that is fresh enough.
+    pub fn read_local_with<T>(
+        &self,
+        freshness: Freshness,
+        read: impl FnOnce(&B::Connection) -> T,
+    ) -> Result<T, CallError> {
+        wait_for_database(self.0.read_local_with(freshness, read))
+    }
+
+    /// Runs a linearizable query.
+    pub fn read(&self, query: B::Query) -> Result<B::Reply, CallError> {
+        wait_for_database(self.0.read(query))
+    }
+
+    /// Runs a query on this node's data, once that is fresh enough.
+    pub fn read_local(&self, query: B::Query, freshness: Freshness) -> Result<B::Reply, CallError> {
+        wait_for_database(self.0.read_local(query, freshness))
+    }
+}
+
+/// Runs a `read` of a model, for which the node's writes may be waiting.
 #[inline]
 fn wait<T>(read: impl Future<Output = T>) -> T {
     check_thread();
+    without_blocking_calls(|| run(read))
+}
+
+/// Runs a `read` of a database.
+#[inline]
+fn wait_for_database<T>(read: impl Future<Output = T>) -> T {
+    check_thread();
+    run(read)
+}
+
+/// Most local reads are ready at once, and are spared the making of a waker.
+#[inline]
+fn run<T>(read: impl Future<Output = T>) -> T {
     let mut read = pin!(read);
-    without_blocking_calls(|| match read.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+    match read.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => pollster::block_on(read),
-    })
+    }
 }

@@ -53,7 +53,7 @@ fn check_pragma(name: &str, value: Option<&str>) -> Verdict {
 
 pub(crate) fn suits_a_command(access: AuthContext<'_>, notes: &mut Notes, allows_recursion: bool) -> Verdict {
     use AuthAction::*;
-    if notes.rules == Rules::Current
+    if notes.rules >= Rules::Of019
         && let Some(verdict) = current_verdict(access, notes)
     {
         return verdict;
@@ -101,7 +101,7 @@ pub(crate) fn suits_a_command(access: AuthContext<'_>, notes: &mut Notes, allows
     Ok(Authorization::Allow)
 }
 
-/// Returns the verdict of the current rules, or `None` if they agree with those of release 0.1.8.
+/// Returns the verdict of the rules since release 0.1.9, or `None` if they agree with those of release 0.1.8.
 fn current_verdict(access: AuthContext<'_>, notes: &mut Notes) -> Option<Verdict> {
     use AuthAction::*;
     let is_temporary = access.database_name == Some("temp");

@@ -18,11 +18,16 @@
 //! and deletes it. Those pages then lack their checksums. A start gets the log back by its hard link, so such a look does no
 //! harm, and no checksum is ever computed from a page that may be damaged.
 //!
+//! **No sync is believed after a failure.** A failed fsync may drop the writes, and let the next fsync succeed. So after a
+//! failed write or sync, nothing is written any more, and the log stays for the next start to copy again. That start first
+//! writes the log over itself, because the system's cache may still show frames that the disk lacks.
+//!
 //! The log's checksums are kept in memory (`frames.rs`).
 
 use quorate_files::internal::system;
+use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, ErrorKind, Write};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Seek, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, OnceLock};
@@ -56,6 +61,15 @@ const FIRST_FRAME: u64 = 1 << 62;
 pub(crate) enum Part {
     Data,
     Wal,
+}
+
+impl Part {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Data => DATA,
+            Self::Wal => WAL,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -167,6 +181,22 @@ pub(crate) struct Checksums {
     /// The frames, and the header as it was last written.
     log: Mutex<(Frames, Header)>,
     damage: OnceLock<Damaged>,
+    /// The first write or sync that has failed.
+    failure: OnceLock<String>,
+    /// Once an import has replaced these files: the shared memory through which other programs read them.
+    pub(crate) retired: OnceLock<File>,
+}
+
+/// Makes a program fail that still reads a replaced database, because it would otherwise show the old rows for ever.
+impl Drop for Checksums {
+    fn drop(&mut self) {
+        if let (Some(memory), Some(wal)) = (self.retired.get(), self.wal.get())
+            && files::has_no_name(&self.data)
+        {
+            // Without the header of that memory, a reader forgets its cache, and finds an empty database.
+            let _ = self.data.set_len(0).and(wal.set_len(0)).and(write_at(memory, 0, &[0; 96]));
+        }
+    }
 }
 
 impl Checksums {
@@ -186,9 +216,21 @@ impl Checksums {
     pub(crate) fn open(directory: &Path) -> Result<Self, StateError> {
         link_wal(directory)?;
         let (sums, data) = (files::open(&directory.join(CHECKSUMS))?, files::open(&directory.join(DATA))?);
-        let header = Header::read(&sums)?.ok_or_else(|| Damaged(format!("{CHECKSUMS} has a bad header")))?;
-        let frames = match File::open(directory.join(WAL)) {
-            Ok(wal) => Frames::recover(BufReader::with_capacity(SLICE, wal))?,
+        let unreadable = |name, error| Damaged(format!("{name} cannot be read: {error}"));
+        let header = Header::read(&sums).map_err(|it| unreadable(CHECKSUMS, it))?;
+        let header = header.ok_or_else(|| Damaged(format!("{CHECKSUMS} has a bad header")))?;
+        let frames = match File::options().read(true).write(true).open(directory.join(WAL)) {
+            Ok(wal) => {
+                let (mut slice, len) = (vec![0; SLICE], wal.metadata()?.len());
+                for at in (0..len).step_by(SLICE) {
+                    let slice = &mut slice[..(len - at).min(SLICE as u64) as usize];
+                    read_at(&wal, at, slice).map_err(|it| unreadable(WAL, it))?;
+                    write_at(&wal, at, slice)?;
+                }
+                wal.sync_data()?;
+                (&wal).rewind()?;
+                Frames::recover(BufReader::with_capacity(SLICE, wal)).map_err(|it| unreadable(WAL, it))?
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => Frames::default(),
             Err(error) => return Err(error.into()),
         };
@@ -203,6 +245,8 @@ impl Checksums {
             link: directory.join(WAL_LINK),
             log: Mutex::new((frames, header)),
             damage: OnceLock::new(),
+            failure: OnceLock::new(),
+            retired: OnceLock::new(),
         })
     }
 
@@ -226,13 +270,23 @@ impl Checksums {
         self.damage.get().cloned().map_or(Ok(()), Err)
     }
 
+    /// Returns an error if a write or a sync has failed.
+    pub(crate) fn check_writes(&self) -> Result<(), String> {
+        let advice = "check the disk, and start the node again, which loses nothing";
+        self.failure.get().map_or(Ok(()), |what| Err(format!("{what}; {advice}")))
+    }
+
+    /// Takes note that the `operation` on `part` has failed, for the reason `why`.
+    pub(crate) fn fail(&self, part: Part, operation: &str, why: impl fmt::Display) {
+        self.failure.get_or_init(|| format!("a {operation} of {} has failed: {why}", part.name()));
+    }
+
     pub(crate) fn report(&self, text: String) -> Damaged {
         self.damage.get_or_init(|| Damaged(text)).clone()
     }
 
     fn mismatch(&self, part: Part, offset: u64) -> Damaged {
-        let name = if part == Part::Data { DATA } else { WAL };
-        self.report(format!("{name} does not match its checksum at byte {offset}"))
+        self.report(format!("{} does not match its checksum at byte {offset}", part.name()))
     }
 
     /// Returns the offsets of the wrong blocks among the `bytes` from `offset` on.

@@ -1,5 +1,6 @@
 //! The database of one node, and the traits through which the node's batches use it.
 
+use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,19 +10,20 @@ use quorate_core::Context;
 use quorate_core::internal::Lender;
 use quorate_core::internal::{Damaged, SharedDatabase};
 use quorate_core::replica::{Durable, Export, Import, StateError};
-use quorate_core::typed::{Database, Reader};
+use quorate_core::typed::{Database, OnDisk, Reader};
+use quorate_files::FromDirectory;
 use rusqlite::OpenFlags;
 
-use crate::checksums::{Checksums, restore_wal};
+use crate::checksums::{Checksums, Part, restore_wal};
 use crate::export::{Exports, lengths};
 use crate::files::{self, sync_directory};
 use crate::import::Incoming;
 use crate::readers::Readers;
 use crate::rules::Rules;
-use crate::shared::{Shared, State};
+use crate::shared::{self, Shared};
 use crate::source::{LOCK, Lock, Source, TEMPORARY, as_damage, structural_damage};
 use crate::writer::{WAL_BYTES, Writer};
-use crate::{App, DATA, Outcome, lock, vacuum};
+use crate::{App, DATA, MEMORY, Outcome, lock, migration, vacuum};
 
 /// The length of the write-ahead log, in bytes, from which queries pause so that it can start over.
 const LONG_WAL: u64 = 128 << 20;
@@ -32,7 +34,10 @@ const PAUSE_GROWTH: u64 = 32 << 20;
 /// The least free space, in bytes, that exports and queries must leave for commits.
 const RESERVE: u64 = 16 << 20;
 
-/// One node's SQLite database for the [`App`] `A`. Pass `OnDisk::from(database)` to a driver's `spawn_on_disk`.
+/// The state of a node of the app `A`, as in `Handle<State<A>>`.
+pub type State<A> = OnDisk<Sqlite<A>>;
+
+/// One node's SQLite database for the [`App`] `A`. A driver's `start_on_disk::<Sqlite<A>>` opens it and starts its node.
 pub struct Sqlite<A: App> {
     directory: PathBuf,
     shared: Arc<Shared>,
@@ -55,7 +60,8 @@ const CLOSED: &str = "an import has failed; start the node again";
 
 impl<A: App> Sqlite<A> {
     /// Opens the database `data.sqlite` in a `directory` of its own, and creates both if they are missing. Other programs
-    /// of [the same user](App::IS_PRIVATE) may open that file, but only read-only.
+    /// of [the same user](App::IS_PRIVATE) may open that file, but only read-only. After a repair, their statements fail
+    /// until they open the file again.
     ///
     /// The checksums of the pages are in `data.checksums`. If those are missing, as after release 0.1.8, this function reads
     /// the whole database twice. A damaged database opens too, so that its node can replace it.
@@ -73,7 +79,7 @@ impl<A: App> Sqlite<A> {
             let directory = std::path::absolute(directory)?;
             // Release 0.1.8 empties the lock file, but never deletes it. That was an operator.
             let has_lost_mark = !directory.join(LOCK).exists();
-            let (lock, shared) = (Lock::take(&directory)?, Shared::new(A::QUERY_TIMEOUT));
+            let (lock, shared) = (Lock::take(&directory)?, Shared::new::<A>());
             let mut database = Self { directory, shared, open: None, incoming: None, lock };
             let is_marked = has_lost_mark || database.lock.is_marked()?;
             if is_marked {
@@ -110,10 +116,10 @@ impl<A: App> Sqlite<A> {
         match self.shared.patience.outwait(attempt)? {
             Ok(open) => {
                 self.lock.set_mark(true)?;
-                self.shared.set(State::Open(Arc::clone(&open.readers)));
+                self.shared.set(shared::State::Open(Arc::clone(&open.readers)));
                 self.open = Some(open);
             }
-            Err(damage) => self.shared.set(State::Damaged(*damage)),
+            Err(damage) => self.shared.set(shared::State::Damaged(*damage)),
         }
         Ok(())
     }
@@ -122,7 +128,7 @@ impl<A: App> Sqlite<A> {
         self.open.as_ref().ok_or_else(|| self.shared.damage().map_or_else(Into::into, |()| CLOSED.into()))
     }
 
-    /// Runs `work` on the writer. If that meets a damaged page, the result is the damage, whatever SQLite has made of it.
+    /// Runs `work` on the writer. If that meets damage or a failing disk, that is the result, whatever SQLite has made of it.
     fn write<T, E: Into<StateError>>(
         &mut self,
         work: impl FnOnce(&mut Writer<A>) -> Result<T, E>,
@@ -130,6 +136,7 @@ impl<A: App> Sqlite<A> {
         self.opened()?;
         let Open { writer, readers, .. } = self.open.as_mut().ok_or(CLOSED)?;
         let result = work(writer).map_err(Into::into);
+        readers.source.checksums.check_writes()?;
         if writer.guarded.db.environment().has_met_damage.swap(false, Relaxed) {
             readers.source.checksums.check()?;
         }
@@ -139,12 +146,21 @@ impl<A: App> Sqlite<A> {
     /// Puts the imported file in the place of the database.
     fn replace_by(&mut self, incoming: Incoming) -> Result<(), StateError> {
         self.lock.set_mark(false)?;
+        // The old files must outlive their names, which Windows does not allow.
+        let old =
+            self.open.as_ref().filter(|_| cfg!(unix)).map(|it| Arc::clone(&it.readers.source.checksums));
+        if let Some(old) = &old
+            && let Ok(memory) = std::fs::File::options().write(true).open(self.directory.join(MEMORY))
+        {
+            old.retired.get_or_init(|| memory);
+        }
         incoming.finish(&self.directory, &self.shared.patience, || {
-            self.shared.set(State::Closed);
+            self.shared.set(shared::State::Closed);
             self.open = None;
         })?;
+        drop(old);
         // Until its cluster is upgraded, the copy may come from release 0.1.8, which verifies nothing.
-        self.connect(|rules| rules < Rules::Current)?;
+        self.connect(|rules| rules < Rules::Of019)?;
         self.shared.damage().map_err(|Damaged(place)| {
             format!("the copy is of a damaged database: {place}; replace the node that has made it, and then this node").into()
         })
@@ -194,7 +210,7 @@ impl<A: App> Sqlite<A> {
 impl<A: App> Drop for Sqlite<A> {
     /// The writer must be the last connection, so that it removes the write-ahead log.
     fn drop(&mut self) {
-        self.shared.set(State::Closed);
+        self.shared.set(shared::State::Closed);
     }
 }
 
@@ -218,7 +234,11 @@ impl<A: App> Open<A> {
             {
                 return Err(Damaged(damage).into());
             }
+            if let Some(folder) = &shared.folder {
+                folder.follow(&migration::hashes(&writer.guarded)?);
+            }
             source.checksums.follow_wal(directory)?;
+            source.checksums.check_writes()?;
             sync_directory(directory)?;
             let readers = Readers::open(source.clone(), (writer.level, writer.rules()))?;
             Ok(Self { readers, exports: Exports::default(), writer, wal_len: 0, paused_at: 0 })
@@ -273,7 +293,8 @@ impl<A: App> Database for Sqlite<A> {
 
     fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
         let located = |error| format!("at the log index {}: {error}", context.index);
-        self.write(|writer| writer.apply(context, command).map_err(located))
+        let lacks_space = self.shared.refuses_growth.load(Relaxed);
+        self.write(|writer| writer.apply(context, lacks_space, command).map_err(located))
     }
 
     fn query(&self, context: Context, query: A::Query) -> Result<Outcome<A>, StateError> {
@@ -288,6 +309,10 @@ impl<A: App> Database for Sqlite<A> {
 
     fn level(command: &A::Command) -> u64 {
         A::level(command)
+    }
+
+    fn is_for_clients(command: &A::Command) -> bool {
+        A::MIGRATIONS.is_none_or(|it| !(it.is_migration)(command))
     }
 
     fn reply_to_panic(message: &str) -> Option<Outcome<A>> {
@@ -308,6 +333,32 @@ impl<A: App> Database for Sqlite<A> {
 
 impl<A: App> Lender for Sqlite<A> {
     type Connection = rusqlite::Connection;
+
+    fn lend<T>(
+        shared: &dyn SharedDatabase,
+        context: Context,
+        read: impl FnOnce(&Self::Connection) -> T,
+    ) -> Result<Option<T>, StateError> {
+        own(shared).read_with(context, read)
+    }
+
+    fn answer(
+        shared: &dyn SharedDatabase,
+        context: Context,
+        query: A::Query,
+    ) -> Result<Outcome<A>, StateError> {
+        own(shared).query::<A>(context, query, true)
+    }
+}
+
+fn own(shared: &dyn SharedDatabase) -> &Shared {
+    (shared as &dyn Any).downcast_ref().expect("a lender gets its own shared side")
+}
+
+impl<A: App> FromDirectory for Sqlite<A> {
+    fn from_directory(directory: &Path) -> Result<Self, StateError> {
+        Self::open(directory)
+    }
 }
 
 impl<A: App> Durable for Sqlite<A> {
@@ -338,7 +389,14 @@ impl<A: App> Durable for Sqlite<A> {
         if self.opened()?.writer.is_vacuum_due.take() {
             self.vacuum()?;
         }
+        let shared = Arc::clone(&self.shared);
+        if let Some(folder) = &shared.folder
+            && self.opened()?.writer.has_changed_schema.take()
+        {
+            folder.follow(&self.write(|writer| migration::hashes(&writer.guarded))?);
+        }
         let open = self.open.as_mut().ok_or(CLOSED)?;
+        shared.space.measure(&self.directory, || vacuum::free_bytes(&open.writer.guarded.db).ok());
         *lock(&open.readers.version) = (open.writer.level, open.writer.rules());
         // A directory that was deleted has no free space to tell.
         open.bound_wal(|| fs4::available_space(&self.directory).or(Ok(u64::MAX / 2)))?;
@@ -353,7 +411,10 @@ impl<A: App> Durable for Sqlite<A> {
     fn sync(&mut self) -> Result<(), StateError> {
         let source = &self.opened()?.readers.source;
         // SQLite syncs the database's file before it overwrites any commit in this file.
-        source.checksums.wal().sync_data()?;
+        if let Err(error) = source.checksums.wal().sync_data() {
+            source.checksums.fail(Part::Wal, "sync", error);
+        }
+        source.checksums.check_writes()?;
         if source.is_gone()
             && let Err(error) = self.rewrite()
             && self.open.is_none()
@@ -425,7 +486,7 @@ mod tests {
     /// Commits a command on a disk with `free` bytes. Returns whether queries must then pause.
     fn fill(open: &mut Open<Filler>, mib: u32, free: u64) -> bool {
         open.writer.begin().unwrap();
-        open.writer.apply(Context::at(2, 0), mib).unwrap().unwrap();
+        open.writer.apply(Context::at(2, 0), false, mib).unwrap().unwrap();
         open.writer.commit(&[]).unwrap();
         open.bound_wal(|| Ok(free)).unwrap();
         open.readers.is_pause_due.load(Relaxed)

@@ -47,7 +47,7 @@ struct Stored {
 
 impl Dates {
     /// Takes note of the index or table that `sql` creates. `has_rowids` says whether the rows of `table` can be named.
-    pub(crate) fn add(&mut self, sql: &str, is_index: bool, table: &str, has_rowids: bool) {
+    pub(crate) fn add(&mut self, sql: &str, is_index: bool, table: &str, has_rowids: impl Fn() -> bool) {
         for call in words::calls(sql, is_index).into_iter().filter(|it| it.is_stored) {
             if let Some((function, ..)) = DATES.iter().find(|it| words::is(call.name, it.0)) {
                 let check =
@@ -55,7 +55,7 @@ impl Dates {
                 self.stored.push(Stored {
                     function,
                     table: table.into(),
-                    check: has_rowids.then_some(check),
+                    check: has_rowids().then_some(check),
                 });
             }
         }

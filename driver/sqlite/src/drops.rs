@@ -26,7 +26,7 @@ impl Drops {
     pub(crate) fn prepare(&mut self, db: &Connection, table: String, rules: Rules) -> rusqlite::Result<()> {
         let children = "SELECT 1 FROM sqlite_schema, pragma_foreign_key_list(name) WHERE type = 'table' AND \"table\" = ? COLLATE NOCASE";
         if db.db_config(SQLITE_DBCONFIG_ENABLE_FKEY)? && db.prepare(children)?.exists([&table])? {
-            if rules == Rules::Current {
+            if rules >= Rules::Of019 {
                 // A schema whose keys cannot be checked fails at the end, unless the command corrects it.
                 self.orphans = db
                     .query_row("SELECT count(*) FROM pragma_foreign_key_check", [], |row| row.get(0))

@@ -69,10 +69,13 @@ pub enum ErrorKind {
     NoRows,
     /// The SQL [is not allowed](crate::Transaction#what-a-command-may-use), or a migration does not fit.
     Refused,
-    /// The query took too long, or its node ran short of disk space.
+    /// The query took too long, or its node ran short of disk space. Or the command took [too many
+    /// steps](crate::App::MAX_STEPS).
     Interrupted,
     /// `apply` or `query` has panicked.
     Panicked,
+    /// A node is short of disk space, so the statements that add data are refused on all nodes.
+    Full,
     /// Anything else, such as a syntax error, a value of the wrong type, or a text of your own.
     #[serde(other)]
     Other,

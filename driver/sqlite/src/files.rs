@@ -98,6 +98,14 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     system::Directory::open(directory)?.sync()
 }
 
+/// Returns whether `file` was deleted, and has no hard link.
+pub(crate) fn has_no_name(file: &File) -> bool {
+    #[cfg(unix)]
+    return file.metadata().is_ok_and(|it| std::os::unix::fs::MetadataExt::nlink(&it) == 0);
+    #[cfg(not(unix))]
+    (file, false).1
+}
+
 /// Returns whether `file` was deleted, moved or replaced, so that `path` does not name it.
 pub(crate) fn is_gone(file: &File, path: &Path) -> bool {
     system::is_same_file(file, path)

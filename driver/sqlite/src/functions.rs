@@ -45,7 +45,7 @@ pub(crate) fn replace(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::R
         let notes = Arc::clone(notes);
         db.create_scalar_function(name, count, FunctionFlags::SQLITE_UTF8, move |call| {
             let mut notes = lock(&notes);
-            match replacement.filter(|_| notes.rules == Rules::Current) {
+            match replacement.filter(|_| notes.rules >= Rules::Of019) {
                 Some(replacement) => replacement(call, &mut notes),
                 None => refuse(&mut notes, format!("{name}() would differ between nodes; {advice}")),
             }

@@ -1,5 +1,6 @@
 //! Watches a connection through SQLite's callbacks: asks `rules.rs` about each statement, and notes what it has done.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rusqlite::config::DbConfig;
@@ -16,11 +17,15 @@ use crate::{authorizer, functions, lock, words};
 /// The number of prepared statements that a connection keeps.
 const STATEMENTS: usize = 256;
 
+/// The number of SQLite's instructions that are counted at once.
+const STEPS: u16 = 1_000;
+
 /// A connection with its callbacks.
 pub(crate) struct Guarded {
     pub(crate) db: Db,
     pub(crate) is_writer: bool,
     notes: Arc<Mutex<Notes>>,
+    steps_left: Arc<AtomicU64>,
 }
 
 /// Returns a text of the schema, which an older program may have written in Latin-1.
@@ -49,6 +54,13 @@ impl Guarded {
                 notes.dates.note_row(table, rowid);
             }
         }))?;
+        let steps_left = Arc::clone(&guarded.steps_left);
+        let count = move || {
+            let left = steps_left.load(Relaxed).saturating_sub(STEPS.into());
+            steps_left.store(left, Relaxed);
+            left == 0
+        };
+        guarded.db.progress_handler(STEPS.into(), Some(count))?;
         guarded.reload_schema()?;
         Ok(guarded)
     }
@@ -79,7 +91,7 @@ impl Guarded {
                 Authorization::Deny
             })
         }))?;
-        Ok(Self { db, is_writer, notes })
+        Ok(Self { db, is_writer, notes, steps_left: Arc::new(u64::MAX.into()) })
     }
 
     pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
@@ -121,31 +133,53 @@ impl Guarded {
         self.flush()?;
         self.db.flush_prepared_statement_cache();
         self.db.execute_batch("PRAGMA writable_schema = RESET")?;
-        let (mut dates, mut schema) = (Dates::default(), Schema::default());
-        let databases = if self.notes().has_temporaries { &["main", "temp"][..] } else { &["main"] };
-        for database in databases {
-            let mut select = self.db.prepare(&format!(
-                "SELECT it.type = 'index', it.tbl_name, it.sql, its.sql, its.rootpage = 0
-                 FROM {database}.sqlite_schema AS it JOIN {database}.sqlite_schema AS its ON its.name = it.tbl_name
-                 WHERE it.type IN ('index', 'table') AND it.sql NOT NULL AND its.type = 'table'"
-            ))?;
-            let mut rows = select.query([])?;
-            while let Some(row) = rows.next()? {
-                let (table, sql, table_sql) = (lossy(row, 1)?, lossy(row, 2)?, lossy(row, 3)?);
-                let has = |word| words::tokens(&table_sql).any(|it| words::is(it.1, word));
-                dates.add(
-                    &sql,
-                    row.get(0)?,
-                    &table,
-                    *database == "main" && !has("without") && !has("_rowid_"),
-                );
-                schema.has_sequences |= table == "sqlite_sequence";
-                schema.has_deferred_keys |= has("deferred");
-                schema.has_virtual_tables |= row.get::<_, Option<bool>>(4)? != Some(false);
-            }
-        }
         let mut notes = self.notes();
-        (notes.dates, notes.schema) = (dates, schema);
+        (notes.dates, notes.schema) = (Dates::default(), Schema::default());
+        let has_temporaries = notes.has_temporaries;
+        drop(notes);
+        self.note_objects("main", i64::MIN)?;
+        if has_temporaries { self.note_objects("temp", i64::MIN) } else { Ok(()) }
+    }
+
+    /// Follows a statement that has only created or dropped objects, at a cost that does not grow with the whole schema.
+    pub(crate) fn note_new_objects(&self) -> rusqlite::Result<()> {
+        // A cached statement would pass the authorizer unseen.
+        self.db.flush_prepared_statement_cache();
+        let last = self.notes().schema.last_object;
+        self.note_objects("main", last)
+    }
+
+    /// Takes note of the tables and the indexes in `database` whose row ids are above `last`.
+    fn note_objects(&self, database: &str, last: i64) -> rusqlite::Result<()> {
+        let mut select = self.db.prepare(&format!(
+            "SELECT it.type = 'index', it.tbl_name, it.sql, its.sql, its.rootpage = 0
+             FROM {database}.sqlite_schema AS it JOIN {database}.sqlite_schema AS its ON its.name = it.tbl_name
+             WHERE it.type IN ('index', 'table') AND it.sql NOT NULL AND its.type = 'table' {}",
+            if last == i64::MIN { String::new() } else { format!("AND it.rowid > {last}") }
+        ))?;
+        let mut rows = select.query([])?;
+        while let Some(row) = rows.next()? {
+            let (is_index, table, sql, table_sql) =
+                (row.get(0)?, lossy(row, 1)?, lossy(row, 2)?, lossy(row, 3)?);
+            let has = |word| words::tokens(&table_sql).any(|it| words::is(it.1, word));
+            let Notes { dates, schema, .. } = &mut *self.notes();
+            dates.add(&sql, is_index, &table, || database == "main" && !has("without") && !has("_rowid_"));
+            schema.has_sequences |= table == "sqlite_sequence";
+            schema.has_deferred_keys |= !is_index && has("deferred");
+            schema.has_virtual_tables |= row.get::<_, Option<bool>>(4)? != Some(false);
+        }
+        let highest = "SELECT ifnull(max(rowid), 0) FROM main.sqlite_schema";
+        let highest = self.db.query_row(highest, [], |row| row.get(0))?;
+        self.notes().schema.last_object = highest;
         Ok(())
+    }
+
+    /// Lets the statements from now on take about this number of `steps` together.
+    pub(crate) fn limit_steps(&self, steps: u64) {
+        self.steps_left.store(steps, Relaxed);
+    }
+
+    pub(crate) fn is_out_of_steps(&self) -> bool {
+        self.steps_left.load(Relaxed) == 0
     }
 }

@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 use crate::checksums::Summer;
 use crate::files::{Patience, sync_directory};
 use crate::source::{TEMPORARY, remove};
-use crate::{CHECKSUMS, DATA, WAL};
+use crate::{CHECKSUMS, DATA, MEMORY, WAL};
 
 /// The files of an import. The checksums are computed from the chunks, and not from what the disk has made of them.
 pub(crate) struct Incoming {
@@ -43,7 +43,7 @@ impl Incoming {
         files.iter().try_for_each(|(file, _)| file.as_file().sync_all())?;
         close();
         // Neither database may ever be found with the wrong write-ahead log, nor the old one without its own.
-        for name in [DATA, WAL, "data.sqlite-shm", "data.sqlite-journal"] {
+        for name in [DATA, WAL, MEMORY, "data.sqlite-journal"] {
             patience.outwait(|| remove(directory, name))?;
         }
         for (file, name) in files {

@@ -1,5 +1,5 @@
-//! A replicated SQLite. You write two functions, [`apply`](App::apply) and [`query`](App::query). Each command then runs
-//! your Rust code in a transaction on every node, exactly once.
+//! A replicated SQLite. You write functions that take a transaction, under [`#[calls]`](calls). Each command then runs your
+//! Rust code on every node, exactly once.
 //!
 //! **[The guide](https://docs.rs/quorate/latest/quorate/docs/database/)** explains migrations,
 //! backups, damage, recovery and the limits.
@@ -13,8 +13,9 @@
 //! | you want to | use |
 //! | --- | --- |
 //! | know which SQL a command may use | [`Transaction`] |
-//! | create or change tables | [`Migration`] |
-//! | read with existing code that takes a `&Connection` | the handle's `read_with` and `read_local_with` |
+//! | create or change tables | [`#[calls(migrations = "…")]`](calls#migrations) |
+//! | read with existing code that takes a `&Connection` | the handle's `reader` |
+//! | write the commands and the queries by hand | [`App`], [`Migration`] |
 //! | add functions or collations | [`App::register`] |
 //! | get a backup as an ordinary SQLite file | [`PlainBackup`] |
 //! | found a cluster from such a file | [`export_file`] |
@@ -26,6 +27,7 @@
 //! | `database.rs`, `shared.rs` | implement the node's traits: for its batches, and for all other threads |
 //! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
 //! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
+//! | `folder.rs`, `space.rs` | tell the node which migrations are due, and when the disk runs short |
 //! | `rules.rs`, `authorizer.rs`, `words.rs`, `dates.rs` | refuse the SQL that would make nodes differ |
 //! | `functions.rs`, `calendar.rs` | replace the functions that would |
 //! | `transaction/controls.rs`, `dumps.rs`, `vacuum.rs` | the statements that the crate runs in place of SQLite |
@@ -49,6 +51,7 @@ mod dumps;
 mod error;
 mod export;
 mod files;
+mod folder;
 mod founding;
 mod frames;
 mod functions;
@@ -61,6 +64,7 @@ mod readers;
 mod rules;
 mod shared;
 mod source;
+mod space;
 mod transaction;
 mod vacuum;
 mod vfs;
@@ -69,18 +73,28 @@ mod writer;
 
 use std::time::Duration;
 
+#[doc(inline)]
+pub use quorate_macros::calls_in_sqlite as calls;
 pub use rusqlite;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use self::database::Sqlite;
+pub use self::database::{Sqlite, State};
 pub use self::error::{Error, ErrorKind};
 pub use self::founding::export_file;
 pub use self::migration::Migration;
 pub use self::plain::PlainBackup;
-pub use self::transaction::Transaction;
+pub use self::transaction::{Read, Transaction, Write};
 
-/// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`.
+/// What only the code of `#[calls]` uses.
+#[doc(hidden)]
+pub mod internal {
+    pub use quorate_core;
+
+    pub use crate::folder::Migrations;
+}
+
+/// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`. [`#[calls]`](calls) implements this trait.
 ///
 /// The functions have no `self`, because all state belongs in the database. They follow [the rules of a
 /// `Model`](quorate_core::Model#the-rules): read no clock, draw no random number, and never change what an old command
@@ -100,9 +114,19 @@ pub trait App: 'static {
 
     /// Whether commands may have recursive common table expressions. Queries always may.
     ///
-    /// Nothing can interrupt a command, so a recursion that never ends stops every node, and again at each start. Give
-    /// each recursion a `LIMIT` before you turn this on.
+    /// A recursion that never ends holds up all writes until [`MAX_STEPS`](Self::MAX_STEPS) stops it. Give each recursion a
+    /// `LIMIT` before you turn this on.
     const ALLOWS_RECURSION: bool = false;
+
+    /// The number of SQLite's instructions after which a command is stopped, and fails on all nodes. The default is enough
+    /// to rewrite about 50 million rows, and takes up to a minute.
+    ///
+    /// Nodes may count a few thousand steps differently, so keep this far above what any command needs. Raise it in one
+    /// release, and send the commands that need it in the next.
+    const MAX_STEPS: u64 = 2_000_000_000;
+
+    #[doc(hidden)]
+    const MIGRATIONS: Option<internal::Migrations<Self>> = None;
 
     /// Whether only the process's own user may read the database. On Unix, each [`Sqlite::open`] then gives the directory the
     /// mode 0700, and its files 0600. With `false`, modes stay as they are.
@@ -148,9 +172,10 @@ pub trait App: 'static {
 
 type Outcome<A> = Result<<A as App>::Reply, <A as App>::Error>;
 
-/// The names of the database, its write-ahead log and its checksums within their directory.
+/// The names of the database, its write-ahead log, its shared memory and its checksums within their directory.
 const DATA: &str = "data.sqlite";
 const WAL: &str = "data.sqlite-wal";
+const MEMORY: &str = "data.sqlite-shm";
 const CHECKSUMS: &str = "data.checksums";
 
 /// Locks a mutex whose data no panic can leave half changed.

@@ -1,16 +1,28 @@
 //! Changes of the schema as numbered commands.
+//!
+//! The table `quorate_migrations` has a row for each migration that has run. Its column `sql` has a hash of the text, because
+//! a dump's text would keep rows that the user has deleted. Before cluster version 11 it has the text itself.
 
 use std::borrow::Cow;
 
 use rusqlite::OptionalExtension;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::error::is_failure;
+use crate::guard::{Guarded, lossy};
+use crate::rules::Rules;
 use crate::{Error, Transaction, words};
 
-/// A numbered change of the schema. Put it into a command, and pass it to [`Transaction::migrate`].
+/// The beginning of a stored hash, with which no SQL begins.
+const HASH: &str = "hash:";
+
+/// A numbered change of the schema, for an [`App`](crate::App) that is written by hand. Put it into a command, and pass it to
+/// [`Transaction::migrate`]. [`#[calls]`](crate::calls) does all that for a folder of files.
 ///
 /// The command carries the SQL, so every node runs the same text at the same place in the log, whichever build it has.
-/// A migration that has run is skipped, so each node can send all migrations at each start.
+/// A migration that has run is skipped, so each node can send all migrations at each start. Comments, spacing, line endings,
+/// byte order marks and spare semicolons may change afterwards.
 ///
 /// To rebuild a table, create the new table, copy the rows, drop the old table and rename the new one, all in one
 /// migration. The rows that refer to the table stay. Create its indexes and triggers again.
@@ -42,6 +54,54 @@ impl Migration {
     pub const fn level(&self) -> u64 {
         self.level
     }
+
+    pub(crate) fn hash(&self) -> String {
+        hash(&self.sql)
+    }
+}
+
+/// Returns the hash of the words of `sql`, unless that is a hash already. **Stored hashes depend on this function.**
+fn hash(sql: &str) -> String {
+    if sql.starts_with(HASH) {
+        return sql.into();
+    }
+    let mut hasher = Xxh3Default::new();
+    for statement in words::statements(&words::without_marks(sql).replace("\r\n", "\n")) {
+        for (_, token) in words::tokens(statement) {
+            hasher.update(token.as_bytes());
+            hasher.update(b"\xff");
+        }
+        hasher.update(b"\xfe");
+    }
+    format!("{HASH}{:032x}", hasher.digest128())
+}
+
+/// Returns the number and the hash of each migration that has run, in order.
+pub(crate) fn hashes(guarded: &Guarded) -> rusqlite::Result<Vec<(i64, String)>> {
+    let read = || {
+        let mut select =
+            guarded.db.prepare("SELECT number, sql FROM main.quorate_migrations ORDER BY number")?;
+        select.query_map([], |row| Ok((row.get(0)?, hash(&lossy(row, 1)?))))?.collect()
+    };
+    unless_foreign(guarded, read)
+}
+
+/// Replaces the stored texts by their hashes.
+pub(crate) fn replace_texts(guarded: &Guarded) -> rusqlite::Result<()> {
+    let update = "UPDATE OR IGNORE main.quorate_migrations SET sql = ?2 WHERE number = ?1";
+    let all = hashes(guarded)?;
+    unless_foreign(guarded, || all.into_iter().try_for_each(|row| guarded.db.execute(update, row).map(drop)))
+}
+
+/// Runs `work` on the table of migrations. That may be missing or be a user's own table, which must halt no node.
+fn unless_foreign<T: Default>(
+    guarded: &Guarded,
+    work: impl FnOnce() -> rusqlite::Result<T>,
+) -> rusqlite::Result<T> {
+    match guarded.unlimited(work) {
+        Err(error) if !is_failure(&error, true, true) => Ok(T::default()),
+        result => result,
+    }
 }
 
 impl Transaction<'_> {
@@ -72,7 +132,7 @@ impl Transaction<'_> {
     fn try_migration(&self, Migration { number, level, sql }: &Migration) -> Result<bool, Error> {
         let refuse =
             |why: String| Err(Error::refused(format!("migration {number} was not run, because {why}")));
-        let next = self.last_migration()? + 1;
+        let (next, has_hashes) = (self.last_migration()? + 1, self.rules() == Rules::Current);
         if *level > self.command_level {
             return refuse(format!(
                 "its command lacks the level {level}; return Migration::level from App::level"
@@ -83,9 +143,11 @@ impl Transaction<'_> {
             let select = "SELECT sql FROM quorate_migrations WHERE number = ?";
             let stored: Option<String> =
                 self.own(|it| it.db.query_row(select, [number], |row| row.get(0)).optional())?;
-            if stored
-                .is_some_and(|it| words::tokens(&it).map(|it| it.1).ne(words::tokens(sql).map(|it| it.1)))
-            {
+            let differs = |stored: String| match has_hashes {
+                true => hash(&stored) != hash(sql),
+                false => words::tokens(&stored).map(|it| it.1).ne(words::tokens(sql).map(|it| it.1)),
+            };
+            if stored.is_some_and(differs) {
                 return refuse(format!(
                     "it has run with other SQL; restore that text, and add migration {next}"
                 ));
@@ -95,7 +157,7 @@ impl Transaction<'_> {
         self.has_changed_schema.set(true);
         self.own(|it| {
             it.db.execute_batch("CREATE TABLE IF NOT EXISTS quorate_migrations (number INTEGER PRIMARY KEY, sql TEXT NOT NULL)")?;
-            it.db.execute("INSERT INTO quorate_migrations VALUES (?, ?)", (number, &**sql))
+            it.db.execute("INSERT INTO quorate_migrations VALUES (?, ?)", (number, if has_hashes { hash(sql).into() } else { sql.clone() }))
         })?;
         self.execute_batch(sql).map(|()| true)
     }

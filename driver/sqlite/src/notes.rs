@@ -17,6 +17,8 @@ pub(crate) struct Notes {
     /// The reason why the current statement was refused.
     pub(crate) refusal: Option<String>,
     pub(crate) changes_schema: bool,
+    /// Whether the crate has changed the schema in a way that SQLite sees only if it reads the schema again.
+    pub(crate) needs_reload: bool,
     /// Whether the statement drops a table or an index, for which SQLite reads page numbers.
     pub(crate) frees_pages: bool,
     pub(crate) altered_table: Option<String>,
@@ -36,6 +38,8 @@ pub(crate) struct Schema {
     pub(crate) has_sequences: bool,
     pub(crate) has_deferred_keys: bool,
     pub(crate) has_virtual_tables: bool,
+    /// The highest row id in `sqlite_schema`. New objects get higher ids.
+    pub(crate) last_object: i64,
 }
 
 impl Notes {

@@ -4,8 +4,8 @@
 //! forever. So when it is long, new queries wait for the running ones and then pause briefly. Commands never wait.
 
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, RwLock, RwLockReadGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,8 +26,11 @@ const INSTRUCTIONS: i32 = 100_000;
 /// and one that starts it over.
 const PAUSE_MS: usize = 500;
 
+/// The longest wait for the running queries before a pause, in milliseconds. One of them may be waiting for this query.
+const DRAIN_MS: usize = 5_000;
+
 /// The most connections that wait for their next query.
-const MAX_IDLE: usize = 8;
+const MAX_IDLE: usize = 32;
 
 /// The connections to one database file. An import brings a new pool.
 pub(crate) struct Readers {
@@ -36,8 +39,8 @@ pub(crate) struct Readers {
     idle: Mutex<Option<Vec<Guarded>>>,
     /// The feature level and the rules as of the last commit.
     pub(crate) version: Mutex<(u64, Rules)>,
-    /// Each running query shares this lock.
-    running: RwLock<()>,
+    /// The number of running queries.
+    running: AtomicUsize,
     pub(crate) is_pause_due: AtomicBool,
     /// An increase interrupts the running queries.
     pub(crate) interruptions: AtomicU64,
@@ -74,15 +77,28 @@ impl Readers {
     }
 
     /// Waits if the queries must pause. The query runs while the result lives.
-    pub(crate) fn take_turn(&self) -> Option<RwLockReadGuard<'_, ()>> {
+    pub(crate) fn take_turn(&self) -> Turn<'_> {
         if self.is_pause_due.load(Relaxed) {
-            let _alone = self.running.write();
-            for _ in (0..PAUSE_MS).take_while(|_| self.is_pause_due.load(Relaxed)) {
-                thread::sleep(Duration::from_millis(1));
-            }
+            let wait = |most, goes_on: &dyn Fn() -> bool| {
+                for _ in (0..most).take_while(|_| self.is_pause_due.load(Relaxed) && goes_on()) {
+                    thread::sleep(Duration::from_millis(1));
+                }
+            };
+            wait(DRAIN_MS, &|| self.running.load(Relaxed) > 0);
+            wait(PAUSE_MS, &|| true);
             self.is_pause_due.store(false, Relaxed);
         }
-        self.running.read().ok()
+        self.running.fetch_add(1, Relaxed);
+        Turn(&self.running)
+    }
+}
+
+/// Counts a running query until it is dropped.
+pub(crate) struct Turn<'a>(&'a AtomicUsize);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
     }
 }
 

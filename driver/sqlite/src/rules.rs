@@ -11,13 +11,20 @@ pub(crate) enum Rules {
     /// Those of the SQL server of release 0.1.7. See `Transaction::use_old_rules`.
     Of017,
     Of018,
+    Of019,
+    /// Adds the hashes of migrations, the limits on steps and on growth, and byte order marks between words. The schema
+    /// is read again once for each command, and not for each statement.
     #[default]
     Current,
 }
 
 impl Rules {
     pub(crate) const fn of_cluster(version: u16) -> Self {
-        if version >= 10 { Self::Current } else { Self::Of018 }
+        match version {
+            ..10 => Self::Of018,
+            10 => Self::Of019,
+            11.. => Self::Current,
+        }
     }
 }
 

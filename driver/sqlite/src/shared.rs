@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::Context;
-use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase};
+use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
 use quorate_core::replica::{StateError, View};
 use rusqlite::Connection;
 
 use crate::contents::Contents;
 use crate::files::Patience;
+use crate::folder::Folder;
 use crate::readers::{Loan, Readers};
+use crate::space::Space;
 use crate::{App, Error, ErrorKind, Outcome, lock};
 
 type Closures = Arc<Mutex<BTreeMap<[u8; 9], ReadClosure>>>;
@@ -39,6 +41,10 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     pub(crate) warnings: Mutex<Warnings>,
     pub(crate) patience: Patience,
+    pub(crate) folder: Option<Folder>,
+    pub(crate) space: Space,
+    /// Whether the log says that some node is short of space, as of the command that is being applied.
+    pub(crate) refuses_growth: AtomicBool,
     timeout: Duration,
     closures: Closures,
     /// The numbers of closures begin at random, so that no other query names one by mistake.
@@ -46,10 +52,21 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(timeout: Duration) -> Arc<Self> {
-        let (warnings, patience, closures) = Default::default();
+    pub(crate) fn new<A: App>() -> Arc<Self> {
+        let (timeout, folder) = (A::QUERY_TIMEOUT, Folder::of::<A>());
+        let (warnings, patience, closures, space, refuses_growth) = Default::default();
         let (state, next_closure) = (Mutex::new(State::Closed), RandomState::new().hash_one(0).into());
-        Arc::new(Self { state, warnings, patience, timeout, closures, next_closure })
+        Arc::new(Self {
+            state,
+            warnings,
+            patience,
+            folder,
+            space,
+            refuses_growth,
+            timeout,
+            closures,
+            next_closure,
+        })
     }
 
     pub(crate) fn set(&self, state: State) {
@@ -84,6 +101,25 @@ impl Shared {
             Ok(loan) => read(loan).map(Ok),
             Err(error) => Ok(readers.source.checksums.check().map(|()| Err(error.to_string()))?),
         }
+    }
+
+    /// Calls `read` with a connection. Returns `None` if there is none, or if a statement was interrupted, because `read`
+    /// may have ignored that and seen only a part of its rows.
+    pub(crate) fn read_with<T>(
+        &self,
+        context: Context,
+        read: impl FnOnce(&Connection) -> T,
+    ) -> Result<Option<T>, StateError> {
+        let read = |loan: Loan| {
+            loan.read(context, self.timeout, |tx| {
+                tx.guarded.notes().begin(context);
+                read(&tx.guarded.db)
+            })
+        };
+        Ok(self
+            .lend(true, read)?
+            .ok()
+            .and_then(|(result, is_interrupted)| (!is_interrupted).then_some(result)))
     }
 
     /// Answers a query. `waits` says whether this thread may take part in a pause of the queries.
@@ -126,6 +162,9 @@ impl Drop for Kept {
 
 impl SharedDatabase for Shared {
     fn check(&self) -> Condition {
+        if let Ok(Some(readers)) = self.readers() {
+            self.space.measure(&readers.source.directory, || None);
+        }
         let is_missing = self.readers().is_ok_and(|it| it.is_some_and(|it| it.source.is_gone()));
         let (troubles, mut warnings) = (lock(&self.warnings), Vec::new());
         if troubles.has_long_wal {
@@ -133,6 +172,11 @@ impl SharedDatabase for Shared {
                 "has a long write-ahead log, because a reader does not end its transaction; look for another program \
                  that has the database open, or for a slow backup"
                     .into(),
+            );
+        }
+        if self.space.is_short() {
+            warnings.push(
+                "is short of disk space, so no node adds data; delete rows, or enlarge the disk".into(),
             );
         }
         warnings.extend(
@@ -171,16 +215,21 @@ impl SharedDatabase for Shared {
 
     fn run(&self, context: Context, query: &[u8]) -> Result<(), StateError> {
         let Some(closure) = lock(&self.closures).remove(query) else { return Ok(()) };
-        let read = |loan: Loan| {
-            loan.read(context, self.timeout, |tx| {
-                tx.guarded.notes().begin(context);
-                closure(&*tx.guarded.db as &Connection)
-            })
-        };
-        // A closure that has ignored an interruption may have seen only a part of its rows.
-        if let Ok((deliver, false)) = self.lend(true, read)? {
+        if let Some(deliver) = self.read_with(context, |db| closure(db))? {
             deliver();
         }
         Ok(())
+    }
+
+    fn setup(&self) -> Option<&dyn Setup> {
+        self.folder.as_ref().map(|it| it as _)
+    }
+
+    fn lacks_space(&self) -> bool {
+        self.space.is_short()
+    }
+
+    fn refuse_growth(&self, refuses: bool) {
+        self.refuses_growth.store(refuses, Relaxed);
     }
 }

@@ -111,8 +111,11 @@ impl Source {
         Ok(db)
     }
 
-    /// Returns the damage in place of `error`, if there is any.
+    /// Returns the failure or the damage that the VFS has seen in place of `error`, if there is any.
     pub(crate) fn explain(&self, error: impl Into<StateError>) -> StateError {
+        if let Err(failure) = self.checksums.check_writes() {
+            return failure.into();
+        }
         self.checksums.check().map_or_else(Into::into, |()| error.into())
     }
 

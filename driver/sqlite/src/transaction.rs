@@ -22,10 +22,22 @@ use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::rules::Rules;
-use crate::{Error, words};
+use crate::{Error, ErrorKind, words};
 
 pub(crate) const LAST_ROWID: &str =
     "after the row id 9223372036854775807, each node would draw random ids; use smaller ids";
+
+const ENDLESS: &str = "the command was stopped after App::MAX_STEPS steps of SQL, and nothing was changed; look for a \
+                       recursion without an end or a join without a condition, or split the work";
+
+const NO_SPACE: &str = "the statement was not run, because a node is short of disk space; DELETE and DROP still run, so \
+                        delete rows or enlarge the disk";
+
+/// The transaction of a command under [`#[calls]`](crate::calls).
+pub type Write<'a> = Transaction<'a>;
+
+/// The transaction of a query under [`#[calls]`](crate::calls).
+pub type Read<'a> = Transaction<'a>;
 
 /// The transaction of one command or query. Statements are prepared once and cached. Parameters and rows are those of
 /// [`rusqlite`], and a value has at most 16 MiB.
@@ -54,14 +66,16 @@ pub(crate) const LAST_ROWID: &str =
 /// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
 /// | `'localtime'`, `'utc'` | refused: give an offset |
 /// | `ATTACH`, `EXPLAIN`, other pragmas, `total_changes()`, `sqlite_version()`, page numbers, `quorate_records` | refused |
+/// | more than [`MAX_STEPS`](crate::App::MAX_STEPS) steps | stopped, and the command changes nothing |
+/// | `INSERT`, `UPDATE`, `CREATE` and `ALTER` while a node is short of space | fail with [`ErrorKind::Full`] |
 /// | the row id 2⁶³ − 1 | refused, because later rows would get random ids |
 ///
 /// A cluster of release 0.1.8 keeps that release's rules until it is upgraded. They also refuse `random()`,
 /// `last_insert_rowid()`, `changes()`, transactions, temporary objects, the pragmas that set anything, `ANALYZE`, `VACUUM`,
 /// `fts3`, `fts4`, SQLite's own tables, and `'now'` in a function that any index uses.
 ///
-/// These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for an hour
-/// runs for an hour on every node.
+/// These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for a
+/// minute holds up all writes for a minute.
 ///
 /// A query may call any function, and its `'now'` is the clock of its node.
 ///
@@ -79,6 +93,10 @@ pub struct Transaction<'a> {
     /// The number of statements that are running.
     pub(crate) depth: Cell<usize>,
     pub(crate) has_changed_schema: Cell<bool>,
+    /// Whether the connection must read the schema again before the next command.
+    pub(crate) is_schema_stale: Cell<bool>,
+    /// Whether the statements that add data are refused.
+    pub(crate) lacks_space: bool,
     /// Whether a statement has failed that keeps its rows under the old rules.
     pub(crate) keeps_rows: Cell<bool>,
     pub(crate) drops: RefCell<Drops>,
@@ -114,7 +132,7 @@ impl Transaction<'_> {
     /// Runs statements without parameters, up to the first that fails.
     pub fn execute_batch(&self, sql: &str) -> Result<(), Error> {
         if self.has_controls() {
-            return words::statements(sql)
+            return words::statements(&self.without_marks(sql))
                 .try_for_each(|sql| self.statement(sql, [], false, &mut |_| Ok(true)));
         }
         let sql = self.text(sql)?;
@@ -126,7 +144,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Returns what `read` makes of the first row. Fails with [`ErrorKind::NoRows`](crate::ErrorKind::NoRows) if there is none.
+    /// Returns what `read` makes of the first row. Fails with [`ErrorKind::NoRows`] if there is none.
     pub fn query_row<T>(
         &self,
         sql: &str,
@@ -197,6 +215,8 @@ impl<'a> Transaction<'a> {
             doom,
             depth,
             has_changed_schema,
+            is_schema_stale: Cell::new(false),
+            lacks_space: false,
             keeps_rows,
             drops,
             controls,
@@ -236,15 +256,22 @@ impl<'a> Transaction<'a> {
 
     /// Returns whether the crate itself runs some statements of this command (`controls.rs`).
     fn has_controls(&self) -> bool {
-        self.guarded.is_writer && self.rules() == Rules::Current
+        self.guarded.is_writer && self.rules() >= Rules::Of019
     }
 
     /// Checks the words of `sql`, and returns the text to run.
     fn text<'s>(&self, sql: &'s str) -> Result<Cow<'s, str>, Error> {
         match self.rules() {
-            rules @ (Rules::Of018 | Rules::Current) if self.guarded.is_writer => words::prepare(sql, rules),
-            Rules::Of017 | Rules::Of018 | Rules::Current => Ok(sql.into()),
+            rules if self.guarded.is_writer && rules > Rules::Of017 => match self.without_marks(sql) {
+                Cow::Borrowed(sql) => words::prepare(sql, rules),
+                Cow::Owned(sql) => Ok(words::prepare(&sql, rules)?.into_owned().into()),
+            },
+            _ => Ok(sql.into()),
         }
+    }
+
+    fn without_marks<'s>(&self, sql: &'s str) -> Cow<'s, str> {
+        if self.rules() == Rules::Current { words::without_marks(sql) } else { sql.into() }
     }
 
     /// Runs one statement. The statements of a script are not cached, because few of them run twice.
@@ -255,6 +282,9 @@ impl<'a> Transaction<'a> {
         is_cached: bool,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
+        if self.lacks_space && words::may_grow(&words::without_marks(sql)) {
+            return Err(Error::new(ErrorKind::Full, NO_SPACE));
+        }
         let mut text = Cow::Borrowed(sql);
         if self.guarded.is_writer && !self.guarded.notes().approved.contains(sql) {
             text = self.text(sql)?;
@@ -308,7 +338,13 @@ impl<'a> Transaction<'a> {
         goes_on.map(drop)
     }
 
-    fn follow_schema(&self, altered_table: Option<String>) -> Result<(), Error> {
+    /// Follows a change of the schema. All nodes begin a command with a schema that was just read, and take the same steps
+    /// from there. So within the command, it is enough that the notes are right.
+    fn follow_schema(&self, altered_table: Option<String>, needs_reload: bool) -> Result<(), Error> {
+        if !needs_reload && altered_table.is_none() {
+            self.is_schema_stale.set(true);
+            return self.own(Guarded::note_new_objects);
+        }
         self.own(Guarded::reload_schema)?;
         altered_table.map_or(Ok(()), |table| self.own(|it| self.follow_alteration(it, table)))
     }
@@ -355,15 +391,22 @@ impl<'a> Transaction<'a> {
         self.keeps_rows.set(is_oldest && code.is_some() && !changes_schema);
         let (refusal, altered) = (notes.refusal.take(), notes.altered_table.take().filter(|_| !is_oldest));
         let (has_last_rowid, suspects) = (notes.has_last_rowid && !is_oldest, notes.dates.take_suspects());
+        let needs_reload = mem::take(&mut notes.needs_reload)
+            || notes.rules < Rules::Current
+            || notes.has_temporaries
+            || (notes.frees_pages && notes.dates.are_stored());
         notes.end_statement();
         drop(notes);
         self.has_changed_schema.set(self.has_changed_schema.get() || changes_schema);
+        if self.guarded.is_out_of_steps() {
+            return Err(self.doom.get_or_init(|| Error::new(ErrorKind::Interrupted, ENDLESS)).clone());
+        }
         self.check_dates(suspects)?;
 
         let error = match result {
             // This comes first, because `AUTOINCREMENT` reports a full disk after the last id.
             _ if has_last_rowid => Error::refused(LAST_ROWID),
-            Ok(value) if changes_schema => match self.follow_schema(altered) {
+            Ok(value) if changes_schema => match self.follow_schema(altered, needs_reload) {
                 Ok(()) => return Ok(value),
                 Err(error) => error,
             },
@@ -393,7 +436,7 @@ impl<'a> Transaction<'a> {
 
     /// Removes the code of `error` under older rules, because older nodes compare their replies with this node's.
     pub(crate) fn reply(&self, mut error: Error) -> Error {
-        error.code.take_if(|_| self.rules() < Rules::Current);
+        error.code.take_if(|_| self.rules() < Rules::Of019);
         error
     }
 }

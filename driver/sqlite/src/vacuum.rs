@@ -20,6 +20,12 @@ pub(crate) fn used_bytes(db: &Connection) -> rusqlite::Result<u64> {
     db.query_row(used, [], |row| row.get(0)).map(i64::cast_unsigned)
 }
 
+/// Returns the number of bytes in the pages that new rows can take.
+pub(crate) fn free_bytes(db: &Connection) -> rusqlite::Result<u64> {
+    let free = "SELECT freelist_count * page_size FROM pragma_freelist_count, pragma_page_size";
+    db.query_row(free, [], |row| row.get(0)).map(i64::cast_unsigned)
+}
+
 /// Needs twice the [`used_bytes`] in the file system of `folder`. No transaction may be open.
 pub(crate) fn run(writer: &mut Guarded, folder: &Path) -> Result<(), StateError> {
     let file = NamedTempFile::new_in(folder)?.into_temp_path();

@@ -7,6 +7,15 @@
 //! * The clock shows the time of the running command.
 //! * Temporary files lie beside the database, because a container may have no other writable directory.
 //! * A file that cannot be opened for lack of descriptors is tried again.
+//!
+//! SQLite hides some errors, above all those of a checkpoint. So this layer classifies each error of the database's files:
+//!
+//! | operation | error | meaning | the node |
+//! | --- | --- | --- | --- |
+//! | read | any, or a wrong checksum | damage | repairs itself |
+//! | write, truncation | no space | nothing is lost | halts only if a commit fails |
+//! | write, truncation | any other | failure | halts, and writes nothing further |
+//! | sync | any | failure | the same |
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -21,7 +30,6 @@ use rusqlite::{Connection, OpenFlags, functions};
 
 use crate::checksums::{Checksums, Part};
 use crate::files::Patience;
-use crate::{DATA, WAL};
 
 /// The start of Unix time on SQLite's clock, which counts the milliseconds of Julian days.
 const UNIX_EPOCH: i64 = 210_866_760_000_000;
@@ -174,22 +182,38 @@ impl File {
         self.vfs.environment.checksums.as_deref().zip(self.part)
     }
 
-    /// Returns SQLite's code for the outcome of a write or a sync. `code` is that of the file, and `then` follows it.
-    fn after(&self, code: c_int, then: impl FnOnce(&Checksums, Part) -> io::Result<()>) -> c_int {
-        let code = match self.checked().filter(|_| code == SQLITE_OK).map(|(it, part)| then(it, part)) {
-            Some(Err(error)) if error.kind() == io::ErrorKind::StorageFull => ffi::SQLITE_FULL,
-            Some(Err(_)) => ffi::SQLITE_IOERR_WRITE,
-            Some(Ok(())) | None => code,
+    /// Performs a write, a truncation or a sync by `change`, which gets the checksums if the file has any. Returns
+    /// SQLite's code for the outcome.
+    fn change(
+        &self,
+        operation: &str,
+        change: impl FnOnce(Option<(&Checksums, Part)>) -> io::Result<c_int>,
+    ) -> c_int {
+        if self.checked().is_some_and(|(checksums, _)| checksums.check_writes().is_err()) {
+            return ffi::SQLITE_IOERR_WRITE;
+        }
+        let (code, error) = match change(self.checked()) {
+            Ok(SQLITE_OK) => return SQLITE_OK,
+            Ok(code) => (code, io::Error::last_os_error()),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => (ffi::SQLITE_FULL, error),
+            Err(error) => (ffi::SQLITE_IOERR_WRITE, error),
         };
         if code == ffi::SQLITE_FULL {
             self.vfs.environment.has_met_full_disk.store(true, Relaxed);
+        }
+        if let Some((checksums, part)) =
+            self.checked().filter(|_| code != ffi::SQLITE_FULL || operation == SYNC)
+        {
+            checksums.fail(part, operation, error);
         }
         code
     }
 }
 
+const SYNC: &str = "sync";
+
 // SAFETY for all functions below: SQLite passes the VFS that was registered, a file that `open` has filled, and buffers of
-// the given lengths. The default VFS has all methods up to version 2 for a database, and SQLite asks no other file for them.
+// the given lengths. Each file has the methods of version 1, and `open` offers the others only if it has them.
 
 unsafe fn inner(file: *mut sqlite3_file) -> *mut sqlite3_file {
     unsafe { file.cast::<File>().add(1).cast() }
@@ -235,10 +259,12 @@ static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
     xUnfetch: None,
 };
 
+/// The methods for a file without shared memory, as on a network's file system. SQLite then refuses a write-ahead log.
+static WITHOUT_SHARED_MEMORY: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods { iVersion: 1, ..METHODS };
+
 unsafe fn part_of(name: *const c_char) -> Option<Part> {
     let name = (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) })?.to_bytes();
-    let parts = [(DATA, Part::Data), (WAL, Part::Wal)];
-    parts.into_iter().find(|it| name.ends_with(it.0.as_bytes())).map(|it| it.1)
+    [Part::Data, Part::Wal].into_iter().find(|it| name.ends_with(it.name().as_bytes()))
 }
 
 unsafe extern "C" fn open(
@@ -272,7 +298,13 @@ unsafe extern "C" fn open(
             (*file).pMethods = ptr::null();
         } else {
             Arc::increment_strong_count(shared);
-            let (methods, vfs) = (sqlite3_file { pMethods: &METHODS }, Arc::from_raw(shared));
+            let theirs = (*inner(file)).pMethods;
+            let own = if (*theirs).iVersion >= 2 && (*theirs).xShmMap.is_some() {
+                &METHODS
+            } else {
+                &WITHOUT_SHARED_MEMORY
+            };
+            let (methods, vfs) = (sqlite3_file { pMethods: own }, Arc::from_raw(shared));
             file.cast::<File>().write(File { methods, vfs, part: part_of(name), name: own_name });
         }
         code
@@ -283,7 +315,7 @@ unsafe extern "C" fn delete(vfs: *mut sqlite3_vfs, name: *const c_char, syncs: c
     unsafe {
         let Vfs { base, environment, .. } = &*vfs.cast::<Vfs>();
         if let (Some(checksums), Some(Part::Wal)) = (&environment.checksums, part_of(name))
-            && checksums.forget_wal().is_err()
+            && (checksums.check_writes().is_err() || checksums.forget_wal().is_err())
         {
             return ffi::SQLITE_IOERR_DELETE;
         }
@@ -312,34 +344,49 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 
 unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, len: c_int, offset: i64) -> c_int {
     let (code, own) = unsafe { (pass!(file.xRead(buffer, len, offset)), &*file.cast::<File>()) };
+    let Some((checksums, part)) = own.checked() else { return code };
     // A short read fills the rest of the buffer with zeros.
-    if let (Some((checksums, part)), SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) = (own.checked(), code) {
-        let bytes = unsafe { slice::from_raw_parts(buffer.cast(), len as usize) };
-        if checksums.verify(part, offset as u64, bytes).is_err() {
-            own.vfs.environment.has_met_damage.store(true, Relaxed);
-            return ffi::SQLITE_IOERR_DATA;
-        }
+    let verdict = if matches!(code, SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) {
+        checksums.verify(part, offset as u64, unsafe { slice::from_raw_parts(buffer.cast(), len as usize) })
+    } else {
+        Err(checksums.report(format!(
+            "{} cannot be read at byte {offset}: {}",
+            part.name(),
+            io::Error::last_os_error()
+        )))
+    };
+    if verdict.is_err() {
+        own.vfs.environment.has_met_damage.store(true, Relaxed);
+        return ffi::SQLITE_IOERR_DATA;
     }
     code
 }
 
 unsafe extern "C" fn write(file: *mut sqlite3_file, buffer: *const c_void, len: c_int, offset: i64) -> c_int {
     let (own, bytes) = unsafe { (&*file.cast::<File>(), slice::from_raw_parts(buffer.cast(), len as usize)) };
-    // The record comes first, so that a scrub never meets a write that the checksums do not expect.
-    match own.after(SQLITE_OK, |checksums, part| checksums.record(part, offset as u64, bytes)) {
-        SQLITE_OK => own.after(unsafe { pass!(file.xWrite(buffer, len, offset)) }, |_, _| Ok(())),
-        code => code,
-    }
+    own.change("write", |checked| {
+        // The record comes first, so that a scrub never meets a write that the checksums do not expect.
+        checked.map_or(Ok(()), |(checksums, part)| checksums.record(part, offset as u64, bytes))?;
+        Ok(unsafe { pass!(file.xWrite(buffer, len, offset)) })
+    })
 }
 
 unsafe extern "C" fn truncate(file: *mut sqlite3_file, len: i64) -> c_int {
-    let (code, own) = unsafe { (pass!(file.xTruncate(len)), &*file.cast::<File>()) };
-    own.after(code, |checksums, part| checksums.truncate(part, len as u64))
+    unsafe { &*file.cast::<File>() }.change("truncation", |checked| {
+        match (unsafe { pass!(file.xTruncate(len)) }, checked) {
+            (SQLITE_OK, Some((checksums, part))) => checksums.truncate(part, len as u64).map(|()| SQLITE_OK),
+            (code, _) => Ok(code),
+        }
+    })
 }
 
 unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
-    let (code, own) = unsafe { (pass!(file.xSync(flags)), &*file.cast::<File>()) };
-    own.after(code, Checksums::sync)
+    unsafe { &*file.cast::<File>() }.change(SYNC, |checked| {
+        match (unsafe { pass!(file.xSync(flags)) }, checked) {
+            (SQLITE_OK, Some((checksums, part))) => checksums.sync(part).map(|()| SQLITE_OK),
+            (code, _) => Ok(code),
+        }
+    })
 }
 
 /// Makes SQLite read whole pages only.

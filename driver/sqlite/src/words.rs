@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use crate::Error;
-use crate::rules::Rules;
+use crate::rules::{Rules, is_among};
 
 /// The names that no command may contain, even in quotes, each with its reason. The names of the first list were refused
-/// only before the current rules.
+/// only before release 0.1.9.
 const REFUSED: [(&[&str], &[&str], &str); 3] = [
     (
         &["sqlite_schema", "sqlite_master", "dbstat", "data_version"],
@@ -153,7 +153,7 @@ pub(crate) fn prepare(sql: &str, rules: Rules) -> Result<Cow<'_, str>, Error> {
             return Err(Error::refused("EXPLAIN differs between nodes; use it in a query"));
         } else if token.len() > 5
             && let Some((.., why)) = REFUSED.iter().find(|(earlier, always, _)| {
-                let earlier = if rules < Rules::Current { *earlier } else { &[] };
+                let earlier = if rules < Rules::Of019 { *earlier } else { &[] };
                 earlier.iter().chain(*always).any(|name| is(token, name))
             })
         {
@@ -162,4 +162,32 @@ pub(crate) fn prepare(sql: &str, rules: Rules) -> Result<Cow<'_, str>, Error> {
         before = [before[1], token];
     }
     Ok(result)
+}
+
+/// Turns each byte order mark between two tokens into spaces, which is what it means to SQLite. Joined files have such marks.
+pub(crate) fn without_marks(sql: &str) -> Cow<'_, str> {
+    const MARK: char = '\u{feff}';
+    let mut result = Cow::Borrowed(sql);
+    if sql.contains(MARK) {
+        for (at, token) in tokens(sql).filter(|it| it.1.starts_with(MARK)) {
+            let len = token.len() - token.trim_start_matches(MARK).len();
+            result.to_mut().replace_range(at..at + len, &" ".repeat(len));
+        }
+    }
+    result
+}
+
+/// Returns whether the statement `sql` is of a kind that adds data.
+pub(crate) fn may_grow(sql: &str) -> bool {
+    let (mut depth, mut words) = (0, tokens(sql).map(|it| it.1).filter(|it| *it != ";").peekable());
+    let verb = match words.next_if(|it| it.eq_ignore_ascii_case("with")) {
+        None => words.next(),
+        Some(_) => words.find(|word| {
+            depth += i32::from(*word == "(") - i32::from(*word == ")");
+            depth == 0 && is_among(word, &["select", "values", "delete", "insert", "replace", "update"])
+        }),
+    };
+    verb.is_some_and(|it| {
+        is_among(it, &["insert", "replace", "update", "create", "alter", "reindex", "analyze"])
+    })
 }

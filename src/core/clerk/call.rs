@@ -102,6 +102,8 @@ pub enum CallError {
         /// The feature level to which the cluster has been upgraded.
         cluster: u64,
     },
+    /// The call did not run: a migration of this node's build is still running, or has failed for the given reason.
+    NotMigrated(String),
     /// The call failed with a session error. A write in the clerk's own session gets this error in two cases
     /// only: all sessions are in use, or the write has run and its stored reply was dropped for lack of memory.
     Session(SessionError),
@@ -143,6 +145,7 @@ impl CallError {
             | Self::Encoding(_)
             | Self::NotUpgraded { .. }
             | Self::NotSaved(_)
+            | Self::NotMigrated(_)
             | Self::NotFounded(_)
             | Self::UnreadableCommand(_)
             | Self::NotAligned(_)
@@ -169,6 +172,7 @@ impl fmt::Display for CallError {
                 f.write_str("not done: too many requests are in progress; call again after a pause")
             }
             Self::Panicked(message) => write!(f, "not done: the call has panicked: {message}"),
+            Self::NotMigrated(why) => write!(f, "not done, because this node is not ready: {why}"),
             Self::NotFounded(why) => write!(f, "no cluster was founded: {why}"),
             Self::NotSaved(why) => write!(f, "not done, and the log is kept: the node {why}"),
             Self::UnreadableCommand(why) => write!(

@@ -103,6 +103,9 @@ impl<T> Clerk<T> {
 
     /// Ends a call with `error`, unless an earlier attempt may have run, and a node with a newer build could tell.
     pub(super) fn reject(&mut self, id: AttemptId, error: CallError, out: &mut Vec<Action<T>>) {
+        if let Some(first_attempt) = self.unbatch(id) {
+            return self.fail(Pending { error, ..first_attempt }, out);
+        }
         let Some(pending) = self.sent.get_mut(id) else { return };
         let may_pass = matches!(error, CallError::UnreadableCommand(_) | CallError::NotUpgraded { .. });
         // Another node would deny the same call.

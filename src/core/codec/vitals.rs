@@ -107,6 +107,9 @@ pub struct Vitals {
     pub(crate) engine: Option<String>,
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) has_damaged_database: bool,
+    /// Whether the node's database is short of space.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) lacks_space: bool,
 }
 
 /// The progress of replacing a member that has lost its data. See

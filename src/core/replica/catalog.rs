@@ -86,6 +86,9 @@ impl Catalog {
     /// both the id and the value are decimal: `priority/3`.
     pub const PRIORITY: &str = "priority/";
 
+    /// The name of the record that exists while a node's database is short of space, from cluster version 11 on.
+    pub(crate) const LACKS_SPACE: &[u8] = b"lacks-space";
+
     /// The name prefix of the records that define users.
     pub const USER: &[u8] = b"user/";
 

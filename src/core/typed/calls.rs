@@ -65,7 +65,7 @@ where
 #[derive(Debug, Clone, Copy)]
 pub struct UntilKnown<C>(pub C);
 
-impl<M: Model, C: Caller<M>> Caller<M> for UntilKnown<C> {
+impl<M: Interface, C: Caller<M>> Caller<M> for UntilKnown<C> {
     type Output<T: 'static> = C::Output<T>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Output<T> {
@@ -73,7 +73,7 @@ impl<M: Model, C: Caller<M>> Caller<M> for UntilKnown<C> {
     }
 }
 
-impl<M: Model, C: Writer<M>> Writer<M> for UntilKnown<C> {
+impl<M: Interface, C: Writer<M>> Writer<M> for UntilKnown<C> {
     fn call_command<T: 'static>(self, command: M::Command, _: bool, pick: Pick<M, T>) -> C::Output<T> {
         self.0.call_command(command, true, pick)
     }
@@ -84,7 +84,7 @@ impl<M: Model, C: Writer<M>> Writer<M> for UntilKnown<C> {
 #[derive(Debug, Clone, Copy)]
 pub struct Watching<C>(pub C);
 
-impl<M: Model, C: Watcher<M>> Caller<M> for Watching<C> {
+impl<M: Interface, C: Watcher<M>> Caller<M> for Watching<C> {
     type Output<T: 'static> = C::Watch<T>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Watch<T> {

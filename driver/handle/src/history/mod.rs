@@ -6,10 +6,10 @@
 mod error;
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
+use std::{fmt, io};
 
 use quorate_core::internal::difference_of_states;
 use quorate_core::internal::salvage::Base;
@@ -102,8 +102,13 @@ impl<S: StateMachine> History<S> {
     ///
     /// # Errors
     ///
-    /// As for [`Recovery::read`], which also refuses a state on disk.
+    /// As for [`Recovery::read`]. A state on disk has no history, and is refused before any file is read.
     pub fn open(directories: impl IntoIterator<Item = impl AsRef<Path>>) -> Result<Self, HistoryError> {
+        if crate::recover::is_on_disk::<S>() {
+            let text = "History cannot replay a state on disk, because its log reaches back only to the database's last \
+                        sync, and no snapshot has the state before that; to see an earlier state, restore a backup";
+            return Err(HistoryError::Files(io::Error::new(io::ErrorKind::Unsupported, text)));
+        }
         let paths: Vec<_> = directories.into_iter().collect();
         for path in paths.iter().map(AsRef::as_ref) {
             // The usual advice is to stop the node, whose last snapshot would then replace a part of the history.

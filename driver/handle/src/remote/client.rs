@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::{fmt, io};
 
+#[cfg(doc)]
 use quorate_core::Model;
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
@@ -184,7 +185,11 @@ impl<I: Interface> Client<I> {
     }
 }
 
-impl<'a, M: Model<Query: Send>> Caller<M> for &'a Client<M> {
+impl<'a, M, I> Caller<M> for &'a Client<I>
+where
+    M: Interface<Query: Send>,
+    I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>,
+{
     type Output<T: 'static> = CallFuture<'a, T>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> CallFuture<'a, T> {
@@ -192,7 +197,11 @@ impl<'a, M: Model<Query: Send>> Caller<M> for &'a Client<M> {
     }
 }
 
-impl<'a, M: Model<Query: Send>> Writer<M> for &'a Client<M> {
+impl<'a, M, I> Writer<M> for &'a Client<I>
+where
+    M: Interface<Command: Send, Query: Send>,
+    I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>,
+{
     fn call_command<T: 'static>(
         self,
         command: M::Command,
@@ -208,7 +217,9 @@ impl<'a, M: Model<Query: Send>> Writer<M> for &'a Client<M> {
     }
 }
 
-impl<M: Model> Watcher<M> for &Client<M> {
+impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>> Watcher<M>
+    for &Client<I>
+{
     type Watch<T: 'static> = QueryWatch<T>;
 
     fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
 
 use crate::handle::{wait, wait_at_most};
-use crate::{CallError, Interface, Model};
+use crate::{CallError, Interface};
 
 /// A [`Client`] whose calls are futures. Any executor can await them, because the client has its own thread and timers.
 pub type AsyncClient<I> = quorate_handle::Client<I>;
@@ -94,7 +94,9 @@ impl<I: Interface> Client<I> {
     }
 }
 
-impl<M: Model> Caller<M> for &Client<M> {
+impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>> Caller<M>
+    for &Client<I>
+{
     type Output<T: 'static> = Result<T, CallError>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
@@ -102,7 +104,9 @@ impl<M: Model> Caller<M> for &Client<M> {
     }
 }
 
-impl<M: Model> Writer<M> for &Client<M> {
+impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>> Writer<M>
+    for &Client<I>
+{
     fn call_command<T: 'static>(
         self,
         command: M::Command,
@@ -113,11 +117,13 @@ impl<M: Model> Writer<M> for &Client<M> {
     }
 }
 
-impl<M: Model> Watcher<M> for &Client<M> {
+impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = M::Reply>> Watcher<M>
+    for &Client<I>
+{
     type Watch<T: 'static> = QueryWatch<T>;
 
     fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {
-        QueryWatch(self.as_async().watch_query(query, pick))
+        QueryWatch(Watcher::<M>::watch_query(self.as_async(), query, pick))
     }
 }
 

@@ -168,6 +168,7 @@ impl Transaction<'_> {
     fn change_schema(&self, change: impl FnOnce(&Guarded) -> rusqlite::Result<()>) -> Result<(), Error> {
         self.own(|it| {
             it.notes().changes_schema = true;
+            it.notes().needs_reload = true;
             change(it)
         })
     }

@@ -145,3 +145,23 @@ fn upgrade_drops_the_samples_by_which_a_plan_would_depend_on_its_time() {
     node.upgrade();
     assert_eq!(node.read(counts).unwrap(), "1 0");
 }
+
+#[cfg(unix)]
+#[test]
+fn other_program_fails_instead_of_reading_a_replaced_database_for_ever() {
+    let (mut node, mut source) =
+        (Node::with("CREATE TABLE t (a)"), Node::with("CREATE TABLE t (a) | INSERT INTO t VALUES (1)"));
+    node.between_batches(|_| ());
+    let open = || {
+        Connection::open_with_flags(
+            node.directory.path().join("data.sqlite"),
+            rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY,
+        )
+        .unwrap()
+    };
+    let count = |db: &Connection| db.query_row("SELECT count(*) FROM t", [], |row| row.get::<_, i64>(0)).ok();
+    let other = open();
+    assert_eq!(count(&other), Some(0));
+    node.import(source.export());
+    assert_eq!((count(&other), node.read("SELECT count(*) FROM t").unwrap()), (None, "1".into()));
+}

@@ -1,5 +1,6 @@
 //! Tests of `quorate-sqlite`, on an app whose commands are lists of statements.
 
+mod calls;
 mod commands;
 mod copies;
 mod damage;

@@ -100,3 +100,68 @@ fn vacuum_gives_space_back_and_changes_nothing_else() {
     assert_eq!((node.read(all).unwrap(), node.fingerprint()), (before, fingerprint));
     assert!(node.directory.path().join("data.sqlite").metadata().unwrap().len() < 100_000);
 }
+
+fn migrate(node: &mut Node, number: u32, sql: &'static str) -> Result<String, Error> {
+    node.db.apply(NOW, Command::Migrate(Migration::new(number, 0, sql))).unwrap()
+}
+
+#[test]
+fn upgrade_replaces_stored_texts_by_hashes_that_ignore_how_a_file_was_saved() {
+    const FILE: &str = "CREATE TABLE t (a);\nINSERT INTO t VALUES ('secret\nrow');\n";
+    const SAVED_AGAIN: &str =
+        "\u{feff}CREATE TABLE t (a);;\r\n\u{feff}INSERT INTO t VALUES ('secret\r\nrow') -- done";
+    let mut node = Node::of_0_1_8("SELECT 1");
+    node.upgrade();
+    assert_eq!(migrate(&mut node, 1, FILE).unwrap(), "true");
+    assert!(migrate(&mut node, 1, SAVED_AGAIN).is_err(), "the log of release 0.1.9 has this refusal");
+    node.db.cluster_raised(11, 7).unwrap();
+    let mut node = node.restart();
+    assert_eq!(
+        node.read("SELECT sql FROM quorate_migrations").unwrap(),
+        "hash:37a29fe88a6eb7cf567985dcdb789743"
+    );
+    for (sql, is_same) in [(FILE, true), (SAVED_AGAIN, true), ("CREATE TABLE t (a)", false)] {
+        assert_eq!(migrate(&mut node, 1, sql).is_ok_and(|it| it == "false"), is_same, "{sql}");
+    }
+    let joined =
+        "CREATE TABLE u (a);\r\n\u{feff}CREATE TRIGGER g AFTER INSERT ON u BEGIN SELECT '\u{feff}'; END;";
+    assert_eq!(migrate(&mut node, 2, joined).unwrap(), "true");
+    assert_eq!(node.read("SELECT count(*) FROM sqlite_schema WHERE instr(sql, char(65279))").unwrap(), "1");
+}
+
+#[test]
+fn upgrade_halts_no_node_whose_user_has_a_table_of_that_name() {
+    let mut node = Node::of_0_1_8("SELECT 1");
+    node.upgrade();
+    node.run("CREATE TABLE quorate_migrations (other)").unwrap();
+    node.db.cluster_raised(11, 7).unwrap();
+}
+
+#[test]
+fn objects_that_a_command_has_just_created_are_held_to_the_rules() {
+    let mut node = Node::with("CREATE TABLE first (a) | CREATE TABLE gone (a)");
+    let dated = "DROP TABLE gone; CREATE TABLE t (at); CREATE INDEX i ON t (date(at));";
+    assert!(node.script(&format!("{dated} INSERT INTO t VALUES ('now')")).is_err());
+    node.script(&format!("{dated} DROP INDEX i; INSERT INTO t VALUES ('now'), (date('now'))")).unwrap();
+    let counted = "CREATE TABLE n (id INTEGER PRIMARY KEY AUTOINCREMENT UNIQUE); INSERT INTO n VALUES (1);";
+    assert!(node.script(&format!("{counted} UPDATE sqlite_sequence SET seq = 9223372036854775807")).is_err());
+}
+
+#[test]
+fn only_deletions_run_while_the_log_says_that_space_is_short() {
+    let mut node = Node::with("CREATE TABLE t (a) | CREATE TABLE u (a) | INSERT INTO t VALUES (1), (2), (3)");
+    node.run("CREATE TRIGGER g AFTER DELETE ON t BEGIN INSERT INTO u VALUES (old.a); END").unwrap();
+    let shared = node.db.shared_database().unwrap();
+    shared.refuse_growth(true);
+    for sql in [
+        "INSERT INTO t VALUES (4)",
+        "update t set a = 5",
+        "WITH d AS (SELECT 1) REPLACE INTO t SELECT * FROM d",
+        "CREATE TABLE v (a)",
+    ] {
+        assert_eq!(node.run(sql).unwrap_err().kind(), quorate_sqlite::ErrorKind::Full, "{sql}");
+    }
+    node.run("DELETE FROM t WHERE a = 1 | WITH d AS (SELECT 2) DELETE FROM t WHERE a IN d | VACUUM").unwrap();
+    shared.refuse_growth(false);
+    assert_eq!(node.run("INSERT INTO t VALUES (4) | SELECT a FROM t | SELECT a FROM u").unwrap(), "3 4 1 2");
+}

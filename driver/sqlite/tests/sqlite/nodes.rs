@@ -17,7 +17,7 @@ use super::damage::{ROWS, TABLE, change, flip, flips};
 use super::*;
 
 /// The directories and the ports of a cluster. The ports stay bound, so that no other test takes them.
-struct Site {
+pub struct Site {
     root: TempDir,
     ports: Vec<TcpListener>,
 }
@@ -25,7 +25,7 @@ struct Site {
 type Member<A = Plain> = Handle<OnDisk<Sqlite<A>>>;
 
 impl Site {
-    fn of(size: usize) -> Self {
+    pub fn of(size: usize) -> Self {
         Self {
             root: tempfile::tempdir().unwrap(),
             ports: (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect(),
@@ -36,7 +36,7 @@ impl Site {
         self.root.path().join(at.to_string()).join(name)
     }
 
-    fn start<A: App>(&self, at: usize) -> Member<A> {
+    pub fn start<A: App>(&self, at: usize) -> Member<A> {
         let peers = self.ports.iter().enumerate().map(|(at, it)| (at as u64 + 1, it.local_addr().unwrap()));
         let mut config = Config::cluster("site", at as u64 + 1, peers);
         (config.node.snapshot_log_bytes, config.node.segment_bytes) = (Some(1 << 16), 1 << 16);
@@ -65,7 +65,7 @@ fn rows(node: &Member) -> String {
 }
 
 #[track_caller]
-fn wait_until(node: &Member, holds: impl Fn(&Member) -> bool) {
+pub fn wait_until<A: App>(node: &Member<A>, holds: impl Fn(&Member<A>) -> bool) {
     let has_held = (0..6_000).any(|_| holds(node) || (thread::sleep(Duration::from_millis(20)), false).1);
     assert!(has_held, "{:?}", node.health());
 }

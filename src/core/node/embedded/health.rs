@@ -105,7 +105,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
         Standing {
             cluster: self.node.situation.identity.and_then(|it| it.cluster),
             // The door then sends its clients to other nodes.
-            has_leader: self.node.leader().is_some() && !self.node.scene().is_doubted(),
+            has_leader: self.node.leader().is_some()
+                && !self.node.scene().is_doubted()
+                && !self.migrating.has_failed(),
             version: self.node.version(),
             applied: self.applied(),
             hindrance: self.hindrance(),
@@ -113,9 +115,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     fn hindrance(&self) -> Option<&'static str> {
-        let replica = self.node.replica()?;
+        let replica = self.node.replica().filter(|_| self.node.leader().is_some())?;
         let is_behind = |at: Micros| self.now.mono - at > 2 * INTERVAL && replica.raft().receives_snapshot();
-        if replica.stall().or(replica.query_stall()).is_some() {
+        if self.migrating.has_failed() {
+            Some("a migration of the node's build has failed; its health says why")
+        } else if replica.stall().or(replica.query_stall()).is_some() {
             Some("the node's state is held up by a slow command, query or inspection")
         } else if replica.raft().disk_stall().is_some() {
             Some("the node's disk hangs")
@@ -165,12 +169,16 @@ impl<S: StateMachine, T> Embedded<S, T> {
     fn why_not_ready(&self) -> Option<String> {
         let is_stale = |at: u64| self.now.mono - at > self.call_timeout.saturating_add(INTERVAL);
         match self.stage {
-            Stage::Serving => self.node.why_not_ready().or_else(|| {
-                self.local
-                    .confirmed_at()
-                    .is_none_or(is_stale)
-                    .then(|| "it has not caught up with the leader".into())
-            }),
+            Stage::Serving => {
+                self.node.why_not_ready().or_else(|| self.migrating.obstacle().map(String::from)).or_else(
+                    || {
+                        self.local
+                            .confirmed_at()
+                            .is_none_or(is_stale)
+                            .then(|| "it has not caught up with the leader".into())
+                    },
+                )
+            }
             Stage::Leaving => Some("it leaves its cluster".into()),
             Stage::Finishing(_) | Stage::Stopping | Stage::Ended => Some("it stops".into()),
         }
@@ -191,7 +199,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let is_regular = self.pulse.next_at > 0;
         self.pulse.troubled = if is_well { 0 } else { self.pulse.troubled.saturating_add(is_regular.into()) };
         self.pulse.next_at = self.now.mono.saturating_add(INTERVAL);
-        let own = Vitals { is_unready: self.why_not_ready().is_some(), ..Vitals::default() };
+        let own = Vitals {
+            is_unready: self.why_not_ready().is_some(),
+            lacks_space: self.shortage.is_own,
+            ..Vitals::default()
+        };
         self.events.push(Event::Vitals(own.into()));
     }
 

@@ -7,9 +7,9 @@
 
 use alloc::sync::Arc;
 
-use super::{Embedded, Freshness};
+use super::{Embedded, Freshness, Stage};
 use crate::raft::LogIndex;
-use crate::replica::{Gate, StateMachine};
+use crate::replica::{Context, Gate, StateMachine};
 use crate::time::Micros;
 
 /// The wait from which a reader that was turned away gets a recess.
@@ -59,6 +59,20 @@ impl<S: StateMachine, T> Embedded<S, T> {
     pub(crate) fn share(&mut self, gate: Arc<dyn Gate<S>>) {
         self.gate = Some(gate);
         self.is_stirred = true;
+    }
+
+    /// Returns the context of the last entry, if other threads may read the node's shared database. Such a database needs
+    /// no gate, because each read has a transaction of its own.
+    pub(crate) fn readable_database(&self) -> Option<Context> {
+        let (node, replica) =
+            (&self.node, self.node.replica().filter(|_| self.node.situation.has_shared_database)?);
+        let is_barred = node.scene().is_doubted()
+            || node.floor.is_below()
+            || node.out.is_condemned()
+            || node.promises.is_halting()
+            || replica.is_database_outdated()
+            || self.migrating.is_running();
+        (self.stage == Stage::Serving && !is_barred).then(|| replica.context())
     }
 
     /// Returns the newest proof of the state's age.

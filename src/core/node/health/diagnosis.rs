@@ -113,8 +113,14 @@ impl<'a> Diagnosis<'a> {
         warnings
     }
 
-    /// Adds warnings for the peers whose database is damaged, or has another version than this node's.
+    /// Adds warnings for the databases that are short of space, and for those of peers that are damaged or have another
+    /// version than this node's.
     fn warn_of_databases(&self, warnings: &mut Vec<String>) {
+        for (id, _) in self.vitals().filter(|(_, it)| it.lacks_space) {
+            warnings.push(format!(
+                "node {id} is short of disk space, so no database may grow; delete rows, or enlarge that disk"
+            ));
+        }
         let own = self.node.id;
         let engine = self.reports.vitals.get(&own).and_then(|it| it.engine.as_ref());
         for (id, it) in self.vitals().filter(|(id, _)| *id != own) {

@@ -14,7 +14,8 @@ use crate::node::{Event, RequestId};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
-use crate::typed::{self, Model, Typed, TypedMachine};
+use crate::typed::calls::Interface;
+use crate::typed::{self, TypedMachine};
 
 /// The first connection id that is used for the requests of clerks. The id is far above any that a test would
 /// choose for its own requests, so the two kinds can be told apart.
@@ -298,7 +299,9 @@ impl<S: TypedMachine> Cluster<S> {
     }
 }
 
-impl<M: Model> Caller<M> for &mut Cluster<Typed<M>> {
+impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply = M::Reply>> Caller<M>
+    for &mut Cluster<S>
+{
     type Output<T: 'static> = Result<T, CallError>;
 
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Result<T, CallError> {
@@ -306,7 +309,9 @@ impl<M: Model> Caller<M> for &mut Cluster<Typed<M>> {
     }
 }
 
-impl<M: Model> Writer<M> for &mut Cluster<Typed<M>> {
+impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply = M::Reply>> Writer<M>
+    for &mut Cluster<S>
+{
     fn call_command<T: 'static>(
         self,
         command: M::Command,

@@ -177,7 +177,7 @@ impl<S: StateMachine> Cluster<S> {
     ///
     /// A [crash](Self::crash) drops the state without a further call, and the database keeps whatever its own
     /// storage keeps then. The state's work completes with the node's disk work, so a [stalled
-    /// disk](Self::stall_disk) stalls it too.
+    /// disk](Self::stall_disk) stalls it too. The migrations that `#[calls]` has embedded run at once.
     pub fn on_disk(
         size: u64,
         configure: impl FnMut(&mut Config),
@@ -190,7 +190,12 @@ impl<S: StateMachine> Cluster<S> {
             let state = Recorded::new(open(config.raft.id));
             Node::open(config, state, now, out)
         };
-        Self::started_by(Box::new(start), drop, size, default_options(), configure)
+        let mut cluster = Self::started_by(Box::new(start), drop, size, default_options(), configure);
+        let state = cluster.leader().map(|id| cluster.state(id));
+        for command in state.map(|it| migrations_of(it, S::LEVEL)).unwrap_or_default() {
+            cluster.call(crate::clerk::Call::Write(command)).expect("the cluster takes its migrations");
+        }
+        cluster
     }
 
     /// Lets the nodes also do what a driver's nodes do in the background, which [`health`](Self::health) needs.
@@ -502,4 +507,11 @@ impl<S: StateMachine> Cluster<S> {
     pub fn delay(&mut self, position: usize, time: Micros) {
         self.network.flights[position].not_before = self.now.saturating_add(time);
     }
+}
+
+/// Returns the commands that a real node would send to bring `database` up to date at this feature `level`.
+pub(super) fn migrations_of(database: &impl Durable, level: u64) -> Vec<bytes::Bytes> {
+    let shared = database.shared_database();
+    let Some(setup) = shared.as_ref().and_then(|it| it.setup()) else { return Vec::new() };
+    setup.due(level).unwrap_or_else(|why| panic!("setup: {why}")).filter_map(|at| setup.command(at)).collect()
 }

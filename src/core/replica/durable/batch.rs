@@ -14,7 +14,7 @@ use crate::replica::apply::{Effect, Machine};
 use crate::replica::failed_entry::Progress;
 use crate::replica::panics::Panic;
 use crate::replica::visits::PreparedVisit;
-use crate::replica::{Kind, Outcome, StateMachine, Supervisor, Tag, View};
+use crate::replica::{Catalog, Kind, Outcome, StateMachine, Supervisor, Tag, View};
 use crate::time::Millis;
 
 /// The total length in bytes after which a batch takes no further query, or no further entry. The replies stay
@@ -177,10 +177,14 @@ impl<S: StateMachine> Batch<S> {
             return Ok(());
         }
         let (mut replies, catalog) = (Replies::default(), self.machine.catalog.changed());
+        let shared = self.database().shared_database();
         self.database().begin()?;
         while let Some(entry) = self.entries.get(self.results.effects.len())
             && replies.total < REPLY_BYTES
         {
+            if let Some(shared) = &shared {
+                shared.refuse_growth(!self.machine.catalog.get(Catalog::LACKS_SPACE).is_empty());
+            }
             let judge = self.supervisor.filter(|_| entry.id.index >= self.first_on_trial);
             let effect = match self.machine.try_entry(judge, entry, true, &mut replies.buffer) {
                 Ok(effect) => effect.map_err(Failure::Entry)?,

@@ -54,7 +54,7 @@ pub(crate) use import::{Imported, Importer};
 pub(super) use jobs::OnDisk;
 pub(crate) use readers::{QUERY_LANES, Queries};
 pub(crate) use records::Home;
-pub use shared::{CLOSURE, Condition, Damaged, ReadClosure, SharedDatabase};
+pub use shared::{CLOSURE, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
 pub(crate) use start::{Handed, Misfit, Start};
 pub use survivor::Survivor;
 pub(crate) use unpack::Unpacker;

@@ -5,9 +5,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
+use core::ops::Range;
+
+use bytes::Bytes;
 
 use super::StateError;
-use crate::replica::{Context, View};
+use crate::replica::{Context, Outcome, View};
 
 /// The error of a database whose stored bytes are not those that it has written. The text says where.
 ///
@@ -45,7 +48,7 @@ pub type ReadClosure = Box<dyn FnOnce(&dyn Any) -> Box<dyn FnOnce()> + Send>;
 ///
 /// The [readers](crate::typed::Database::reader) of such a database always show its last commit, even after an import. So
 /// the node keeps them, and a query that the last commit can answer does not wait for a batch.
-pub trait SharedDatabase: Send + Sync + 'static {
+pub trait SharedDatabase: Any + Send + Sync {
     /// Returns the condition of the database. Called once a second.
     fn check(&self) -> Condition;
 
@@ -66,6 +69,35 @@ pub trait SharedDatabase: Send + Sync + 'static {
 
     /// Runs the closure that `query` stands for, unless it has run or was dropped.
     fn run(&self, context: Context, query: &[u8]) -> Result<(), StateError>;
+
+    /// Returns the migrations that the program has built in, if it has any.
+    fn setup(&self) -> Option<&dyn Setup> {
+        None
+    }
+
+    /// Returns whether this node's disk is nearly full. This must return at once.
+    fn lacks_space(&self) -> bool {
+        false
+    }
+
+    /// Says before each entry whether the log has ordered that no data be added, because some node lacks space.
+    fn refuse_growth(&self, refuses: bool) {
+        let _ = refuses;
+    }
+}
+
+/// The commands with which a program brings its database up to date (`node/embedded/setup.rs`). Each must change nothing
+/// if it comes again. No method may wait for the disk.
+pub trait Setup {
+    /// Returns the positions of the commands that the last commit lacks, and that the cluster's `level` allows. The error
+    /// says why the database does not fit this program.
+    fn due(&self, level: u64) -> Result<Range<usize>, String>;
+
+    /// Returns the encoded command at the position `at`.
+    fn command(&self, at: usize) -> Option<Bytes>;
+
+    /// Returns a sentence if that command's `outcome` is a failure that another attempt would meet too.
+    fn failure(&self, at: usize, outcome: Outcome) -> Option<String>;
 }
 
 /// The first byte of a query that stands for a closure. No CBOR value begins with this byte.

@@ -140,6 +140,7 @@ fn writes_are_hopeless_once_the_leader_or_three_of_five_disks_are_full() {
 pub(super) struct Database {
     condition: Mutex<Condition>,
     slices: Mutex<Vec<u64>>,
+    lacks_space: Mutex<bool>,
 }
 
 impl SharedDatabase for Database {
@@ -165,6 +166,34 @@ impl SharedDatabase for Database {
     fn run(&self, _: Context, _: &[u8]) -> Result<(), StateError> {
         Ok(())
     }
+
+    fn lacks_space(&self) -> bool {
+        *self.lacks_space.lock().unwrap()
+    }
+}
+
+#[test]
+fn log_says_that_space_is_short_for_as_long_as_a_running_node_says_so() {
+    let (mut hosts, databases) = (Hosts::of(3), [(); 3].map(|()| Arc::new(Database::default())));
+    for (id, database) in (1..).zip(&databases) {
+        hosts[id].node.pretend_database(Some(database.clone()));
+    }
+    let is_short = |hosts: &Hosts| {
+        let catalog = hosts[2].node.replica().unwrap().catalog();
+        !catalog.get(crate::replica::Catalog::LACKS_SPACE).is_empty()
+    };
+    for (at, lacks_space) in [(0, true), (0, false), (2, true), (2, false), (2, true)] {
+        *databases[at].lacks_space.lock().unwrap() = lacks_space;
+        hosts.run_for(200_000);
+        assert_eq!(is_short(&hosts), lacks_space);
+    }
+    hosts.run_for(10_000_000);
+    for id in 1..=3 {
+        assert!(hosts[id].health().warnings.iter().any(|it| it.starts_with("node 3 is short of disk space")));
+    }
+    hosts.crash(3);
+    hosts.run_for(7_000_000);
+    assert!(!is_short(&hosts));
 }
 
 #[test]

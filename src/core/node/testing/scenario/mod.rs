@@ -134,11 +134,13 @@ fn encode<T: Serialize + DeserializeOwned>(value: T) -> Bytes {
 impl<D: Database> Scenario<OnDisk<D>> {
     /// Creates a scenario for a [`Database`]. `create` returns a new, empty place for one node's database, such as a
     /// temporary directory, which is dropped when the disk is lost or the run ends. `open` is called at each start.
+    /// The migrations that `#[calls]` has embedded are the first commands of the [setup](Self::setup).
     ///
     /// Databases are compared by the [queries](Self::queries), which should together show all data. Queries see only
     /// committed data, so the checks follow each commit. Most commits have a single command.
     pub fn on_disk<P: 'static>(create: impl Fn() -> P + 'static, open: impl Fn(&P) -> D + 'static) -> Self {
         const PLACE: &str = "both builds must keep their databases in the same type of place";
+        let setup = super::cluster::migrations_of(&open(&create()), D::LEVEL);
         let storage = Storage {
             create: Box::new(move || Box::new(create())),
             open: Box::new(move |place| Box::new(OnDisk::from(open(place.downcast_ref().expect(PLACE))))),
@@ -147,7 +149,7 @@ impl<D: Database> Scenario<OnDisk<D>> {
                 (state as &mut dyn Any).downcast_mut::<OnDisk<D>>().expect("the build's type")
             },
         };
-        Self::new().with(|build| build.storage = Some(storage))
+        Self::new().with(|build| (build.storage, build.setup) = (Some(storage), setup))
     }
 }
 

@@ -1,0 +1,1 @@
+CREATE INDEX owners ON tokens (user);
