@@ -10,7 +10,8 @@ use crate::parse::{self, TAKEN};
 
 fn errors(block: TokenStream) -> Vec<String> {
     let mut block = syn::parse2(block).expect("an impl block");
-    parse::service(quote!(core), quote!(), &mut block).1.iter().map(ToString::to_string).collect()
+    let (_, errors) = parse::service(crate::Target::Model(quote!(core)), quote!(), &mut block);
+    errors.iter().map(ToString::to_string).collect()
 }
 
 #[test]
