@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn each_mistake_names_its_file() {
-        let cases: [(&[(&str, &[u8])], &str); 6] = [
+        type Files<'a> = &'a [(&'a str, &'a [u8])];
+        let cases: [(Files<'_>, &str); 6] = [
             (&[("users.sql", b"")], "users.sql has no number"),
             (&[("1_a.sql", b""), ("01_b.sql", b"")], "01_b.sql and 1_a.sql have the same number"),
             (&[("1_a.sql", b"\xff\xfeS\0")], "cannot read 1_a.sql"),

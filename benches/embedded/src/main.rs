@@ -26,7 +26,9 @@ mod overload;
 mod process;
 mod reads;
 mod remote;
+#[allow(clippy::disallowed_types, reason = "users put such maps into their commands")]
 mod shapes;
+#[allow(clippy::disallowed_types, reason = "users put such maps into their commands")]
 mod tally;
 mod watchers;
 

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use quorate::internal::methods::*;
 use quorate::kv::KvStore;
 use quorate::raft::{CLUSTER_VERSION, Version};
 use quorate::redis::resp::Value;

@@ -42,7 +42,7 @@ macro_rules! tests {
 }
 
 tests! {
-    snapshot_crosses_a_link_on_which_one_chunk_takes_many_election_timeouts: slow_chunks, 2,
+    snapshot_crosses_a_link_on_which_one_chunk_takes_many_election_timeouts: slow_chunks, 2, [];
     follower_catches_up_with_one_snapshot_while_clients_write: long_absence, 4,
         ["log-on-disk-is-not-sent", "log-behind-a-snapshot-is-removed", "silence-ends-a-catch-up", "newer-snapshot-ends-a-catch-up"];
     follower_gets_intact_entries_from_the_disk_of_the_leader: short_absence, 2,
