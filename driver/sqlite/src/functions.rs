@@ -22,7 +22,7 @@ const FUNCTIONS: [(&str, i32, Option<Replacement>, &str); 12] = [
     ("random", 0, Some(random), DRAW),
     ("randomblob", 1, Some(random_blob), DRAW),
     ("last_insert_rowid", 0, Some(|call, _| Ok(vfs::counters(call)?.0.into())), RETURN),
-    ("changes", 0, Some(|call, _| Ok(vfs::counters(call)?.1.into())), RETURN),
+    ("changes", 0, Some(changes), RETURN),
     ("total_changes", 0, None, RETURN),
     ("sqlite_version", 0, None, QUERY),
     ("sqlite_source_id", 0, None, QUERY),
@@ -32,6 +32,11 @@ const FUNCTIONS: [(&str, i32, Option<Replacement>, &str); 12] = [
     ("fts3_tokenizer", 1, None, QUERY),
     ("fts3_tokenizer", 2, None, QUERY),
 ];
+
+fn changes(call: &Context<'_>, notes: &mut Notes) -> rusqlite::Result<Value> {
+    notes.has_read_changes = true;
+    Ok(vfs::counters(call)?.1.into())
+}
 
 pub(crate) fn add_now_ms(db: &Connection, notes: &Arc<Mutex<Notes>>) -> rusqlite::Result<()> {
     let notes = Arc::clone(notes);

@@ -24,6 +24,8 @@ pub(crate) struct Notes {
     pub(crate) altered_table: Option<String>,
     pub(crate) dropped_table: Option<String>,
     pub(crate) has_last_rowid: bool,
+    /// Whether any command on this connection has called `changes()`.
+    pub(crate) has_read_changes: bool,
     /// Whether the command may have created a temporary object.
     pub(crate) has_temporaries: bool,
     pub(crate) dates: Dates,
