@@ -80,6 +80,7 @@
 #[doc(hidden)]
 pub mod internal;
 
+mod busy_poll;
 mod descriptors;
 mod direct;
 mod directory;
