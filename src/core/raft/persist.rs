@@ -41,6 +41,7 @@ impl Raft {
     /// leader may be able to commit more entries.
     #[inline]
     pub(super) fn on_persisted(&mut self, id: PersistId, out: &mut Actions) -> Result<(), Fault> {
+        self.writes.time_completion(self.now.mono);
         if !self.writes.complete(id) {
             return Err(Fault::Contract("a write was reported durable that was never asked for"));
         }
@@ -49,6 +50,11 @@ impl Raft {
             self.advance_commit();
         }
         Ok(())
+    }
+
+    /// Returns the usual time that this node's disk needs for one write of the log with its fsync.
+    pub(crate) fn fsync_time(&self) -> crate::time::Micros {
+        self.writes.usual_duration()
     }
 
     /// Whether the current term and vote are durable.

@@ -30,12 +30,25 @@ pub(super) struct Writes {
     persisted: LogIndex,
     pub(super) under_way: VecDeque<Write>,
     bytes: usize,
+    /// The time at which the last write completed.
+    done_at: Micros,
+    /// How long the disk was busy with each of the last two writes.
+    durations: [Micros; 2],
 }
 
 impl Writes {
     /// Creates the tracker for a disk whose log is durable up to index `last`.
     pub(super) fn new(last: LogIndex) -> Self {
-        Self { issued: 0, done: 0, submitted: last, persisted: last, under_way: VecDeque::new(), bytes: 0 }
+        Self {
+            issued: 0,
+            done: 0,
+            submitted: last,
+            persisted: last,
+            under_way: VecDeque::new(),
+            bytes: 0,
+            done_at: 0,
+            durations: [0; 2],
+        }
     }
 
     /// Returns the id of the most recently issued write.
@@ -66,6 +79,19 @@ impl Writes {
     /// Returns the time at which the oldest unfinished write was issued.
     pub(super) fn oldest_since(&self) -> Option<Micros> {
         self.under_way.front().map(|write| write.since)
+    }
+
+    /// Returns the usual time of one write with its fsync. A single stall does not count.
+    pub(super) fn usual_duration(&self) -> Micros {
+        self.durations[0].min(self.durations[1])
+    }
+
+    /// Measures the write that completes at `now`. The time for which it waited behind an earlier write does not count.
+    pub(super) fn time_completion(&mut self, now: Micros) {
+        if let Some(since) = self.oldest_since().filter(|_| now > self.done_at) {
+            self.durations = [now.saturating_sub(since.max(self.done_at)), self.durations[0]];
+            self.done_at = now;
+        }
     }
 
     /// Registers a new write, and returns its id. The write contains `bytes` bytes of entries, and makes the
@@ -123,6 +149,17 @@ mod tests {
         assert!(writes.complete(2) && writes.complete(1) && writes.complete(0));
         assert_eq!((writes.persisted(), writes.done(), writes.bytes()), (6, 2, 0));
         assert!(!writes.complete(4));
+    }
+
+    #[test]
+    fn usual_duration_counts_neither_the_queue_nor_a_single_stall() {
+        let mut writes = Writes::new(0);
+        let ids = [0, 10, 20].map(|since| writes.issue(0, 0, since));
+        for (id, now, usual) in [(ids[0], 2_000, 0), (ids[1], 4_000, 2_000), (ids[2], 90_000, 2_000)] {
+            writes.time_completion(now);
+            writes.complete(id);
+            assert_eq!(writes.usual_duration(), usual);
+        }
     }
 
     #[test]

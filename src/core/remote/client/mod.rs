@@ -113,7 +113,7 @@ impl<T> Client<T> {
             tick_at: None,
             is_stirred: false,
             gathering: Gathering::default(),
-            load: Load { total: 0, open: 0, flying: 0, round_trip: 0 },
+            load: Load::default(),
             answered: 0,
             actions: Vec::new(),
             level_of: config.level_of,
