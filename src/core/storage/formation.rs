@@ -44,12 +44,12 @@ impl Formation {
             vote.writes(&owner, FileName::Temporary(0), 0),
         );
         steps.push(DiskOp::Rename { from: FileName::Temporary(0), to: FileName::Vote });
-        let spare = Spare { number: FIRST_SPARE, len: settings.segment_len() };
+        let spare = Spare { number: FIRST_SPARE, len: settings.first_segment_len() };
         upkeep::new_spare(spare).into_iter().for_each(|op| steps.push(op));
         let mut log = LogWriter::new(&settings, owner, identity.boots, nothing());
         let first = log.found(recovered, spare);
         let first = DiskOp::WriteAt { file: FileName::Temporary(0), offset: 0, data: first };
-        allocate(&mut steps, FileName::Temporary(0), settings.segment_len(), [first]);
+        allocate(&mut steps, FileName::Temporary(0), settings.first_segment_len(), [first]);
         steps.push(DiskOp::Rename { from: FileName::Temporary(0), to: FileName::Segment(1) });
         steps.push(DiskOp::SyncDirectory);
         // Until formation, the identity file is written exactly once per boot, so its generation (its write

@@ -42,7 +42,8 @@ pub struct Settings {
     pub node: NodeId,
     /// A new random id for the disk, used only if the directory is empty.
     pub fresh_disk: DiskId,
-    /// The size of a log segment in bytes, at least 4 KiB. 16 MiB is a good value.
+    /// The size of a log segment in bytes, at least 4 KiB. 16 MiB is a good value. The first three segments of a new
+    /// log have at most 2 MiB each.
     pub segment_bytes: u64,
     /// The maximum size of the encoded entries in one log record, in bytes.
     /// `LogWriter::has_room` returns `false` for anything larger.
@@ -75,6 +76,16 @@ impl Settings {
     /// to whole blocks.
     pub(super) fn segment_len(&self) -> u64 {
         block::align(self.segment_bytes.clamp(4096, 1 << 40))
+    }
+
+    /// Returns the size of the segments with which a new log begins. A node that never writes much keeps them.
+    pub(super) fn first_segment_len(&self) -> u64 {
+        self.segment_len().min(2 << 20)
+    }
+
+    /// Returns whether a spare file of `len` bytes can become a segment.
+    pub(super) fn suits_a_segment(&self, len: u64) -> bool {
+        len == self.segment_len() || len == self.first_segment_len()
     }
 }
 

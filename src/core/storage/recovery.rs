@@ -288,7 +288,7 @@ impl Recovery {
         // log is fsynced.
         let vote = VoteRecord { generation, synced: log.sequence, ..vote };
         repair.vote(&owner, &vote, slot);
-        repair.clean(&self.files, snapshot, self.settings.segment_len());
+        repair.clean(&self.files, snapshot, &self.settings);
 
         let last_index = log.replay.next_index().saturating_sub(1);
         let (snapshot, entries, commit) = log.replay.finish().map_err(|gap| OpenError::Gap {
@@ -303,7 +303,7 @@ impl Recovery {
             commit,
             last_index,
             segments: log.segments,
-            spares: self.spares().filter(|s| s.len == self.settings.segment_len()).collect(),
+            spares: self.spares().filter(|s| self.settings.suits_a_segment(s.len)).collect(),
             next_spare: self.spares().map(|s| s.number).max().unwrap_or(0).saturating_add(1),
             snapshot: snapshot.clone(),
             votes,

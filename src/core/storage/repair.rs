@@ -149,7 +149,12 @@ impl Repair {
     /// Plans to remove the files that are not needed: incomplete files, snapshots that the log does not refer
     /// to, spare segments of the wrong size, and old `cut-…` files. One obsolete snapshot file is kept for the
     /// next snapshot to overwrite. Ends with an fsync of the directory.
-    pub(super) fn clean(&mut self, files: &[(FileName, u64)], snapshot: Option<FileName>, segment_len: u64) {
+    pub(super) fn clean(
+        &mut self,
+        files: &[(FileName, u64)],
+        snapshot: Option<FileName>,
+        settings: &super::Settings,
+    ) {
         let cuts = files.iter().filter(|(file, _)| matches!(file, FileName::Cut { .. })).count();
         let mut surplus = cuts.saturating_sub(MAX_CUTS);
         let mut has_spare = files.iter().any(|&(file, _)| file == FileName::SpareSnapshot);
@@ -157,7 +162,7 @@ impl Repair {
             let remove = match file {
                 FileName::Temporary(_) | FileName::Incoming { .. } => true,
                 FileName::Snapshot { .. } => Some(file) != snapshot,
-                FileName::Spare(_) => len != segment_len,
+                FileName::Spare(_) => !settings.suits_a_segment(len),
                 FileName::Cut { .. } => {
                     let old = surplus > 0;
                     surplus = surplus.saturating_sub(1);

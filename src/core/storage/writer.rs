@@ -67,6 +67,7 @@ pub struct LogWriter {
     owner: Owner,
     life: u64,
     segment_len: u64,
+    first_segment_len: u64,
     max_record_bytes: usize,
     next_batch: BatchId,
     /// The sequence number of the last record that has been planned, whether or not it is durable yet.
@@ -112,6 +113,7 @@ impl LogWriter {
             owner,
             life,
             segment_len: settings.segment_len(),
+            first_segment_len: settings.first_segment_len(),
             max_record_bytes: settings.max_record_bytes,
             next_batch: 1,
             sequence: end.sequence,
@@ -191,7 +193,7 @@ impl LogWriter {
         let mut ops = Vec::new();
         // `Formation` preallocates the first segment's file itself. Add a placeholder spare, so that `append`
         // treats the segment as preallocated.
-        self.spares.push_front(Spare { number: 0, len: self.segment_len });
+        self.spares.push_front(Spare { number: 0, len: self.first_segment_len });
         // Write a record even if there are no entries, because recovery treats a log without any record as data
         // loss.
         self.append(header_of(&persist), persist.snapshot.as_deref(), packed.freeze().into(), &mut ops);
@@ -407,7 +409,7 @@ impl LogWriter {
     /// there is only one and the current segment is more than a quarter full. Without a spare, writes are
     /// refused once the current segment is full.
     pub fn is_spare_pressing(&self) -> bool {
-        match self.spares.len() {
+        match self.long_enough_spares() {
             0 => true,
             1 => self.segments.current().is_some_and(|current| current.used > current.len / 4),
             _ => false,

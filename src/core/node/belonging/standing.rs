@@ -266,11 +266,14 @@ impl Standing {
             return Founded::NotYet(format!(
                 "there is no link to {absent}. Start every listed peer, with the same name, list of peers and credential"
             ));
-        } else if self.listens_until.is_some() {
+        } else if self.listens_until.is_some() && settings.listed().next().is_some() {
             return Founded::NotYet(
                 "this node listens for an older cluster in its first 2.5 s. Wait for that".into(),
             );
         }
+        // A node without peers is usually new, and its caller has said so. If an older cluster counts it as a member all
+        // the same, that cluster halts it (rule 5).
+        self.listens_until = None;
         self.is_asked = true;
         Founded::Begun
     }

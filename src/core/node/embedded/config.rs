@@ -8,7 +8,7 @@ use crate::node::{self, Addresses, Options};
 use crate::raft::{ConfigError, DiskId, NodeId};
 use crate::time::Micros;
 
-/// The length of a log segment, in bytes. It is smaller than the server's, because even an empty node keeps about three
+/// The length of a log segment, in bytes. It is smaller than the server's, because a node keeps at least three
 /// segments on disk.
 const SEGMENT_BYTES: u64 = 16 << 20;
 

@@ -79,8 +79,22 @@ impl LogWriter {
                 || self.snapshot.as_ref().is_some_and(SnapshotMeta::is_checkpoint);
             return Some(if is_useless { Task::RemoveSnapshot(file) } else { Task::RecycleSnapshot(file) });
         }
-        let spare = Spare { number: self.next_spare, len: self.segment_len };
-        (self.spares.len() < SPARES).then_some(Task::Spare(spare))
+        let spare = Spare { number: self.next_spare, len: self.spare_len() };
+        (self.long_enough_spares() < SPARES).then_some(Task::Spare(spare))
+    }
+
+    /// Returns the length of a new spare. Spares are short until the log has filled a quarter of its first segment. The
+    /// short files then last while the first spares of full length are made.
+    fn spare_len(&self) -> u64 {
+        let short = self.first_segment_len;
+        let is_young = self.segments.count() == 1
+            && self.segments.current().is_some_and(|it| it.len <= short && it.used < short / 4);
+        if is_young { short } else { self.segment_len }
+    }
+
+    pub(super) fn long_enough_spares(&self) -> usize {
+        let len = self.spare_len();
+        self.spares.iter().filter(|it| it.len >= len).count()
     }
 
     /// Returns the task that turns the obsolete segment `oldest` into a spare, or removes it.
