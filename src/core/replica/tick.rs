@@ -4,7 +4,8 @@
 //! client writes, nothing would remove the key. So the leader appends a tick when the state machine's
 //! `next_deadline` arrives. Every node applies the tick like any other entry, and so expires the same keys.
 //!
-//! At most one tick is in progress at a time.
+//! At most one tick is in progress at a time. A tick costs an fsync on every node, so deadlines that follow each other
+//! closely share a tick.
 
 use super::envelope::Envelope;
 use super::{Replica, StateMachine};
@@ -14,6 +15,9 @@ use crate::time::{Micros, Millis, Now};
 /// The minimum time between two ticks, in microseconds. The delay also applies after the core has refused a
 /// tick.
 const PAUSE: Micros = 1_000;
+
+/// The time after a tick for which new deadlines wait, in microseconds. What a tick has left overdue does not wait.
+const SHARING: Micros = 20_000;
 
 /// The number of consecutive ticks without any effect after which the leader backs off. The delay between ticks
 /// then doubles each time, up to about a second.
@@ -30,6 +34,8 @@ pub(super) struct Tick {
     appended: Option<(LogIndex, Term)>,
     /// The earliest monotonic time at which the next tick may be proposed.
     not_before: Micros,
+    /// The state machine's time when the last tick was proposed, and the monotonic time until which later deadlines wait.
+    sharing: Option<(Millis, Micros)>,
     /// The wake-up time that has been requested for the next tick.
     asked: Option<Micros>,
     /// The state machine's next expiry time and its digest when the last tick was proposed. If both are
@@ -70,8 +76,17 @@ impl<S: StateMachine> Replica<S> {
         let not_before = self
             .mono
             .saturating_add(PAUSE << idle_ticks.saturating_sub(IDLE_TICKS_BEFORE_BACKOFF).min(MAX_DOUBLINGS));
-        self.tick =
-            Tick { proposal: Some(proposal), appended: None, not_before, asked: None, found, idle_ticks };
+        let time = self.raft.reading(now).map(|(_, stamp)| self.machine.machine_time(stamp.unix_ms));
+        let sharing = time.map(|time| (time, self.mono.saturating_add(SHARING)));
+        self.tick = Tick {
+            proposal: Some(proposal),
+            appended: None,
+            not_before,
+            sharing,
+            asked: None,
+            found,
+            idle_ticks,
+        };
         let data = Envelope::Tick.encode(&mut self.entries);
         self.inbox.push(raft::Event::Propose { proposal, data });
     }
@@ -110,7 +125,8 @@ impl<S: StateMachine> Replica<S> {
         }
         let now = self.machine.machine_time(stamp.unix_ms);
         let until = deadline.saturating_sub(now).saturating_mul(1_000);
-        Some(self.mono.saturating_add(until).max(self.tick.not_before))
+        let shared_at = self.tick.sharing.filter(|(time, _)| deadline > *time).map_or(0, |(_, at)| at);
+        Some(self.mono.saturating_add(until).max(self.tick.not_before).max(shared_at))
     }
 }
 

@@ -257,24 +257,35 @@ impl Hashes {
 
 /// Returns whether two encodings differ only in the order within their maps and lists. This takes one pass over each.
 pub(super) fn have_same_content(one: &[u8], other: &[u8]) -> bool {
-    let [one, other] = [one, other].map(|bytes| content_hash(bytes, &mut 0, 0));
+    let [one, other] = [one, other].map(|bytes| content_hash::<false>(bytes, &mut 0, 0));
+    one.is_some() && one == other
+}
+
+/// Returns whether two encodings begin with the same value, in which only the entries of maps may have another order.
+pub(crate) fn differ_only_in_order_of_maps(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|bytes| content_hash::<true>(bytes, &mut 0, 0));
     one.is_some() && one == other
 }
 
 /// Returns a hash of the item at `at`, and moves `at` past that item. Returns `None` if the item is malformed.
 #[inline(always)]
-fn content_hash(bytes: &[u8], at: &mut usize, depth: usize) -> Option<u64> {
+fn content_hash<const ORDERS_LISTS: bool>(bytes: &[u8], at: &mut usize, depth: usize) -> Option<u64> {
     let head = head(bytes, *at)?;
     let start = mem::replace(at, head.end);
     match head.major {
-        LIST | MAP | TAG => return hash_of_members(bytes, at, &head, depth + 1),
+        LIST | MAP | TAG => return hash_of_members::<ORDERS_LISTS>(bytes, at, &head, depth + 1),
         BYTES | TEXT => *at = end_of(bytes, start, depth)?,
         _ => {}
     }
     Some(xxh3_64(&bytes[start..*at]))
 }
 
-fn hash_of_members(bytes: &[u8], at: &mut usize, head: &Head, depth: usize) -> Option<u64> {
+fn hash_of_members<const ORDERS_LISTS: bool>(
+    bytes: &[u8],
+    at: &mut usize,
+    head: &Head,
+    depth: usize,
+) -> Option<u64> {
     let (count, mut sum) =
         if head.major == TAG { (1, head.argument?) } else { (head.argument.unwrap_or(u64::MAX), 0) };
     for _ in 0..(depth < MAX_DEPTH).then_some(count)? {
@@ -282,9 +293,11 @@ fn hash_of_members(bytes: &[u8], at: &mut usize, head: &Head, depth: usize) -> O
             *at += 1;
             break;
         }
-        let mut hash = content_hash(bytes, at, depth)?;
+        let mut hash = content_hash::<ORDERS_LISTS>(bytes, at, depth)?;
         if head.major == MAP {
-            hash = xxh3_64_with_seed(&content_hash(bytes, at, depth)?.to_le_bytes(), hash);
+            hash = xxh3_64_with_seed(&content_hash::<ORDERS_LISTS>(bytes, at, depth)?.to_le_bytes(), hash);
+        } else if ORDERS_LISTS {
+            hash = xxh3_64_with_seed(&hash.to_le_bytes(), sum);
         }
         sum = sum.wrapping_add(hash);
     }

@@ -151,6 +151,10 @@ impl Observer {
 
     pub(super) fn difference_of_snapshots(&self, one: &[u8], other: &[u8]) -> Option<String> {
         let [states, _] = self.comparers.as_ref().filter(|_| one != other)?;
+        // Two equal `HashMap`s differ in this way, and decoding them would take most of a scenario's time.
+        if typed::fields::differ_only_in_order_of_maps(one, other) {
+            return None;
+        }
         states.difference("state", &model_in(one)?, &model_in(other)?)
     }
 
