@@ -45,13 +45,20 @@ impl Guarded {
         let mut guarded = Self::new(db, true, move |access, notes| {
             authorizer::suits_a_command(access, notes, allows_recursion)
         })?;
-        let notes = Arc::clone(&guarded.notes);
+        let (notes, steps_left) = (Arc::clone(&guarded.notes), Arc::clone(&guarded.steps_left));
         functions::replace(&guarded.db, &notes)?;
         guarded.db.update_hook(Some(move |action, _: &str, table: &str, rowid| {
             let mut notes = lock(&notes);
             notes.has_last_rowid |= rowid == i64::MAX && table != "quorate_records";
             if action != Action::SQLITE_DELETE && notes.context.is_some() {
                 notes.dates.note_row(table, rowid);
+            }
+            if let Notes { context: Some(_), scarcity: Some(scarcity), .. } = &mut *notes {
+                scarcity.count_row();
+                // The command will fail, so stop it before it fills the disk.
+                if scarcity.is_exceeded() {
+                    steps_left.store(0, Relaxed);
+                }
             }
         }))?;
         let steps_left = Arc::clone(&guarded.steps_left);

@@ -154,6 +154,8 @@ impl Transaction<'_> {
             }
             return Ok(false);
         }
+        // A node takes no call before its migrations have run, so refusing this would also block the deletions.
+        self.guarded.notes().scarcity = None;
         self.has_changed_schema.set(true);
         self.own(|it| {
             it.db.execute_batch("CREATE TABLE IF NOT EXISTS quorate_migrations (number INTEGER PRIMARY KEY, sql TEXT NOT NULL)")?;

@@ -4,6 +4,7 @@ use quorate_core::Context;
 
 use crate::dates::Dates;
 use crate::rules::Rules;
+use crate::space::Scarcity;
 use crate::words::Approved;
 
 #[derive(Default)]
@@ -28,6 +29,7 @@ pub(crate) struct Notes {
     pub(crate) has_read_changes: bool,
     /// Whether the command may have created a temporary object.
     pub(crate) has_temporaries: bool,
+    pub(crate) scarcity: Option<Scarcity>,
     pub(crate) dates: Dates,
     pub(crate) schema: Schema,
     pub(crate) approved: Approved,

@@ -174,11 +174,6 @@ impl SharedDatabase for Shared {
                     .into(),
             );
         }
-        if self.space.is_short() {
-            warnings.push(
-                "is short of disk space, so no node adds data; delete rows, or enlarge the disk".into(),
-            );
-        }
         warnings.extend(
             troubles.vacuum.iter().map(|why| format!("has skipped a VACUUM: {why}; then send it again")),
         );

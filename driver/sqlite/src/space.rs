@@ -11,6 +11,30 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 /// quarter of its size instead.
 const RESERVE: u64 = 256 << 20;
 
+/// The limits of one command while some node is short of space.
+///
+/// A deletion needs space too, because each page that it touches goes to the write-ahead log. Rows that lie apart take a
+/// page each, and another for each index. The limit counts rows, because only their number is the same on all nodes.
+#[derive(Default)]
+pub(crate) struct Scarcity {
+    rows: u32,
+}
+
+impl Scarcity {
+    pub(crate) const NO_GROWTH: &str = "the statement was not run, because a node is short of disk space; enlarge that \
+                                        disk, or DELETE rows, up to 2,000 in each command";
+    pub(crate) const TOO_MANY_ROWS: &str = "nothing was changed, because a node is short of disk space, and a large \
+                                            deletion needs space too; DELETE up to 2,000 rows in each command";
+
+    pub(crate) const fn count_row(&mut self) {
+        self.rows = self.rows.saturating_add(1);
+    }
+
+    pub(crate) const fn is_exceeded(&self) -> bool {
+        self.rows > 2_000
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Space {
     /// The bytes of the database's free pages, as of the last commit on a disk that was nearly short.

@@ -22,6 +22,7 @@ use crate::drops::Drops;
 use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::rules::Rules;
+use crate::space::Scarcity;
 use crate::{Error, ErrorKind, words};
 
 pub(crate) const LAST_ROWID: &str =
@@ -29,9 +30,6 @@ pub(crate) const LAST_ROWID: &str =
 
 const ENDLESS: &str = "the command was stopped after App::MAX_STEPS steps of SQL, and nothing was changed; look for a \
                        recursion without an end or a join without a condition, or split the work";
-
-const NO_SPACE: &str = "the statement was not run, because a node is short of disk space; DELETE and DROP still run, so \
-                        delete rows or enlarge the disk";
 
 /// The transaction of a command under [`#[calls]`](crate::calls).
 pub type Write<'a> = Transaction<'a>;
@@ -67,7 +65,7 @@ pub type Read<'a> = Transaction<'a>;
 /// | `'localtime'`, `'utc'` | refused: give an offset |
 /// | `ATTACH`, `EXPLAIN`, other pragmas, `total_changes()`, `sqlite_version()`, page numbers, `quorate_records` | refused |
 /// | more than [`MAX_STEPS`](crate::App::MAX_STEPS) steps | stopped, and the command changes nothing |
-/// | `INSERT`, `UPDATE`, `CREATE` and `ALTER` while a node is short of space | fail with [`ErrorKind::Full`] |
+/// | `INSERT`, `UPDATE`, `CREATE`, `ALTER`, or deleting over 2,000 rows, while a node is short of space | fail with [`ErrorKind::Full`], except in a migration |
 /// | the row id 2⁶³ − 1 | refused, because later rows would get random ids |
 ///
 /// A cluster of release 0.1.8 keeps that release's rules until it is upgraded. They also refuse `random()`,
@@ -95,8 +93,6 @@ pub struct Transaction<'a> {
     pub(crate) has_changed_schema: Cell<bool>,
     /// Whether the connection must read the schema again before the next command.
     pub(crate) is_schema_stale: Cell<bool>,
-    /// Whether the statements that add data are refused.
-    pub(crate) lacks_space: bool,
     /// Whether a statement has failed that keeps its rows under the old rules.
     pub(crate) keeps_rows: Cell<bool>,
     pub(crate) drops: RefCell<Drops>,
@@ -216,7 +212,6 @@ impl<'a> Transaction<'a> {
             depth,
             has_changed_schema,
             is_schema_stale: Cell::new(false),
-            lacks_space: false,
             keeps_rows,
             drops,
             controls,
@@ -282,8 +277,8 @@ impl<'a> Transaction<'a> {
         is_cached: bool,
         visit: Visit<'_>,
     ) -> Result<(), Error> {
-        if self.lacks_space && words::may_grow(&words::without_marks(sql)) {
-            return Err(Error::new(ErrorKind::Full, NO_SPACE));
+        if self.guarded.notes().scarcity.is_some() && words::may_grow(&words::without_marks(sql)) {
+            return Err(Error::new(ErrorKind::Full, Scarcity::NO_GROWTH));
         }
         let mut text = Cow::Borrowed(sql);
         if self.guarded.is_writer && !self.guarded.notes().approved.contains(sql) {
@@ -395,10 +390,16 @@ impl<'a> Transaction<'a> {
             || notes.rules < Rules::Current
             || notes.has_temporaries
             || (notes.frees_pages && notes.dates.are_stored());
+        let has_too_many_rows = notes.scarcity.as_ref().is_some_and(Scarcity::is_exceeded);
         notes.end_statement();
         drop(notes);
         self.has_changed_schema.set(self.has_changed_schema.get() || changes_schema);
-        if self.guarded.is_out_of_steps() {
+        if has_too_many_rows {
+            return Err(self
+                .doom
+                .get_or_init(|| Error::new(ErrorKind::Full, Scarcity::TOO_MANY_ROWS))
+                .clone());
+        } else if self.guarded.is_out_of_steps() {
             return Err(self.doom.get_or_init(|| Error::new(ErrorKind::Interrupted, ENDLESS)).clone());
         }
         self.check_dates(suspects)?;

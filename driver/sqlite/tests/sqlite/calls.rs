@@ -153,6 +153,8 @@ fn node_whose_migration_fails_or_was_changed_says_so_and_stays_a_member() {
         let error = node.add_user("ann", None).unwrap_err();
         assert!(matches!(&error, CallError::NotMigrated(why) if why.contains(text)), "{error}");
         let last = last_index(&node);
+        assert_eq!(node.reader().read_with(|_| ()), Err(error.clone()));
+        assert_eq!(node.reader().read_local_with(Freshness::Any, |_| ()), Err(error.clone()));
         assert_eq!(node.counts(), Err(error));
         node.backup(Vec::new()).unwrap();
         let why = node.health().unwrap().not_ready.unwrap();
@@ -165,6 +167,51 @@ fn node_whose_migration_fails_or_was_changed_says_so_and_stays_a_member() {
     assert_eq!(first::UsersCalls::counts(&node), Ok(Ok((2, 0, 0))));
     node.shutdown().unwrap();
     fails("migration 1 has run with other SQL than the file 1_users.sql has");
+}
+
+/// A build whose migration waits for the test, and then fails.
+mod slow {
+    use std::sync::Mutex;
+    use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+
+    use super::*;
+
+    pub static GATE: Mutex<()> = Mutex::new(());
+    pub static RUNS: AtomicU32 = AtomicU32::new(0);
+
+    pub struct Users;
+
+    #[calls(migrations = "tests/sqlite/slow")]
+    impl Users {
+        fn register(db: &Connection) -> rusqlite::Result<()> {
+            db.create_scalar_function("wait", 0, FunctionFlags::SQLITE_UTF8, |_| {
+                RUNS.fetch_add(1, SeqCst);
+                Ok(GATE.lock().is_ok())
+            })
+        }
+
+        fn count(tx: &Read<'_>) -> Result<u32, Error> {
+            tx.last_migration()
+        }
+    }
+}
+
+#[test]
+fn migration_that_outlasts_the_timeout_of_calls_runs_once_and_is_named_when_it_fails() {
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use slow::{GATE, RUNS, Users, UsersCalls};
+    let (mut site, gate) = (Site::of(1), GATE.lock().unwrap());
+    site.call_timeout = std::time::Duration::from_millis(500);
+    let node = site.start::<Users>(0);
+    wait_until(&node, |_| RUNS.load(SeqCst) > 0);
+    // These calls time out one after the other, so more than a timeout has passed for the migration too.
+    assert!((0..3).all(|_| node.count().is_err()));
+    drop(gate);
+    wait_until(&node, |it| {
+        it.count().is_err_and(|error| error.to_string().contains("1_slow.sql has failed"))
+    });
+    assert_eq!(RUNS.load(SeqCst), 1);
 }
 
 #[test]

@@ -286,3 +286,34 @@ fn odd_names_neither_corrupt_an_index_nor_count_as_functions() {
     node.run("DELETE FROM time WHERE rowid = 2").unwrap();
     assert_eq!(node.read("PRAGMA integrity_check").unwrap(), "ok");
 }
+
+#[test]
+fn failure_after_many_successes_repeats_its_batch_once_and_frequent_failures_repeat_nothing() {
+    let mut node = Node::with("CREATE TABLE t (a)");
+    (0..100).for_each(|_| drop(node.run("INSERT INTO t VALUES (1)").unwrap()));
+    node.between_batches(|_| ());
+    let before = APPLIED.get();
+    for _ in 0..20 {
+        node.run("INSERT INTO t VALUES (1)").unwrap();
+        node.run("DELETE FROM t | SELECT * FROM missing").unwrap_err();
+    }
+    assert_eq!(APPLIED.get() - before, 41);
+    assert_eq!(node.read("SELECT count(*) FROM t").unwrap(), "120");
+}
+
+#[test]
+fn first_call_of_changes_sees_no_earlier_command_even_within_a_trigger() {
+    for earlier in [1, 100] {
+        let mut node = Node::with("CREATE TABLE t (a) | CREATE TABLE seen (count) | CREATE TABLE u (a)");
+        node.run("CREATE TRIGGER g AFTER INSERT ON u BEGIN INSERT INTO seen VALUES (changes()); END")
+            .unwrap();
+        (0..earlier).for_each(|_| drop(node.run("INSERT INTO t VALUES (1), (2)").unwrap()));
+        node.between_batches(|_| ());
+        for _ in 0..2 {
+            node.run("INSERT INTO t VALUES (1), (2)").unwrap();
+            node.run("INSERT INTO u VALUES (1)").unwrap();
+        }
+        assert_eq!(node.read("SELECT count FROM seen").unwrap(), "0 0");
+        assert_eq!(node.read("SELECT count(*) FROM t").unwrap(), (2 * earlier + 4).to_string());
+    }
+}

@@ -165,3 +165,27 @@ fn only_deletions_run_while_the_log_says_that_space_is_short() {
     shared.refuse_growth(false);
     assert_eq!(node.run("INSERT INTO t VALUES (4) | SELECT a FROM t | SELECT a FROM u").unwrap(), "3 4 1 2");
 }
+
+#[test]
+fn shortage_refuses_a_large_deletion_and_no_migration() {
+    let mut node = Node::with("CREATE TABLE t (a) | INSERT INTO t VALUES (0)");
+    node.script(&"INSERT INTO t SELECT * FROM t;".repeat(14)).unwrap();
+    node.db.shared_database().unwrap().refuse_growth(true);
+    node.run("DELETE FROM t WHERE rowid <= 2000").unwrap();
+    for sql in [
+        "DELETE FROM t WHERE rowid % 2 = 0",
+        "DELETE FROM t WHERE rowid <= 4001",
+        "DELETE FROM t WHERE rowid <= 3000 | ?DELETE FROM t WHERE rowid <= 4001",
+    ] {
+        let error = node.run(sql).unwrap_err();
+        assert!(
+            error.kind() == quorate_sqlite::ErrorKind::Full && error.to_string().contains("2,000"),
+            "{error}"
+        );
+    }
+    assert_eq!(node.run("SELECT count(*) FROM t").unwrap(), "14384");
+    let migration = Migration::new(1, 0, "CREATE TABLE u (a); INSERT INTO u VALUES (1)");
+    assert_eq!(node.db.apply(NOW, Command::Migrate(migration)).unwrap().unwrap(), "true");
+    assert!(node.run("INSERT INTO u VALUES (2)").is_err());
+    assert_eq!(node.run("DELETE FROM t | SELECT count(*) FROM t").unwrap(), "0");
+}

@@ -20,6 +20,7 @@ use super::*;
 pub struct Site {
     root: TempDir,
     ports: Vec<TcpListener>,
+    pub call_timeout: Duration,
 }
 
 type Member<A = Plain> = Handle<OnDisk<Sqlite<A>>>;
@@ -29,6 +30,7 @@ impl Site {
         Self {
             root: tempfile::tempdir().unwrap(),
             ports: (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect(),
+            call_timeout: Duration::from_secs(60),
         }
     }
 
@@ -40,7 +42,7 @@ impl Site {
         let peers = self.ports.iter().enumerate().map(|(at, it)| (at as u64 + 1, it.local_addr().unwrap()));
         let mut config = Config::cluster("site", at as u64 + 1, peers);
         (config.node.snapshot_log_bytes, config.node.segment_bytes) = (Some(1 << 16), 1 << 16);
-        config.call_timeout = Duration::from_secs(60);
+        config.call_timeout = self.call_timeout;
         let state = OnDisk::from(Sqlite::open(&self.path(at, "database")).unwrap());
         let port = self.ports[at].try_clone().unwrap().into();
         spawn_on_disk(config, state, Files::open(&self.path(at, "log")).unwrap(), port).unwrap()

@@ -11,7 +11,8 @@
 //!
 //! The barrier shows whether the database only lags, so a restart writes nothing to the log. A follower first gives the
 //! leader time to send the same migration. If a migration fails, the node goes on as a member, so that the cluster keeps its
-//! majority. But it is not ready, fails its own calls with the reason, and tries again once a minute.
+//! majority. But it is not ready, fails its own calls with the reason, and tries again after a minute. All nodes
+//! stand still during an attempt, so after a slow attempt that pause is longer.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -27,6 +28,13 @@ const DEFERENCE: Micros = 500_000;
 /// The pause after a request without a result, and the same after a migration that has failed.
 const PAUSE: Micros = 50_000;
 const LONG_PAUSE: Micros = 60_000_000;
+
+/// The pause after a failure is at least this many times as long as the attempt.
+const REST: u64 = 100;
+
+/// The time for which a node waits for the result of its migration. A call's timeout would end before a slow migration
+/// does, and the node would then send it again and again without ever learning that it fails.
+const PATIENCE: Micros = 3_600_000_000;
 
 const RUNNING: &str = "its migrations have not all run yet";
 
@@ -46,7 +54,8 @@ enum Progress {
     Waiting(Micros),
     Barrier(u64),
     Confirmed,
-    Write(u64),
+    /// The number of the request, and the time at which it began.
+    Write(u64, Micros),
 }
 
 impl Migrating {
@@ -62,6 +71,11 @@ impl Migrating {
 
     pub(super) const fn has_failed(&self) -> bool {
         self.failure.is_some()
+    }
+
+    /// Returns the error of the program's calls, if a migration has failed.
+    pub(super) fn error(&self) -> Option<CallError> {
+        self.failure.clone().map(CallError::NotMigrated)
     }
 
     pub(super) const fn wake_at(&self) -> Option<Micros> {
@@ -119,6 +133,12 @@ impl<S: StateMachine, T> Embedded<S, T> {
         };
         let defers = !(own.has_sent || self.node.situation.leads());
         let progress = match own.due {
+            // A slow migration often costs the leader its leadership, which is no reason to run it again.
+            Some((earlier, progress))
+                if earlier == at && (own.has_failed() || matches!(progress, Progress::Write(..))) =>
+            {
+                progress
+            }
             // Nothing can be sent yet, so the time of a follower has not begun.
             _ if self.node.leader().is_none() || self.stage != Stage::Serving => {
                 Progress::Waiting(now + DEFERENCE)
@@ -139,11 +159,14 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Progress::Confirmed => {
                 own.has_sent = true;
                 match setup.command(at) {
-                    Some(command) => Progress::Write(self.ask_node(Request::Write(command), deadline)),
+                    Some(command) => Progress::Write(
+                        self.ask_node(Request::Write(command), now.saturating_add(PATIENCE)),
+                        now,
+                    ),
                     None => Progress::Waiting(now + LONG_PAUSE),
                 }
             }
-            Progress::Waiting(_) | Progress::Barrier(_) | Progress::Write(_) => progress,
+            Progress::Waiting(_) | Progress::Barrier(_) | Progress::Write(..) => progress,
         };
         self.migrating.due = Some((at, progress));
     }
@@ -160,10 +183,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
         let next = match (progress, outcome) {
             (Progress::Barrier(own), Outcome::Applied(_)) if own == number => Progress::Confirmed,
             (Progress::Barrier(own), _) if own == number => Progress::Waiting(now + PAUSE),
-            (Progress::Write(own), outcome) if own == number => match setup.failure(at, outcome) {
+            (Progress::Write(own, began), outcome) if own == number => match setup.failure(at, outcome) {
                 Some(why) => {
                     self.migrating.fail(why, out);
-                    Progress::Waiting(now + LONG_PAUSE)
+                    Progress::Waiting(now + LONG_PAUSE.max((now - began) * REST))
                 }
                 None => Progress::Waiting(now + PAUSE),
             },

@@ -71,7 +71,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             || node.out.is_condemned()
             || node.promises.is_halting()
             || replica.is_database_outdated()
-            || self.migrating.is_running();
+            || self.migrating.obstacle().is_some();
         (self.stage == Stage::Serving && !is_barred).then(|| replica.context())
     }
 

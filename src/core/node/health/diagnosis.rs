@@ -118,7 +118,7 @@ impl<'a> Diagnosis<'a> {
     fn warn_of_databases(&self, warnings: &mut Vec<String>) {
         for (id, _) in self.vitals().filter(|(_, it)| it.lacks_space) {
             warnings.push(format!(
-                "node {id} is short of disk space, so no database may grow; delete rows, or enlarge that disk"
+                "node {id} is short of disk space, so no database may grow; enlarge that disk, or delete rows"
             ));
         }
         let own = self.node.id;

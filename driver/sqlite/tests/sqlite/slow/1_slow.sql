@@ -1,0 +1,2 @@
+CREATE TABLE t (a CHECK (a = 2));
+INSERT INTO t VALUES (wait());
