@@ -23,8 +23,10 @@ const CRATES: [&str; 9] = [
 /// For each top module, the top modules that it imports, each with a file that does so.
 type Graph = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Returns a file's text without its comments and its inline test module.
+/// Returns a file's text without its comments and its inline test module. It also drops the path by which an exported
+/// macro reaches its own module from other crates.
 fn product_code(text: &str) -> String {
+    let text = text.replace("$crate::internal::", "");
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     text.lines().flat_map(|line| [line.split("//").next().unwrap_or_default(), "\n"]).collect()
 }

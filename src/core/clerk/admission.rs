@@ -7,7 +7,7 @@ use super::lane::Lane;
 use super::{Action, Call, CallError, Clerk, Pending};
 use crate::replica::{Kind, Refused};
 
-/// How much more a clerk would take at the moment. See [`Clerk::room`].
+/// How much more a clerk would take at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Room {

@@ -1129,3 +1129,30 @@ fn folder_that_release_0_1_9_has_set_aside_names_its_cluster() {
     let home = home_of(FileName::Damaged { cluster: 0, disk: 0x89ab_cdef_c1d0_0501 }).unwrap();
     assert!(is_of_cluster(home, 0x89ab_cdef_0123_4567) && !is_of_cluster(home, 0x89ab_cdee_0123_4567));
 }
+
+#[test]
+fn new_log_has_short_files_until_it_is_used_and_keeps_them_through_a_restart() {
+    let (mut disk, settings) = (MemoryDisk::default(), Settings { segment_bytes: 4 << 20, ..settings() });
+    let Ok(Opened::Unformed(identity)) = recover(&mut disk) else { panic!("not unformed") };
+    let mut log = disk.finish(Formation::new(settings, identity, CLUSTER, &founding())).take().unwrap().1;
+    let spare_mib = |log: &mut LogWriter, disk: &mut MemoryDisk| {
+        log.maintain(disk);
+        let spares = Vec::from_iter(disk.names().filter(|it| matches!(it, FileName::Spare(_))));
+        Vec::from_iter(spares.into_iter().map(|it| disk.bytes(it).len() >> 20))
+    };
+    log.write(&mut disk, run_of(1, 2..=2, 400 << 10));
+    assert_eq!(
+        (spare_mib(&mut log, &mut disk), disk.bytes(FileName::Segment(1)).len() >> 20),
+        (vec![2, 2], 2)
+    );
+    log.write(&mut disk, run_of(1, 3..=3, 200 << 10));
+    assert!(log.is_spare_pressing());
+    assert_eq!(spare_mib(&mut log, &mut disk), [2, 2, 4, 4]);
+
+    (4..=12).for_each(|index| log.write(&mut disk, run_of(1, index..=index, 300 << 10)));
+    let Ok(Opened::Formed { recovered, repair_log, .. }) = disk.finish(Recovery::new(settings)).take() else {
+        panic!("not formed")
+    };
+    let mut log = disk.finish(repair_log).take().unwrap();
+    assert_eq!((recovered.entries.len(), spare_mib(&mut log, &mut disk)), (12, vec![2, 4, 4]));
+}

@@ -389,6 +389,13 @@ mod tests {
         );
     }
 
+    #[test]
+    fn order_of_a_list_is_more_than_the_order_of_a_map() {
+        let differs_only =
+            |other| differ_only_in_order_of_maps(&encoded(cbor!({1 => [5, 6], 2 => 7})), &encoded(other));
+        assert!(differs_only(cbor!({2 => 7, 1 => [5, 6]})) && !differs_only(cbor!({1 => [6, 5], 2 => 7})));
+    }
+
     /// A log must replay with the verdicts of earlier releases, which kept all suspects.
     #[test]
     fn short_lists_of_suspects_are_the_beginnings_of_the_whole_lists() {

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use super::network::{Network, Route};
 use super::{Cluster, Effect, Flight, Message, Party};
 use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
-use crate::internal::calls::{Caller, Pick, Writer, picked};
 use crate::node::{Event, RequestId};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
 use crate::typed::calls::Interface;
+use crate::typed::calls::generated::{Caller, Pick, Writer, picked};
 use crate::typed::{self, TypedMachine};
 
 /// The first connection id that is used for the requests of clerks. The id is far above any that a test would

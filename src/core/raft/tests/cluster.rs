@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::super::*;
 use super::text;
+use crate::raft::progress::{Progress, Sending};
 pub(super) use crate::raft::testing::cluster::Member;
 pub(super) use crate::raft::testing::{Cluster, Flight, WALL, configuration, member};
 
@@ -212,8 +213,19 @@ impl Shadow {
             step(&mut self.raft, Some(event), &mut answers);
         }
         self.writes.insert(main.writes.issued(), self.raft.writes.issued());
-        if let (State::Leader(main_lead), State::Leader(lead)) = (&main.state, &self.raft.state) {
+        if let (State::Leader(main_lead), State::Leader(lead)) = (&main.state, &mut self.raft.state) {
             self.rounds.insert((main.hard.term, main_lead.round), lead.round);
+            // The shadow sends smaller appends, so it may begin a transfer at another moment than the main core. Only the
+            // chunks of the main core travel, so the shadow must expect the replies to those.
+            let transfer = |peer: &Progress| match &peer.sending {
+                Sending::Snapshot(transfer) => Some(transfer.meta.id),
+                Sending::Probe { .. } | Sending::Replicate(_) => None,
+            };
+            for (id, peer) in lead.peers.iter_mut() {
+                if let Some(real) = main_lead.peers.get(id).filter(|real| transfer(real) != transfer(peer)) {
+                    (peer.sending, peer.next) = (real.sending.clone(), real.next);
+                }
+            }
         }
         self.queries.insert(main.queries.last, self.raft.queries.last);
         let mut batch: Vec<String> = out.iter().filter_map(answer).collect();

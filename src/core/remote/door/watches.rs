@@ -1,5 +1,5 @@
-//! Joins the watches of connections to their topics. Reads are shared, but each client's rights are checked when its watch
-//! arrives, and again before it is told a reply.
+//! Joins the watches of connections to their topics. Reads are shared, but each client's permissions are checked when its
+//! watch arrives, and again before it is told a reply.
 
 use bytes::Bytes;
 

@@ -187,3 +187,15 @@ fn pause_between_ticks_in_vain_grows_to_about_a_second() {
     }
     assert_eq!(node.last() - before, 30);
 }
+
+#[test]
+fn deadlines_that_follow_each_other_closely_share_a_tick() {
+    let mut cluster = Cluster::new(3, config);
+    let leader = cluster.elect();
+    let first = clock(&cluster) + 100;
+    (first..first + 200).for_each(|at| drop(cluster.ask(leader, alarm(at))));
+    let entries = cluster.entries_on_disk(leader);
+    cluster.advance(325_000);
+    assert_eq!(last_item(&cluster, leader), format!("rang {}", first + 199).as_bytes());
+    assert_eq!(cluster.entries_on_disk(leader) - entries, 11);
+}

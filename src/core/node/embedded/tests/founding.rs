@@ -54,6 +54,15 @@ fn empty_nodes_wait_for_one_call_at_any_of_them() {
 }
 
 #[test]
+fn node_without_peers_obeys_the_call_at_once() {
+    let mut hosts = empty_nodes(&[1], 1);
+    let began = hosts.now;
+    assert_eq!(found(&mut hosts, 1), Ok(()));
+    assert_eq!(hosts.call(1, crate::clerk::Call::Write("a".into())), reply("1"));
+    assert!(hosts.now - began < SECOND / 10, "{}", hosts.now - began);
+}
+
+#[test]
 fn call_at_the_start_waits_for_the_listening_and_for_late_founders() {
     let mut hosts = empty_nodes(&[1, 2], 3);
     (1..=2).for_each(|id| hosts[id].found(id));
