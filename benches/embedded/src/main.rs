@@ -13,10 +13,12 @@
 //! | `crowd CLIENTS` | `crowd.rs` | thousands of remote clients through the loss of the leader |
 //! | `watchers [ETCD]` | `watchers.rs` | 1,000 watchers of one query, beside etcd's |
 //! | `shapes [NAME]` | `shapes.rs` | the memory for commands of 16 MiB |
+//! | `first`, `deadlines` | `chores.rs` | the first start of a node; 1,000 deadlines a second |
 //!
 //! `nodes.rs`, `process.rs` and `etcd.rs` start the nodes, and `map.rs` and `tally.rs` are the states. Memory is measured
 //! only on Linux.
 
+mod chores;
 mod crowd;
 mod etcd;
 mod large;
@@ -53,6 +55,8 @@ fn run<D: Spawn>(runtime: &Runtime, case: &[&str]) -> Result<()> {
         ["crowd", clients] => crowd::run::<D>(runtime, clients.parse()?),
         ["watchers", ref etcd @ ..] => watchers::run::<D>(runtime, etcd.first().copied()),
         ["shapes", ref filter @ ..] => shapes::run::<D>(runtime, &filter.concat()),
+        ["first"] => chores::first_start::<D>(runtime),
+        ["deadlines"] => chores::deadlines::<D>(runtime),
         ["tally", id, directory, ref addresses @ ..] => {
             tally::serve::<D>(runtime, id.parse()?, directory, addresses)
         }
