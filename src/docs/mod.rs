@@ -1,7 +1,6 @@
 //! The library's part of the manual, with one module for each page.
 //!
-//! Begin with [Which layer to take](layers). The examples that need a driver use `quorate_mio`, which is
-//! this crate's module `mio`.
+//! Begin with [Which layer to take](layers).
 //!
 //! # Other pages
 //!
@@ -29,7 +28,7 @@ macro_rules! pages_of_drivers {
     };
 }
 
-pages_of_drivers!(tokio, clients, cluster, guarantees, database);
+pages_of_drivers!(node, clients, cluster, guarantees, database);
 pages!(layers, transitions, fuzzing, runtime, io_contract, groups);
 // The server's crate tests the example of this page.
 #[cfg(all(feature = "sim", not(doctest)))]
