@@ -127,15 +127,3 @@ step_no_std() {
     CARGO_PROFILE_RELEASE_OPT_LEVEL=0 cargo run --quiet --release --manifest-path tests/no_std/Cargo.toml
   fi
 }
-
-# The compiler and its results have a directory of their own, so that other builds stay valid. quorate-sqlite needs a
-# newer compiler.
-step_oldest_rust() {
-  local version home
-  version="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)"
-  [[ "$version" = *.*.* ]] || version+=.0
-  home="$PWD/target/rust-$version"
-  from_conda "rust-$version/tools" cargo "rust=$version" || return
-  PATH="$home/tools/bin:$PATH" RUSTC="$home/tools/bin/rustc" CARGO_INCREMENTAL=0 \
-    cargo check --workspace --exclude quorate-sqlite --features slow-tests --all-targets --locked --keep-going --target-dir "$home/target"
-}

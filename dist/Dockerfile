@@ -1,5 +1,5 @@
 # From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.2.0 .
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked

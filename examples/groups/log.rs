@@ -107,8 +107,7 @@ impl Log {
             _ => format!("cannot open the log: {error}"),
         })?;
         let lock = File::open(directory)?;
-        rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| "another process uses the directory")?;
+        lock.try_lock().map_err(|_| "another process uses the directory")?;
         let (groups, removed, directory, unwritten) =
             (BTreeMap::new(), BTreeSet::new(), directory.to_owned(), Vec::new());
         let mut log = Self {

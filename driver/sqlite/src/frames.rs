@@ -53,7 +53,7 @@ fn number(bytes: &[u8], at: usize) -> u32 {
 /// Continues SQLite's running checksum of the log over `bytes`.
 fn continued([mut first, mut second]: [u32; 2], bytes: &[u8], is_big_endian: bool) -> [u32; 2] {
     let word = |pair, at| if is_big_endian { number(pair, at) } else { number(pair, at).swap_bytes() };
-    for pair in bytes.chunks_exact(8) {
+    for pair in bytes.as_chunks::<8>().0 {
         first = first.wrapping_add(word(pair, 0)).wrapping_add(second);
         second = second.wrapping_add(word(pair, 4)).wrapping_add(first);
     }

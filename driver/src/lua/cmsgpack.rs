@@ -1,7 +1,7 @@
 //! The Lua library `cmsgpack`, which encodes and decodes MessagePack: `pack`, `unpack`, `unpack_one` and
 //! `unpack_limit`.
 
-use mlua::{Lua, MultiValue, Result, String, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use quorate::script::Abort;
 use rmp::{Marker, decode, encode};
 
@@ -20,7 +20,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         let mut out = Vec::with_capacity(256);
         values.iter().try_for_each(|value| pack(value, 0, &mut out)).and_then(|()| lua.create_string(out))
     };
-    let unpack_all = |lua: &Lua, bytes: String| {
+    let unpack_all = |lua: &Lua, bytes: LuaString| {
         let (mut rest, mut values) = (&bytes.as_bytes()[..], MultiValue::new());
         while !rest.is_empty() && values.len() < MAX_RESULTS {
             values.push_back(budget::building(lua, rest.len(), || unpack(lua, &mut rest, 0))?);
@@ -37,7 +37,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
 
 /// Implements `unpack_limit` and `unpack_one`. Returns the offset of the remaining bytes (-1 if none remain),
 /// followed by at most `most` decoded values.
-fn unpack_some(lua: &Lua, (bytes, most, from): (String, usize, Option<usize>)) -> Result<MultiValue> {
+fn unpack_some(lua: &Lua, (bytes, most, from): (LuaString, usize, Option<usize>)) -> Result<MultiValue> {
     let (bytes, mut values) = (bytes.as_bytes(), MultiValue::new());
     let Some(mut rest) = bytes.get(from.unwrap_or(0)..) else {
         return fail("Start offset greater than input length");

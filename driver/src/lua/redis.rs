@@ -119,7 +119,9 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         ("setresp", lua.create_function(setresp)?),
         (
             "sha1hex",
-            lua.create_function(|_, text: mlua::String| budget::check().map(|()| sha1hex(&text.as_bytes())))?,
+            lua.create_function(|_, text: mlua::LuaString| {
+                budget::check().map(|()| sha1hex(&text.as_bytes()))
+            })?,
         ),
     ])
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::ops::Range;
 
-use mlua::{Lua, MultiValue, Result, String, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::pattern::Pattern;
 use super::{budget, fail};
@@ -19,7 +19,7 @@ thread_local! {
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let mapping = |map: fn(&[u8]) -> Vec<u8>| {
-        lua.create_function(move |lua, text: String| {
+        lua.create_function(move |lua, text: LuaString| {
             budget::check().and_then(|()| lua.create_string(map(&text.as_bytes())))
         })
     };
@@ -35,7 +35,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     ])
 }
 
-fn rep(lua: &Lua, (text, count): (String, f64)) -> Result<String> {
+fn rep(lua: &Lua, (text, count): (LuaString, f64)) -> Result<LuaString> {
     let text = text.as_bytes();
     budget::check_with(text.len().saturating_mul(count as usize))?;
     budget::note_string(lua, text.len() * count as usize)?;
@@ -70,7 +70,7 @@ fn captures(
 
 fn find(
     lua: &Lua,
-    (text, sought, init, is_plain): (String, String, Option<f64>, bool),
+    (text, sought, init, is_plain): (LuaString, LuaString, Option<f64>, bool),
 ) -> Result<MultiValue> {
     let (text, sought) = (text.as_bytes(), sought.as_bytes());
     let (from, mut pattern) = (offset(&text, init), Pattern::default());
@@ -89,7 +89,7 @@ fn find(
         .collect())
 }
 
-fn first_match(lua: &Lua, (text, sought, init): (String, String, Option<f64>)) -> Result<MultiValue> {
+fn first_match(lua: &Lua, (text, sought, init): (LuaString, LuaString, Option<f64>)) -> Result<MultiValue> {
     let (text, sought) = (text.as_bytes(), sought.as_bytes());
     let mut pattern = Pattern::parse(&sought, true)?;
     match pattern.find(&text, offset(&text, init))? {
@@ -101,7 +101,7 @@ fn first_match(lua: &Lua, (text, sought, init): (String, String, Option<f64>)) -
 /// Performs one iteration of `gmatch`. Returns the offset at which the next search begins, and the captures.
 fn match_from(
     lua: &Lua,
-    (text, sought, from): (String, String, usize),
+    (text, sought, from): (LuaString, LuaString, usize),
 ) -> Result<(Option<usize>, MultiValue)> {
     let (text, sought) = (text.as_bytes(), sought.as_bytes());
     let mut pattern = Pattern::parse(&sought, false)?;
@@ -111,8 +111,8 @@ fn match_from(
 
 fn gsub(
     lua: &Lua,
-    (text, sought, with, most): (String, String, Value, Option<f64>),
-) -> Result<(String, usize)> {
+    (text, sought, with, most): (LuaString, LuaString, Value, Option<f64>),
+) -> Result<(LuaString, usize)> {
     let (text, sought, template) = (text.as_bytes(), sought.as_bytes(), lua.coerce_string(with.clone())?);
     let mut pattern = Pattern::parse(&sought, true)?;
     let most =
@@ -138,7 +138,7 @@ fn gsub(
 
 /// Computes the replacement for a `gsub` match by calling the function `with`, or by indexing the table `with`.
 /// Returns `None` if the matched text stays unchanged.
-fn replacement(lua: &Lua, with: &Value, mut captures: MultiValue) -> Result<Option<String>> {
+fn replacement(lua: &Lua, with: &Value, mut captures: MultiValue) -> Result<Option<LuaString>> {
     let depth = NESTING.replace(NESTING.get() + 1);
     let value: Result<Value> = match with {
         _ if depth >= MAX_NESTING => fail("stack overflow in gsub"),

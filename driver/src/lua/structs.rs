@@ -1,7 +1,7 @@
 //! The Lua library `struct`: `pack`, `unpack` and `size`. Native sizes and byte order are those of a 64-bit
 //! little-endian machine.
 
-use mlua::{Lua, MultiValue, Result, String, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::cmsgpack::MAX_RESULTS;
 use super::{budget, fail};
@@ -23,7 +23,7 @@ struct Field {
     is_big_endian: bool,
 }
 
-fn fields(format: &String) -> Result<Vec<Field>> {
+fn fields(format: &LuaString) -> Result<Vec<Field>> {
     let (mut rest, mut fields, mut alignment, mut is_big_endian) =
         (&format.as_bytes()[..], Vec::new(), 1, false);
     if rest.len() > MAX_RESULTS {
@@ -62,21 +62,21 @@ fn fields(format: &String) -> Result<Vec<Field>> {
     Ok(fields)
 }
 
-fn size(_: &Lua, format: String) -> Result<usize> {
+fn size(_: &Lua, format: LuaString) -> Result<usize> {
     fields(&format)?.iter().try_fold(0_usize, |at, field| match field.size {
         0 => fail("the options 's' and 'c0' have no fixed size"),
         size => Ok(at.next_multiple_of(field.alignment) + size),
     })
 }
 
-fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String> {
+fn pack(lua: &Lua, (format, mut values): (LuaString, MultiValue)) -> Result<LuaString> {
     let mut out = Vec::new();
     for Field { message, size, alignment, is_big_endian } in fields(&format)? {
         budget::check_with(out.len())?;
         out.resize(out.len().next_multiple_of(alignment), 0);
         let value = if message == b'x' { Value::Integer(0) } else { values.pop_front().unwrap_or_default() };
         if matches!(message, b'c' | b's') {
-            let text: String = lua.unpack(value)?;
+            let text: LuaString = lua.unpack(value)?;
             let text = text.as_bytes();
             out.extend(
                 text.get(..if size == 0 { text.len() } else { size })
@@ -99,7 +99,7 @@ fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String>
 }
 
 /// Implements `struct.unpack`. Returns the decoded values, followed by the position of the first unread byte.
-fn unpack(lua: &Lua, (format, data, from): (String, String, Option<u32>)) -> Result<MultiValue> {
+fn unpack(lua: &Lua, (format, data, from): (LuaString, LuaString, Option<u32>)) -> Result<MultiValue> {
     let (data, mut values, mut at) =
         (data.as_bytes(), MultiValue::new(), from.unwrap_or(1).max(1) as usize - 1);
     for Field { message, size, alignment, is_big_endian } in fields(&format)? {

@@ -75,7 +75,7 @@ impl Vm {
             return self.lua.registry_value(known);
         }
         let text = self.lua.create_string(script.body)?;
-        let (function, error): (Option<Function>, Option<mlua::String>) =
+        let (function, error): (Option<Function>, Option<mlua::LuaString>) =
             self.limited(|| self.compile.call((text, "@user_script")))?;
         if let Some(function) = &function {
             self.scripts.insert(*script.sha, self.lua.create_registry_value(function)?);
@@ -117,7 +117,7 @@ impl Vm {
         let describe = |row: Result<Table>| {
             let (row, mut function) = (row?, script::Function::default());
             let text =
-                |at| row.raw_get(at).map(|it: Option<mlua::String>| it.map(|it| it.as_bytes().to_vec()));
+                |at| row.raw_get(at).map(|it: Option<mlua::LuaString>| it.map(|it| it.as_bytes().to_vec()));
             (function.name, function.flags, function.description) =
                 (text(1)?.unwrap_or_default(), row.raw_get(2)?, text(3)?);
             // Count the copied descriptions against the memory limit. In Lua many functions can share one long
@@ -181,7 +181,8 @@ impl Vm {
                 // After a tail call Lua does not know the caller's line number. Fall back to line 1 for a
                 // one-line script, and to `?` otherwise.
                 let unknown = if script.body.trim_ascii_end().contains(&b'\n') { "?" } else { "1" };
-                let (text, line): (mlua::String, Option<String>) = (failure.raw_get(1)?, failure.raw_get(2)?);
+                let (text, line): (mlua::LuaString, Option<String>) =
+                    (failure.raw_get(1)?, failure.raw_get(2)?);
                 let place = format!(
                     " script: {}, on @user_{}:{}.",
                     name.map_or_else(|| script.name(), |name| name.escape_ascii().to_string()),
@@ -199,12 +200,12 @@ impl Vm {
 }
 
 fn lossy(text: &Value) -> String {
-    text.as_string().map(mlua::String::to_string_lossy).unwrap_or_default()
+    text.as_string().map(mlua::LuaString::to_string_lossy).unwrap_or_default()
 }
 
 /// Returns the line number that the user's script is currently executing, if it can be found on the call stack.
 fn line(lua: &Lua) -> Option<usize> {
-    let of = |frame: &mlua::Debug<'_>| {
+    let of = |frame: &mlua::debug::Debug<'_>| {
         frame.current_line().filter(|_| frame.source().source.is_some_and(|it| it.starts_with("@user_")))
     };
     (1..16).map_while(|level| lua.inspect_stack(level, of)).flatten().next()

@@ -82,7 +82,7 @@ fn map(reply: &[u8]) -> Option<BTreeMap<&[u8], &[u8]>> {
         return None;
     }
     let all = elements(reply);
-    Some(all.chunks_exact(2).map(|pair| (text(pair[0]), pair[1])).collect())
+    Some(all.as_chunks().0.iter().map(|&[name, value]| (text(name), value)).collect())
 }
 
 fn names(reply: &[u8]) -> Vec<&[u8]> {

@@ -143,7 +143,7 @@ pub(crate) fn draw(rng: &mut Rng) -> Vec<u8> {
 /// because Redis checks only how many bytes have arrived without a line ending.
 fn too_long(rng: &mut Rng) -> Vec<u8> {
     let mut bytes = pick(rng, &[&b"ECHO "[..], b"*", b"*1\r\n$", b"*12"]).to_vec();
-    bytes.extend([b'1'].repeat(1_000_000));
+    bytes.extend(b"1".repeat(1_000_000));
     bytes.extend(pick(rng, &[&b""[..], b"\r\n", b"\n"]));
     bytes
 }

@@ -151,7 +151,7 @@ impl Reason {
     /// Creates a reason from the whole characters within the first 110 bytes of `text`.
     pub fn new(text: &str) -> Self {
         let mut bytes = [0; 110];
-        let len = (0..=bytes.len()).rfind(|len| text.is_char_boundary(*len)).unwrap_or(0);
+        let len = text.floor_char_boundary(bytes.len());
         bytes[..len].copy_from_slice(&text.as_bytes()[..len]);
         Self { len: len as u8, bytes }
     }

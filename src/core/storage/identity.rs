@@ -208,7 +208,7 @@ impl Stored {
                     let node = NodeId(fields.u64());
                     let disk = DiskId(fields.u128());
                     let formed = fields.u64() != 0;
-                    let cluster = Some(fields.u128()).filter(|_| formed);
+                    let cluster = formed.then_some(fields.u128());
                     let (boots, generation) = (fields.u64(), fields.u64());
                     let name = StoredName::read(fields.u64(), fields.take());
                     let identity = Identity { node, disk, cluster, boots, name };

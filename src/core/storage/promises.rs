@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn promise(held: u64) -> Promise {
-        Promise { term: 4, vote: Some(NodeId(2)).filter(|_| held.is_multiple_of(2)), held }
+        Promise { term: 4, vote: held.is_multiple_of(2).then_some(NodeId(2)), held }
     }
 
     fn run(disk: &mut MemoryDisk, job: &mut impl DiskJob) {

@@ -28,7 +28,7 @@ pub(crate) struct ReadResults(pub(crate) Bytes);
 impl ReadResults {
     /// Returns the newest intact content with its generation.
     pub(crate) fn newest(&self, identity: &Identity) -> Option<(u64, &[u8])> {
-        let halves = self.0.chunks_exact(HALF).filter_map(|half| {
+        let halves = self.0.as_chunks::<HALF>().0.iter().filter_map(|half| {
             let mut fields = block::open(&half[..BLOCK], MAGIC, seed(identity)).ok()?;
             let (generation, len, checksum) = (fields.u64(), fields.u64(), fields.u64());
             let content = half[BLOCK..].get(..usize::try_from(len).ok()?)?;

@@ -292,8 +292,8 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         }
         let is_long = matches!(self.place, RunsOn::Step) && script.len() > MOST_BYTES_IN_STEP;
         let is_admitted = calls.draft.admits_request(&script);
-        let ended = match Some(&script)
-            .filter(|_| is_admitted && !is_long)
+        let ended = match (is_admitted && !is_long)
+            .then_some(&script)
             .and_then(|it| scripted::words(it, calls.draft.level()))
         {
             None if !is_admitted => Err(Abort::Limit),

@@ -17,7 +17,7 @@ const MAX_FRAME: usize = 64 << 20;
 pub fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> io::Result<()> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
-    postcard::to_io(value, &mut *out).map_err(io::Error::other)?;
+    postcard::to_extend(value, out).map_err(io::Error::other)?;
     let length = u32::try_from(out.len() - start - 4).map_err(io::Error::other)?;
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
     Ok(())

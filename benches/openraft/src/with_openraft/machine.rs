@@ -130,8 +130,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let (store, meta) = (std::mem::take(&mut self.store), self.position.clone());
         let snapshots = Arc::clone(&self.snapshots);
         let build = move || {
-            let snapshot =
-                Snapshot { meta, snapshot: postcard::to_stdvec(&store).map_err(io::Error::other)? };
+            let snapshot = Snapshot { meta, snapshot: postcard::to_vec(&store).map_err(io::Error::other)? };
             snapshots.save(snapshot.clone())?;
             Ok(snapshot)
         };

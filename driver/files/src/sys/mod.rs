@@ -4,6 +4,9 @@
 //! `unix.rs` and `windows.rs` define the same items, and `unix.rs` documents what callers can rely on.
 //! `linux.rs` has the calls that only Linux offers, and `portable.rs` has their substitutes for other systems.
 
+use std::fs::{File, TryLockError};
+use std::io;
+
 #[cfg(any(target_os = "linux", target_os = "android"))]
 mod linux;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
@@ -27,4 +30,22 @@ pub use windows::*;
 pub enum Lock {
     Exclusive,
     Shared,
+}
+
+/// Locks `file` until it is closed, without blocking. Returns false if another lock conflicts.
+pub fn try_lock(file: &File, kind: Lock) -> io::Result<bool> {
+    let locked = match kind {
+        Lock::Exclusive => file.try_lock(),
+        Lock::Shared => file.try_lock_shared(),
+    };
+    match locked {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Releases the lock on `file`. Closing it would not, while a child process that has just been forked shares the file.
+pub fn unlock(file: &File) {
+    let _ = file.unlock();
 }

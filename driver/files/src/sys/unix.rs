@@ -8,13 +8,10 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate_core::time::Micros;
-use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 pub use rustix::param::page_size;
 use rustix::process::{Pid, test_kill_process};
 use rustix::time::{ClockId, clock_gettime};
-
-use super::Lock;
 
 /// The error code for a write to a read-only file system.
 pub const READ_ONLY: i32 = Errno::ROFS.raw_os_error();
@@ -79,19 +76,6 @@ pub fn private_directory() -> DirBuilder {
     let mut builder = DirBuilder::new();
     builder.mode(0o700);
     builder
-}
-
-/// Locks `file` until it is closed, without blocking. Returns false if another lock conflicts.
-pub fn try_lock(file: &File, kind: Lock) -> io::Result<bool> {
-    let operation = match kind {
-        Lock::Exclusive => FlockOperation::NonBlockingLockExclusive,
-        Lock::Shared => FlockOperation::NonBlockingLockShared,
-    };
-    match rustix::fs::flock(file, operation) {
-        Ok(()) => Ok(true),
-        Err(Errno::WOULDBLOCK) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Returns whether a process with this id is known to exist.
@@ -205,9 +189,4 @@ fn read(clock: ClockId) -> Micros {
 pub fn suspended() -> Micros {
     let with_suspensions = elapsed();
     with_suspensions.saturating_sub(read(ClockId::Monotonic))
-}
-
-/// Releases the lock on `file`. Closing it would not, while a child process that has just been forked shares the file.
-pub fn unlock(file: &File) {
-    let _ = rustix::fs::flock(file, FlockOperation::Unlock);
 }

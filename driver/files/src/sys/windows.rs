@@ -12,11 +12,8 @@ use std::sync::LazyLock;
 use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
-use fs4::TryLockError;
 use quorate_core::time::Micros;
 use winapi_util::file::information;
-
-use super::Lock;
 
 /// `ERROR_WRITE_PROTECT`
 pub const READ_ONLY: i32 = 19;
@@ -96,23 +93,6 @@ pub fn private_file() -> OpenOptions {
 /// A new directory inherits the permissions of its parent.
 pub fn private_directory() -> DirBuilder {
     DirBuilder::new()
-}
-
-pub fn try_lock(file: &File, kind: Lock) -> io::Result<bool> {
-    // `File` has methods of the same names, which need Rust 1.89.
-    let locked = match kind {
-        Lock::Exclusive => fs4::FileExt::try_lock(file),
-        Lock::Shared => fs4::FileExt::try_lock_shared(file),
-    };
-    match locked {
-        Ok(()) => Ok(true),
-        Err(TryLockError::WouldBlock) => Ok(false),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
-}
-
-pub fn unlock(file: &File) {
-    let _ = fs4::FileExt::unlock(file);
 }
 
 /// An exclusive lock keeps others from reading the holder's id, so an id that could be read is out of date.

@@ -63,7 +63,8 @@ fn grown(rng: &mut Rng) -> (Node, Vec<String>) {
         commits.push(node.read(ROWS).unwrap());
         if rng.chance(1, 8) {
             // An export begins with a checkpoint, and holds up the later ones.
-            reader = Some(node.export()).filter(|_| rng.chance(1, 2));
+            let export = node.export();
+            reader = rng.chance(1, 2).then_some(export);
         }
     }
     drop(reader);

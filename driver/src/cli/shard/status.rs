@@ -97,7 +97,7 @@ fn faults(answers: &[Answer]) -> Vec<String> {
 fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
     ranges.sort_by_key(|it| *it.start());
     let (mut next, end) = (0, quorate::shard::Slots::ALL.iter().len());
-    for range in ranges.into_iter().chain([end..=end]) {
+    for range in ranges.into_iter().chain(std::iter::once(end..=end)) {
         if *range.start() < next {
             return Some(format!("two groups serve slot {}. {SEE_REPAIR}", range.start()));
         }

@@ -90,7 +90,7 @@ fn read(site: &mut Site) -> Result<Records, Failure> {
     for library in elements(&site.ask(&[b"FUNCTION", b"LIST", b"WITHCODE"])?) {
         let pairs: Vec<_> = match library {
             Value::Map(pairs) => pairs.iter().map(|(name, value)| (name, value)).collect(),
-            flat => elements(flat).chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect(),
+            flat => elements(flat).as_chunks().0.iter().map(|[name, value]| (name, value)).collect(),
         };
         let field =
             |name: &str| pairs.iter().find(|it| it.0.text().is_some_and(|it| it == name))?.1.text().cloned();

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, OFlags, flock};
+use rustix::fs::OFlags;
 
 use crate::cli::Failure;
 use crate::flags::Usage;
@@ -152,9 +152,7 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
         .mode(0o600)
         .custom_flags(no_link)
         .open(&partial)?;
-    if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err()
-        || file.metadata()?.ino() != fs::metadata(&partial)?.ino()
-    {
+    if file.try_lock().is_err() || file.metadata()?.ino() != fs::metadata(&partial)?.ino() {
         return Err(io::Error::other("another command is writing it"));
     }
     // Only the owner may read the file, because a backup contains all data and the password hashes.

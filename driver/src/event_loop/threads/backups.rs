@@ -331,8 +331,7 @@ mod tests {
         let trace = [177, 220, 225].map(|used| {
             budget.measure(used << 20, 0);
             let is_given_up = backups.keep_within(&budget);
-            backups.open =
-                Some(Open { id: 1, reader: 7, used: 5, reads: channel().0 }).filter(|_| !is_given_up);
+            backups.open = (!is_given_up).then(|| Open { id: 1, reader: 7, used: 5, reads: channel().0 });
             is_given_up
         });
         assert_eq!(trace, [false, false, true]);

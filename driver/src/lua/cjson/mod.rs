@@ -7,7 +7,7 @@
 mod decode;
 pub(super) mod settings;
 
-use mlua::{Lua, Result, String, Table, Value};
+use mlua::{Lua, LuaString, Result, Table, Value};
 
 use self::settings::{OFF, ON, Setting};
 use super::values::{MAX_DEPTH, digits, number};
@@ -18,7 +18,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         let mut out = Vec::with_capacity(256);
         encode(&value, 0, &mut out).and_then(|()| lua.create_string(out))
     };
-    let of_text = |lua: &Lua, text: String| {
+    let of_text = |lua: &Lua, text: LuaString| {
         let text = text.as_bytes();
         budget::building(lua, text.len(), || decode::whole(lua, &text))
     };

@@ -64,7 +64,7 @@ pub fn lua_patterns(data: &[u8]) {
         ours.iter().map(|it| it.text().expect("a string").escape_ascii().to_string()).collect();
     let theirs: Vec<_> = REFERENCE.with(|(function, lua)| {
         let [a, b, c, d] = arguments.map(|it| lua.create_string(it).expect("a string"));
-        let results: Vec<mlua::String> = function.call((a, b, c, d)).expect("the script runs");
+        let results: Vec<mlua::LuaString> = function.call((a, b, c, d)).expect("the script runs");
         results.iter().map(|it| it.as_bytes().escape_ascii().to_string()).collect()
     });
     if ours[0] == "error" {

@@ -62,7 +62,7 @@ fn now() -> Duration {
 async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
     let id = shared.clients.replace(shared.clients.get() + 1);
     let mut rng = Rng::stream(seed, id);
-    for turn in 0.. {
+    for turn in 0..u64::MAX {
         let number = rng.below(KEYS);
         let (key, history) = (format!("k{number}"), &shared.histories[number as usize]);
         let tail = (rng.chance(2, 3) && !shared.only_reads.get()).then(|| format!("{id}.{turn} "));

@@ -135,7 +135,7 @@ impl Belonging {
                 let is_leaver =
                     application.is_leaving && cx.network.roster().configuration.names(id, application.disk);
                 let removal =
-                    Some(MemberChange::Remove(id)).filter(|_| is_leaver && matches!(step, Step::Bars(..)));
+                    (is_leaver && matches!(step, Step::Bars(..))).then_some(MemberChange::Remove(id));
                 let checked = removal.map_or(Ok(()), |it| self.check_step(&Change::one(it), cx));
                 checked.and_then(|()| self.take_step(step, cx)).unwrap_or_else(Decision::Refused)
             }

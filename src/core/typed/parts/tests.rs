@@ -331,9 +331,12 @@ fn every_value_is_checked_and_named() {
 fn skeleton_is_checked_as_in_a_small_state() {
     #[derive(Clone, Serialize, Deserialize)]
     struct Settings {
-        #[serde(default = "u8::max_value", skip_serializing_if = "is_zero")]
+        #[serde(default = "highest", skip_serializing_if = "is_zero")]
         limit: u8,
         data: Plain<String>,
+    }
+    fn highest() -> u8 {
+        u8::MAX
     }
     fn is_zero(number: &u8) -> bool {
         *number == 0

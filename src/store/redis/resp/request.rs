@@ -186,7 +186,7 @@ impl RequestParser {
             let (length, head) = short_length(waiting.get(at..)?)?;
             at += head + length + 2;
             if at > waiting.len() {
-                return Some(at).filter(|_| length <= self.limits.bytes);
+                return (length <= self.limits.bytes).then_some(at);
             }
         }
         None

@@ -198,7 +198,7 @@ pub(super) fn texts(reply: Value) -> impl Iterator<Item = Bytes> {
 /// Looks up `name` in a RESP2 map, which is a flat array of keys and values.
 pub(super) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
     let Value::Array(all) = map else { return None };
-    all.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|it| it == name)).map(|pair| &pair[1])
+    all.as_chunks().0.iter().find(|[key, _]| key.text().is_some_and(|it| it == name)).map(|[_, value]| value)
 }
 
 pub(super) fn number(word: Option<&Bytes>) -> Option<u64> {

@@ -1,5 +1,7 @@
 //! Tests of salvage on directories that a model cluster has written. Nodes are numbered from 0 here.
 
+#![expect(clippy::single_range_in_vec_init, reason = "a plan lists its missing entries as ranges")]
+
 mod cluster;
 mod random;
 

@@ -58,7 +58,7 @@ impl Pages {
     /// Other strings are better kept contiguous, so that a GET can share them. Such a string takes at most 8/7
     /// of the memory of its pages, which matches the eighth of its memory limit that a node keeps free.
     pub(in crate::kv::store) fn of_sparse(bytes: &[u8]) -> Option<Self> {
-        let zeros = || bytes.chunks_exact(PAGE).filter(|page| *page == ZEROS).count() * PAGE;
+        let zeros = || bytes.as_chunks::<PAGE>().0.iter().filter(|page| **page == ZEROS).count() * PAGE;
         (bytes.len() >= PAGED_FROM && zeros() >= bytes.len() / 8).then(|| Self::of(bytes))
     }
 

@@ -250,7 +250,7 @@ impl KvRestorer {
         let (&count, part) =
             part.split_first().filter(|(count, _)| (1..=DATABASES).contains(&(**count).into()))?;
         let (list, rest) = part.split_at_checked(16 * usize::from(count))?;
-        let numbers = list.chunks_exact(16).filter_map(|it| Some(u128::from_le_bytes(array(it).ok()?)));
+        let numbers = list.as_chunks().0.iter().copied().map(u128::from_le_bytes);
         let records = self.databases.first()?.records_left;
         self.databases = numbers.map(|both| Growing::new(both as u64, (both >> 64) as u64)).collect();
         let left = self.databases.iter().try_fold(records, |left, it| left.checked_sub(it.records_left));

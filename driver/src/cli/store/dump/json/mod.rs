@@ -20,7 +20,7 @@ use std::io;
 use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use json_event_parser::{JsonEvent, SliceJsonParser};
+use json_event_parser::{JsonEvent, JsonSyntaxError, SliceJsonParser};
 
 use super::{Collection, Element, Entry, Kind, Value, Visit};
 use crate::os::json::quoted;
@@ -100,13 +100,15 @@ pub(super) fn read(text: &str, visit: Visit<'_>) -> io::Result<()> {
     })
 }
 
+fn malformed(error: JsonSyntaxError) -> String {
+    format!("{}; {FORM}", error.message().replace(char::is_control, "?"))
+}
+
 struct Line<'a>(SliceJsonParser<'a>);
 
 impl<'a> Line<'a> {
     fn next(&mut self) -> Result<JsonEvent<'a>, String> {
-        self.0
-            .parse_next()
-            .map_err(|error| format!("{}; {FORM}", error.message().replace(char::is_control, "?")))
+        self.0.next().ok_or(FORM)?.map_err(malformed)
     }
 
     fn object(&mut self, visit: Visit<'_>) -> Result<(), String> {
@@ -138,7 +140,8 @@ impl<'a> Line<'a> {
                 return Err(format!("{name} is given twice"));
             }
         }
-        self.next()?;
+        // Whatever follows the object is an error.
+        self.0.next().transpose().map_err(malformed)?;
         let key = match (key, library) {
             (None, Some(text)) => {
                 return quorate::script::library_name(&text).map(|_| visit(Entry::library(&text)));
