@@ -10,6 +10,8 @@ from mixed.test_kills import free_addresses
 
 root = Path(__file__).parents[3]
 source = (root / "driver/mio/examples/own_driver.rs").read_text().split("\n\n", 1)[1]
+# The example belongs to a crate on which `quorate` depends, so it imports the same items from the core.
+source = source.replace("quorate_core::", "quorate::")
 assert source in (root / "src/docs/library/runtime.md").read_text(), "the manual shows another program"
 
 with tempfile.TemporaryDirectory() as directory:
