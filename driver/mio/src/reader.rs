@@ -4,12 +4,13 @@ use std::fmt;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use pollster::block_on;
 use quorate_core::clerk::CallError;
 use quorate_core::internal::Lender;
 use quorate_core::typed::OnDisk;
 use quorate_core::{Model, Typed};
 
-use crate::handle::{check_thread, without_blocking_calls};
+use crate::handle::{check_thread, wait, without_blocking_calls};
 use crate::{Freshness, Handle, Mio};
 
 /// A [`ModelReader`] whose reads are futures. Any executor can await them.
@@ -72,7 +73,7 @@ impl<M: Model + Sync> ModelReader<M> {
 
     /// Calls `look` with a model that has every acknowledged write.
     pub fn read_with<T>(&self, look: impl FnOnce(&M) -> T) -> Result<T, CallError> {
-        wait(self.0.read_with(look))
+        at_model(|| block_on(self.0.read_with(look)))
     }
 
     /// Calls `look` with this node's model, once that is fresh enough.
@@ -81,17 +82,17 @@ impl<M: Model + Sync> ModelReader<M> {
         freshness: Freshness,
         look: impl FnOnce(&M) -> T,
     ) -> Result<T, CallError> {
-        wait(self.0.read_local_with(freshness, look))
+        at_model(|| run_local(self.0.read_local_with(freshness, look)))
     }
 
     /// Runs a linearizable query.
     pub fn read(&self, query: M::Query) -> Result<M::Reply, CallError> {
-        wait(self.0.read(query))
+        at_model(|| block_on(self.0.read(query)))
     }
 
     /// Runs a query on this node's model, once that is fresh enough.
     pub fn read_local(&self, query: M::Query, freshness: Freshness) -> Result<M::Reply, CallError> {
-        wait(self.0.read_local(query, freshness))
+        at_model(|| run_local(self.0.read_local(query, freshness)))
     }
 }
 
@@ -145,7 +146,7 @@ impl<B: Lender> DatabaseReader<B> {
 
     /// Calls `read` with a read-only connection that shows every acknowledged write.
     pub fn read_with<T>(&self, read: impl FnOnce(&B::Connection) -> T) -> Result<T, CallError> {
-        wait_for_database(self.0.read_with(read))
+        wait(self.0.read_with(read))
     }
 
     /// Calls `read` with a read-only connection to this node's data, once that is fresh enough.
@@ -154,40 +155,35 @@ impl<B: Lender> DatabaseReader<B> {
         freshness: Freshness,
         read: impl FnOnce(&B::Connection) -> T,
     ) -> Result<T, CallError> {
-        wait_for_database(self.0.read_local_with(freshness, read))
+        check_thread();
+        run_local(self.0.read_local_with(freshness, read))
     }
 
     /// Runs a linearizable query.
     pub fn read(&self, query: B::Query) -> Result<B::Reply, CallError> {
-        wait_for_database(self.0.read(query))
+        wait(self.0.read(query))
     }
 
     /// Runs a query on this node's data, once that is fresh enough.
     pub fn read_local(&self, query: B::Query, freshness: Freshness) -> Result<B::Reply, CallError> {
-        wait_for_database(self.0.read_local(query, freshness))
+        check_thread();
+        run_local(self.0.read_local(query, freshness))
     }
 }
 
 /// Runs a `read` of a model, for which the node's writes may be waiting.
 #[inline]
-fn wait<T>(read: impl Future<Output = T>) -> T {
+fn at_model<T>(read: impl FnOnce() -> T) -> T {
     check_thread();
-    without_blocking_calls(|| run(read))
-}
-
-/// Runs a `read` of a database.
-#[inline]
-fn wait_for_database<T>(read: impl Future<Output = T>) -> T {
-    check_thread();
-    run(read)
+    without_blocking_calls(read)
 }
 
 /// Most local reads are ready at once, and are spared the making of a waker.
 #[inline]
-fn run<T>(read: impl Future<Output = T>) -> T {
+fn run_local<T>(read: impl Future<Output = T>) -> T {
     let mut read = pin!(read);
     match read.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
-        Poll::Pending => pollster::block_on(read),
+        Poll::Pending => block_on(read),
     }
 }

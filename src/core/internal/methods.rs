@@ -206,7 +206,7 @@ expose! {
         fn is_gathering_writes(self: &Self) -> bool;
         fn is_removed(self: &Self) -> bool;
         fn readable_database(self: &Self) -> Option<crate::Context>;
-        fn join_barrier(self: &mut Self, tag: T);
+        fn join_barrier(self: &mut Self, tag: T, readers: usize);
         fn room(self: &Self) -> Room;
         fn share(self: &mut Self, gate: Arc<dyn Gate<S>>);
     }

@@ -269,6 +269,34 @@ async fn reader_sees_each_acknowledged_write_until_its_node_stops() {
     }
 }
 
+/// No runtime polls the read again unless its latest waker is woken.
+#[tokio::test]
+async fn read_ends_after_it_has_moved_to_another_task() {
+    let site = Site::of(3);
+    let reader = site.start(1).reader();
+    let mut read = Box::pin(async move { reader.read_with(|store| store.values.len()).await });
+    let mut nobody = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(read.as_mut().poll(&mut nobody).is_pending(), "the node has no majority yet");
+    let read = tokio::spawn(read);
+    tokio::task::yield_now().await;
+    let _others = [site.start(2), site.start(3)];
+    assert_eq!(read.await.unwrap(), Ok(0));
+}
+
+#[tokio::test]
+async fn crowd_of_readers_sees_the_write_before_it() {
+    let site = Site::of(3);
+    let nodes = [1, 2, 3].map(|id| site.start(id));
+    for written in 1..=3 {
+        nodes[0].write(append("a")).await.unwrap();
+        let mut reads = JoinSet::new();
+        for reader in std::iter::repeat_n(nodes[written - 1].reader(), 3_000) {
+            reads.spawn(async move { reader.read_with(|store| store.values["k"].len()).await });
+        }
+        assert_eq!(reads.join_all().await, vec![Ok(written); 3_000]);
+    }
+}
+
 #[tokio::test]
 async fn panic_of_a_reader_fails_only_that_read() {
     let site = Site::of(1);

@@ -100,7 +100,7 @@ fn node_that_gives_up_a_rolled_back_state_refuses_its_reads_and_tells_its_watche
     hosts.crash(3);
     hosts.start(repairing(3, 3), old);
     hosts[3].read_local(1, "all".into(), Freshness::MinIndex(99));
-    hosts[3].join_barrier(2);
+    hosts[3].join_barrier(2, 1);
     assert_eq!((hosts.finish(1), hosts.ended.len()), (refused(Refused::Stopping), 0));
     assert_eq!(hosts.at_once(2), Some(refused(Refused::Stopping)));
     assert!(matches!(hosts.changes[..], [Journaled::Gap(u64::MAX)]));

@@ -10,7 +10,7 @@ use crate::node::testing::Cluster;
 fn begin_each_kind(machine: &mut Embedded<Tape>) {
     machine.read_local(1, "all".into(), Freshness::Any);
     machine.admit(2, Freshness::Any, 0);
-    machine.join_barrier(3);
+    machine.join_barrier(3, 1);
     machine.snapshot(4);
     machine.set_priority(5, NodeId(1), 3);
     machine.align_states(6);
@@ -44,7 +44,7 @@ fn clock_that_goes_back_counts_as_standing_still() {
     let (latest, health) = (hosts.now, hosts[1].health());
     hosts.now -= 50_000;
     hosts.step(1);
-    hosts[1].join_barrier(1);
+    hosts[1].join_barrier(1, 1);
     assert_eq!((hosts[1].deadline(), hosts[1].health().age), (Some(latest), health.age));
 }
 

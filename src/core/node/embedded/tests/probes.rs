@@ -97,7 +97,7 @@ fn leave_that_times_out_is_undetermined_only_if_the_node_has_applied() {
     for (timeout, error) in [(599_999, CallError::TimedOut), (600_000, CallError::Undetermined)] {
         let machine = &mut Hosts::of(1)[1];
         machine.call_timeout = timeout;
-        machine.join_barrier(1);
+        machine.join_barrier(1, 1);
         machine.leave(2);
         tend_members(machine, 0);
         assert_eq!(endings(tend_members(machine, timeout)), [(2, Err(error))]);

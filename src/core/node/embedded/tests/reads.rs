@@ -118,7 +118,7 @@ fn recess_grows_with_the_wait_of_a_starved_reader() {
 /// Lets the reader `tag` join a barrier, and returns the number of the request that is sent for it.
 fn join(machine: &mut Embedded<Tape>, tag: u64) -> u64 {
     machine.node.situation.options.gathering = 0;
-    machine.join_barrier(tag);
+    machine.join_barrier(tag, 1);
     machine.send_barrier();
     machine.last_number
 }
@@ -172,8 +172,19 @@ fn reader_learns_at_its_deadline_why_its_barrier_has_failed() {
 fn readers_of_shared_barriers_are_limited() {
     let machine = &mut Hosts::of(1)[1];
     join(machine, 0);
-    (1..=1 << 16).for_each(|tag| machine.join_barrier(tag));
+    (1..=1 << 16).for_each(|tag| machine.join_barrier(tag, 1));
     assert_eq!(endings(core::mem::take(&mut machine.early)), [(1 << 16, refused(Refused::Busy))]);
+}
+
+#[test]
+fn tag_counts_for_all_its_readers_and_ends_once() {
+    let mut hosts = Hosts::of(1);
+    for _ in 0..2 {
+        hosts[1].join_barrier(1, (1 << 16) - 1);
+        hosts[1].join_barrier(2, 2);
+        assert_eq!(endings(core::mem::take(&mut hosts[1].early)), [(2, refused(Refused::Busy))]);
+        assert!(matches!(hosts.finish(1), Ok(Outcome::Applied(_))));
+    }
 }
 
 #[test]
@@ -185,7 +196,7 @@ fn shared_barrier_waits_for_a_write_that_its_caller_has_abandoned() {
     hosts.run_for(10_000);
     let before = hosts[1].applied();
     hosts[1].abandon_write();
-    hosts[1].join_barrier(2);
+    hosts[1].join_barrier(2, 1);
     hosts.run_for(10_000);
     hosts.muted.clear();
     assert_eq!(hosts.finish(2), Ok(Outcome::Applied(before + 1)));
@@ -297,10 +308,10 @@ fn reader_waits_behind_a_larger_group_only_if_the_last_barrier_was_quick() {
         let first = join(machine, 1);
         machine.now.mono += round_trip;
         end_barrier(machine, first, Outcome::Applied(7));
-        machine.join_barrier(2);
+        machine.join_barrier(2, 1);
         let second = join(machine, 3);
         machine.node.situation.options.gathering = 1_000;
-        machine.join_barrier(4);
+        machine.join_barrier(4, 1);
         machine.send_barrier();
         assert_eq!(machine.last_number, second + barriers);
     }
@@ -309,7 +320,7 @@ fn reader_waits_behind_a_larger_group_only_if_the_last_barrier_was_quick() {
 #[test]
 fn node_expects_the_readers_of_a_shared_barrier_back_for_two_steps() {
     let machine = &mut Hosts::of(1)[1];
-    machine.join_barrier(1);
+    machine.join_barrier(1, 1);
     let number = join(machine, 2);
     machine.node.situation.options.gathering = 1_000;
     end_barrier(machine, number, Outcome::Applied(7));
@@ -332,8 +343,8 @@ fn readers_that_all_come_back_get_their_barrier_at_once() {
     let machine = &mut Hosts::of(1)[1];
     for _ in 0..3 {
         let number = machine.last_number + 1;
-        machine.join_barrier(1);
-        machine.join_barrier(2);
+        machine.join_barrier(1, 1);
+        machine.join_barrier(2, 1);
         machine.send_barrier();
         assert_eq!(end_barrier(machine, number, Outcome::Applied(7)).len(), 2);
     }
@@ -343,10 +354,10 @@ fn readers_that_all_come_back_get_their_barrier_at_once() {
 fn reader_of_a_shared_barrier_is_served_or_refused_by_the_steps_of_its_node() {
     let mut hosts = Hosts::of(2);
     hosts[2].call_timeout = 100_000;
-    hosts[2].join_barrier(1);
+    hosts[2].join_barrier(1, 1);
     assert_eq!(hosts.at_once(1), Some(Ok(Outcome::Applied(hosts[1].applied()))));
     hosts.muted.insert(1);
-    hosts[2].join_barrier(2);
+    hosts[2].join_barrier(2, 1);
     assert_eq!(hosts.finish(2), refused(Refused::TimedOut));
 }
 

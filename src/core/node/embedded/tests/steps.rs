@@ -39,7 +39,7 @@ fn driver_may_sleep_for_more_writes_only_while_no_read_is_in_sight() {
         |it| it.gatherings[WRITES].wake_at = Some(1),
         |it| it.gatherings[READS].wake_at = Some(1),
         |it| it.barriers.gathering.wake_at = Some(1),
-        |it| it.join_barrier(1),
+        |it| it.join_barrier(1, 1),
         batch_read,
         |it| {
             batch_read(it);
@@ -190,7 +190,7 @@ fn each_kind_of_input_asks_for_a_step_at_once() {
         |it| it.call(1, Call::Read("all".into())),
         |it| it.inspect(|_| {}),
         |it| it.read_local(1, "all".into(), Freshness::Any),
-        |it| it.join_barrier(1),
+        |it| it.join_barrier(1, 1),
         |it| _ = it.accept(),
     ];
     for (row, input) in inputs.into_iter().enumerate() {

@@ -94,7 +94,7 @@ impl Readers {
         self.reads.insert(tag, Some(Read { query, freshness, turned_away_at: None }));
         match freshness {
             Some(_) => self.agenda.push(0, Due::Enter(tag)),
-            None => machine.join_barrier(tag),
+            None => machine.join_barrier(tag, 1),
         }
     }
 
