@@ -1,7 +1,7 @@
 //! Applies [the rule for ports beyond loopback](quorate_tls::internal::exposure) to the ports of an embedded node.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_core::node;
 use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
@@ -39,8 +39,8 @@ impl Exposure {
 #[derive(Debug)]
 pub(crate) struct Permit {
     is_insecure: bool,
-    /// A directory of the node that is in memory, unless the program allows that.
-    tmpfs: Option<PathBuf>,
+    /// Why a directory of the node can lose acknowledged writes, unless the program allows that.
+    risk: Option<String>,
     /// A warning that the other nodes cannot reach the port, because its name has led to a loopback address.
     hidden_port: Option<String>,
 }
@@ -49,13 +49,13 @@ impl Permit {
     /// `directories` are those of the log and of a state on disk.
     pub(crate) fn new(
         is_insecure: bool,
-        mut directories: impl Iterator<Item = PathBuf>,
+        directories: impl Iterator<Item = PathBuf>,
         may_lose_data: bool,
     ) -> Self {
         Self {
             is_insecure,
             hidden_port: None,
-            tmpfs: directories.find(|it| !may_lose_data && quorate_files::internal::is_in_memory(it)),
+            risk: directories.filter(|_| !may_lose_data).find_map(|it| risk_of(&it, cfg!(windows))),
         }
     }
 
@@ -108,9 +108,37 @@ impl Permit {
 
     /// Fails if a port that is not local needs a disk. Otherwise returns `is_local`.
     fn check_disk(&self, is_local: bool) -> Result<bool, String> {
-        match &self.tmpfs {
-            Some(directory) if !is_local => Err(explain_tmpfs(directory, "Config::may_lose_data")),
+        match &self.risk {
+            Some(risk) if !is_local => Err(risk.clone()),
             _ => Ok(is_local),
         }
+    }
+}
+
+/// Returns why a node that other machines can reach refuses `directory`, if it does.
+fn risk_of(directory: &Path, is_on_windows: bool) -> Option<String> {
+    const WAIVER: &str = "Config::may_lose_data";
+    if is_on_windows {
+        return Some(format!(
+            "a power loss can undo writes to {} on Windows, and other machines can reach this node: run it on Linux, or \
+             give {WAIVER} if acknowledged writes may be lost",
+            directory.display()
+        ));
+    }
+    quorate_files::internal::is_in_memory(directory).then(|| explain_tmpfs(directory, WAIVER))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_on_windows_are_refused_only_beyond_loopback() {
+        let permit = Permit { is_insecure: true, risk: risk_of("data".as_ref(), true), hidden_port: None };
+        let open = |ip: [u8; 4]| {
+            permit.check_door(Exposure::Tcp { address: (ip, 7301).into(), has_tls: false }, false)
+        };
+        assert_eq!(open([127, 0, 0, 1]), Ok(false));
+        assert!(open([0; 4]).unwrap_err().contains("writes to data on Windows"));
     }
 }
