@@ -76,6 +76,11 @@ impl<T> Clerk<T> {
         self.is_settled(self.doubts.awaited)
     }
 
+    /// Returns whether some read waits for an undetermined or abandoned write.
+    pub(crate) fn holds_reads(&self) -> bool {
+        self.reads.queue.back().is_some_and(|it| it.ordinal > self.doubts.settled)
+    }
+
     /// Returns whether all writes up to the ordinal `awaited` are settled.
     pub(super) fn is_settled(&mut self, awaited: u64) -> bool {
         if awaited > self.doubts.settled {

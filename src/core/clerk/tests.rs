@@ -345,6 +345,17 @@ fn batch_leaves_as_one_request_only_at_a_node_that_takes_batches() {
 }
 
 #[test]
+fn command_of_another_session_joins_the_batch_and_keeps_its_number_when_that_fails() {
+    let (mut clerk, foreign) =
+        (batching(true), Request::Once { session: 77, seq: 9, ack: 9, command: "a".into() });
+    assert_eq!(requests(clerk.step(0, Event::Call { tag: 3, call: Call::Other(foreign.clone()) })), []);
+    assert!(
+        matches!(&requests(seal(&mut clerk))[..], [Request::Batch(it)] if it.members[2].request == foreign)
+    );
+    assert_eq!(requests(answer(&mut clerk, 6, Outcome::Undetermined)).last(), Some(&foreign));
+}
+
+#[test]
 fn batch_leaves_when_it_is_full_and_before_a_write_that_is_too_long_for_it() {
     for (len, sent) in [(1, 0), (999, 1), (1_000, 2)] {
         let actions = batching(true).step(0, Event::Call { tag: 3, call: Call::Write(vec![0; len].into()) });

@@ -203,6 +203,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("clerk-window-is-constant", Clerk, "equally many calls are in flight, however long a round trip or a command takes", "embedded"),
     bug("new-kind-gets-the-whole-window", Clerk, "a burst of slow commands among quick ones outlasts its timeout in the log", "embedded"),
     bug("members-share-a-number", Clerk, "all writes of a batch get the first one's sequence number, and its reply", "embedded"),
+    bug("commands-share-an-index", Replica, "two commands of a batch get the same `Context::index`", "embedded"),
+    bug("remote-callers-are-not-awaited", Clerk, "on a slow disk, the first remote caller that returns gets an fsync of its own", "embedded"),
     bug("unbatched-write-is-renumbered", Clerk, "a write whose batch has timed out is retried with a new sequence number", "embedded"),
     bug("read-overtakes-a-batch", Clerk, "a read does not wait for an abandoned write that is in a batch", "embedded"),
     bug("callers-are-not-gathered", Clerk, "the first caller that returns gets a log write of its own", "embedded"),

@@ -215,7 +215,7 @@ impl Request {
             | Self::Wrapped(_)
             | Self::Block { .. }
             | Self::Amend(_) => true,
-            Self::Batch(batch) => batch.numbers.is_some(),
+            Self::Batch(batch) => batch.has_writes(),
             Self::Read(_)
             | Self::Barrier
             | Self::ReadIndex

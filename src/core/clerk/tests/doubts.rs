@@ -90,7 +90,7 @@ fn batched_write_settles_the_undetermined_write_that_it_acknowledges() {
 }
 
 #[test]
-fn batch_that_was_opened_before_a_write_became_undetermined_does_not_settle_it() {
+fn only_a_member_that_was_batched_after_a_write_became_undetermined_settles_it() {
     let mut clerk = opened();
     write(&mut clerk, 1);
     clerk.step(0, Event::Lost { attempt: 3 });
@@ -98,9 +98,11 @@ fn batch_that_was_opened_before_a_write_became_undetermined_does_not_settle_it()
     write(&mut clerk, 2);
     answer(&mut clerk, 4, Outcome::Refused(Refused::DiskFull));
     write(&mut clerk, 3);
-    assert_eq!(writes(&seal(&mut clerk)), [(1, SESSION, 3, 2), (1, SESSION, 4, 2)]);
-    answer(&mut clerk, 6, reply());
+    assert_eq!(writes(&seal(&mut clerk)), [(1, SESSION, 3, 2), (1, SESSION, 4, 3)]);
+    answer(&mut clerk, 5, reply());
     assert!(!clerk.may_read());
+    answer(&mut clerk, 6, reply());
+    assert!(clerk.may_read());
 }
 
 #[test]

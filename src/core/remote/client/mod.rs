@@ -250,7 +250,7 @@ impl<T> Client<T> {
             let links = self.links.iter_mut().filter_map(|(id, link)| link.pipe.flush().then_some(*id));
             self.actions.extend(links.map(Action::Write));
         }
-        self.gathering.note(mem::take(&mut self.answered), self.load);
+        self.gathering.note(self.now, mem::take(&mut self.answered), self.load);
     }
 
     /// Fails the calls that are left, as undetermined if they may have run.

@@ -12,7 +12,7 @@ use super::solo::{Solo, refused};
 use super::succession::unfinished_check;
 use crate::raft::{Configuration, Entry, EntryKind, Fault, LogId, Message, NodeId, Stamp, Version};
 use crate::replica::apply::{EXPIRED_BY_ENTRY, Effect, Machine, prolongs};
-use crate::replica::batch::{Batch, Member, Numbers};
+use crate::replica::batch::{Batch, Member};
 use crate::replica::envelope::{Envelope, last_amendment, owner_of};
 use crate::replica::failed_entry::Progress;
 use crate::replica::reply_hashes::is_compared;
@@ -115,12 +115,11 @@ fn member_gets_a_new_session_each_time_even_beyond_the_limit() {
 }
 
 #[test]
-fn members_of_a_batch_are_numbered_in_order_and_their_outcomes_bypass_the_actions() {
+fn members_of_a_batch_run_in_order_and_their_outcomes_bypass_the_actions() {
     let mut node: Solo = Solo::leader(config(1));
     let Outcome::SessionOpened(session) = node.ask(open("n")) else { panic!("no session") };
-    let member = |id| Member { id, deadline: u64::MAX, payload: "a".into() };
-    let numbers = Some(Numbers { session, seq: 5, ack: 0 });
-    let batch = Request::Batch(Batch { numbers, members: vec![member(8), member(9)], bytes: 2 }.into());
+    let member = |id, seq| Member { id, deadline: u64::MAX, request: once(session, seq, 0, "a") };
+    let batch = Request::Batch(Batch { members: vec![member(8, 5), member(9, 6)], bytes: 2 }.into());
     let [before, tag] = node.send_all([(1, write("b")), (1, batch)]);
     assert_eq!((node.ends(), node.open_members()), (vec![(tag, reply(""))], 2));
     node.settle();

@@ -1,7 +1,14 @@
 //! Calls that travel in one batch. Each test also fails with the planted bugs that it names.
 
+use std::panic::catch_unwind;
+
+use quorate_core::internal::planted;
+
 use crate::calls::Op;
 use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::faults::Fault;
+use crate::program::{Bug, Build, IS_FIXED};
+use crate::random::seeds;
 use crate::world::{Input, World};
 use crate::{MS, SECOND};
 
@@ -69,6 +76,90 @@ fn callers_that_return_one_by_one_share_a_log_write() {
         world.finish_calls();
         assert_eq!(log_writes(&mut world), before + 1);
     });
+}
+
+#[test]
+fn remote_callers_of_a_slow_disk_share_each_fsync() {
+    check(&["remote-callers-are-not-awaited"], || {
+        let (mut world, [leader, ..]) = ready(100);
+        for host in &mut world.hosts {
+            host.drive.slow_sync = 3 * MS;
+        }
+        let clients = [(); 16].map(|()| world.add_client("ann", leader, 10 * SECOND));
+        let mut latest = clients.map(|client| world.call(client, Op::Write(0)));
+        // Returns the mean number of calls in a log write, while each client calls again as soon as it has its reply.
+        let mut run_until = |count: usize| {
+            let before = (world.calls.all.len(), world.node(leader).status().counters.log_batches);
+            while world.calls.all.len() < count {
+                world.run_at_most(SECOND, |it| latest.iter().any(|id| is_done(&it.calls.all[*id])));
+                for (client, id) in clients.iter().zip(&mut latest) {
+                    if is_done(&world.calls.all[*id]) {
+                        *id = world.call(*client, Op::Write(0));
+                    }
+                }
+            }
+            (count - before.0) as u64 / (world.node(leader).status().counters.log_batches - before.1)
+        };
+        let [_warm_up, calls_per_write] = [300, 1_000].map(&mut run_until);
+        assert!(calls_per_write >= 14, "{calls_per_write}");
+    });
+}
+
+/// Lets each fault meet batches that mix a node's own calls with those of remote clients. Some of the calls panic, and some
+/// are dropped by their callers. Returns the number of acknowledged writes.
+fn run(seed: u64) -> usize {
+    let mut world = World::random(seed);
+    world.fatal_panics = Some(0);
+    world.add_cluster(3, if seed % 4 == 3 { Build::Database } else { Build::Model });
+    world.form();
+    world.hosts[0].watch();
+    let clients = [0, 1, 2].map(|host| world.add_client("ann", host, 10 * SECOND));
+    for round in 0..24 {
+        world.crowd();
+        for client in clients {
+            for _ in 0..world.rng.below(8) {
+                world.call(client, Op::Write(0));
+            }
+        }
+        let host = world.any_host();
+        if round % 8 == 7 {
+            world.call(host, Op::RiskyWrite(Bug::Command));
+        }
+        let dropped = world.call(host, Op::Write(0));
+        world.hosts[host].tell(Input::AbandonWrite);
+        world.call(host, Op::Find(dropped));
+        world.crowd();
+        let moment = world.rng.below(4 * world.network.delay + MS);
+        world.run_for(moment);
+        world.strike(&Fault::ALL);
+        let pause = world.rng.below(3 * SECOND);
+        world.run_for(pause);
+    }
+    // A leader that fails during a trial can let a panicking command commit, which only a fixed build gets past.
+    IS_FIXED.set(true);
+    world.judge();
+    world.calls.all.iter().filter(|it| matches!(it.op, Op::Write(_)) && is_done(it)).count()
+}
+
+#[test]
+fn batches_keep_the_promises_of_single_calls_under_random_faults() {
+    let writes: usize = seeds(4).map(run).sum();
+    println!("{writes} writes were acknowledged");
+    assert!(writes > 0);
+}
+
+#[test]
+fn random_batches_find_a_doubled_member_and_a_repeated_index() {
+    for (name, finding) in
+        [("commands-share-an-index", "share an index"), ("unbatched-write-is-renumbered", "exactly once")]
+    {
+        let bug = planted::find(name).expect("the bug is in the catalogue");
+        let is_found = |seed: &u64| {
+            let result = planted::with(bug, || catch_unwind(|| run(*seed))).0;
+            result.is_err_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(finding)))
+        };
+        println!("{name} is found at seed {}", (0..40).find(is_found).expect("some seed finds the bug"));
+    }
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl World {
     }
 
     /// Makes several quick calls of all kinds at each node at once.
-    fn crowd(&mut self) {
+    pub fn crowd(&mut self) {
         for _ in 0..self.rng.below(30) {
             for host in 0..self.hosts.len() {
                 let ops =

@@ -112,9 +112,9 @@ fn command_with_an_approved_skeleton_is_not_decoded_again() {
 #[test]
 fn long_command_is_asked_about_only_when_it_waits_behind_no_other() {
     let batch = |payloads: [Bytes; 2]| {
-        let members = payloads.map(|payload| Member { id: 1, deadline: TIMEOUT, payload }).into();
-        let numbers = Some(replica::batch::Numbers { session: 1, seq: 1, ack: 1 });
-        vec![Request::Batch(Arc::new(Batch { numbers, members, bytes: 0 }))]
+        let members =
+            payloads.map(|it| Member { id: 1, deadline: TIMEOUT, request: Request::Write(it) }).into();
+        vec![Request::Batch(Arc::new(Batch { members, bytes: 0 }))]
     };
     let node = &mut Hosts::of(2)[1].node;
     for (lens, questions) in [([4_097, 4_096], 2), ([2, 4_097], 1)] {

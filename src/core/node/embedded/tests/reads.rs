@@ -203,6 +203,23 @@ fn shared_barrier_waits_for_a_write_that_its_caller_has_abandoned() {
 }
 
 #[test]
+fn readers_behind_an_abandoned_write_count_against_the_limit_until_it_is_settled() {
+    let mut hosts = Hosts::of(3);
+    assert_eq!(hosts.call(1, Call::Write("a".into())), reply("1"));
+    hosts.muted.extend([2, 3]);
+    hosts[1].call(1, Call::Write("b".into()));
+    hosts[1].abandon_write();
+    hosts[1].join_barrier(2, 1 << 16);
+    hosts.run_for(10_000);
+    hosts[1].join_barrier(3, 1);
+    assert_eq!(endings(core::mem::take(&mut hosts[1].early)), [(3, refused(Refused::Busy))]);
+    hosts.muted.clear();
+    assert!(matches!(hosts.finish(2), Ok(Outcome::Applied(_))));
+    hosts[1].join_barrier(4, 1 << 16);
+    assert!(matches!(hosts.finish(4), Ok(Outcome::Applied(_))));
+}
+
+#[test]
 fn read_that_has_timed_out_is_not_answered_when_the_state_becomes_fresh() {
     let mut hosts = Hosts::of(3);
     hosts.muted.insert(2);

@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use super::*;
 use crate::codec::forward::Forwarded;
 use crate::raft::{LogId, Message};
-use crate::replica::batch::{Batch, Member, Numbers};
+use crate::replica::batch::{Batch, Member};
 use crate::replica::testing::Tape;
 
 fn in_inbox(request: Request) -> replica::Event<Tape> {
@@ -125,22 +125,24 @@ fn refusals_of_a_closed_connection_are_kept_while_a_write_is_unanswered() {
     assert!(!follower.node.gauges().has_requests() && !follower.node.requests.refusals.contain(1, 0, 6));
 }
 
-fn batch(numbers: Option<Numbers>) -> Request {
-    let members = vec![Member { id: 7, deadline: Micros::MAX, payload: "a".into() }];
-    Request::Batch(Arc::new(Batch { numbers, members, bytes: 1 }))
+fn batch(request: Request) -> Request {
+    Request::Batch(Arc::new(Batch {
+        members: vec![Member { id: 7, deadline: Micros::MAX, request }],
+        bytes: 1,
+    }))
 }
 
 #[test]
 fn outcomes_of_batched_calls_go_to_the_clerk() {
     let mut only = Lone::only();
-    only.ask(1, batch(None));
+    only.ask(1, batch(Request::Read("a".into())));
     assert_eq!(*only.node.requests.for_clerk(), [(7, reply("0"))]);
 }
 
 /// The protocol between nodes has no frame for a batch.
 #[test]
 fn follower_refuses_a_batch_of_calls_instead_of_forwarding_it() {
-    let output = Lone::follower().ask(1, batch(Some(Numbers { session: 1, seq: 1, ack: 0 })));
+    let output = Lone::follower().ask(1, batch(write("a")));
     assert_eq!((output.replies, output.forwards), (vec![(1, refused(Refused::NoLeader))], vec![]));
 }
 

@@ -141,7 +141,7 @@ struct Progress {
 impl Progress {
     /// Checks the context of the next command, spends the command's time, and returns its id.
     fn run(&mut self, context: Context, command: Command) -> usize {
-        assert!(self.index < context.index, "two writes share an index");
+        assert!(self.index < context.index, "two writes share an index: {}", context.index);
         assert!(self.unix_ms <= context.unix_ms, "time: it runs backwards at index {}", context.index);
         *self = Self { index: context.index, unix_ms: context.unix_ms };
         let (id, cost) = match command {

@@ -26,6 +26,8 @@ pub struct Drive {
     pub hangs_until: Micros,
     /// Until this time even overwriting the log needs space that is not there, as on a copy-on-write file system.
     pub log_is_full_until: Micros,
+    /// The time that each fsync takes longer, as on a cloud volume.
+    pub slow_sync: Micros,
     /// The name of a job whose end is reported a tenth of a second late.
     pub slow_job: &'static str,
 }
@@ -36,7 +38,7 @@ impl Drive {
         match op {
             None => now,
             Some(DiskOp::Sync { .. } | DiskOp::SyncDirectory) => {
-                self.hangs_until.max(now + 150 + rng.below(600))
+                self.hangs_until.max(now + self.slow_sync + 150 + rng.below(600))
             }
             Some(_) => self.hangs_until.max(now + 10 + rng.below(40)),
         }
