@@ -74,6 +74,10 @@ pub(crate) const UNREAD_REPLIES: usize = 64 << 20;
 /// cluster version 6.
 pub(crate) const SESSION_BYTES: u64 = 64 << 20;
 
+/// The bytes that all idempotency keys may count together with their replies. Beyond this limit, new keys are refused. Cluster
+/// version 11 fixes this value.
+pub(crate) const KEY_BYTES: u64 = 256 << 20;
+
 /// The maximum number of replies that all sessions together cache for retries. Beyond this limit, a session
 /// with many cached replies must acknowledge some of them first.
 pub(crate) const SESSION_REPLIES: usize = 256 << 10;

@@ -64,6 +64,14 @@ impl Service {
             "after_load" => quote! {
                 const AFTER_LOAD: ::core::option::Option<fn(&mut Self)> = ::core::option::Option::Some(Self::#hook);
             },
+            "after_outage" => {
+                let level = self.outage_level.iter();
+                quote! {
+                    const AFTER_OUTAGE: ::core::option::Option<fn(&mut Self, #core::Context, u64)> =
+                        ::core::option::Option::Some(Self::#hook);
+                    #(const OUTAGE_LEVEL: u64 = #level;)*
+                }
+            }
             "digest" => quote!(fn digest(&self) -> u128 { Self::#hook(self) }),
             _ => quote!(fn next_deadline(&self) -> ::core::option::Option<u64> { Self::#hook(self) }),
         });
@@ -98,7 +106,7 @@ impl Service {
     pub(crate) fn levels(&self, least: TokenStream) -> (TokenStream, TokenStream) {
         let (patterns, levels): (Vec<_>, Vec<_>) =
             self.calls.iter().filter_map(|call| Some((self.request(call), call.level.as_ref()?))).unzip();
-        let all = Vec::from_iter(levels.iter().copied().chain(&self.level));
+        let all = Vec::from_iter(levels.iter().copied().chain(&self.level).chain(&self.outage_level));
         let constant = quote! {
             const LEVEL: u64 = {
                 let highest: u64 = #least;
@@ -182,7 +190,7 @@ impl Service {
             let writer = quote!(#calls::Writer<#state>);
             (
                 quote!(where Self: #writer),
-                quote!(<Self as #writer>::call_command(self, #request, false, #pick)),
+                quote!(<Self as #writer>::call_command(self, #request, #calls::Manner::Plain, #pick)),
             )
         } else {
             (quote!(), quote!(<Self as #calls::Caller<#state>>::call_query(self, #request, #pick)))

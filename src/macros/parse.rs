@@ -20,11 +20,12 @@ pub(crate) const TAKEN: &str = "add_learner align_states as_async backup backup_
     write_once write_until_known";
 
 /// The methods that belong to `Model`, each with its number of arguments and its signature.
-const HOOKS: [(&str, usize, &str); 4] = [
+const HOOKS: [(&str, usize, &str); 5] = [
     ("next_deadline", 1, "fn next_deadline(&self) -> Option<u64>"),
     ("expire", 2, "fn expire(&mut self, context: Context)"),
     ("digest", 1, "fn digest(&self) -> u128"),
     ("after_load", 1, "fn after_load(&mut self)"),
+    ("after_outage", 3, "fn after_outage(&mut self, context: Context, gap_ms: u64)"),
 ];
 
 pub(crate) struct Service {
@@ -37,6 +38,8 @@ pub(crate) struct Service {
     pub(crate) level: Option<syn::Expr>,
     pub(crate) calls: Vec<Call>,
     pub(crate) hooks: Vec<Ident>,
+    /// The feature level of the hook `after_outage`.
+    pub(crate) outage_level: Option<Expr>,
     /// `None` for a `Model`.
     pub(crate) app: Option<App>,
 }
@@ -153,6 +156,7 @@ impl Service {
             level,
             calls: app.iter().flat_map(App::own_calls).collect(),
             hooks: Vec::new(),
+            outage_level: None,
             app,
         })
     }
@@ -160,13 +164,31 @@ impl Service {
     /// Returns whether a model's `method` is a command, or `None` if it is no call.
     fn classify(&mut self, method: &ImplItemFn, name: &str) -> Result<Option<bool>> {
         let signature = &method.sig;
-        let Some(receiver) = signature.receiver() else { return Ok(None) };
+        let Some(receiver) = signature.receiver() else {
+            return match signature.inputs.first() {
+                Some(FnArg::Typed(first)) if is_transaction(&first.ty) => refuse(
+                    &first.ty,
+                    "this #[calls] is for a state in memory; for SQLite, import `calls` from `quorate::sqlite`",
+                ),
+                _ => Ok(None),
+            };
+        };
         if let Some((_, inputs, expected)) = HOOKS.iter().find(|it| it.0 == name) {
-            if signature.inputs.len() != *inputs || method.attrs.iter().any(|it| it.path().is_ident("call")) {
+            let options = method.attrs.iter().find(|it| it.path().is_ident("call"));
+            if signature.inputs.len() != *inputs || (options.is_some() && name != "after_outage") {
                 return refuse(
                     &signature.ident,
                     format!("this name belongs to `{expected}` of `Model`; a call needs another"),
                 );
+            }
+            if let Some(options) = options {
+                options.parse_nested_meta(|option| {
+                    if !option.path.is_ident("level") {
+                        return Err(option.error("the only option of this method is `level = 1`"));
+                    }
+                    self.outage_level = Some(option.value()?.parse()?);
+                    Ok(())
+                })?;
             }
             self.hooks.push(signature.ident.clone());
             return Ok(None);
@@ -350,6 +372,16 @@ pub(crate) fn ungrouped(written: &Type) -> &Type {
 
 pub(crate) fn last_name(written: &Type) -> Option<&Ident> {
     if let Type::Path(it) = ungrouped(written) { it.path.segments.last().map(|it| &it.ident) } else { None }
+}
+
+/// Returns whether `written` is a reference to one of SQLite's transactions, such as `&Write<'_>`.
+fn is_transaction(written: &Type) -> bool {
+    let Type::Reference(reference) = ungrouped(written) else { return false };
+    let Type::Path(path) = ungrouped(&reference.elem) else { return false };
+    path.path
+        .segments
+        .last()
+        .is_some_and(|it| (it.ident == "Write" || it.ident == "Read") && !it.arguments.is_none())
 }
 
 fn is_context(written: &Type) -> bool {

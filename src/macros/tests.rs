@@ -130,6 +130,19 @@ fn each_mistake_gets_one_error_with_advice() {
             ),
             "begin it with a letter",
         ),
+        (
+            quote!(
+                fn visit(tx: &Write<'_>) {}
+            ),
+            "import `calls` from `quorate::sqlite`",
+        ),
+        (
+            quote!(
+                #[call(name = "a")]
+                fn after_outage(&mut self, context: Context, gap_ms: u64) {}
+            ),
+            "the only option",
+        ),
     ];
     for (methods, advice) in cases {
         let errors = errors(quote!(impl Store { fn new() -> Self {} #methods }));

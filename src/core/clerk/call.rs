@@ -106,6 +106,7 @@ pub enum CallError {
     NotMigrated(String),
     /// The call failed with a session error. A write in the clerk's own session gets this error in two cases
     /// only: all sessions are in use, or the write has run and its stored reply was dropped for lack of memory.
+    /// A [keyed](crate::typed::calls::Keyed) call gets the errors of keys.
     Session(SessionError),
     /// The outcome is unknown: the call may have run or may still run, but at most once. Either all answers
     /// were lost until the timeout, or the node has stopped. A later linearizable read through the same clerk
@@ -153,9 +154,13 @@ impl CallError {
             | Self::Unreachable(_)
             | Self::OtherCluster(_)
             | Self::Panicked(_) => false,
-            Self::Session(SessionError::TooMany | SessionError::BeyondWindow | SessionError::RepliesFull) => {
-                false
-            }
+            Self::Session(
+                SessionError::TooMany
+                | SessionError::BeyondWindow
+                | SessionError::RepliesFull
+                | SessionError::KeyReused
+                | SessionError::KeysFull,
+            ) => false,
             Self::Session(SessionError::Expired | SessionError::Stale | SessionError::ReplyDropped) => true,
             Self::Undetermined | Self::UnreadableReply(_) => true,
         }
@@ -203,6 +208,8 @@ impl fmt::Display for CallError {
                     "the session is closed or has expired, so it is unknown whether an earlier attempt has run; \
                      read the state to find out, and open a new session"
                 }
+                SessionError::KeyReused => "not done: this key has been used for another command; give each request a key of its own",
+                SessionError::KeysFull => "not done: too many keys are kept; call again when some have expired, and keep keys for a shorter time",
                 SessionError::Stale => "the session has passed this number, and no longer has its reply",
                 SessionError::ReplyDropped => {
                     "done, but the reply was dropped because all sessions together kept too much"

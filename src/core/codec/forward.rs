@@ -243,6 +243,9 @@ pub(crate) const fn session_code(error: SessionError) -> u64 {
         SessionError::RepliesFull => 3,
         SessionError::TooMany => 4,
         SessionError::ReplyDropped => 5,
+        // These occur from cluster version 11 on.
+        SessionError::KeyReused => 6,
+        SessionError::KeysFull => 7,
     }
 }
 
@@ -254,6 +257,8 @@ pub(crate) const fn session_error(code: u64) -> Option<SessionError> {
         3 => SessionError::RepliesFull,
         4 => SessionError::TooMany,
         5 => SessionError::ReplyDropped,
+        6 => SessionError::KeyReused,
+        7 => SessionError::KeysFull,
         _ => return None,
     })
 }

@@ -3,7 +3,8 @@
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use core::{fmt, hint};
+use alloc::vec::Vec;
+use core::{fmt, hint, mem};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +37,7 @@ pub struct Access<C, Q> {
     commands: Option<Rule<C>>,
     queries: Option<Rule<Q>>,
     pub(super) max_connections: usize,
+    admin_tokens: Vec<String>,
     takes_tokens: bool,
 }
 
@@ -54,17 +56,18 @@ impl<C, Q> Access<C, Q> {
             commands: None,
             queries: None,
             max_connections: 10_000,
+            admin_tokens: Vec::new(),
             takes_tokens: true,
         }
     }
 
-    /// Allows everything to the clients that show `secret`. An empty secret admits nobody.
+    /// Allows all commands and queries to the clients that show `secret`. An empty secret admits nobody.
     pub fn token(secret: impl Into<String>) -> Self {
         let secret = secret.into();
         Self::new(move |token| is_secret(token, &secret).then(String::new)).with_all_rights()
     }
 
-    /// Allows everything to whoever can connect.
+    /// Allows all commands and queries to whoever can connect.
     pub fn anyone() -> Self {
         Self { takes_tokens: false, ..Self::new(|_| Some(String::new())).with_all_rights() }
     }
@@ -88,6 +91,16 @@ impl<C, Q> Access<C, Q> {
     #[must_use]
     pub fn queries(self, allows: impl Fn(&str, &Q) -> bool + Send + 'static) -> Self {
         Self { queries: Some(Box::new(allows)), ..self }
+    }
+
+    /// Makes whoever shows `secret` an administrator, who can change the members, the leader and the version, and copy all
+    /// data. Without this call nobody can. The token allows no command or query, so give it to no client.
+    ///
+    /// Call this again to admit a second token. White space around a secret does not count, and an empty secret admits nobody.
+    #[must_use]
+    pub fn admin_token(mut self, secret: impl AsRef<str>) -> Self {
+        self.admin_tokens.push(secret.as_ref().trim_start_matches('\u{feff}').trim().into());
+        Self { takes_tokens: true, ..self }
     }
 
     /// Sets the most clients that are connected at a time. The default is 10,000. The ready drivers lower this to half of
@@ -161,12 +174,13 @@ fn denial(what: &str) -> CallError {
 /// Asks the program's rules, and takes a panic for a denial.
 pub(super) struct Judge {
     rules: Box<dyn Rules>,
+    admin_tokens: Vec<String>,
     supervisor: Supervisor,
 }
 
 impl Judge {
     pub(super) fn new<C, Q>(
-        access: Access<C, Q>,
+        mut access: Access<C, Q>,
         level: fn(&C) -> Option<u64>,
         supervisor: Supervisor,
     ) -> Self
@@ -174,7 +188,22 @@ impl Judge {
         C: Serialize + DeserializeOwned + 'static,
         Q: Serialize + DeserializeOwned + 'static,
     {
-        Self { rules: Box::new(Typed(access, level)), supervisor }
+        let admin_tokens = mem::take(&mut access.admin_tokens);
+        Self { rules: Box::new(Typed(access, level)), admin_tokens, supervisor }
+    }
+
+    /// Fails unless `token` is an administrator's.
+    pub(super) fn admin(&self, token: &str) -> Result<(), CallError> {
+        let why = if self.admin_tokens.iter().any(|it| is_secret(token, it))
+            || planted!("door-takes-orders-from-anybody")
+        {
+            return Ok(());
+        } else if self.admin_tokens.is_empty() {
+            "this door has no administrator; its program must call Access::admin_token"
+        } else {
+            "this token is not the administrator's"
+        };
+        Err(CallError::Denied(why.into()))
     }
 
     fn guarded<T>(&self, ask: impl Fn(&dyn Rules) -> Result<T, CallError>) -> Result<T, CallError> {

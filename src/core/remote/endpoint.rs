@@ -5,6 +5,7 @@ use core::fmt;
 
 use bytes::Bytes;
 
+use super::Order;
 #[cfg(doc)]
 use super::{Client, Door};
 use crate::clerk::{Call, CallError};
@@ -29,6 +30,14 @@ pub enum Action<T = u64> {
         tag: T,
         /// What to ask of the node.
         call: Call,
+    },
+    /// Carry out an administrator's order at the door's node, and pass its result to [`Door::finish_order`]. A door has this
+    /// action only if its `Access` has an [administrator](super::Access::admin_token).
+    Order {
+        /// The administrator's connection, which has no other order in progress.
+        link: LinkId,
+        /// What to do.
+        order: Order,
     },
     /// Open a connection, and report it as [`connected`](Endpoint::connected) or [`closed`](Endpoint::closed).
     Connect {

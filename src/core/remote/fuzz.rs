@@ -1,21 +1,22 @@
 //! The body of the fuzz target `remote`: a door and a client get any bytes, at any time, with any results of the node.
 //!
 //! Neither may panic. The door passes on nothing that its `Access` denies or that no node could read, and holds nothing
-//! once its connections are gone. The client ends each call exactly once.
+//! once its connections are gone. Only an administrator's orders pass. The client ends each call exactly once.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::wire::{Greeting, VERSION};
-use super::{Access, Action, Client, Config, Door, Endpoint};
+use super::admin::Conversation;
+use super::wire::{Ask, Greeting, Question, VERSION};
+use super::{Access, Action, Client, Config, Door, Endpoint, Order, OrderError};
 use crate::clerk::{Call, CallError};
 use crate::codec::frame::Frame;
 use crate::node::LinkId;
 use crate::node::embedded::Standing;
-use crate::raft::Version;
-use crate::replica::{Outcome, Refused, Request, SessionError, Supervisor};
+use crate::raft::{NodeId, Version};
+use crate::replica::{Key, Outcome, Refused, Request, SessionError, Supervisor};
 use crate::time::Micros;
 use crate::typed::{self, Model, Typed};
 
@@ -75,6 +76,9 @@ pub(super) fn drain(endpoint: &mut impl Endpoint, link: LinkId) -> Vec<u8> {
     bytes
 }
 
+/// The administrator's token. No move is long enough to contain it.
+const ADMIN: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+
 struct Game {
     now: Micros,
     standing: Standing,
@@ -83,13 +87,18 @@ struct Game {
     /// The latest connection between the two, and one that only the fuzzer uses.
     links: (LinkId, LinkId),
     stranger: LinkId,
+    /// Whether the fuzzer's connection has shown the administrator's token.
+    is_admin: bool,
+    conversation: Conversation,
+    /// The connections with an order in progress.
+    orders: BTreeSet<LinkId>,
     at_node: VecDeque<(u64, Call)>,
     open_calls: BTreeSet<u64>,
 }
 
 /// Plays the moves in `data`. Each has a byte for its kind, a byte for its length, and that many bytes.
 pub fn play(mut data: &[u8]) {
-    let access = Access::token("t").commands(|_, command: &u8| command.is_multiple_of(2));
+    let access = Access::token("t").commands(|_, command: &u8| command.is_multiple_of(2)).admin_token(ADMIN);
     let config = Config { token: "t".into(), ..Config::new("", ["a", "b"]) };
     let mut game = Game {
         now: 0,
@@ -98,6 +107,9 @@ pub fn play(mut data: &[u8]) {
         client: Client::new(config, 1).expect("the settings are valid"),
         links: (0, 0),
         stranger: 0,
+        is_admin: false,
+        conversation: Conversation::new("", ADMIN).expect("the token is short"),
+        orders: BTreeSet::new(),
         at_node: VecDeque::new(),
         open_calls: BTreeSet::new(),
     };
@@ -121,7 +133,7 @@ pub fn play(mut data: &[u8]) {
 impl Game {
     fn make(&mut self, kind: u8, bytes: &[u8], tag: u64) {
         let (first, (near, far)) = (bytes.first().copied().unwrap_or(0), self.links);
-        match kind % 14 {
+        match kind % 17 {
             0 => _ = feed(&mut self.door, self.stranger, bytes),
             1 => _ = feed(&mut self.door, self.stranger, &framed(bytes)),
             2 => _ = feed(&mut self.client, near, bytes),
@@ -129,18 +141,22 @@ impl Game {
             4 => {
                 self.door.closed(self.stranger, "");
                 self.stranger = self.door.accept().unwrap_or(0);
+                self.is_admin = first & 5 == 4;
                 if first.is_multiple_of(2) {
-                    let greeting = Greeting { version: VERSION, cluster: "".into(), token: "t".into() };
+                    let token = if self.is_admin { ADMIN } else { "t" }.into();
+                    let greeting =
+                        Greeting { version: VERSION, cluster: "".into(), token, is_admin: first & 2 != 0 };
                     feed(&mut self.door, self.stranger, &encoded(greeting));
                 }
             }
             5 | 6 => {
                 self.open_calls.insert(tag);
                 let value = typed::encode_checked(&first).expect("a number");
-                match bytes.len() % 4 {
+                match bytes.len() % 5 {
                     0 => self.client.call(tag, Call::Read(value)),
                     1 => self.client.call(tag, Call::Write(value)),
                     2 => self.client.call(tag, Call::WriteUntilKnown(value)),
+                    3 => self.client.call(tag, Call::Other(Key::new(bytes).request(value))),
                     _ => self.client.watch(tag, &value, b"\x00"),
                 }
             }
@@ -156,6 +172,21 @@ impl Game {
             10 => self.now += u64::from(first) * 10_000,
             11 => self.client.closed(near, "reset"),
             12 => self.client.abandon_write(),
+            14 => {
+                let orders = [Order::Status, Order::Remove(NodeId(1)), Order::Backup { is_stale: true }];
+                let order = orders.get(usize::from(first % 4)).and_then(|it| typed::encode_checked(it).ok());
+                let ask = Ask::Order(order.unwrap_or_else(|| Bytes::copy_from_slice(bytes)));
+                feed(&mut self.door, self.stranger, &encoded(Question { id: tag, ask }));
+            }
+            15 => {
+                for link in core::mem::take(&mut self.orders) {
+                    let result =
+                        if first < 128 { Ok(bytes.to_vec().into()) } else { Err(OrderError::not_done("no")) };
+                    self.door.finish_order(link, result);
+                }
+                self.conversation.receive(&drain(&mut self.door, self.stranger));
+            }
+            16 => _ = self.conversation.receive(&framed(bytes)),
             _ => {
                 self.standing.has_leader = first & 1 == 0;
                 self.standing.version.machine = u64::from(first >> 1 & 1);
@@ -181,6 +212,10 @@ impl Game {
                         );
                     }
                     self.at_node.push_back((tag, call));
+                }
+                Action::Order { link, .. } => {
+                    assert!(link == self.stranger && self.is_admin, "an order passes without the token");
+                    assert!(self.orders.insert(link), "a connection has two orders");
                 }
                 Action::Done { tag, .. } => assert!(self.open_calls.remove(&tag), "a call ends twice"),
                 Action::Connect { link, .. } => {

@@ -29,11 +29,13 @@
 //! | `wire.rs`, `pipe.rs` | the messages; the bytes of one connection |
 //! | `endpoint.rs` | what a driver sees of both sides |
 //! | `access.rs` | who may do what, and the check of each command and query |
+//! | `admin.rs` | what an administrator can ask, and that side of the connection |
 //! | `door/` | a member's side: greetings, calls, watches and limits |
 //! | `client/` | the other side: settings, connections and the choice of an address |
 //! | `fuzz.rs` | feeds both sides with any bytes |
 
 mod access;
+pub(crate) mod admin;
 mod client;
 pub(crate) mod door;
 mod endpoint;
@@ -45,6 +47,7 @@ mod tests;
 mod wire;
 
 pub use self::access::Access;
+pub use self::admin::{MemberReport, Order, OrderError, Report};
 pub use self::client::{Client, Config};
 pub use self::door::Door;
 pub use self::endpoint::{Action, Endpoint};

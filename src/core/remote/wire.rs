@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::OrderError;
 use crate::clerk::CallError;
 use crate::codec::forward::{refused, refused_code, session_code, session_error};
 use crate::replica::{Outcome, SessionId};
@@ -31,6 +32,10 @@ pub(super) const MAX_REPLY: usize = 1 << 30;
 /// The most characters that are shown of the other side's text.
 const MAX_TEXT: usize = 1000;
 
+/// What to tell a user whose greeting gets no answer of a door.
+pub(super) const NO_DOOR: &str =
+    "it does not speak the protocol for clients; is this the port that the node serves to them?";
+
 /// A message that can be sent.
 pub(super) trait Message {
     /// Appends the fixed fields to `head`, and returns the bytes that follow them.
@@ -43,6 +48,8 @@ pub(super) struct Greeting {
     pub(super) version: u16,
     pub(super) cluster: String,
     pub(super) token: String,
+    /// Whether the connection is for [orders](super::Order).
+    pub(super) is_admin: bool,
 }
 
 /// Each later message of a client.
@@ -75,6 +82,8 @@ pub(super) enum Ask {
         wait: Micros,
         query: Bytes,
     },
+    /// The CBOR of an [`Order`](super::Order).
+    Order(Bytes),
 }
 
 /// A message of a door.
@@ -100,6 +109,8 @@ pub(super) enum Answer {
     Rejected(CallError),
     /// Like `Rejected`, for a command or a query that the node's build does not know. Has the cluster's feature level.
     Unreadable(u64, String),
+    /// An order has failed.
+    Failed(OrderError),
 }
 
 /// Why a door ends a connection.
@@ -139,17 +150,21 @@ impl Message for Greeting {
             head.put_u16_le(string.len() as u16);
             head.put_slice(string.as_bytes());
         }
+        if self.is_admin {
+            head.put_u8(1);
+        }
         Bytes::new()
     }
 }
 
 impl Greeting {
-    /// Ignores the bytes after the token, which a later version may add.
+    /// Ignores the bytes after the last field, which a later version may add.
     pub(super) fn decode(mut from: Bytes) -> Option<Self> {
         from.strip_prefix(&[0])?.strip_prefix(MAGIC)?;
         from.advance(1 + MAGIC.len());
         let version = from.try_get_u16_le().ok().filter(|it| *it > 0)?;
-        Some(Self { version, cluster: take_string(&mut from)?, token: take_string(&mut from)? })
+        let (cluster, token) = (take_string(&mut from)?, take_string(&mut from)?);
+        Some(Self { version, cluster, token, is_admin: from.first() == Some(&1) })
     }
 }
 
@@ -182,6 +197,10 @@ impl Message for Question {
                 head.put_u128_le(seen);
                 query
             }
+            Ask::Order(order) => {
+                begin(6, &[]);
+                order
+            }
         }
     }
 }
@@ -204,6 +223,7 @@ impl Question {
                 seen: from.try_get_u128_le().ok()?,
                 query: from,
             },
+            6 => Ask::Order(from),
             _ => return None,
         };
         Some(Self { id, ask })
@@ -277,6 +297,7 @@ impl Answer {
                 message(11, &[needed, cluster], Bytes::new())
             }
             Self::Rejected(CallError::Panicked(why)) => message(12, &[], why.into()),
+            Self::Failed(error) => message(13, &[error.may_have_run.into()], error.text.into()),
             // "Unknown" is never a wrong answer.
             Self::Outcome(_) | Self::Rejected(_) => message(8, &[], Bytes::new()),
         }
@@ -292,6 +313,7 @@ impl Answer {
             8 => Self::Outcome(Outcome::Undetermined),
             10 => Self::Unreadable(number()?, text(&from)),
             11 => Self::Rejected(CallError::NotUpgraded { needed: number()?, cluster: number()? }),
+            13 => Self::Failed(OrderError { may_have_run: number()? != 0, text: text(&from) }),
             3 => Self::Outcome(Outcome::Reply(from)),
             9 => Self::Rejected(CallError::Denied(text(&from))),
             12 => Self::Rejected(CallError::Panicked(text(&from))),

@@ -30,6 +30,11 @@ pub trait Hooks {
         let _ = (cluster, secret);
     }
 
+    /// Reports that `gap_ms` have passed in which no command could run. Called only as [`StateKind::outage_level`] asks.
+    fn after_outage(&mut self, context: super::Context, gap_ms: crate::time::Millis) {
+        let _ = (context, gap_ms);
+    }
+
     /// Returns a view that serves only for its [fingerprint](View::fingerprint). `None` means the view of a snapshot.
     fn view_to_compare(&self) -> Option<Box<dyn View>> {
         None

@@ -12,6 +12,7 @@ use super::apply::{Effect, Machine};
 use super::envelope::Envelope;
 use super::{Context, Outcome, Replica, StateMachine};
 use crate::raft::LogIndex;
+use crate::time::Millis;
 
 /// One change of a node's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub enum Journaled {
     /// The state's [deadline](StateMachine::next_deadline) has come, and it has expired what was due. A command with the
     /// same index may follow.
     Expiry(Context),
+    /// The state has been [told of an outage](crate::Model::AFTER_OUTAGE) of this many milliseconds.
+    Outage(Context, Millis),
     /// The changes up to this index are unknown, for example because a snapshot has replaced the state.
     Gap(LogIndex),
 }
@@ -30,7 +33,7 @@ impl Journaled {
     /// Returns the index of the log entry that has caused the change.
     pub const fn index(&self) -> LogIndex {
         match self {
-            Self::Command(context, ..) | Self::Expiry(context) => context.index,
+            Self::Command(context, ..) | Self::Expiry(context) | Self::Outage(context, _) => context.index,
             Self::Gap(index) => *index,
         }
     }

@@ -23,6 +23,8 @@ pub struct StateKind<S: StateMachine> {
     /// The lowest feature level at which this state serves. A leader raises an older cluster to it, so every build that
     /// can connect must support it.
     pub oldest_level: u64,
+    /// Returns the feature level from which the state wants to [hear of outages](super::Hooks::after_outage), if it does.
+    pub outage_level: fn() -> Option<u64>,
     /// [`StateMachine::LOG_TIME`].
     pub log_time: bool,
     /// Whether every node writes the whole reply to every command, so that nodes can compare their replies.
@@ -67,6 +69,7 @@ impl<S: StateMachine> StateKind<S> {
     pub const PLAIN: Self = Self {
         level: || S::LEVEL,
         oldest_level: 0,
+        outage_level: || None,
         log_time: S::LOG_TIME,
         writes_every_reply: false,
         program: None,
@@ -86,6 +89,7 @@ impl<S: StateMachine> StateKind<S> {
         let StateKind {
             level,
             oldest_level,
+            outage_level,
             log_time,
             writes_every_reply,
             program,
@@ -99,6 +103,7 @@ impl<S: StateMachine> StateKind<S> {
         Self {
             level,
             oldest_level,
+            outage_level,
             log_time,
             writes_every_reply,
             program,

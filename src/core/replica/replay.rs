@@ -12,7 +12,7 @@ use super::envelope::Envelope;
 use super::hooks::view_to_compare;
 use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
-use super::{Journaled, Recheck, StateKind, StateMachine};
+use super::{Context, Journaled, Recheck, StateKind, StateMachine};
 use crate::raft::{
     ConfigError, Configuration, Entries, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta, Stamp,
     Version,
@@ -171,6 +171,11 @@ impl<S: StateMachine> Replay<S> {
     /// and for the entry after it.
     pub fn unix_ms(&self, of: Stamp) -> crate::time::Millis {
         self.machine.unix.at(of.unix_ms)
+    }
+
+    /// Returns the position and the Unix time of `entry`, which must be the next entry.
+    pub fn context_of(&self, entry: &Entry) -> Context {
+        Context { term: entry.id.term, ..Context::at(entry.id.index, self.unix_ms(entry.stamp)) }
     }
 
     /// Returns the cluster version as of the last applied entry.

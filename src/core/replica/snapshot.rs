@@ -16,6 +16,7 @@
 //!            version u32 = 5 | the same | length u32 | the parts of a request, if there are any (see `parts`)
 //! a session  length u32 of the rest | id u64 | floor u64 | used_ms u64 | window u64 | reply_bytes u64 | ttl_ms u64
 //!            | nonce length u8 | nonce | replies u32 | for each: seq u64, length u32, bytes
+//! a key      the same, from cluster version 11 on (see `session/keys.rs`)
 //! state      the rest: what the state machine's view writes, or an exported database (see `durable/export.rs`)
 //! ```
 

@@ -4,16 +4,25 @@
 
 pub(crate) mod generated;
 
+use core::time::Duration;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::generated::{Caller, Pick, Watcher, Writer};
+pub(crate) use self::generated::{Caller, Manner, Pick, Unwrapped, Watcher, Writer};
 use super::{Database, Model, OnDisk};
 #[cfg(doc)]
 use crate::clerk::CallError;
+use crate::replica::Key;
+#[cfg(doc)]
+use crate::replica::SessionError;
 
 /// The three types that a remote client needs. It is implemented for each [`Model`], for [`OnDisk`] of each [`Database`],
 /// and for a tuple `(Command, Query, Reply)`, with which a client needs no code of the state.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no state whose calls a client could make",
+    note = "for a value in memory, put #[calls] on its `impl` block; for SQLite, name `quorate::sqlite::State<{Self}>`"
+)]
 pub trait Interface: 'static {
     /// See [`Model::Command`].
     type Command: Serialize + DeserializeOwned;
@@ -29,6 +38,7 @@ pub trait Interface: 'static {
     }
 }
 
+#[diagnostic::do_not_recommend]
 impl<M: Model> Interface for M {
     type Command = M::Command;
     type Query = M::Query;
@@ -73,13 +83,67 @@ impl<M: Interface, C: Caller<M>> Caller<M> for UntilKnown<C> {
     }
 }
 
-impl<M: Interface, C: Writer<M>> Writer<M> for UntilKnown<C> {
-    fn call_command<T: 'static>(self, command: M::Command, _: bool, pick: Pick<M, T>) -> C::Output<T> {
-        self.0.call_command(command, true, pick)
+impl<M: Interface, C: Writer<M> + Unwrapped> Writer<M> for UntilKnown<C> {
+    fn call_command<T: 'static>(self, command: M::Command, _: Manner, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_command(command, Manner::UntilKnown, pick)
     }
 }
 
-/// Turns a remote client's read into a watch of its result. For example, `Watching(&client).get(key)` returns a
+/// Gives a command an *idempotency key*, as in `Keyed::new(&client, request_id).pay(account, 100)`. The command runs once,
+/// and any process of the same user that repeats it under that key gets the first reply. The cluster keeps the key for an hour
+/// from that first run, unless you give [another time](Self::kept_for).
+///
+/// A user is a name that the door's `Access` gives. The nodes' own callers together count as one further user.
+///
+/// # Errors
+///
+/// An error describes only its own call, because another call with the key may have run. Repeating a call with its key is
+/// always safe, and is the way to learn an [unknown outcome](CallError::Undetermined).
+///
+/// * [`SessionError::KeyReused`]: the key was used for another command. Commands are compared by their encodings, so keep a
+///   `HashMap` and the time of the attempt out of them.
+/// * [`SessionError::KeysFull`]: each key counts 384 bytes and its reply, and all keys may count 256 MiB. The last quarter of
+///   that is for users with less than a hundredth. So one user has room for about 500,000 keys.
+#[derive(Debug, Clone, Copy)]
+pub struct Keyed<C>(C, Key);
+
+impl<C: Unwrapped> Keyed<C> {
+    /// Wraps a reference to a node, a client or a test cluster. `key` may have any length.
+    pub fn new(caller: C, key: impl AsRef<[u8]>) -> Self {
+        Self(caller, Key::new(key.as_ref()))
+    }
+
+    /// Sets how long the cluster keeps the key at least. That is at most a week, and a longer `time` counts as a week. The
+    /// first call with a key decides.
+    #[must_use]
+    pub fn kept_for(self, time: Duration) -> Self {
+        Self(self.0, self.1.kept_for(time))
+    }
+
+    /// Runs a `command` of a state that has no [`#[calls]`](crate::calls), and returns what the caller's own `write` returns.
+    pub fn write(self, command: <C::Calls as Interface>::Command) -> C::Output<<C::Calls as Interface>::Reply>
+    where
+        C: Writer<C::Calls>,
+    {
+        self.0.call_command(command, Manner::Keyed(self.1), Some)
+    }
+}
+
+impl<M: Interface, C: Caller<M>> Caller<M> for Keyed<C> {
+    type Output<T: 'static> = C::Output<T>;
+
+    fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_query(query, pick)
+    }
+}
+
+impl<M: Interface, C: Writer<M>> Writer<M> for Keyed<C> {
+    fn call_command<T: 'static>(self, command: M::Command, _: Manner, pick: Pick<M, T>) -> C::Output<T> {
+        self.0.call_command(command, Manner::Keyed(self.1), pick)
+    }
+}
+
+/// Turns a read at a node or a remote client into a watch of its result. For example, `Watching(&client).get(key)` returns a
 /// `QueryWatch<Option<String>>`.
 #[derive(Debug, Clone, Copy)]
 pub struct Watching<C>(pub C);

@@ -21,6 +21,7 @@ impl<M: Model> StateMachine for Typed<M> {
     const LEVEL: u64 = M::LEVEL;
     const KIND: StateKind<Self> = StateKind {
         writes_every_reply: true,
+        outage_level: || M::AFTER_OUTAGE.map(|_| M::OUTAGE_LEVEL),
         program: Some(Program {
             check_state: |supervisor| match M::AFTER_LOAD {
                 Some(_) => Ok(()),
@@ -119,6 +120,12 @@ impl<M: Model> Hooks for Typed<M> {
 
     fn cluster_raised(&mut self, cluster: u16, _: u128) {
         self.cluster = cluster;
+    }
+
+    fn after_outage(&mut self, context: Context, gap_ms: Millis) {
+        if let Some(hook) = M::AFTER_OUTAGE {
+            hook(self.model_mut(), context, gap_ms);
+        }
     }
 
     fn view_to_compare(&self) -> Option<Box<dyn View>> {

@@ -139,7 +139,7 @@ impl Standing {
             }
             let adding = advice.adding(id);
             let text = format!(
-                "node {id} is not a member of this cluster as node {own} knows it; to add it: {adding}"
+                "node {id} is not a member of this cluster as node {own} knows it; unless it joins by itself, to add it: {adding}"
             );
             return reject(of_members(Severity::Stranger(known.commit)), text);
         };

@@ -4,8 +4,6 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::network::{Network, Route};
 use super::{Cluster, Effect, Flight, Message, Party};
 use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
@@ -14,7 +12,7 @@ use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Outcome, StateMachine};
 use crate::time::Micros;
 use crate::typed::calls::Interface;
-use crate::typed::calls::generated::{Caller, Pick, Writer, picked};
+use crate::typed::calls::generated::{Caller, Manner, Pick, Unwrapped, Writer, picked};
 use crate::typed::{self, TypedMachine};
 
 /// The first connection id that is used for the requests of clerks. The id is far above any that a test would
@@ -274,16 +272,16 @@ impl<S: TypedMachine> Cluster<S> {
 
     /// Begins a [`write`](Self::write), but does not run the cluster.
     pub fn begin_write(&mut self, command: S::Command) -> Ticket<S::Reply> {
-        self.begin_write_as(command, Call::Write)
+        self.begin_write_as(command, Manner::Plain)
     }
 
-    fn begin_write_as(&mut self, command: S::Command, form: fn(Bytes) -> Call) -> Ticket<S::Reply> {
+    fn begin_write_as(&mut self, command: S::Command, manner: Manner) -> Ticket<S::Reply> {
         self.trial_bytes.get_or_insert(0);
         // The cluster's feature level is always `S::LEVEL`: all nodes of a test cluster run the same build, and
         // a new cluster starts at the level of that build.
         let call = match S::level(&command) {
             needed if needed > S::LEVEL => Err(CallError::NotUpgraded { needed, cluster: S::LEVEL }),
-            _ => typed::encode_checked(&command).map(form),
+            _ => typed::encode_checked(&command).map(|it| manner.call(it)),
         };
         self.begin_typed(call)
     }
@@ -315,11 +313,14 @@ impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply
     fn call_command<T: 'static>(
         self,
         command: M::Command,
-        until_known: bool,
+        manner: Manner,
         pick: Pick<M, T>,
     ) -> Result<T, CallError> {
-        let ticket =
-            self.begin_write_as(command, if until_known { Call::WriteUntilKnown } else { Call::Write });
+        let ticket = self.begin_write_as(command, manner);
         picked(self.finish(ticket), pick)
     }
+}
+
+impl<S: TypedMachine> Unwrapped for &mut Cluster<S> {
+    type Calls = (S::Command, S::Query, S::Reply);
 }

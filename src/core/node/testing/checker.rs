@@ -22,7 +22,7 @@ use super::observation::CAUSES;
 use super::recorded::Record;
 use crate::clerk::Call;
 use crate::raft::{LogIndex, NodeId, Term};
-use crate::replica::{Context, Request, SessionId};
+use crate::replica::{Context, Key, Request, SessionId};
 
 /// The execution of the command at one log index, as recorded on the first node that applied it.
 #[derive(Debug)]
@@ -118,7 +118,10 @@ impl Checker {
     /// `Request::Once` is counted only once.
     pub(super) fn note_request(&mut self, request: &Request) {
         match request.bare() {
-            Request::Once { session, seq, command, .. } if self.numbers.insert((*session, *seq)) => {
+            // A key may expire, and its command then runs again.
+            Request::Once { session, seq, command, .. }
+                if Key::is_marked(*session) || self.numbers.insert((*session, *seq)) =>
+            {
                 self.note_write(command);
             }
             Request::Write(command) | Request::Block { command, .. } => self.note_write(command),

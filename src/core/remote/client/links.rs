@@ -12,7 +12,7 @@ use crate::clerk::{CallError, Event};
 use crate::node::LinkId;
 use crate::raft::NodeId;
 use crate::remote::pipe::Pipe;
-use crate::remote::wire::{self, Answer, Ask, MAX_HEAD, MAX_REPLY, Notice, Question, Reason};
+use crate::remote::wire::{self, Answer, Ask, MAX_HEAD, MAX_REPLY, NO_DOOR, Notice, Question, Reason};
 use crate::remote::{Action, Endpoint};
 use crate::replica::{Outcome, Refused};
 use crate::tags::Tagged;
@@ -20,9 +20,6 @@ use crate::time::Micros;
 
 /// The bytes that one connection may bring into a step.
 const INPUT_PER_STEP: usize = 1 << 20;
-
-const NO_DOOR: &str =
-    "it does not speak the protocol for clients; is this the port that the node serves to them?";
 
 pub(super) struct Link {
     /// The number of its address, or `None` if the link is retired.
@@ -69,7 +66,9 @@ impl<T> Client<T> {
         let (kind, len) = match &question.ask {
             Ask::Open { .. } => (Kind::Open, 0),
             Ask::Close { .. } => (Kind::Close, 0),
-            Ask::Write { command: it, .. } | Ask::Read { query: it } => (Kind::Call, it.len()),
+            Ask::Write { command: it, .. } | Ask::Read { query: it } | Ask::Order(it) => {
+                (Kind::Call, it.len())
+            }
             Ask::Watch { query, .. } => (Kind::Watch, query.len()),
         };
         if Some(len) > link.max_command {
@@ -149,6 +148,7 @@ impl<T> Client<T> {
         }
         self.events.push(match answer {
             Answer::Outcome(outcome) => Event::Answer { attempt, outcome },
+            Answer::Failed(_) => Event::Lost { attempt },
             // The denial may be meant for a token that has been replaced.
             Answer::Rejected(CallError::Denied(_)) if address.is_none() => Event::Unsent { attempt },
             Answer::Rejected(error) => Event::Rejected { attempt, error },
@@ -189,6 +189,7 @@ impl Kind {
             Answer::Outcome(Outcome::SessionClosed) => matches!(self, Self::Close),
             Answer::Outcome(Outcome::Reply(_)) => matches!(self, Self::Call | Self::Watch),
             Answer::Outcome(_) | Answer::Rejected(_) | Answer::Unreadable(..) => true,
+            Answer::Failed(_) => false,
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::clerk::{self, Call, CallError, Clerk, Event};
 use crate::node::LinkId;
 use crate::node::embedded::gathering::Gathering;
 use crate::raft::{ConfigError, NodeId};
-use crate::replica::Request;
+use crate::replica::{Key, Request};
 use crate::time::{Micros, earliest};
 
 /// The longest time for which requests wait for those of other callers.
@@ -118,7 +118,12 @@ impl<T> Client<T> {
             actions: Vec::new(),
             level_of: config.level_of,
             addresses: BTreeMap::new(),
-            greeting: Greeting { version: wire::VERSION, cluster: config.cluster, token: config.token },
+            greeting: Greeting {
+                version: wire::VERSION,
+                cluster: config.cluster,
+                token: config.token,
+                is_admin: false,
+            },
         };
         client.set_addresses(config.addresses);
         Ok(client)
@@ -140,9 +145,11 @@ impl<T> Client<T> {
     }
 
     /// Starts a write or a read, which ends with exactly one [`Action::Done`] that returns `tag`. A [`Call::Other`] is
-    /// denied, because a client cannot change the cluster.
+    /// denied unless it is a keyed write, because a client cannot change the cluster.
     pub fn call(&mut self, tag: T, call: Call) {
-        if let Call::Other(_) = call {
+        if let Call::Other(request) = &call
+            && !matches!(request, Request::Once { session, .. } if Key::is_marked(*session))
+        {
             let denial = CallError::Denied("a client makes only writes and reads".into());
             return self.actions.push(Action::Done { tag, result: Err(denial) });
         }

@@ -85,7 +85,9 @@ impl Door {
         connection.age = 0;
         connection.sending.complete();
         self.end_upload(connection);
-        if let Ask::Watch { seen, wait, query } = ask {
+        if let Ask::Order(order) = ask {
+            return self.take_order(connection, id, &order);
+        } else if let Ask::Watch { seen, wait, query } = ask {
             let user = identity.as_ref().map(|it| it.0.as_str()).map_err(Clone::clone);
             let watch = Watch { link: connection.link, id, seen, wait, load: connection.share.watches };
             return self.begin_watch(connection, watch, detach(query), user);
@@ -103,6 +105,7 @@ impl Door {
             Ask::Read { query } | Ask::Watch { query, .. } => {
                 return self.judge.query(user, &query).map(|()| (Call::Read(detach(query)), Purpose::Read));
             }
+            Ask::Order(_) => return Err(CallError::Denied("an order is no call".into())),
             Ask::Open { nonce } => {
                 self.judge.session()?;
                 // The nonce is never empty, so no random number is needed.

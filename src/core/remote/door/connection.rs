@@ -18,6 +18,9 @@ use crate::time::Micros;
 /// The last cluster version at which a cluster could have no name.
 const LAST_UNNAMED: u16 = 10;
 
+/// The administrators that get in although the door has its limit of clients.
+const ADMINS: usize = 16;
+
 /// The ticks for the transport's handshake and the greeting.
 const GREETING: u32 = 5 * SECOND;
 
@@ -60,6 +63,9 @@ pub(super) struct Connection {
     pub(super) stage: Stage,
     pub(super) pipe: Pipe,
     pub(super) share: Share,
+    pub(super) is_admin: bool,
+    /// The id of the order in progress.
+    pub(super) order: Option<u64>,
     pub(super) is_stirred: bool,
     pub(super) is_in_line: bool,
     pub(super) has_declined_input: bool,
@@ -99,6 +105,8 @@ impl Connection {
             stage: Stage::Greeting,
             pipe: Pipe::new(),
             share: Share::new(),
+            is_admin: false,
+            order: None,
             is_stirred: false,
             is_in_line: false,
             has_declined_input: false,
@@ -155,7 +163,7 @@ impl Connection {
     }
 
     const fn awaits_an_answer(&self) -> bool {
-        self.share.calls + self.share.watches > 0
+        self.share.calls + self.share.watches > 0 || self.order.is_some()
     }
 }
 
@@ -173,7 +181,8 @@ impl Door {
             Err(_) => None,
         };
         match self.admit(greeting, clients) {
-            Ok((Greeting { version, token, .. }, cluster)) => {
+            Ok((Greeting { version, token, is_admin, .. }, cluster)) => {
+                connection.is_admin = is_admin;
                 self.strangers.remove(&connection.link);
                 (connection.stage, connection.age) = (Stage::Open { token }, 0);
                 connection.sending.complete();
@@ -204,17 +213,22 @@ impl Door {
         // A cluster of release 0.1.9 may get its name while its clients run. They can give it only once every door has
         // it, so they are served without a name until the upgrade. A new cluster never has this version.
         let lacks_name = greeting.cluster.is_empty() && self.standing.version.cluster == LAST_UNNAMED;
-        if greeting.cluster != self.name && !lacks_name {
+        // An administrator need not give the name, but a name that is given protects against a wrong address.
+        let takes_any = greeting.cluster.is_empty() && greeting.is_admin;
+        if greeting.cluster != self.name && !lacks_name && !takes_any {
             self.warn("refused a client that asks for another cluster");
             let why =
                 format!("the node's cluster has the name {:?}; check the name and the addresses", self.name);
             return Err((Reason::OtherCluster, why));
         }
-        if let Err(CallError::Denied(why)) = self.judge.user(&greeting.token) {
+        let token = &greeting.token;
+        let verdict =
+            if greeting.is_admin { self.judge.admin(token) } else { self.judge.user(token).map(drop) };
+        if let Err(CallError::Denied(why)) = verdict {
             self.warn("refused a client whose token is missing or unknown");
             return Err((Reason::Denied, why));
         }
-        if clients >= self.max_connections {
+        if clients >= self.max_connections.saturating_add(if greeting.is_admin { ADMINS } else { 0 }) {
             self.warn(
                 "refused a client, because too many are connected: raise max_connections and ulimit -n",
             );
@@ -224,6 +238,7 @@ impl Door {
         // Behind a balancer, the client's next connection may reach another node. Those that are connected stay, because
         // one slow command stalls all nodes alike.
         match (self.standing.cluster.filter(|_| self.standing.has_leader), self.standing.hindrance) {
+            _ if greeting.is_admin => Ok((greeting, self.standing.cluster.unwrap_or(0))),
             (Some(cluster), None) => Ok((greeting, cluster)),
             (_, hindrance) => Err((Reason::Unavailable, hindrance.unwrap_or(NO_LEADER).into())),
         }

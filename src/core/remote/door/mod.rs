@@ -9,6 +9,7 @@
 //! | `mod.rs` | the machine, its steps and its sockets |
 //! | `connection.rs` | greets a client, and ends a connection that is stalled or idle |
 //! | `calls.rs` | checks requests, passes them to the node, and answers them |
+//! | `orders.rs` | does the same for the orders of administrators |
 //! | `watches.rs` | checks and answers watches |
 //! | `topics.rs`, `turns.rs` | decides when a watched query is read; a queue that is fair to connections |
 //! | `limits.rs` | decides when the door takes more from a connection |
@@ -18,6 +19,7 @@ mod calls;
 mod connection;
 mod counts;
 mod limits;
+mod orders;
 mod topics;
 mod turns;
 mod watches;
@@ -201,7 +203,7 @@ impl Door {
     /// Ends the door, because its node has ended. Appends the last actions to `out`, of which [`Action::Ended`] is the last.
     pub fn stop(&mut self, out: &mut Vec<Action>) {
         self.take_results();
-        self.hang_up_on_clients("the node has stopped");
+        self.hang_up_on(|_| true, "the node has stopped");
         out.append(&mut self.actions);
         out.push(Action::Ended);
     }
@@ -279,9 +281,16 @@ impl Door {
         }
     }
 
+    /// Sends the clients to other nodes. An administrator means this very node, and stays.
     fn hang_up_on_clients(&mut self, why: &str) {
+        self.hang_up_on(|it| !it.is_admin, why);
+    }
+
+    fn hang_up_on(&mut self, is_meant: fn(&Connection) -> bool, why: &str) {
         let mut connections = mem::take(&mut self.connections);
-        for connection in connections.values_mut().filter(|it| matches!(it.stage, Stage::Open { .. })) {
+        for connection in
+            connections.values_mut().filter(|it| matches!(it.stage, Stage::Open { .. }) && is_meant(it))
+        {
             self.hang_up(connection, Reason::Unavailable, why.into());
         }
         self.connections = connections;

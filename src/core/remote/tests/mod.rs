@@ -4,6 +4,7 @@ mod client;
 mod door;
 mod fairness;
 mod limits;
+mod orders;
 mod watches;
 mod wire;
 
@@ -15,7 +16,7 @@ use bytes::Bytes;
 
 use super::fuzz::{Number, STANDING, drain, encoded, feed, framed};
 use super::wire::{Answer, Ask, Greeting, Notice, Question, Reason, VERSION};
-use super::{Access, Action, Door, Endpoint, TICK};
+use super::{Access, Action, Door, Endpoint, Order, OrderError, TICK};
 use crate::clerk::{Call, CallError};
 use crate::codec::frame::Decoder;
 use crate::node::LinkId;
@@ -33,6 +34,7 @@ struct Rig {
     now: Micros,
     standing: Standing,
     at_node: Vec<(u64, Call)>,
+    orders: Vec<(LinkId, Order)>,
     closed: Vec<LinkId>,
     warnings: Vec<String>,
 }
@@ -42,7 +44,7 @@ fn number(value: u8) -> Bytes {
 }
 
 fn greeting(cluster: &str, token: &str) -> Vec<u8> {
-    encoded(Greeting { version: VERSION, cluster: cluster.into(), token: token.into() })
+    encoded(Greeting { version: VERSION, cluster: cluster.into(), token: token.into(), is_admin: false })
 }
 
 fn write(command: Bytes) -> Ask {
@@ -69,6 +71,7 @@ impl Rig {
             now: 0,
             standing: STANDING,
             at_node: Vec::new(),
+            orders: Vec::new(),
             closed: Vec::new(),
             warnings: Vec::new(),
         }
@@ -80,6 +83,7 @@ impl Rig {
         for action in actions {
             match action {
                 Action::Call { tag, call } => self.at_node.push((tag, call)),
+                Action::Order { link, order } => self.orders.push((link, order)),
                 Action::Close(link) => self.closed.push(link),
                 Action::Warn(text) => self.warnings.push(text),
                 Action::Write(_) => {}
@@ -149,18 +153,23 @@ impl Rig {
     }
 }
 
-#[test]
-fn random_moves_break_neither_side() {
+fn play_at_random() {
     for seed in 0..300 {
         let mut rng = Rng::new(seed);
         let mut moves = Vec::new();
         for _ in 0..200 {
             // Most moves are those of a working connection, so that runs get far.
-            let kind = if rng.chance(1, 5) { rng.below(14) } else { 5 + rng.below(6) };
+            let kind = if rng.chance(1, 4) { rng.below(17) } else { 5 + rng.below(6) };
             let len = rng.below(40);
             moves.extend([kind as u8, len as u8]);
             moves.extend((0..len).map(|_| rng.next_u64() as u8 >> rng.below(8)));
         }
         super::fuzz::play(&moves);
     }
+}
+
+#[test]
+fn random_moves_break_neither_side() {
+    play_at_random();
+    crate::planted::assert_fails("door-takes-orders-from-anybody", play_at_random);
 }

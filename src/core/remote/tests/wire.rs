@@ -47,7 +47,7 @@ fn notices() -> Vec<Notice> {
 /// Released clients and nodes send these bytes for ever. Add lines for a new version, and change none.
 #[test]
 fn messages_of_version_1_have_their_golden_bytes() {
-    let first = Greeting { version: 1, cluster: "shop".into(), token: "secret".into() };
+    let first = Greeting { version: 1, cluster: "shop".into(), token: "secret".into(), is_admin: false };
     let all = [encoded(first.clone())].into_iter().chain(questions().into_iter().map(encoded));
     let hex = |frame: Vec<u8>| frame.iter().map(|it| format!("{it:02x}")).collect::<String>() + "\n";
     let text: String = all.chain(notices().into_iter().map(encoded)).map(hex).collect();

@@ -6,7 +6,7 @@
 //! ```text
 //! key 0       format u32 = 1 | cluster u128 | node u64 | disk u128 | the header of a snapshot in format 4
 //! key 1       the catalog, once it has been changed
-//! other keys  the session with that id, which is above 1
+//! other keys  the session or the idempotency key with that id, which is above 1
 //! ```
 //!
 //! Each value ends with an XXH3 checksum of 8 bytes, which is seeded with the key. Numbers are little-endian.
@@ -51,7 +51,7 @@ pub(super) fn changed<S>(machine: &mut Machine<S>, home: Home, has_new_catalog: 
         out.put_u128_le(home.cluster);
         out.put_u64_le(home.node.0);
         out.put_u128_le(home.disk.0);
-        write_header(WITH_CATALOG, applied, Clocks { stamp, unix }, version, machine.sessions.len(), out);
+        write_header(WITH_CATALOG, applied, Clocks { stamp, unix }, version, machine.sessions.records(), out);
     })]);
     if has_new_catalog && !planted!("catalog-is-not-stored") {
         records.push(record(CATALOG, |out| write_catalog(&machine.catalog, out)));

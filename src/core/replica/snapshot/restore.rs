@@ -11,7 +11,7 @@ use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::replica::durable::{Chunks, Sink};
 use crate::replica::envelope::take_u64;
 use crate::replica::parts::Parts;
-use crate::replica::session::{KeptReply, Limits, Session, Sessions};
+use crate::replica::session::{KeptReply, Limits, Session, Sessions, is_key};
 use crate::replica::unix_time::UnixTime;
 use crate::replica::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateKind, StateMachine};
 use crate::time::Millis;
@@ -227,7 +227,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         } else {
             self.applied.index
         };
-        if id <= self.last_session || id > highest {
+        if id <= self.last_session || (id > highest && !(is_key(id) && self.version.has_keys())) {
             return Err(RestoreError::Malformed("a session's id is out of order"));
         }
         if session.used_ms > self.stamp.cluster_ms {

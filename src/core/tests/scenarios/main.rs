@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_types, reason = "users have hash maps in their states")]
 
 mod calls;
+mod coordination;
 mod database;
 #[path = "../effort/mod.rs"]
 mod effort;

@@ -87,6 +87,14 @@ impl World {
         at
     }
 
+    /// Like `order`, for a watch of a remote client.
+    pub fn order_watch(&mut self, client: usize, query: &[u8], last: &[u8]) -> usize {
+        let at = self.calls.orders.len();
+        self.calls.orders.push(None);
+        self.client(client).machine.watch(FIRST_ORDER + at, query, last);
+        at
+    }
+
     #[track_caller]
     pub fn finish_order(&mut self, host: usize, ask: Ask) -> Result<Outcome, CallError> {
         let at = self.order(host, ask);
@@ -148,7 +156,7 @@ impl World {
     /// Records a result. The caller of an undetermined write follows the error's advice, and reads at the same node.
     pub fn end_call(&mut self, host: usize, id: usize, result: Result<Outcome, CallError>, is_ending: bool) {
         if let Some(at) = id.checked_sub(FIRST_ORDER) {
-            if self.hosts[host].process.is_some() {
+            if self.hosts.get(host).is_some_and(|it| it.process.is_some()) {
                 self.log(host, format_args!("order {at} ends with {result:?}"));
             }
             return assert!(self.calls.orders[at].replace(result).is_none(), "order {at} ends twice");

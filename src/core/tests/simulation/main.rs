@@ -25,6 +25,7 @@
 //! | `watchers.rs` | copies of the state that follow its changes, and local reads |
 //! | `readers.rs` | reads on the callers' threads |
 //! | `remote.rs` | clients that are no members |
+//! | `coordination.rs` | feeds, keyed calls and leases |
 //! | `health.rs` | what health says under lasting faults, and rolling restarts that obey it |
 //! | `starts.rs` | the first calls of a new cluster, and of a restarted node |
 //! | `space.rs` | copies of a database on a disk that is full for a while |
@@ -40,6 +41,7 @@ mod batches;
 mod builds;
 mod calls;
 mod cases;
+mod coordination;
 mod damage;
 mod departures;
 mod deployments;

@@ -1,7 +1,10 @@
 //! What the code that `#[calls]` generates refers to, and what a handle or a client implements for that code.
 
+use bytes::Bytes;
+
 use super::Interface;
-use crate::clerk::CallError;
+use crate::clerk::{Call, CallError};
+use crate::replica::Key;
 
 /// Takes the result of one call out of the reply that all calls of `M` share. Returns `None` for another call's reply.
 pub type Pick<M, T> = fn(<M as Interface>::Reply) -> Option<T>;
@@ -20,13 +23,49 @@ pub trait Caller<M: Interface>: Sized {
     fn call_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> Self::Output<T>;
 }
 
+/// How a command is sent.
+#[derive(Debug, Clone, Copy)]
+pub enum Manner {
+    /// As a [`Call::Write`].
+    Plain,
+    /// As a [`Call::WriteUntilKnown`].
+    UntilKnown,
+    /// Under an idempotency key.
+    Keyed(Key),
+}
+
+impl Manner {
+    /// Returns the call that sends the encoded `command` in this manner.
+    pub fn call(self, command: Bytes) -> Call {
+        match self {
+            Self::Plain => Call::Write(command),
+            Self::UntilKnown => Call::WriteUntilKnown(command),
+            Self::Keyed(key) => Call::Other(key.request(command)),
+        }
+    }
+}
+
+/// A handle, a client or a test cluster without a wrapper. A command has only one manner, so wrappers do not nest.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no reference to a node, a client or a test cluster",
+    note = "wrap `&node`, `&client` or `&mut cluster`; `Keyed` and `UntilKnown` cannot wrap each other"
+)]
+pub trait Unwrapped {
+    /// The types of its calls.
+    type Calls: Interface;
+}
+
 /// Whatever can make the commands of the interface `M` too.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot make commands",
+    note = "make a command on `&node` or `&client`; `Watching` takes only queries"
+)]
 pub trait Writer<M: Interface>: Caller<M> {
-    /// Runs `command` exactly once. `until_known` has the meaning of [`Call::WriteUntilKnown`](crate::clerk::Call).
+    /// Runs `command` exactly once.
     fn call_command<T: 'static>(
         self,
         command: M::Command,
-        until_known: bool,
+        manner: Manner,
         pick: Pick<M, T>,
     ) -> Self::Output<T>;
 }

@@ -21,6 +21,7 @@ use crate::typed::{self, TypedMachine};
 pub(super) trait State: Any + Send + Debug {
     fn run_command(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>);
     fn run_expiry(&mut self, context: Context, most: usize);
+    fn run_outage(&mut self, context: Context, gap_ms: Millis);
     fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
     fn raise(&mut self, level: u64);
     fn raise_cluster(&mut self, cluster: u16, secret: u128);
@@ -51,6 +52,10 @@ impl<S: TypedMachine + Debug> State for S {
 
     fn run_query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         self.query(context, query, out);
+    }
+
+    fn run_outage(&mut self, context: Context, gap_ms: Millis) {
+        self.hooks_mut().after_outage(context, gap_ms);
     }
 
     fn raise(&mut self, level: u64) {
@@ -101,6 +106,7 @@ pub(super) struct Storage {
 
 pub(super) struct Build {
     pub(super) level: u64,
+    pub(super) outage_level: Option<u64>,
     pub(super) empty: fn(u128) -> Box<dyn State>,
     pub(super) load: Load,
     /// Returns the feature level of a command, or why this build cannot decode it.
@@ -117,6 +123,7 @@ impl Build {
     pub(super) fn of<S: TypedMachine + Debug>() -> Self {
         Self {
             level: S::LEVEL,
+            outage_level: (S::KIND.outage_level)(),
             empty: |seed| Box::new(S::empty(seed)),
             load: |snapshot| Ok(Box::new(observation::load::<S>(snapshot)?)),
             level_of: |command| typed::decode_checked(command).map(|it| S::level(&it)),

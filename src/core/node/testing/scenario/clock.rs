@@ -50,7 +50,12 @@ impl Clock {
     /// Returns the context that the state gets in place of the node's `context`.
     pub(super) fn context(&mut self, context: Context) -> Context {
         self.seen = self.seen.max(context.unix_ms);
-        Context::at(context.index, self.after(|it| it.from <= context.unix_ms))
+        Context { term: context.term, ..Context::at(context.index, self.time_of(context.unix_ms)) }
+    }
+
+    /// Returns the state's time at an entry with this `timestamp`.
+    pub(super) fn time_of(&self, timestamp: Millis) -> Millis {
+        self.after(|it| it.from <= timestamp)
     }
 
     /// Returns the timestamp from which entries reach the state's `deadline`, unless that needs another jump.

@@ -43,8 +43,12 @@ impl StateMachine for Subject {
     type View = Vec<u8>;
     type Restorer = Whole<Self>;
 
-    const KIND: StateKind<Self> =
-        StateKind { writes_every_reply: true, level: Self::feature_level, ..StateKind::PLAIN };
+    const KIND: StateKind<Self> = StateKind {
+        writes_every_reply: true,
+        level: Self::feature_level,
+        outage_level: || referee().current_build().outage_level,
+        ..StateKind::PLAIN
+    };
 
     fn empty(seed: u128) -> Self {
         Self::new((referee().current_build().empty)(seed))
@@ -112,6 +116,13 @@ impl Subject {
 impl Hooks for Subject {
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
         self.state.raise_cluster(cluster, secret);
+    }
+
+    fn after_outage(&mut self, context: Context, gap_ms: Millis) {
+        let referee = referee();
+        let before = referee.clock.borrow().time_of(context.unix_ms.saturating_sub(gap_ms));
+        let context = referee.clock.borrow_mut().context(context);
+        referee.change(self, Change { context, cause: Cause::Outage(context.unix_ms - before) });
     }
 }
 

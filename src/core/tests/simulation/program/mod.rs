@@ -1,6 +1,7 @@
 //! A user's program, which records the order in which writes have run, and whose code takes simulated time.
-//! `model.rs` keeps that record in memory, and `database.rs` on disk.
+//! `model.rs` keeps that record in memory, and `database.rs` on disk. `coordinator.rs` adds leases and a feed.
 
+pub mod coordinator;
 mod database;
 mod model;
 
@@ -27,6 +28,7 @@ pub enum Build {
     /// The same with a fee that is another each time, as if it came from a clock.
     RandomModel,
     Database,
+    Coordinator,
 }
 
 /// The position of each write that has run, counted from 1, by the write's id.

@@ -18,6 +18,7 @@ use quorate_core::typed::{OnDisk, Typed};
 
 use super::readers::Readers;
 use super::threads::{Drive, Threads};
+use crate::program::coordinator::Coordinator;
 use crate::program::{Build, Command, Ledger, NextCommand, Query, SUPERVISOR, State, Table, Writes, timed};
 
 /// The time that a step takes without the user's code.
@@ -100,6 +101,7 @@ pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dy
             running::<Typed<Ledger<Command, 0>>>(Embedded::new(config, SUPERVISOR, now))
         }
         Build::NextModel => running::<Typed<Ledger<NextCommand, 1>>>(Embedded::new(config, SUPERVISOR, now)),
+        Build::Coordinator => running::<Typed<Coordinator>>(Embedded::new(config, SUPERVISOR, now)),
         Build::Database => {
             running(Embedded::open(config, OnDisk::from(Table::open(database)), SUPERVISOR, now))
         }

@@ -16,7 +16,8 @@ use quorate_core::time::Micros;
 use quorate_core::typed::{Typed, decode_checked, encode_checked};
 
 use super::{Ask, World};
-use crate::program::{Command, Ledger, Query, Reply, SUPERVISOR};
+use crate::program::coordinator::Coordinator;
+use crate::program::{Build, Command, Ledger, Query, Reply, SUPERVISOR};
 
 pub const FIRST_CLIENT: usize = 1 << 10;
 
@@ -229,6 +230,7 @@ impl World {
                     // A leader of this build would refuse such a command too, but one of release 0.1.8 would halt.
                     if let Call::Other(request) = &call
                         && let Request::Once { command, .. } = request.bare()
+                        && self.hosts[host].settings.build != Build::Coordinator
                     {
                         assert!(
                             decode_checked::<Command>(command).is_ok(),
@@ -269,6 +271,9 @@ impl World {
             return self.remote.clients[client].machine.closed(link, "refused");
         };
         let door = self.remote.doors.entry(host).or_insert_with(|| {
+            if self.hosts[host].settings.build == Build::Coordinator {
+                return Door::new::<Typed<Coordinator>>("", 16 << 20, Access::anyone(), SUPERVISOR);
+            }
             let access = Access::new(|token| Some(token.into()))
                 .commands(|_, command| !matches!(command, Command::Costly(_, DENIED)))
                 .queries(|_, _| true);

@@ -564,6 +564,8 @@ impl Connection {
     pub(in crate::gateway) fn once(&self, numbers: OnceNumbers, command: Bytes, slot: u16) -> NodeRequest {
         let (OnceNumbers { session, seq, ack }, bytes) = (numbers, command.len());
         let owner = self.login.owner();
+        // Idempotency keys are for the library's callers. No session has the id 0.
+        let session = if crate::internal::Key::is_marked(session) { 0 } else { session };
         let request = owner.sign(Request::Once { session: owner.claim(session), seq, ack, command });
         NodeRequest { slot, ..NodeRequest::new(Kind::Write, request, bytes) }
     }

@@ -30,6 +30,7 @@ use crate::node::testing::notation::show;
 use crate::node::testing::observation::{CAUSES, Observation, drain};
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::Context;
+use crate::time::Millis;
 use crate::typed;
 
 const CAUSES_ON_DISK: &str = "Does the database read a clock, draw random numbers, depend on where a batch ends, keep \
@@ -37,6 +38,7 @@ const CAUSES_ON_DISK: &str = "Does the database read a clock, draw random number
 
 #[derive(Clone)]
 pub(super) enum Cause {
+    Outage(Millis),
     Expiry(usize),
     Command(Bytes),
 }
@@ -47,17 +49,23 @@ pub(super) struct Change {
     pub(super) cause: Cause,
 }
 
-/// Orders the changes. At one log index, an expiry (`false`) comes before the command.
-type Position = (LogIndex, bool);
+/// Orders the changes. At one log index, they come in the order of the causes.
+type Position = (LogIndex, u8);
 
 impl Change {
     const fn position(&self) -> Position {
-        (self.context.index, matches!(self.cause, Cause::Command(_)))
+        let order = match self.cause {
+            Cause::Outage(_) => 0,
+            Cause::Expiry(_) => 1,
+            Cause::Command(_) => 2,
+        };
+        (self.context.index, order)
     }
 
     fn make(&self, state: &mut dyn State) -> Vec<u8> {
         let mut reply = Vec::new();
         match &self.cause {
+            Cause::Outage(gap_ms) => state.run_outage(self.context, *gap_ms),
             Cause::Expiry(most) => state.run_expiry(self.context, *most),
             Cause::Command(command) => state.run_command(self.context, command, &mut reply),
         }
@@ -68,6 +76,7 @@ impl Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cause {
+            Cause::Outage(gap_ms) => write!(f, "the outage of {gap_ms} ms"),
             Cause::Expiry(_) => write!(f, "the expiry at {} ms", self.context.unix_ms),
             Cause::Command(command) => write!(f, "the command {}", show(command)),
         }
@@ -160,7 +169,7 @@ impl Referee {
 
     /// Returns the last change up to the log index `index`.
     pub(super) fn last_change(&self, index: LogIndex) -> Option<Change> {
-        self.precedents.borrow().range(..=(index, true)).next_back().map(|(_, it)| it.change.clone())
+        self.precedents.borrow().range(..=(index, u8::MAX)).next_back().map(|(_, it)| it.change.clone())
     }
 
     /// Runs code of the user. If that panics, `doing` remains for the report.
@@ -187,7 +196,7 @@ impl Referee {
             (_, 0) => panic!(
                 "upgrade: the old build cannot load a snapshot of the new build, which a leader may send it: {why}. \
                  Give a new field #[serde(default, skip_serializing_if = \"…\")], and set it only in commands of a \
-                 higher Model::level."
+                 higher level (#[call(level = 1)] or Model::level)."
             ),
             _ => panic!(
                 "upgrade: the new build cannot load a snapshot of the old build: {why}. Keep the names and types of \

@@ -7,7 +7,7 @@ use crate::node::testing::scenario::subject::Subject;
 use crate::raft::NodeId;
 
 pub(super) const UPGRADE_RULES: &str = "A new build must give the old commands their old effect and reply, also in its new \
-                             fields. Add a command with a higher Model::level for the new behavior.";
+                             fields. Add a command with a higher level for the new behavior, as in #[call(level = 1)] or Model::level.";
 
 impl Referee {
     pub(super) fn check_decoding(&self, subject: &Subject, change: &Change) {
@@ -16,7 +16,8 @@ impl Referee {
             (Ok(_), _) => {}
             (Err(why), 0) => panic!(
                 "upgrade: the old build cannot decode {change}: {why}. Keep the names of old commands. For a new \
-                 command or field, increase Model::LEVEL and return it from Model::level."
+                 command or field, give #[call(level = 1)] to a command that takes it, or increase Model::LEVEL and return it from \
+                 Model::level."
             ),
             (Err(why), _) => panic!(
                 "upgrade: the new build cannot decode {change} in its log: {why}. Never rename or remove a variant or \

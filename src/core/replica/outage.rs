@@ -1,0 +1,48 @@
+//! Tells a state of time that has passed while no client could reach it, before anything expires in that time.
+//!
+//! Suppose that a lease lasts for five seconds, and that the cluster has no majority for six. The first entry of the next leader
+//! would end the lease before its holder's renewal could run. So the state first learns how much time has passed since the
+//! entry before, and can add that to its deadlines. The same goes for wall clocks that were set forward.
+//!
+//! That *gap* also has the time for which the cluster was idle before its outage, because the log does not tell the two apart.
+//! A lease may therefore last longer than it should, but never less long.
+
+use super::apply::Machine;
+use super::{Journaled, StateMachine};
+use crate::raft::{LogId, Stamp};
+use crate::time::Millis;
+
+/// The least correction of the Unix time that counts as an outage, in milliseconds. The drift of clocks causes smaller ones.
+const LEAST_JUMP: Millis = 1_000;
+
+impl<S: StateMachine> Machine<S> {
+    /// Moves on to the first entry of a leader, and reports the time since the entry before.
+    #[cold]
+    pub(super) fn begin_term(&mut self, id: LogId, stamp: Stamp) {
+        let before = self.context().unix_ms;
+        (self.applied, self.stamp) = (id, stamp);
+        planted!("new-leader-reports-no-outage" => return);
+        self.report_outage(before);
+    }
+
+    /// Reports a correction of the Unix time, which was `before` until this entry.
+    pub(super) fn note_correction(&mut self, before: Millis) {
+        planted!("jump-of-the-clocks-is-no-outage" => return);
+        if self.context().unix_ms.saturating_sub(before) >= LEAST_JUMP {
+            self.report_outage(before);
+        }
+    }
+
+    fn report_outage(&mut self, since: Millis) {
+        // While builds with and without the state's hook share a cluster, none may call it.
+        let is_wanted = (self.kind().outage_level)().is_some_and(|level| level <= self.version.machine);
+        if is_wanted && self.version.reports_outages() {
+            let context = self.context();
+            let gap = context.unix_ms.saturating_sub(since);
+            if let Some(journal) = &mut self.journal {
+                journal.push(Journaled::Outage(context, gap));
+            }
+            self.state.hooks_mut().after_outage(context, gap);
+        }
+    }
+}
