@@ -8,10 +8,11 @@ use std::fs;
 use std::path::Path;
 
 /// The folders of the crates that have several top modules with code.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 10] = [
     "src/core",
     "src/store",
     "driver/src",
+    "driver/cli/src",
     "driver/files/src",
     "driver/handle/src",
     "driver/mio/src",

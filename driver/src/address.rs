@@ -5,9 +5,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 pub(crate) use quorate::internal::address::host;
-use quorate::internal::address::split;
 use quorate::node::Addresses;
-use quorate::raft::{MAX_ADDRESS, NodeId};
+use quorate::raft::NodeId;
+pub(crate) use quorate_cli::internal::flags::{connect, host_port, reachable};
 use quorate_tls::internal::port;
 
 use crate::flags::Usage;
@@ -42,40 +42,6 @@ impl Site {
 
 /// The maximum number of members in a member list on the command line.
 const MAX_MEMBERS: usize = 31;
-
-/// Splits `host:port` (`[host]:port` for IPv6) into the host and the port. Rejects port 0.
-pub(crate) fn host_port<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16), Usage> {
-    let bad = |why: &str| {
-        Usage::flag(flag, format_args!("'{text}' {why}; write host:port, such as 127.0.0.1:7101"))
-    };
-    let (name, port) = split(text).ok_or_else(|| bad("has no port"))?;
-    let port: u16 = port.parse().map_err(|_| bad("has no port from 1 to 65535"))?;
-    if port == 0 {
-        return Err(bad("has port 0, which nobody can connect to: choose a fixed port"));
-    }
-    if name.is_empty() || (!text.starts_with('[') && name.contains(':')) {
-        return Err(bad("has no host (IPv6 needs brackets: [::1]:7101)"));
-    }
-    if name.len() > 255 || name.bytes().any(|b| b.is_ascii_whitespace() || b.is_ascii_control() || b == b'/')
-    {
-        return Err(bad("is not a host name or an IP address"));
-    }
-    Ok((name, port))
-}
-
-/// Checks that `text` is a `host:port` address that other machines can connect to. Rejects wildcard addresses
-/// such as `0.0.0.0`, and addresses longer than `MAX_ADDRESS`.
-pub(crate) fn reachable(flag: &str, text: &str) -> Result<(), Usage> {
-    let (host, _) = host_port(flag, text)?;
-    if text.len() > MAX_ADDRESS {
-        return Err(Usage::flag(flag, format_args!("'{text}' is longer than {MAX_ADDRESS} bytes")));
-    }
-    if host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-        let what = format!("{text} cannot be reached by others; use an address of this machine");
-        return Err(Usage::flag(flag, what));
-    }
-    Ok(())
-}
 
 /// Resolves `host:port` to the socket address to listen on. If a name has several addresses, returns the first.
 pub(crate) fn listen(flag: &str, text: &str) -> Result<SocketAddr, Usage> {
@@ -126,11 +92,6 @@ pub(crate) fn cluster(flag: &str, text: &str) -> Result<BTreeMap<NodeId, Address
         return Err(Usage::flag(flag, format_args!("has more than {MAX_MEMBERS} members")));
     }
     Ok(members)
-}
-
-/// Parses a list of client addresses to connect to: `host:port,host:port,…`.
-pub(crate) fn connect(flag: &str, text: &str) -> Result<Vec<String>, Usage> {
-    text.split(',').map(|address| host_port(flag, address).map(|_| address.to_owned())).collect()
 }
 
 #[cfg(test)]

@@ -1,31 +1,10 @@
 //! Parses the values of command-line flags. Each error is a single line that names the flag and the bad value,
 //! and says how to fix it.
 
-use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
+use std::ffi::OsStr;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 
-/// A usage error: a one-line message that explains why the command line is invalid.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Usage(pub(crate) String);
-
-impl Usage {
-    /// Creates an error of the form `--flag: what`.
-    pub(crate) fn flag(flag: &str, what: impl Display) -> Self {
-        Self(format!("--{flag}: {what}"))
-    }
-
-    /// Wraps a parse error from [`lexopt`], and points to the `--help` of `command`.
-    pub(crate) fn refused(command: &str, error: &lexopt::Error) -> Self {
-        Self(format!("{error}; see 'quorate {command} --help'"))
-    }
-
-    /// Creates the error for a required flag that is missing.
-    pub(crate) fn missing(command: &str, flag: &str) -> Self {
-        Self(format!("--{flag} is missing; see 'quorate {command} --help'"))
-    }
-}
+pub(crate) use quorate_cli::internal::flags::{Usage, file, number, text};
 
 /// The default client addresses of a local cluster's nodes.
 pub(crate) const LOCAL_NODES: [&str; 3] = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
@@ -45,28 +24,6 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
     fn word(choice: Option<Self>) -> &'static str {
         Self::WORDS.iter().find(|(_, known)| Some(*known) == choice).map_or("off", |(word, _)| word)
     }
-}
-
-/// Parses a file path. Rejects an empty value.
-pub(crate) fn file(flag: &str, value: OsString) -> Result<PathBuf, Usage> {
-    if value.is_empty() { Err(Usage::flag(flag, "names no file")) } else { Ok(value.into()) }
-}
-
-/// Converts a flag's value to a `String`. Fails if the value is not valid UTF-8.
-pub(crate) fn text(flag: &str, value: OsString) -> Result<String, Usage> {
-    value
-        .into_string()
-        .map_err(|value| Usage::flag(flag, format_args!("'{}' is not valid UTF-8", value.to_string_lossy())))
-}
-
-/// Parses an integer, and checks that it is within `range`.
-pub(crate) fn number(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> Result<u64, Usage> {
-    let parsed = value.to_str().and_then(|text| text.parse().ok()).filter(|n| range.contains(n));
-    parsed.ok_or_else(|| {
-        let (least, most) = (range.start(), range.end());
-        let value = value.to_string_lossy();
-        Usage::flag(flag, format_args!("'{value}' is not a whole number from {least} to {most}"))
-    })
 }
 
 /// Parses a size in bytes, and checks that it is within `range`. The suffixes k, m and g (or KiB, MiB and GiB)

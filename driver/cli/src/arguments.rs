@@ -6,12 +6,23 @@ use std::ffi::OsString;
 
 use lexopt::{Arg, Parser};
 
-use super::connect_flags::ConnectFlags;
 use crate::flags::Usage;
 
-pub(super) struct Arguments {
+/// Flags that several subcommands share, and that a type of their own collects.
+pub trait Group {
+    fn has(&self, flag: &str) -> bool;
+
+    /// Records `flag`, and reads its value from `parser` if it has one.
+    fn parse(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage>;
+
+    /// Fills in what the command line has not given.
+    fn finish(&mut self) -> Result<(), Usage>;
+}
+
+#[derive(Debug)]
+pub struct Arguments {
     command: &'static str,
-    pub(super) operands: Vec<OsString>,
+    pub operands: Vec<OsString>,
     flags: BTreeMap<String, OsString>,
 }
 
@@ -19,13 +30,13 @@ impl Arguments {
     /// Parses the command line of `command`. Returns `None` if the user asked for help.
     ///
     /// `known` lists the accepted flags. `name=` means that the flag requires a value, and `name[=]` that it
-    /// takes an optional value in the form `--name=value`. If `target` is given, the connection flags are
+    /// takes an optional value in the form `--name=value`. If `target` is given, its flags are
     /// accepted too and stored there.
-    pub(super) fn parse(
+    pub fn parse(
         command: &'static str,
         mut parser: Parser,
         known: &[&str],
-        mut target: Option<&mut ConnectFlags>,
+        mut target: Option<&mut dyn Group>,
     ) -> Result<Option<Self>, Usage> {
         let refused = |error: lexopt::Error| Usage::refused(command, &error);
         let mut arguments = Self { command, operands: Vec::new(), flags: BTreeMap::new() };
@@ -49,29 +60,30 @@ impl Arguments {
                     }
                     arguments.flags.insert(flag, value.unwrap_or_default());
                 }
-                (Arg::Long(flag), Some(target)) if ConnectFlags::takes(flag) => {
-                    target.take(command, &String::from(flag), &mut parser)?
+                (Arg::Long(flag), Some(target)) if target.has(flag) => {
+                    target.parse(command, &String::from(flag), &mut parser)?
                 }
                 (other, _) => return Err(refused(other.unexpected())),
             }
         }
-        target.map(ConnectFlags::complete).transpose()?;
+        target.map(Group::finish).transpose()?;
         Ok(Some(arguments))
     }
 
     /// Returns the operands, or a usage error unless there is exactly one operand for each entry of `names`.
-    pub(super) fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<&[OsString; N], Usage> {
+    pub fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<&[OsString; N], Usage> {
         let command = self.command;
         self.operands[..].try_into().map_err(|_| {
-            Usage(format!("{command} takes {}; see 'quorate {command} --help'", names.join(" and ")))
+            let wanted = if N == 0 { "no operand".into() } else { names.join(" and ") };
+            Usage(format!("{command} takes {wanted}; see 'quorate {command} --help'"))
         })
     }
 
-    pub(super) fn flag(&self, name: &str) -> Option<&OsString> {
+    pub fn flag(&self, name: &str) -> Option<&OsString> {
         self.flags.get(name)
     }
 
-    pub(super) fn required(&self, name: &str) -> Result<OsString, Usage> {
+    pub fn required(&self, name: &str) -> Result<OsString, Usage> {
         self.flag(name).cloned().ok_or_else(|| Usage::missing(self.command, name))
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Returns `text` as a quoted and escaped JSON string.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
         match c {

@@ -1,24 +1,26 @@
-//! The output of `snapshot save` and similar commands: a file that is written atomically, or standard output.
+//! The output of a backup or an export: a file that is written atomically, or standard output.
 //!
 //! A file is written as `NAME.partial` and renamed when it is complete, so a failed command never leaves a
 //! truncated file under the final name.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Seek, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::num::NonZeroU64;
+#[cfg(unix)]
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
+use quorate_files::internal::system::{Directory, drop_from_cache, is_same_file};
 
-use crate::cli::Failure;
 use crate::flags::Usage;
+use crate::shell::Failure;
 
 /// The number of bytes between fsyncs. A single large fsync at the end would stall a node that uses the same
 /// disk.
 const SYNC_BYTES: usize = 4 << 20;
 
-pub(crate) struct Output {
+#[derive(Debug)]
+pub struct Output {
     name: PathBuf,
     file: BufWriter<File>,
     /// The path of the temporary `.partial` file. `None` if the output is standard output, a pipe or a device.
@@ -31,7 +33,7 @@ pub(crate) struct Output {
 impl Output {
     /// Opens the output file `name`, or standard output for `-`. Fails if `is_binary` is true and the output is
     /// a terminal.
-    pub(crate) fn create(name: &Path, is_binary: bool) -> Result<Self, Usage> {
+    pub fn create(name: &Path, is_binary: bool) -> Result<Self, Usage> {
         let (file, partial) =
             open(name).map_err(|error| Usage(format!("{}: cannot be written: {error}", name.display())))?;
         if is_binary && file.is_terminal() {
@@ -46,11 +48,11 @@ impl Output {
         })
     }
 
-    pub(crate) fn is_file(&self) -> bool {
+    pub fn is_file(&self) -> bool {
         self.partial.is_some()
     }
 
-    pub(crate) fn write(&mut self, bytes: &[u8]) {
+    pub fn write(&mut self, bytes: &[u8]) {
         let syncs = self.is_file() && self.written % SYNC_BYTES + bytes.len() >= SYNC_BYTES;
         self.written += bytes.len();
         self.attempt(|file| {
@@ -60,7 +62,7 @@ impl Output {
 
     /// Discards what has been written so far. Returns `false` if that is impossible because data has already
     /// gone to a pipe or a device.
-    pub(crate) fn rewind(&mut self) -> bool {
+    pub fn rewind(&mut self) -> bool {
         if self.is_file() {
             self.written = 0;
             self.attempt(|file| file.rewind().and_then(|()| file.get_ref().set_len(0)));
@@ -69,7 +71,7 @@ impl Output {
     }
 
     /// Returns the first write error, if there was one.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub fn check(&self) -> Result<(), Failure> {
         self.result
             .as_ref()
             .copied()
@@ -77,7 +79,7 @@ impl Output {
     }
 
     /// Fsyncs the temporary file, and lets `verify` read it from the disk. Does nothing for a pipe or a device.
-    pub(crate) fn read_back(
+    pub fn read_back(
         &mut self,
         verify: impl FnOnce(&mut dyn io::Read) -> io::Result<()>,
     ) -> Result<(), Failure> {
@@ -86,8 +88,9 @@ impl Output {
         self.attempt(|_| {
             let mut file = File::open(partial)?;
             // Drop the cached pages, so that the bytes come from the disk. A file system may ignore this advice.
-            #[cfg(target_os = "linux")]
-            let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+            if let Some(len) = NonZeroU64::new(file.metadata()?.len()) {
+                drop_from_cache(&file, 0, len);
+            }
             verify(&mut file).map_err(|error| {
                 io::Error::other(format!(
                     "not saved, because reading it back has failed ({error}); check that disk"
@@ -98,13 +101,13 @@ impl Output {
     }
 
     /// Flushes and fsyncs the temporary file, renames it to its final name, and fsyncs the directory.
-    pub(crate) fn commit(mut self) -> Result<(), Failure> {
+    pub fn commit(mut self) -> Result<(), Failure> {
         self.attempt(Write::flush);
         if let Some(partial) = self.partial.clone() {
             let name = partial.with_extension("");
             self.attempt(|file| file.get_ref().sync_all().and_then(|()| replace(&partial, &name)));
             self.partial.take_if(|_| self.result.is_ok());
-            self.attempt(|_| File::open(name.with_file_name("."))?.sync_all());
+            self.attempt(|_| Directory::open(&name.with_file_name("."))?.sync());
         }
         self.check()
     }
@@ -136,7 +139,11 @@ fn replace(partial: &Path, name: &Path) -> io::Result<()> {
 
 fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     if name == Path::new("-") {
-        return Ok((io::stdout().as_fd().try_clone_to_owned()?.into(), None));
+        #[cfg(unix)]
+        let copy = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned()?;
+        #[cfg(windows)]
+        let copy = std::os::windows::io::AsHandle::as_handle(&io::stdout()).try_clone_to_owned()?;
+        return Ok((copy.into(), None));
     }
     if name.file_name().is_none() || fs::metadata(name).is_ok_and(|found| !found.is_file()) {
         return Ok((File::options().write(true).open(name)?, None));
@@ -144,26 +151,23 @@ fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
     // Resolve symbolic links, so that the rename replaces the link's target and not the link itself.
     let mut partial = fs::canonicalize(name).unwrap_or_else(|_| name.into()).into_os_string();
     partial.push(".partial");
-    let no_link = OFlags::NOFOLLOW.bits().cast_signed();
-    let file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .custom_flags(no_link)
-        .open(&partial)?;
-    if file.try_lock().is_err() || file.metadata()?.ino() != fs::metadata(&partial)?.ino() {
+    let mut options = File::options();
+    #[cfg(unix)]
+    options.mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    let file = options.write(true).create(true).truncate(false).open(&partial)?;
+    if file.try_lock().is_err() || !is_same_file(&file, partial.as_ref())? {
         return Err(io::Error::other("another command is writing it"));
     }
     // Only the owner may read the file, because a backup contains all data and the password hashes.
-    file.set_permissions(Permissions::from_mode(0o600))?;
+    #[cfg(unix)]
+    file.set_permissions(fs::Permissions::from_mode(0o600))?;
     file.set_len(0)?;
     Ok((file, Some(partial.into())))
 }
 
 #[test]
 fn file_that_changes_on_its_disk_fails_the_read_back_and_keeps_the_old_file() {
-    let directory = crate::os::temporary::TemporaryDirectory::new("output").unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let name = directory.path().join("backup");
     fs::write(&name, "old").unwrap();
     let mut output = Output::create(&name, true).unwrap();

@@ -5,14 +5,14 @@ use std::fs;
 use std::path::Path;
 
 /// Reads a text file, and normalizes its line endings to `\n`. An error message begins with the file's path.
-pub(crate) fn read(path: &Path) -> Result<String, String> {
+pub fn read(path: &Path) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
     decode(&bytes).map_err(|why| format!("{}, {why}", path.display()))
 }
 
 /// Decodes UTF-8 or UTF-16 text, and normalizes its line endings to `\n`. An error message gives the number of
 /// the invalid line.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let (text, is_whole) = match bytes {
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf16(bytes, u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=255, ..] => utf16(bytes, u16::from_be_bytes),

@@ -3,6 +3,7 @@
 pub use quorate_tls::internal::port;
 
 pub use crate::exposure::Exposure;
+pub use crate::leading::while_leading;
 pub use crate::remote::{ClientHost, DoorHost};
 
 pub mod connection {

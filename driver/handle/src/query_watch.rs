@@ -1,28 +1,31 @@
-//! `QueryWatch`, by which a remote client follows the reply to a query.
+//! `QueryWatch`, by which a caller follows the reply to a query, at a node or through a remote client.
 
 use std::fmt;
-use std::sync::Arc;
 
 use quorate_core::bytes::Bytes;
-use quorate_core::clerk::{Call, CallError};
+use quorate_core::clerk::CallError;
+use sync_wrapper::SyncFuture;
 
-use super::client::{Owner, Pending};
-use super::client_host::Request;
+use crate::reply::CallFuture;
 
 type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, CallError> + Send + Sync>;
 
-/// Follows the reply to a query, through any change of the node. It keeps its [client](crate::Client) running.
+/// Takes a query and its last reply, and waits for another reply. It may also end with the empty reply, and is then asked again.
+type Source = Box<dyn Fn(Bytes, Option<Bytes>) -> CallFuture<'static, Bytes> + Send + Sync>;
+
+/// Follows the reply to a query, through any change of the leader. It keeps its node or its [client](crate::Client) running.
 ///
-/// A watch may skip values, but never goes back, and always reaches the last value. A change shows at once, or within
-/// about 20 ms while the cluster is busy. A reply that depends only on the time is read again at least every quarter of the call timeout. Replies are compared by
-/// their encoding, so keep a `HashMap` out of them.
+/// A watch may skip values, but never goes back, and always reaches the last value. To see every change, use a
+/// [`Follower`](crate::Follower). A change shows at once, or within about 20 ms while the cluster is busy. A reply that depends
+/// only on the time is read again at least once in each call timeout. Replies are compared by their encoding, so keep a
+/// `HashMap` out of them.
 #[must_use = "a watch does nothing until `changed` is called"]
 pub struct QueryWatch<T> {
-    client: Arc<Owner>,
+    source: Source,
     query: Result<Bytes, CallError>,
     last: Option<Bytes>,
     /// The request in progress, which outlives a dropped future. Otherwise a busy `select!` would never see an answer.
-    pending: Option<Pending>,
+    pending: Option<SyncFuture<CallFuture<'static, Bytes>>>,
     decode: Decode<T>,
 }
 
@@ -33,12 +36,21 @@ impl<T> fmt::Debug for QueryWatch<T> {
 }
 
 impl<T> QueryWatch<T> {
-    pub(super) fn new(
-        client: Arc<Owner>,
+    pub(crate) fn new(
+        source: impl Fn(Bytes, Option<Bytes>) -> CallFuture<'static, Bytes> + Send + Sync + 'static,
         query: Result<Bytes, CallError>,
         decode: impl Fn(&[u8]) -> Result<T, CallError> + Send + Sync + 'static,
     ) -> Self {
-        Self { client, query, last: None, pending: None, decode: Box::new(decode) }
+        Self { source: Box::new(source), query, last: None, pending: None, decode: Box::new(decode) }
+    }
+
+    /// Passes each reply through `convert`. With a hand-written `Model`, this takes a `Page` out of the enum of all replies.
+    pub fn map<U>(self, convert: impl Fn(T) -> U + Send + Sync + 'static) -> QueryWatch<U>
+    where
+        T: 'static,
+    {
+        let Self { source, query, last, pending, decode } = self;
+        QueryWatch { source, query, last, pending, decode: Box::new(move |it| decode(it).map(&convert)) }
     }
 
     /// Returns the current reply at the first call, and later waits, without a timeout, until the reply differs from the
@@ -50,20 +62,13 @@ impl<T> QueryWatch<T> {
     /// usable, and the next call goes on from the same reply.
     pub async fn changed(&mut self) -> Result<T, CallError> {
         loop {
-            let pending = match (&mut self.pending, self.query.clone()?, self.last.clone()) {
-                (Some(pending), ..) => pending,
-                (none, query, None) => {
-                    none.insert(self.client.begin(Request::Call(Call::Read(query))).await?)
-                }
-                (none, query, Some(last)) => {
-                    none.insert(self.client.begin(Request::Watch(query, last)).await?)
-                }
-            };
-            let result = pending.finish().await;
+            let query = self.query.clone()?;
+            let begin = || SyncFuture::new((self.source)(query, self.last.clone()));
+            let result = self.pending.get_or_insert_with(begin).await;
             self.pending = None;
             let reply = result?;
             if !reply.is_empty() || self.last.is_none() {
-                // The reply is a slice of the connection's buffer, which must not stay alive for it.
+                // The reply is a slice of a larger buffer, which must not stay alive for it.
                 return (self.decode)(self.last.insert(Bytes::copy_from_slice(&reply)));
             }
         }

@@ -49,7 +49,8 @@ pub enum Applied<C, R> {
 #[non_exhaustive]
 pub enum WatchError {
     /// The next changes are unknown. The watcher has lagged by more than
-    /// [`watch_bytes`](crate::Config::watch_bytes), or the node has caught up by a snapshot. Watch again.
+    /// [`watch_bytes`](crate::Config::watch_bytes), the node has caught up by a snapshot, or the state has [learnt of an
+    /// outage](quorate_core::Model::AFTER_OUTAGE). Watch again.
     Missed,
     /// The next change cannot be decoded, for the given reason. Watch again.
     Unreadable(String),
@@ -62,7 +63,10 @@ impl fmt::Display for WatchError {
         const AGAIN: &str = "call watch again, and read the state with it";
         match self {
             Self::Missed => {
-                write!(f, "the watch has missed changes, because it or its node has lagged; {AGAIN}")
+                write!(
+                    f,
+                    "the watch has missed changes, because it or its node has lagged, or after an outage; {AGAIN}"
+                )
             }
             Self::Unreadable(why) => write!(f, "the watch cannot decode a change: {why}; {AGAIN}"),
             Self::Stopped => f.write_str("the watch has ended, because its node has stopped"),
@@ -176,7 +180,7 @@ pub(crate) fn decode<S: TypedMachine>(change: &Journaled) -> Next<S> {
                 .map_err(|it| WatchError::Unreadable(it.to_string()))?,
         }),
         Journaled::Expiry(context) => Ok(Applied::Expiry { context }),
-        Journaled::Gap(_) => Err(WatchError::Missed),
+        Journaled::Gap(_) | Journaled::Outage(..) => Err(WatchError::Missed),
         _ => unreachable!("this crate pins the version of the core"),
     }
 }

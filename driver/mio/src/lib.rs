@@ -23,7 +23,8 @@
 //! | keep the state in a database, such as SQLite | [`start_on_disk`], [`Database`] |
 //! | make a backup, or start from one | [`Handle::backup`], [`restore`] |
 //! | save the data of nodes that do not start | [`recover`], [`Recovery`] |
-//! | do something only on the leader | [`Handle::role`], [`Handle::next_role`] |
+//! | do something only on the leader | [`while_leading`] |
+//! | let other processes follow all changes, or repeat a call safely | [`Feed`] with a [`Follower`], [`Keyed`] |
 //! | hear of every change, or read without the leader | [`Handle::watch`], [`Handle::read_local`] |
 //! | add, move or remove a node | [`Config::cluster`], [`Handle::leave`], [`Handle::remove`] |
 //! | serve `/readyz` and `/metrics` | [`Handle::health`], [`Handle::metrics`] |
@@ -38,7 +39,7 @@
 //!
 //! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the logic of the
 //! handle. Here, `event_loop` is the node's thread, and `remote/` has those of doors and clients. They wait in a `poller`,
-//! and `sockets` and `tcp` have their connections. `handle` and `reader` make calls block.
+//! and `sockets` and `tcp` have their connections. `handle`, `reader`, `query_watch` and `leading` make calls block.
 #![forbid(unsafe_code)]
 
 #[cfg(doc)]
@@ -46,7 +47,9 @@
 mod docs;
 mod event_loop;
 mod handle;
+mod leading;
 mod poller;
+mod query_watch;
 mod reader;
 mod remote;
 mod sockets;
@@ -54,6 +57,8 @@ mod tcp;
 
 pub use event_loop::{spawn, spawn_on_disk, start, start_on_disk};
 pub use handle::{AsyncHandle, Handle, Mio, Node, Watch};
+pub use leading::{Leadership, while_leading};
+pub use query_watch::{Follower, QueryWatch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
 #[doc(no_inline)]
@@ -63,15 +68,17 @@ pub use quorate_core::node::Status;
 #[doc(no_inline)]
 pub use quorate_core::node::embedded::{Freshness, Health};
 #[doc(no_inline)]
-pub use quorate_core::raft::{Change, LogIndex, NodeId, Role, RoleChange};
+pub use quorate_core::raft::{Change, LogIndex, NodeId, Role, RoleChange, Term};
 #[doc(inline)]
 pub use quorate_core::remote::Access;
 #[doc(no_inline)]
-pub use quorate_core::replica::{Durable, Export, Import, Outcome, Refused, SessionId, StateError};
+pub use quorate_core::replica::{
+    Durable, Export, Import, Outcome, Refused, SessionError, SessionId, StateError, StateMachine,
+};
 #[doc(no_inline)]
-pub use quorate_core::typed::calls::{Interface, UntilKnown, Watching};
+pub use quorate_core::typed::calls::{Interface, Keyed, UntilKnown, Watching};
 #[doc(no_inline)]
-pub use quorate_core::typed::{Database, OnDisk};
+pub use quorate_core::typed::{Cursor, Database, Feed, OnDisk, Page};
 #[doc(no_inline)]
 pub use quorate_core::{Context, Model, Typed};
 #[doc(no_inline)]
@@ -79,12 +86,12 @@ pub use quorate_files::{Files, FromDirectory};
 #[cfg(feature = "tls")]
 pub use quorate_handle::Tls;
 pub use quorate_handle::{
-    Applied, ClientConfig, Config, Failure, History, HistoryError, Loss, MemoryDisk, Panicked,
-    QueryWatch as AsyncQueryWatch, Recovery, RecoveryReport, Retention, StartError, Storage, Until,
-    Watch as AsyncWatch, WatchError, found_from, recover, restore,
+    Applied, ClientConfig, Config, Failure, FollowError, Follower as AsyncFollower, History, HistoryError,
+    Loss, MemoryDisk, Panicked, QueryWatch as AsyncQueryWatch, Recovery, RecoveryReport, Retention,
+    StartError, Storage, Until, Watch as AsyncWatch, WatchError, found_from, recover, restore,
 };
 #[doc(inline)]
 pub use quorate_macros::calls_in_mio as calls;
 pub use reader::{AsyncDatabaseReader, AsyncModelReader, DatabaseReader, ModelReader};
-pub use remote::{AsyncClient, Client, QueryWatch, connect, serve};
+pub use remote::{AsyncClient, Client, connect, serve};
 pub use tcp::Tcp;

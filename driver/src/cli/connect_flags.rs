@@ -172,6 +172,20 @@ pub(super) struct ConnectFlags {
     pub(super) group: Option<u64>,
 }
 
+impl super::arguments::Group for ConnectFlags {
+    fn has(&self, flag: &str) -> bool {
+        Self::takes(flag)
+    }
+
+    fn parse(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
+        self.take(command, flag, parser)
+    }
+
+    fn finish(&mut self) -> Result<(), Usage> {
+        self.complete()
+    }
+}
+
 impl ConnectFlags {
     /// Creates the flags with the subcommand's default addresses and timeout. `max_ms` is the largest accepted
     /// `--timeout-ms`.

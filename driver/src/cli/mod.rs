@@ -18,7 +18,7 @@
 //!
 //! Shared code:
 //!
-//! * `arguments.rs` parses operands and long flags.
+//! * The crate `quorate-cli` has the parser of operands and long flags, the failures and the output.
 //! * `connect_flags.rs` has the flags for addresses, TLS and login. `defaults.rs` finds their values in
 //!   environment variables and configuration files.
 //! * `nodes.rs` retries a long task on one node after another.
@@ -28,7 +28,6 @@
 //! disk failed, or a request was not done; 4 the cluster refuses this node, or it is unknown whether a request
 //! was done; 5 an internal error; 6 the data needs a newer build.
 
-mod arguments;
 mod call;
 mod clusters;
 mod config;
@@ -48,16 +47,14 @@ mod status;
 #[cfg(feature = "cli")]
 pub(crate) mod store;
 
-use std::borrow::Cow;
-use std::fmt::Display;
-use std::io::Write;
-use std::path::Path;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 
 use lexopt::Parser;
 use quorate::gateway::Service;
 use quorate::internal::methods::*;
+use quorate_cli::internal::arguments;
+use quorate_cli::internal::shell::{self, complain, named, printable};
+pub(crate) use quorate_cli::internal::shell::{Failure, NOT_DONE, NOT_KNOWN, print, say};
 
 #[cfg(feature = "cli")]
 pub use store::run;
@@ -68,12 +65,6 @@ use crate::server::ServerError;
 /// The exit code when the requested key does not exist.
 #[cfg(feature = "cli")]
 pub(crate) const NO_SUCH_KEY: u8 = 1;
-
-/// The exit code when a request certainly did not take effect, or the cluster did not answer.
-pub(crate) const NOT_DONE: u8 = 3;
-
-/// The exit code when it is unknown whether a request took effect.
-pub(crate) const NOT_KNOWN: u8 = 4;
 
 const HELP: &str = "\
 usage: quorate COMMAND [FLAGS]
@@ -106,44 +97,6 @@ About this program:
 'quorate COMMAND --help' explains each command. Clients can be of any kind that speaks to Redis.
 ";
 
-/// The error with which a subcommand fails.
-#[derive(Debug)]
-pub(crate) enum Failure {
-    /// The command line is invalid: exit code 2.
-    Usage(Usage),
-    /// Any other failure, with its exit code.
-    Failed {
-        /// The exit code.
-        code: u8,
-        /// The error message for the user. Empty if there is nothing to print.
-        text: String,
-    },
-}
-
-impl Failure {
-    fn not_done(text: impl Display) -> Self {
-        Self::Failed { code: NOT_DONE, text: text.to_string() }
-    }
-
-    /// Returns the exit code and the error message. If the server accepts only TLS, the message also names the
-    /// flags to use.
-    fn into_parts(self) -> (u8, String) {
-        match self {
-            Self::Usage(Usage(text)) => (2, text),
-            Self::Failed { code, text } if text.contains(crate::tools::server_error::TLS_ONLY) => {
-                (code, format!("{text}; give --tls-ca-cert-file, or a --config FILE that has it"))
-            }
-            Self::Failed { code, text } => (code, text),
-        }
-    }
-}
-
-impl From<Usage> for Failure {
-    fn from(usage: Usage) -> Self {
-        Self::Usage(usage)
-    }
-}
-
 impl From<ServerError> for Failure {
     fn from(error: ServerError) -> Self {
         match error {
@@ -151,18 +104,6 @@ impl From<ServerError> for Failure {
             ServerError::Halted(fault) => Self::Failed { code: fault.exit_code(), text: fault.to_string() },
             system => Self::Failed { code: NOT_DONE, text: system.to_string() },
         }
-    }
-}
-
-/// The name of this program, if it is not `quorate`.
-static NAME: OnceLock<String> = OnceLock::new();
-
-/// Replaces `quorate` in a help text or message with the name of this program, so that a custom service shows
-/// its own name.
-fn named(text: &str) -> Cow<'_, str> {
-    match NAME.get() {
-        Some(name) => text.replace("quorate ", &format!("{name} ")).into(),
-        None => text.into(),
     }
 }
 
@@ -188,9 +129,7 @@ fn named(text: &str) -> Cow<'_, str> {
 /// ```
 pub fn main<S: Service>() -> ExitCode {
     let mut arguments = std::env::args_os();
-    let program = arguments.next().unwrap_or_default();
-    let name = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned());
-    let _ = NAME.set(name.filter(|name| !name.is_empty()).unwrap_or_else(|| "service".into()));
+    shell::name_program(&arguments.next().unwrap_or_default());
     let Some(command) = arguments.next() else {
         complain(named(HELP.trim_end()));
         return 2.into();
@@ -239,47 +178,18 @@ pub(crate) fn build() -> String {
     }
 }
 
-/// Converts the result of a subcommand into an exit code, and prints its error message, if any, to standard
-/// error.
+/// Converts the result of a subcommand into an exit code, and prints its error message, if any, to standard error.
 fn exit_code(done: Result<(), Failure>) -> u8 {
-    let complain =
-        |text: &str| complain(named(&format!("quorate: {text}")).replacen("quorate:", &own_name(), 1));
-    match done {
-        Ok(()) => 0,
-        Err(failure) => {
-            let (code, text) = failure.into_parts();
-            if !text.is_empty() {
-                complain(&text);
-            }
-            code
+    shell::exit_code(done.map_err(advise_on_tls))
+}
+
+/// Names the flags to use if the server accepts only TLS.
+fn advise_on_tls(failure: Failure) -> Failure {
+    match failure {
+        Failure::Failed { code, text } if text.contains(crate::tools::server_error::TLS_ONLY) => {
+            let text = format!("{text}; give --tls-ca-cert-file, or a --config FILE that has it");
+            Failure::Failed { code, text }
         }
+        other => other,
     }
-}
-
-/// Returns the prefix of error messages: the program's name and a colon.
-fn own_name() -> String {
-    format!("{}:", NAME.get().map_or("quorate", String::as_str))
-}
-
-/// Replaces control characters with `?`, so that untrusted text, such as a stored address, prints on a single
-/// line.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
-}
-
-/// Prints a help text.
-pub(crate) fn print(text: impl AsRef<str>) {
-    say(named(text.as_ref().trim_end()));
-}
-
-/// Prints a line to standard error. Write errors are ignored, because there is nowhere to report them.
-fn complain(line: impl Display) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-/// Prints a line to standard output and flushes it. Write errors are ignored, so a closed pipe does not abort
-/// the command.
-pub(crate) fn say(line: impl Display) {
-    let mut stdout = std::io::stdout().lock();
-    let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
 }

@@ -6,22 +6,19 @@
 //! | `interrupt` | Ctrl-C handling for command-line tools |
 //! | `wakeup` | wakes the event loop from another thread |
 //! | `stderr` | the operator's log on standard error |
-//! | `json` | quotes strings for JSON output |
 //! | `process` | CPU time, memory usage, the limit of open files, and random numbers |
 //! | `memory` | the cgroup's memory limit, and a fast measurement of resident memory |
-//! | `text` | reads text files in common encodings |
 //! | `temporary` | temporary directories |
 //!
-//! The module `clock` is re-exported from `quorate-files`.
+//! The module `clock` is re-exported from `quorate-files`, and `json` and `text` from `quorate-cli`.
 
 pub(crate) mod interrupt;
-pub(crate) mod json;
 pub(crate) mod memory;
 pub(crate) mod process;
 pub mod signals;
 pub mod stderr;
 pub(crate) mod temporary;
-pub(crate) mod text;
 pub(crate) mod wakeup;
 
+pub(crate) use quorate_cli::internal::{json, text};
 pub(crate) use quorate_files::internal::clock;

@@ -2,16 +2,10 @@
 
 use std::path::PathBuf;
 
-use quorate_tls::internal::pem::{File, Unusable};
+use quorate_tls::internal::pem::File;
 
 use super::{Side, TlsFiles};
 use crate::flags::Usage;
-
-impl From<Unusable> for Usage {
-    fn from(error: Unusable) -> Self {
-        Self(error.0)
-    }
-}
 
 /// The contents of the files named in [`TlsFiles`].
 #[derive(Clone, PartialEq, Eq)]

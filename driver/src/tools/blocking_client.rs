@@ -27,6 +27,13 @@ const MAX_WAIT: Duration = Duration::from_millis(500);
 /// Replies have no size limit other than memory and the timeout. The buffer grows only as bytes arrive.
 const MAX_REPLY: usize = usize::MAX;
 
+const DOOR: &str = "it is the door of a program that embeds Quorate, and no server for Redis clients; use the commands of that program";
+
+/// Returns whether `input` is the farewell with which a door answers a command of Redis.
+fn is_from_door(input: &[u8]) -> bool {
+    String::from_utf8_lossy(&input[..input.len().min(128)]).contains("a port for clients of Quorate")
+}
+
 /// A blocking connection to one node, which sends a request and waits for its reply.
 #[derive(Debug)]
 pub struct BlockingConnection {
@@ -64,9 +71,13 @@ impl BlockingConnection {
     /// Waits for the next reply.
     pub fn reply(&mut self, until: Instant) -> io::Result<Value> {
         loop {
-            let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-            if let Some(value) = self.parser.next_reply(&mut self.input).map_err(invalid)? {
-                return Ok(value);
+            match self.parser.next_reply(&mut self.input) {
+                Ok(Some(value)) => return Ok(value),
+                Ok(None) => {}
+                Err(_) if is_from_door(self.input.filled()) => {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, DOOR));
+                }
+                Err(error) => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             }
             self.stream.socket.set_read_timeout(Some(left(until)?))?;
             // Grow the buffer by doubling. The parser knows only how much the next element needs, so growing by

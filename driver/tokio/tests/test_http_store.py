@@ -1,4 +1,4 @@
-"""The life of a cluster of the example `http_store`, over TLS: test_http_store.py OLD_PROGRAM NEW_PROGRAM
+"""The life of a cluster of the program `http_store`, over TLS: test_http_store.py OLD_PROGRAM NEW_PROGRAM
 
 The cluster grows from one node to five, loses the first node's disk, shrinks to three, and is upgraded. The test does
 all that only by starting and killing processes. Meanwhile clients append unique tokens. Some stay at one node and send

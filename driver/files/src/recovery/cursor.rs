@@ -61,7 +61,7 @@ impl<S: StateMachine> Cursor<S> {
                 run.entries(&input.read(name)?.0).ok_or_else(|| changed(&input.place(name)))?.into();
             self.runs.pop_front();
         }
-        Ok(self.entries.front().map(|it| Context::at(it.id.index, self.replay.unix_ms(it.stamp))))
+        Ok(self.entries.front().map(|it| self.replay.context_of(it)))
     }
 
     /// Returns the command of the entry that `peek` has found.
@@ -109,7 +109,7 @@ pub(super) fn apply<S: StateMachine>(
             Ok(Err(fault)) => (false, replay.refused_entry().unwrap_or_else(|| fault.to_string())),
             Err(cause) => (true, crate::panics::panic_message(&*cause)),
         };
-    let context = Context::at(entry.id.index, replay.unix_ms(entry.stamp));
+    let context = replay.context_of(entry);
     Err(RecoveryError::Entry(BadEntry { context, command: replay.command_of(entry), has_panicked, message }))
 }
 

@@ -1,12 +1,18 @@
 //! Lets the methods that `#[calls]` generates work on a handle.
 
-use quorate_core::internal::calls::{Caller, Pick, Writer, picked};
-use quorate_core::typed::TypedMachine;
+use quorate_core::bytes::Bytes;
+use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
+use quorate_core::internal::read_reply;
+use quorate_core::node::embedded::Freshness;
+use quorate_core::raft::LogIndex;
+use quorate_core::replica::{Outcome, Refused, Request, StateMachine};
 use quorate_core::typed::calls::Interface;
+use quorate_core::typed::{self, TypedMachine};
 
 use super::Handle;
+use crate::QueryWatch;
 use crate::driver::Driver;
-use crate::mailbox::Form;
 use crate::reply::CallFuture;
 
 impl<'a, M, S, D: Driver> Caller<M> for &'a Handle<S, D>
@@ -29,10 +35,67 @@ where
     fn call_command<T: 'static>(
         self,
         command: M::Command,
-        until_known: bool,
+        manner: Manner,
         pick: Pick<M, T>,
     ) -> CallFuture<'a, T> {
-        let form = if until_known { Form::WriteUntilKnown } else { Form::Write };
-        Box::pin(async move { picked(self.write_as(command, form).await, pick) })
+        Box::pin(async move { picked(Handle::write_as(self, command, manner).await, pick) })
+    }
+}
+
+impl<S: TypedMachine, D> Unwrapped for &Handle<S, D> {
+    type Calls = (S::Command, S::Query, S::Reply);
+}
+
+impl<M, S, D: Driver> Watcher<M> for &Handle<S, D>
+where
+    M: Interface,
+    S: TypedMachine<Command = M::Command, Query = M::Query, Reply = M::Reply>,
+{
+    type Watch<T: 'static> = QueryWatch<T>;
+
+    fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {
+        let node = self.clone();
+        QueryWatch::new(
+            move |query, last| Box::pin(next_reply(node.clone(), query, last)),
+            typed::encode_checked(&query),
+            move |it| picked(read_reply(it), pick),
+        )
+    }
+}
+
+/// Returns the reply to `query` if it differs from `last` now or after the next entry, and the empty reply otherwise.
+///
+/// Each round begins with a barrier. So a node that is cut off fails the watch instead of keeping silent, and a busy node reads
+/// no more often than it confirms its state.
+async fn next_reply<S: StateMachine, D: Driver>(
+    node: Handle<S, D>,
+    query: Bytes,
+    last: Option<Bytes>,
+) -> Result<Bytes, CallError> {
+    let Outcome::Applied(index) = node.call(Call::Other(Request::Barrier)).await? else {
+        return Err(CallError::TimedOut);
+    };
+    for index in [index, index + 1] {
+        match read_at(&node, query.clone(), index).await {
+            Ok(reply) if Some(&reply) != last.as_ref() => return Ok(reply),
+            Err(error) if last.is_none() || error != CallError::Refused(Refused::TimedOut) => {
+                return Err(error);
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(Bytes::new())
+}
+
+async fn read_at<S: StateMachine, D: Driver>(
+    node: &Handle<S, D>,
+    query: Bytes,
+    index: LogIndex,
+) -> Result<Bytes, CallError> {
+    let read =
+        node.order(move |machine, caller| machine.read_local(caller, query, Freshness::MinIndex(index)));
+    match read.await?.into_result()? {
+        Outcome::Reply(reply) => Ok(reply),
+        _ => Err(CallError::TimedOut),
     }
 }

@@ -232,7 +232,8 @@ impl<S: StateMachine> History<S> {
 
 impl<S: TypedMachine> History<S> {
     /// Applies the log up to its next change, and returns that change as [`watch`](crate::Handle::watch) would. Returns
-    /// `None` at the end. If an expiry shares its index with a command, the state already shows both.
+    /// `None` at the end. If an expiry shares its index with a command, the state already shows both. An
+    /// [outage](quorate_core::Model::AFTER_OUTAGE) is applied, but not returned.
     ///
     /// # Errors
     ///
@@ -247,7 +248,10 @@ impl<S: TypedMachine> History<S> {
             }
             let before = self.index();
             match self.cursor.step(&self.directories.salvage, true) {
-                Ok(Some(changes)) => self.changes = changes.into(),
+                Ok(Some(changes)) => {
+                    self.changes =
+                        changes.into_iter().filter(|it| !matches!(it, Journaled::Outage(..))).collect()
+                }
                 Ok(None) => return Ok(None),
                 Err(error @ RecoveryError::Entry(_)) => {
                     // The half-changed state must go even if the files can no longer be read.

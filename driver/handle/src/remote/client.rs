@@ -8,17 +8,18 @@ use std::{fmt, io};
 use quorate_core::Model;
 use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
-use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
+use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 use quorate_core::internal::methods::*;
 use quorate_core::internal::read_reply;
 use quorate_core::replica::Outcome;
 use quorate_core::typed::calls::Interface;
 use quorate_core::typed::{self};
 
+use super::ClientHost;
 use super::client_host::{Mailbox, Request};
-use super::{ClientHost, QueryWatch};
+use crate::QueryWatch;
 use crate::handle::refuse;
-use crate::reply::{CallFuture, Reply};
+use crate::reply::CallFuture;
 
 /// A client of a cluster, in a process that is no member. `I` is the cluster's [`Model`], or any other [`Interface`]. Clones
 /// are cheap, and share their connection and their session, so one client serves a whole process.
@@ -52,33 +53,30 @@ impl Drop for Abandon<'_> {
 
 impl Owner {
     /// Makes a call, and returns the bytes of its reply.
-    pub(super) async fn ask(&self, request: Request) -> Result<Bytes, CallError> {
+    async fn ask(&self, request: Request) -> Result<Bytes, CallError> {
         let is_write = matches!(&request, Request::Call(call) if call.is_command());
-        let mut pending = self.begin(request).await?;
-        let mut abandon = Abandon(is_write.then_some(&self.0));
-        let result = pending.finish().await;
-        abandon.0 = None;
-        result
-    }
-
-    pub(super) async fn begin(&self, request: Request) -> Result<Pending, CallError> {
         let (channel, result) = crate::channel();
-        match self.0.offer(channel, request) {
-            Ok(()) => Ok(Pending(result)),
-            Err(why) => Err(refuse(why).await),
+        if let Err(why) = self.0.offer(channel, request) {
+            return Err(refuse(why).await);
         }
-    }
-}
-
-/// A call that the client has taken.
-pub(super) struct Pending(crate::Receiver<Reply>);
-
-impl Pending {
-    /// Waits for the reply. If the future is dropped, the next one goes on waiting.
-    pub(super) async fn finish(&mut self) -> Result<Bytes, CallError> {
-        match (&mut self.0).await.or(Err(CallError::Undetermined))?.into_result()? {
+        let mut abandon = Abandon(is_write.then_some(&self.0));
+        let result = result.await;
+        abandon.0 = None;
+        match result.or(Err(CallError::Undetermined))?.into_result()? {
             Outcome::Reply(reply) => Ok(reply),
             _ => Err(CallError::Undetermined),
+        }
+    }
+
+    /// Returns the function by which a `QueryWatch` asks this client.
+    fn source(self: Arc<Self>) -> impl Fn(Bytes, Option<Bytes>) -> CallFuture<'static, Bytes> {
+        move |query, last| {
+            let client = Arc::clone(&self);
+            let request = match last {
+                Some(last) => Request::Watch(query, last),
+                None => Request::Call(Call::Read(query)),
+            };
+            Box::pin(async move { client.ask(request).await })
         }
     }
 }
@@ -118,8 +116,7 @@ impl<I: Interface> Client<I> {
     /// A command above the cluster's level fails as [`NotUpgraded`](CallError::NotUpgraded), and any other command that the
     /// node's build does not know as [`UnreadableCommand`](CallError::UnreadableCommand).
     pub async fn write(&self, command: I::Command) -> Result<I::Reply, CallError> {
-        let call = Call::Write(typed::encode_checked(&{ command })?);
-        read_reply(&self.0.ask(Request::Call(call)).await?)
+        Self::write_as(self, command, Manner::Plain).await
     }
 
     /// Like [`write`](Self::write), but where that would fail as [undetermined](CallError::Undetermined), this call goes on
@@ -130,8 +127,13 @@ impl<I: Interface> Client<I> {
     /// A command that has certainly not run fails after the usual timeout. The outcome stays unknown only if the client is
     /// closed, if its session expires or is full, or if the nodes stop accepting this client.
     pub async fn write_until_known(&self, command: I::Command) -> Result<I::Reply, CallError> {
-        let call = Call::WriteUntilKnown(typed::encode_checked(&{ command })?);
-        read_reply(&self.0.ask(Request::Call(call)).await?)
+        Self::write_as(self, command, Manner::UntilKnown).await
+    }
+
+    #[doc(hidden)]
+    pub async fn write_as(client: &Self, command: I::Command, manner: Manner) -> Result<I::Reply, CallError> {
+        let call = manner.call(typed::encode_checked(&{ command })?);
+        read_reply(&client.0.ask(Request::Call(call)).await?)
     }
 
     /// Runs a linearizable query: the result reflects every write that was acknowledged to anybody before this call.
@@ -146,7 +148,7 @@ impl<I: Interface> Client<I> {
 
     /// Returns a watch of the reply to `query`. Nothing is sent until [`changed`](QueryWatch::changed) is called.
     pub fn watch(&self, query: I::Query) -> QueryWatch<I::Reply> {
-        QueryWatch::new(Arc::clone(&self.0), typed::encode_checked(&query), read_reply)
+        QueryWatch::new(Arc::clone(&self.0).source(), typed::encode_checked(&query), read_reply)
     }
 
     /// Replaces the addresses of `client` and all its clones, for example after machines were replaced. Calls and watches
@@ -205,15 +207,10 @@ where
     fn call_command<T: 'static>(
         self,
         command: M::Command,
-        until_known: bool,
+        manner: Manner,
         pick: Pick<M, T>,
     ) -> CallFuture<'a, T> {
-        Box::pin(async move {
-            picked(
-                if until_known { self.write_until_known(command).await } else { self.write(command).await },
-                pick,
-            )
-        })
+        Box::pin(async move { picked(Client::write_as(self, command, manner).await, pick) })
     }
 }
 
@@ -223,8 +220,12 @@ impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = 
     type Watch<T: 'static> = QueryWatch<T>;
 
     fn watch_query<T: 'static>(self, query: M::Query, pick: Pick<M, T>) -> QueryWatch<T> {
-        QueryWatch::new(Arc::clone(&self.0), typed::encode_checked(&query), move |it| {
+        QueryWatch::new(Arc::clone(&self.0).source(), typed::encode_checked(&query), move |it| {
             picked(read_reply(it), pick)
         })
     }
+}
+
+impl<I: Interface> Unwrapped for &Client<I> {
+    type Calls = (I::Command, I::Query, I::Reply);
 }

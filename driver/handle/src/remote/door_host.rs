@@ -13,6 +13,7 @@ use quorate_core::remote::{Action, Door};
 use quorate_core::time::Micros;
 use quorate_core::typed::TypedMachine;
 
+use super::orders::Orders;
 use crate::Handle;
 use crate::doors::Answer;
 use crate::driver::{Driver, Guest, Machine, Sockets};
@@ -25,6 +26,7 @@ pub struct DoorHost<S: TypedMachine> {
     node: Arc<Shared>,
     state: PhantomData<fn() -> S>,
     number: u32,
+    orders: Orders,
     // These three are empty between turns, and are kept for their allocations.
     answers: Vec<Answer>,
     actions: Vec<Action>,
@@ -58,8 +60,9 @@ impl<S: TypedMachine> DoorHost<S> {
             Door::new::<S>(&node.doors.cluster, node.doors.max_command, access, quorate_files::SUPERVISOR);
         door.limit_sockets(quorate_files::internal::max_open_files() / 2);
         node.board.post(|it| it.doors += 1);
+        let orders = Orders::new(handle, waker.clone());
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
-        Ok(Self { state: PhantomData, door, node, number, answers, actions, calls })
+        Ok(Self { state: PhantomData, door, node, number, orders, answers, actions, calls })
     }
 }
 
@@ -79,6 +82,10 @@ impl<S: TypedMachine> Guest for DoorHost<S> {
         for (tag, result) in self.answers.drain(..) {
             self.door.answer(tag, result);
         }
+        // A node that has removed itself ends at once, and its administrator should still get the answer.
+        if standing.is_none() {
+            self.orders.poll(&mut self.door);
+        }
         match standing {
             Some(standing) => self.door.step_into(now, standing, &mut self.actions),
             None => self.door.stop(&mut self.actions),
@@ -86,9 +93,15 @@ impl<S: TypedMachine> Guest for DoorHost<S> {
         for action in self.actions.drain(..) {
             match action {
                 Action::Call { tag, call } => self.calls.push((tag, call)),
+                Action::Order { link, order } => self.orders.begin(link, order, &mut self.door),
+                Action::Close(link) => {
+                    self.orders.forget(link);
+                    sockets.close(link);
+                }
                 other => _ = super::perform(other, sockets),
             }
         }
+        self.orders.poll(&mut self.door);
         if !self.calls.is_empty() {
             let refuse = |tag, why| self.door.answer(tag, Err(CallError::Refused(why)));
             self.node.mailbox.offer_all(self.number, self.calls.drain(..), refuse);

@@ -2,15 +2,16 @@
 //!
 //! | file | job |
 //! | --- | --- |
-//! | `client.rs`, `watch.rs`, `config.rs` | the public interface of a client |
+//! | `client.rs`, `config.rs` | the public interface of a client |
 //! | `client_host.rs` | carries calls between that interface and its machine |
 //! | `door_host.rs` | carries calls between a door and its node |
+//! | `orders.rs` | carries out the orders of a door's administrators |
 
 mod client;
 mod client_host;
 mod config;
 mod door_host;
-mod watch;
+mod orders;
 
 use std::io;
 
@@ -21,7 +22,6 @@ pub use self::client::Client;
 pub use self::client_host::ClientHost;
 pub use self::config::ClientConfig;
 pub use self::door_host::DoorHost;
-pub use self::watch::QueryWatch;
 use crate::driver::Sockets;
 
 fn invalid(why: impl ToString) -> io::Error {

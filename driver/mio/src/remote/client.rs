@@ -1,12 +1,12 @@
 //! The blocking form of a remote client.
 
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fmt, io};
 
-use quorate_core::internal::calls::{Caller, Pick, Watcher, Writer, picked};
+use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 
-use crate::handle::{wait, wait_at_most};
+use crate::handle::wait;
+use crate::query_watch::QueryWatch;
 use crate::{CallError, Interface};
 
 /// A [`Client`] whose calls are futures. Any executor can await them, because the client has its own thread and timers.
@@ -110,10 +110,10 @@ impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = 
     fn call_command<T: 'static>(
         self,
         command: M::Command,
-        until_known: bool,
+        manner: Manner,
         pick: Pick<M, T>,
     ) -> Result<T, CallError> {
-        picked(if until_known { self.write_until_known(command) } else { self.write(command) }, pick)
+        picked(wait(AsyncClient::write_as(self.as_async(), command, manner)), pick)
     }
 }
 
@@ -127,27 +127,6 @@ impl<M: Interface, I: Interface<Command = M::Command, Query = M::Query, Reply = 
     }
 }
 
-/// Follows the reply to a query, for a thread that blocks. The [async watch](quorate_handle::QueryWatch) has the details.
-#[derive(Debug)]
-#[must_use = "a watch does nothing until `changed` is called"]
-pub struct QueryWatch<T>(quorate_handle::QueryWatch<T>);
-
-impl<T> QueryWatch<T> {
-    /// Returns the current reply at the first call, and later waits until the reply differs from the last.
-    ///
-    /// # Errors
-    ///
-    /// As for a read. The watch stays usable.
-    pub fn changed(&mut self) -> Result<T, CallError> {
-        wait(self.0.changed())
-    }
-
-    /// Like [`changed`](Self::changed), but returns `None` if no change comes within `timeout`.
-    ///
-    /// # Errors
-    ///
-    /// As for `changed`.
-    pub fn changed_timeout(&mut self, timeout: Duration) -> Result<Option<T>, CallError> {
-        wait_at_most(timeout, self.0.changed()).transpose()
-    }
+impl<I: Interface> Unwrapped for &Client<I> {
+    type Calls = (I::Command, I::Query, I::Reply);
 }

@@ -9,7 +9,7 @@ use quorate_files::Clock;
 use quorate_handle::driver::{Guest, STACK_BYTES, Sockets as _};
 use quorate_handle::internal::{ClientHost, DoorHost};
 
-pub use self::client::{AsyncClient, Client, QueryWatch};
+pub use self::client::{AsyncClient, Client};
 use crate::poller::{self, Poller};
 use crate::sockets::Sockets;
 use crate::{Access, ClientConfig, Handle, Interface, Tcp};

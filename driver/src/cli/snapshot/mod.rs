@@ -5,7 +5,6 @@
 //! backup is stored.
 
 mod confirm;
-mod output;
 mod save;
 
 use std::ffi::OsStr;
@@ -22,6 +21,7 @@ use quorate::node::Addresses;
 use quorate::raft::NodeId;
 use quorate::replica::{Restored, StateMachine, Summary};
 use quorate::storage::BackupMeta;
+pub(super) use quorate_cli::internal::output;
 use quorate_files::internal::recovery::{Destination, Founder, backup_file};
 
 pub(super) use output::Output;

@@ -1,21 +1,7 @@
-//! A replicated configuration service over HTTP, with watches and leases. Each process is one node.
+//! The program of `test_http_store.py`: a store over HTTP, with watches, leases and sessions. Each process is one node.
 //!
-//! ```sh
-//! export SECRET=$(openssl rand -base64 32)    # or TLS=FOLDER, which has ca.pem, node.pem and node.key
-//! peers='1=127.0.0.1:7211 2=127.0.0.1:7212 3=127.0.0.1:7213'
-//! http_store 1 data/1 127.0.0.1:8081 127.0.0.1:7211 cluster shop $peers &
-//! http_store 2 data/2 127.0.0.1:8082 127.0.0.1:7212 cluster shop $peers &
-//! http_store 3 data/3 127.0.0.1:8083 127.0.0.1:7213 cluster shop $peers &
-//! curl -X POST localhost:8081/found    # once; nodes on loopback need neither this nor the secret
-//!
-//! curl -N localhost:8083/watch &                                  # all keys, and then a line for each change
-//! curl -X PUT -d hello localhost:8081/keys/greeting               # POST appends, and DELETE deletes
-//! curl -X PUT -d worker-7 'localhost:8082/keys/lock?ttl_ms=5000'  # a lease: 409 while another worker holds it
-//! curl 'localhost:8083/keys/greeting?max_age_ms=2000' localhost:8083/readyz localhost:8083/metrics
-//! ```
-//!
-//! A write runs once even if the leader is killed. Only a client whose own node dies cannot know whether its write has
-//! run. To retry safely at another node, it takes a session from `POST /sessions`, and adds `?session=ID&seq=1` and so on.
+//! The test never asks a node to change its cluster, so each node upgrades the cluster by itself. A real program should leave that
+//! to its operator, because no earlier build starts afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

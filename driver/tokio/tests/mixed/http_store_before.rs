@@ -1,7 +1,7 @@
-//! The example `http_store` at the feature level before `Delete`, from which `test_http_store.py` upgrades.
+//! The program `http_store` at the feature level before `Delete`, from which `test_http_store.py` upgrades.
 
 #[allow(dead_code)]
-#[path = "../../examples/http_store.rs"]
+#[path = "http_store.rs"]
 mod http_store;
 
 const LEVEL: u64 = 0;

@@ -1,0 +1,261 @@
+//! Reaches the doors of a cluster as its administrator, and chooses the node for an order.
+
+use std::ffi::OsString;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use lexopt::Parser;
+use quorate_core::bytes::Bytes;
+use quorate_core::internal::{Conversation, address};
+use quorate_core::remote::{Order, OrderError, Report};
+use quorate_core::typed::decode;
+use quorate_tls::internal::exposure::names_loopback;
+use quorate_tls::internal::stream::Stream;
+use quorate_tls::internal::wire::Tls;
+
+use super::show::{for_operator, progress};
+use crate::arguments::Arguments;
+use crate::flags::{self, Usage};
+use crate::shell::{Failure, NOT_DONE, NOT_KNOWN};
+use crate::text;
+
+const FLAGS: [&str; 6] =
+    ["connect=", "token-file=", "cluster=", "tls-ca-cert-file=", "insecure", "timeout-ms="];
+
+const HELP: &str = "\
+  --json                   print JSON
+
+Reaching the nodes
+  --connect LIST           the doors of one or more nodes, as HOST:PORT,… (QUORATE_CONNECT)
+  --token-file FILE        a file with the administrator's token (the value of QUORATE_ADMIN_TOKEN)
+  --cluster NAME           refuse the nodes of a cluster with another name (QUORATE_CLUSTER)
+  --tls-ca-cert-file FILE  use TLS, with the CAs in this PEM file (QUORATE_CLIENT_TLS_CA_CERT_FILE)
+  --insecure               send the token to other machines in plain text
+  --timeout-ms N           how long to wait for a node that can do the work (30000)
+
+Exit codes:";
+
+/// The time for which a door may be silent. It sends two pulses a second while it works.
+const SILENCE: Duration = Duration::from_secs(5);
+
+/// The time between two searches for a node.
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Doors {
+    pub(super) addresses: Vec<String>,
+    token: String,
+    cluster: String,
+    tls: Option<Arc<dyn Tls>>,
+    timeout: Duration,
+}
+
+/// A node that has answered, with the connection to it.
+pub(super) struct Node {
+    pub(super) report: Report,
+    link: Link,
+}
+
+struct Link {
+    address: String,
+    stream: Stream<TcpStream>,
+    conversation: Conversation,
+}
+
+/// The reason why a node has given no report.
+pub(super) struct Absence {
+    pub(super) text: String,
+    /// Whether the node may answer later, as opposed to a wrong token or a wrong port.
+    may_pass: bool,
+}
+
+impl Doors {
+    /// Parses the command line of a subcommand that reaches doors. See [`parse`](super::parse).
+    pub(super) fn parse(
+        command: &'static str,
+        help: &str,
+        parser: Parser,
+        known: &[&str],
+    ) -> Result<(Self, Arguments), Failure> {
+        let help = help.replacen("\nExit codes:", HELP, 1);
+        let arguments = super::parse(command, &help, parser, &[known, &FLAGS].concat())?;
+        let variable = |name: &str| env::var_os(name).filter(|it| !it.is_empty());
+        let setting = |flag: &str, name: &str| arguments.flag(flag).cloned().or_else(|| variable(name));
+        let list = setting("connect", "QUORATE_CONNECT").ok_or_else(|| Usage::missing(command, "connect"))?;
+        let addresses = flags::connect("connect", &flags::text("connect", list)?)?;
+        let token = match (arguments.flag("token-file"), variable("QUORATE_ADMIN_TOKEN")) {
+            (Some(file), _) => text::read(file.as_ref()).map_err(|why| Usage::flag("token-file", why))?,
+            (None, Some(token)) => token.to_string_lossy().into_owned(),
+            (None, None) => return Err(Usage::missing(command, "token-file").into()),
+        };
+        let tls = setting("tls-ca-cert-file", "QUORATE_CLIENT_TLS_CA_CERT_FILE").map(dialler).transpose()?;
+        let is_plain = tls.is_none() && arguments.flag("insecure").is_none();
+        if let Some(address) = addresses.iter().find(|it| is_plain && !names_loopback(it)) {
+            let advice = "give --tls-ca-cert-file, or --insecure if you trust the network";
+            return Err(Usage(format!("the token would reach {address} in plain text; {advice}")).into());
+        }
+        let cluster = flags::text("cluster", setting("cluster", "QUORATE_CLUSTER").unwrap_or_default())?;
+        let timeout = arguments.flag("timeout-ms").map(|it| flags::number("timeout-ms", it, 1..=3_600_000));
+        let timeout = Duration::from_millis(timeout.transpose()?.unwrap_or(30_000));
+        Ok((Self { addresses, token: token.trim().into(), cluster, tls, timeout }, arguments))
+    }
+
+    /// Asks all doors at once for their reports, and returns them in the order of the addresses.
+    pub(super) fn survey(&self) -> Vec<Result<Node, Absence>> {
+        thread::scope(|scope| {
+            let asking = Vec::from_iter(self.addresses.iter().map(|it| scope.spawn(|| self.ask(it))));
+            asking
+                .into_iter()
+                .map(|it| it.join().unwrap_or_else(|cause| std::panic::resume_unwind(cause)))
+                .collect()
+        })
+    }
+
+    /// Returns the node to which `rank` gives the highest rank. Waits until it gives a rank to any, and not the reason against it.
+    pub(super) fn choose<R: Ord>(
+        &self,
+        rank: impl Fn(&Report) -> Result<R, String>,
+    ) -> Result<Node, Failure> {
+        let (end, _progress) = (Instant::now() + self.timeout, progress("waiting for a node", ""));
+        loop {
+            let nodes = self.survey();
+            refuse_several_clusters(&nodes)?;
+            let (mut ranked, mut reasons, mut may_pass) = (Vec::new(), Vec::new(), false);
+            for (address, node) in self.addresses.iter().zip(nodes) {
+                let judge = |node: Node| match rank(&node.report) {
+                    Ok(rank) => Ok((rank, node)),
+                    Err(text) => Err(Absence { text, may_pass: true }),
+                };
+                match node.and_then(judge) {
+                    Ok(candidate) => ranked.push(candidate),
+                    Err(absence) => {
+                        reasons.push(format!("{address}: {}", absence.text));
+                        may_pass |= absence.may_pass;
+                    }
+                }
+            }
+            // Among equals, `max_by` takes the last.
+            if let Some((_, node)) = ranked.into_iter().rev().max_by(|one, other| one.0.cmp(&other.0)) {
+                return Ok(node);
+            } else if !may_pass || Instant::now() >= end {
+                return Err(Failure::not_done(for_operator(&format!("not done: {}", reasons.join("; ")))));
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+
+    fn ask(&self, address: &str) -> Result<Node, Absence> {
+        let passing = |error: io::Error| Absence {
+            text: explain(&error),
+            may_pass: error.kind() != ErrorKind::InvalidData,
+        };
+        let lasting = |error: OrderError| Absence { text: error.text, may_pass: false };
+        let conversation = Conversation::new(&self.cluster, &self.token).map_err(lasting)?;
+        let mut link =
+            Link { address: address.into(), stream: self.connect(address).map_err(passing)?, conversation };
+        link.exchange().map_err(passing)?.map_err(lasting)?;
+        link.conversation.give(&Order::Status);
+        let report = link.exchange().map_err(passing)?.map_err(lasting)?;
+        let report = decode(&report)
+            .map_err(|why| lasting(OrderError::not_done(format!("its report cannot be read: {why}"))))?;
+        Ok(Node { report, link })
+    }
+
+    fn connect(&self, address: &str) -> io::Result<Stream<TcpStream>> {
+        let (mut socket, patience) = (Err(ErrorKind::AddrNotAvailable.into()), SILENCE.min(self.timeout));
+        for resolved in address.to_socket_addrs()? {
+            socket = socket.or_else(|_: io::Error| TcpStream::connect_timeout(&resolved, patience));
+        }
+        let mut stream = Stream::plain(socket?);
+        stream.socket.set_nodelay(true)?;
+        stream.socket.set_read_timeout(Some(SILENCE))?;
+        stream.socket.set_write_timeout(Some(SILENCE))?;
+        if let Some(tls) = &self.tls {
+            stream.secure(tls.open(address::host(address))?);
+        }
+        stream.handshake()?;
+        Ok(stream)
+    }
+}
+
+impl Link {
+    /// Sends what the conversation has to say, and waits for the result.
+    fn exchange(&mut self) -> io::Result<Result<Bytes, OrderError>> {
+        self.stream.write_all(&self.conversation.take_output())?;
+        let mut buffer = vec![0; 64 << 10];
+        loop {
+            let len @ 1.. = self.stream.read(&mut buffer)? else {
+                return Err(ErrorKind::UnexpectedEof.into());
+            };
+            if let Some(result) = self.conversation.receive(&buffer[..len]) {
+                return Ok(result);
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Gives the node an order, and returns the reply.
+    pub(super) fn order(&mut self, order: &Order) -> Result<Bytes, Failure> {
+        let has_effect = !matches!(order, Order::Backup { .. } | Order::More);
+        self.link.conversation.give(order);
+        let result = self
+            .link
+            .exchange()
+            .unwrap_or_else(|error| Err(OrderError { may_have_run: true, text: explain(&error) }));
+        result.map_err(|error| {
+            let text = for_operator(&format!("{}: {}", self.link.address, error.text));
+            if error.may_have_run && has_effect {
+                Failure::Failed {
+                    code: NOT_KNOWN,
+                    text: format!("{text}; see 'quorate status', or repeat the command"),
+                }
+            } else {
+                Failure::Failed { code: NOT_DONE, text }
+            }
+        })
+    }
+}
+
+/// Fails if the nodes that have answered belong to different clusters.
+pub(super) fn refuse_several_clusters(nodes: &[Result<Node, Absence>]) -> Result<(), Failure> {
+    let differs = |one: &Report, other: &Report| {
+        one.cluster != other.cluster
+            || one.cluster_id.as_ref().zip(other.cluster_id.as_ref()).is_some_and(|it| it.0 != it.1)
+    };
+    for (one, other) in
+        nodes.iter().flatten().flat_map(|one| nodes.iter().flatten().map(move |other| (one, other)))
+    {
+        if differs(&one.report, &other.report) {
+            let (one, other) = (&one.link.address, &other.link.address);
+            return Err(Failure::not_done(format!(
+                "{one} and {other} belong to different clusters; check --connect"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn explain(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer".into(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
+            "it has closed the connection; is it a door, and does it agree with --tls-ca-cert-file on TLS?"
+                .into()
+        }
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(feature = "tls")]
+fn dialler(authority: OsString) -> Result<Arc<dyn Tls>, Usage> {
+    use quorate_tls::internal::{credentials, pem};
+    Ok(credentials::dialler(None, &pem::File::read("--tls-ca-cert-file", authority.as_ref())?)?)
+}
+
+#[cfg(not(feature = "tls"))]
+fn dialler(_: OsString) -> Result<Arc<dyn Tls>, Usage> {
+    Err(Usage::flag("tls-ca-cert-file", "this program was built without the feature tls of quorate-cli"))
+}

@@ -1,0 +1,99 @@
+//! The output of the subcommands, for people and for scripts.
+
+use std::time::Duration;
+
+use ciborium::Value;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde::Serialize;
+
+use crate::arguments::Arguments;
+use crate::json::quoted;
+use crate::shell::{named, printable, say};
+
+/// A node's advice names the methods of its handle. These are the subcommands that call them.
+const ADVICE: [(&str, &str); 5] = [
+    ("call Handle::upgrade", "run 'quorate upgrade --yes'"),
+    ("call Handle::found", "run 'quorate init'"),
+    ("call Handle::align_states at the leader", "run 'quorate align' for the leader"),
+    ("call align_states again", "run this command again"),
+    ("call Handle::change_members with MemberChange::Readdress", "run 'quorate member move'"),
+];
+
+/// Returns a sentence of a node as one line, with advice that an operator can follow.
+pub(super) fn for_operator(text: &str) -> String {
+    ADVICE.iter().fold(printable(text), |text, (method, command)| text.replace(method, &named(command)))
+}
+
+/// Prints `value` as one line of JSON if the command line has `--json`, and `text` otherwise.
+pub(super) fn tell(arguments: &Arguments, value: &impl Serialize, text: &str) {
+    say(if arguments.flag("json").is_some() { json(value) } else { text.trim_end().into() });
+}
+
+/// Returns any serde value as JSON. Bytes become hexadecimal digits, and a key that is no string becomes its own JSON.
+pub(super) fn json(value: &impl Serialize) -> String {
+    Value::serialized(value).map_or_else(|_| "null".into(), |it| json_of(&it))
+}
+
+fn json_of(value: &Value) -> String {
+    let member = |(key, value): &(Value, Value)| match json_of(key) {
+        key if key.starts_with('"') => format!("{key}:{}", json_of(value)),
+        key => format!("{}:{}", quoted(&key), json_of(value)),
+    };
+    match value {
+        Value::Integer(number) => i128::from(*number).to_string(),
+        Value::Float(number) if number.is_finite() => format!("{number:?}"),
+        Value::Bool(truth) => truth.to_string(),
+        Value::Text(text) => quoted(text),
+        Value::Bytes(bytes) => quoted(&bytes.iter().map(|it| format!("{it:02x}")).collect::<String>()),
+        Value::Tag(_, inner) => json_of(inner),
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(json_of)).join(",")),
+        Value::Map(members) => format!("{{{}}}", Vec::from_iter(members.iter().map(member)).join(",")),
+        _ => "null".into(),
+    }
+}
+
+/// Returns `rows` with their columns aligned.
+pub(super) fn table(rows: &[Vec<String>]) -> String {
+    // The last cell of a row may be a sentence, and does not widen its column.
+    let width = |at: usize| rows.iter().filter(|it| at + 1 < it.len()).map(|it| it[at].chars().count()).max();
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}  ", width(at).unwrap_or(0)));
+        printable(cells.collect::<String>().trim_end()) + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+/// Returns a Unix time in milliseconds as a date and a time in UTC.
+pub(super) fn time(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms).ok().and_then(|it| jiff::Timestamp::from_millisecond(it).ok());
+    time.map_or_else(|| unix_ms.to_string(), |it| format!("{it:.3}"))
+}
+
+/// Shows `work` with its time on a terminal's standard error, until the result is dropped. `figures` is a template of indicatif.
+pub(super) fn progress(work: &'static str, figures: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(&format!("{{spinner}} {{msg}}, {{elapsed}} {figures}"));
+    let bar = ProgressBar::no_length().with_style(style.expect("the template is a constant"));
+    bar.enable_steady_tick(Duration::from_millis(200));
+    bar.with_message(work).with_finish(ProgressFinish::AndClear)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn any_value_becomes_one_line_of_json() {
+        let value =
+            (BTreeMap::from([((1, 2), "a\n\"")]), f64::NAN, 0.5, Some(u64::MAX), Value::Bytes(vec![1, 255]));
+        assert_eq!(json(&value), r#"[{"[1,2]":"a\u000a\""},null,0.5,18446744073709551615,"01ff"]"#);
+    }
+
+    #[test]
+    fn long_last_cell_widens_no_column() {
+        let rows = [&["a", "b", "c"][..], &["long", "it does not\nanswer"]];
+        let rows = rows.map(|row| Vec::from_iter(row.iter().map(ToString::to_string)));
+        assert_eq!(table(&rows), "a     b  c\nlong  it does not?answer\n");
+    }
+}

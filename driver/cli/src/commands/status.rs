@@ -1,0 +1,148 @@
+//! The subcommands that only ask: `status`, `health` and `member list`.
+
+use lexopt::Parser;
+use quorate_core::remote::Report;
+use serde::Serialize;
+
+use super::doors::{Absence, Doors, Node, refuse_several_clusters};
+use super::show::{for_operator, table, tell};
+use crate::arguments::Arguments;
+use crate::flags::Usage;
+use crate::shell::Failure;
+
+const STATUS_HELP: &str = "\
+usage: quorate status [FLAGS]
+
+Shows each node of --connect, why it is not ready, and its warnings. LEVEL is the feature level of the
+cluster, and BUILD the highest level that the node's build has. PANICS counts the commands that the node
+has voided since its start, which 'quorate log --voided' shows.
+
+Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, no node knows a leader, or the
+nodes belong to several clusters.
+";
+
+const HEALTH_HELP: &str = "\
+usage: quorate health [--can-stop] [FLAGS]
+
+Tests whether a node is ready for calls. Of several nodes, one that is ready is enough.
+
+  --can-stop               test whether the cluster keeps its majority without the one node of --connect
+                           Ask this before you stop each node in a rolling restart
+
+Exit codes: 0 yes; 2 a flag is invalid; 3 no, for the printed reason.
+";
+
+/// What `--json` prints for each door.
+#[derive(Serialize)]
+struct Entry<'a> {
+    door: &'a str,
+    node: Option<&'a Report>,
+    error: Option<&'a str>,
+}
+
+fn entries<'a>(doors: &'a Doors, nodes: &'a [Result<Node, Absence>]) -> Vec<Entry<'a>> {
+    let entry = |(door, node): (&'a String, &'a Result<Node, Absence>)| Entry {
+        door,
+        node: node.as_ref().ok().map(|it| &it.report),
+        error: node.as_ref().err().map(|it| it.text.as_str()),
+    };
+    doors.addresses.iter().zip(nodes).map(entry).collect()
+}
+
+fn row(cells: &[&dyn ToString]) -> Vec<String> {
+    cells.iter().map(|it| it.to_string()).collect()
+}
+
+/// Returns a line for each warning of the node.
+fn warnings(report: &Report) -> String {
+    report.warnings.iter().map(|it| format!("node {} warns: {}\n", report.id, for_operator(it))).collect()
+}
+
+pub(super) fn status(parser: Parser) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("status", STATUS_HELP, parser, &[])?;
+    arguments.exactly([])?;
+    let nodes = doors.survey();
+    let entries = entries(&doors, &nodes);
+    let mut rows =
+        vec![row(&[&"DOOR", &"NODE", &"ROLE", &"TERM", &"APPLIED", &"LEVEL", &"BUILD", &"PANICS", &"READY"])];
+    let mut notes = String::new();
+    for Entry { door, node, error } in &entries {
+        let Some(it) = node else {
+            rows.push(row(&[door, &for_operator(error.unwrap_or_default())]));
+            continue;
+        };
+        let ready = it.not_ready.as_ref().map_or("yes".into(), |why| format!("no: {}", for_operator(why)));
+        rows.push(row(&[
+            door,
+            &it.id,
+            &it.role,
+            &it.term,
+            &it.applied,
+            &it.version.1,
+            &it.build.1,
+            &it.panics,
+            &ready,
+        ]));
+        notes += &warnings(it);
+    }
+    tell(&arguments, &entries, &format!("{}\n{notes}", table(&rows)));
+    refuse_several_clusters(&nodes)?;
+    match Vec::from_iter(nodes.iter().flatten()) {
+        answered if answered.is_empty() => Err(Failure::not_done("no node answers")),
+        answered if answered.iter().all(|it| it.report.leader.is_none()) => {
+            Err(Failure::not_done("no node knows a leader"))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn health(parser: Parser) -> Result<(), Failure> {
+    let (doors, arguments) = Doors::parse("health", HEALTH_HELP, parser, &["can-stop"])?;
+    arguments.exactly([])?;
+    let asks_to_stop = arguments.flag("can-stop").is_some();
+    if asks_to_stop && doors.addresses.len() > 1 {
+        return Err(Usage::flag("can-stop", "concerns one node, so give --connect only its door").into());
+    }
+    let nodes = doors.survey();
+    let entries = entries(&doors, &nodes);
+    let (yes, no) =
+        if asks_to_stop { ("can stop", "must keep running") } else { ("is ready", "is not ready") };
+    let (mut text, mut is_well) = (String::new(), false);
+    for Entry { door, node, error } in &entries {
+        let Some(report) = node else {
+            text += &format!("{door}: {}\n", for_operator(error.unwrap_or_default()));
+            continue;
+        };
+        let objection = if asks_to_stop { &report.needed } else { &report.not_ready };
+        is_well |= objection.is_none();
+        let verdict = objection.as_ref().map_or(yes.into(), |why| format!("{no}: {}", for_operator(why)));
+        text += &format!("node {} {verdict}\n{}", report.id, warnings(report));
+    }
+    tell(&arguments, &entries, &text);
+    refuse_several_clusters(&nodes)?;
+    if is_well { Ok(()) } else { Err(Failure::not_done("")) }
+}
+
+pub(super) fn list_members(doors: &Doors, arguments: &Arguments) -> Result<(), Failure> {
+    let report = doors.choose(|it| Ok((it.leader == Some(it.id), it.applied)))?.report;
+    let mut rows = vec![row(&[&"NODE", &"ADDRESS", &"ROLE", &format!("CONNECTED TO NODE {}", report.id)])];
+    for member in &report.members {
+        let role = if report.leader == Some(member.id) {
+            "leader"
+        } else if member.is_voter {
+            "voter"
+        } else if report.cluster_id.is_some() {
+            "learner"
+        } else {
+            "listed"
+        };
+        rows.push(row(&[
+            &member.id,
+            &member.address,
+            &role,
+            &if member.is_connected { "yes" } else { "no" },
+        ]));
+    }
+    tell(arguments, &report.members, &table(&rows));
+    Ok(())
+}
