@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::fmt::Display;
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -105,9 +105,27 @@ pub fn complain(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Prints a line to standard output and flushes it. Write errors are ignored, so a closed pipe does not abort
-/// the command.
+/// The first error of standard output, unless its reader has only gone, as `head` does.
+static OUTPUT_ERROR: OnceLock<String> = OnceLock::new();
+
+/// Prints a line to standard output and flushes it. An error does not abort the command; see [`check_output`].
 pub fn say(line: impl Display) {
-    let mut stdout = std::io::stdout().lock();
-    let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
+    let mut stdout = io::stdout().lock();
+    is_written(writeln!(stdout, "{line}").and_then(|()| stdout.flush()));
+}
+
+/// Returns whether a write to standard output has succeeded, and keeps its error for [`check_output`].
+pub fn is_written(result: io::Result<()>) -> bool {
+    if let Err(error) = &result
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        OUTPUT_ERROR.get_or_init(|| error.to_string());
+    }
+    result.is_ok()
+}
+
+/// Fails if some output of a command is lost, for example on a full disk.
+pub fn check_output() -> Result<(), Failure> {
+    let failure = |why| Usage(format!("the command has run, but its output is incomplete: {why}")).into();
+    OUTPUT_ERROR.get().map(failure).map_or(Ok(()), Err)
 }

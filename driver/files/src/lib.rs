@@ -124,6 +124,10 @@ pub use supervisor::SUPERVISOR;
 pub const STACK_BYTES: usize = 8 << 20;
 
 /// A [`Database`](quorate_core::typed::Database) that needs only a directory, so that a driver's `start_on_disk` can open it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no database that can be opened in a directory",
+    note = "for SQLite, write `Sqlite<{Self}>`; for a value in memory, call `start` or `mount`"
+)]
 pub trait FromDirectory: quorate_core::typed::Database + Sized {
     /// Opens the database in `directory`, and creates both if they are missing.
     ///

@@ -27,12 +27,12 @@ pub(crate) const CHUNK: usize = 256 << 10;
 ///
 /// The log's index and term jump ahead to the present time in microseconds and in milliseconds, so that fencing tokens keep
 /// growing. A session that was opened after the backup has expired. The new cluster keeps the backup's feature level, and
-/// takes at least the [oldest cluster version](quorate_core::raft::OLDEST_SERVED) that the build which first starts it serves.
+/// takes cluster version 11, so release 0.1.9 refuses it.
 ///
 /// # Errors
 ///
 /// If the backup is damaged or incomplete, or the directory is not empty, nothing is written. After an error of the
-/// disk, empty the directory before the next attempt.
+/// disk, the directory is emptied again if that is possible.
 pub fn restore(
     mut backup: impl Read + Seek + Send + 'static,
     files: &Files,
@@ -70,8 +70,8 @@ pub fn restore(
 ///
 /// # Errors
 ///
-/// If the directory is not empty, nothing is written. After an error of the export or of the disk, empty the
-/// directory before the next attempt.
+/// If the directory is not empty, nothing is written. After an error of the export or of the disk, the
+/// directory is emptied again if that is possible.
 pub fn found_from(
     export: Export,
     files: &Files,
@@ -101,7 +101,13 @@ fn found(files: &Files, id: NodeId, remains: Remains<impl View>) -> io::Result<(
     let mut job =
         Refounding::new(Settings { name: None, ..config.storage() }, successor_id(random()?), remains);
     files.run(&mut job);
-    job.take().map(drop).map_err(io::Error::other)
+    job.take().map(drop).map_err(|error| {
+        // A node would take the remains for an empty directory, and the next attempt for a used one.
+        let is_cleared = matches!(files.perform(&DiskOp::List), Ok(DiskReply::Files(names))
+            if names.iter().all(|it| files.perform(&DiskOp::Remove { file: it.0 }).is_ok()));
+        let advice = if is_cleared { "you can repeat this" } else { "empty the directory, and repeat this" };
+        io::Error::other(format!("{error}; no node was made, so {advice}"))
+    })
 }
 
 fn unusable(error: BackupError) -> io::Error {

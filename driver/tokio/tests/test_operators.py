@@ -104,6 +104,9 @@ def replace(cluster):
     assert "must keep running" in cluster.attempt("health", "--can-stop", "--connect", cluster.doors[1]).stdout
     cluster.insist("member", "promote", 4)
     cluster.insist("transfer", 2)
+    wait_for("a needless transfer", lambda: "false" in cluster.insist("transfer", 2, "--json"))
+    for command, words in ((["priority", 99, 1], "is no member"), (["add", "1=127.0.0.1:1"], "member move")):
+        assert words in cluster.run("member", *command, code=3)
 
     def voters():
         return [it["id"] for it in json.loads(cluster.insist("member", "list", "--json")) if it["is_voter"]]
@@ -142,6 +145,10 @@ def look_back(cluster):
     kinds = [(amount, it["kind"]) for amount, it in adds.items()]
     assert kinds == [(5, "command"), (13, "voided"), (100, "command"), (1000, "command")], lines
     assert "an unlucky number" in cluster.run("log", "1", "2", "4", "--voided")
+    with open("/dev/full", "w") as full:
+        command = [cluster.program, "log", cluster.root / "1", "--voided"]
+        result = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, check=False)
+    assert result.returncode == 2 and "output is incomplete" in result.stderr, result
     return adds[100]["index"]
 
 

@@ -216,8 +216,8 @@ impl fmt::Display for CallError {
                 }
             }),
             Self::Undetermined => f.write_str(
-                "it is unknown whether the call was done; repeat it only after a read through the same node or \
-                 client has succeeded and shows that it was not",
+                "it is unknown whether the call was done; repeat it under its key if it has one, and otherwise only \
+                 after a read through the same node or client has succeeded and shows that it was not",
             ),
             Self::UnreadableReply(why) => write!(f, "done, but the reply cannot be read: {why}"),
         }

@@ -494,6 +494,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("feed-skips-what-it-has-dropped", Replica, "a follower that has fallen behind misses changes, and is not told", "remote"),
     bug("new-leader-reports-no-outage", Replica, "the first entry after an outage ends all leases", "remote"),
     bug("jump-of-the-clocks-is-no-outage", Replica, "clocks that are set forward end all leases", "remote"),
+    bug("leader-hides-its-outage", Replica, "leases end while a leader is suspended or its disks hang", "remote"),
     bug("door-ignores-the-level", Node, "a remote command runs before the cluster has its feature level", "remote"),
     bug("door-serves-all-at-once", Node, "new clients and answers wait until a crowd has been served", "remote"),
     bug("watch-takes-an-earlier-read", Node, "a watch goes back to an older reply", "remote"),

@@ -91,7 +91,7 @@ impl Raft {
         (time >= PATIENCE.saturating_mul(self.config.election_timeout)).then_some(time)
     }
 
-    fn disk_trouble(&self) -> Option<DiskTrouble> {
+    pub(super) fn disk_trouble(&self) -> Option<DiskTrouble> {
         match self.state_health {
             _ if self.disk_stall().is_some() => Some(DiskTrouble::Hangs),
             _ if self.is_full => Some(DiskTrouble::Full),

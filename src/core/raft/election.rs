@@ -24,6 +24,7 @@ use core::mem;
 use super::disk_health::Relief;
 use super::lease::Lease;
 use super::log_time::{Heard, Prolonging};
+use super::outage::Outages;
 use super::progress::Progress;
 use super::quorum::Verdict;
 use super::reads::PendingReads;
@@ -301,6 +302,7 @@ impl Raft {
             handover: None,
             lease: Lease::default(),
             relief: Relief::default(),
+            outages: Outages::default(),
             overwrite: None,
         }));
         self.leader = Some(me);

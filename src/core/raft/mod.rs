@@ -141,6 +141,7 @@ mod log;
 mod log_time;
 mod membership;
 mod message;
+mod outage;
 mod overwrite;
 mod packed;
 mod peers;
@@ -336,6 +337,8 @@ pub struct Raft {
     /// Returns whether a command might extend the TTL of a key. While such a command is uncommitted, reads must
     /// not treat keys as expired beyond its timestamp.
     prolongs: fn(&[u8]) -> bool,
+    /// Whether the state wants to learn of outages (`outage.rs`).
+    marks_outages: bool,
     /// The latest log time that this node has received from a leader, or has sent as leader.
     heard: Option<Heard>,
     /// The position of the last log entry at startup, and the monotonic time of the startup.
@@ -485,6 +488,7 @@ impl Raft {
             preference: Box::default(),
             offsets,
             prolongs: |_| true,
+            marks_outages: false,
             heard: None,
             read_time: ReadTime::default(),
             announced: RoleChange { role: Role::Follower, term: vote.term, leader: None },

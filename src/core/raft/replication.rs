@@ -60,6 +60,9 @@ impl Raft {
     /// Appends an entry with the current term and timestamps to the leader's log, and returns its position. The
     /// entry is written and sent at the end of the batch.
     pub(super) fn append(&mut self, kind: EntryKind, data: bytes::Bytes) -> LogId {
+        if self.marks_outages && kind != EntryKind::NoOp {
+            self.append_outage();
+        }
         let id = LogId::new(self.hard.term, self.log.last().index + 1);
         let State::Leader(lead) = &mut self.state else { return id };
         let stamp = lead.stamp(self.config.id, self.now, self.membership.latest());
@@ -79,6 +82,9 @@ impl Raft {
     /// Otherwise it runs its periodic tasks (transfer timeout, disk health, priorities, snapshot retries and
     /// clock correction), and then sends a round of heartbeats.
     pub(super) fn on_beat(&mut self, out: &mut Actions) {
+        if self.marks_outages {
+            self.watch_for_outage();
+        }
         let (me, now) = (self.config.id, self.now.mono);
         let State::Leader(lead) = &mut self.state else { return };
         // Measure a peer's silence from the first unanswered heartbeat, not from its last reply. Otherwise a

@@ -136,6 +136,8 @@ pub(super) struct Leading {
     pub(super) lease: Lease,
     /// The retry state for transferring leadership because the leader's own disk is failing.
     pub(super) relief: Relief,
+    /// The times in which this leader could not serve.
+    pub(super) outages: super::outage::Outages,
     /// The follower that gets a snapshot in place of further entries.
     pub(super) overwrite: Option<super::overwrite::Overwrite>,
 }

@@ -40,7 +40,7 @@ pub enum Order {
     Remove(NodeId),
     /// Store this address for the member.
     Move(NodeId, String),
-    /// Set how much this member is wanted as the leader.
+    /// Set how much this member is wanted as the leader. The reply is always `true`.
     Priority(NodeId, u8),
     /// Make this voter the leader, or else the most suitable voter.
     Transfer(Option<NodeId>),

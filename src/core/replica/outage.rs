@@ -2,7 +2,8 @@
 //!
 //! Suppose that a lease lasts for five seconds, and that the cluster has no majority for six. The first entry of the next leader
 //! would end the lease before its holder's renewal could run. So the state first learns how much time has passed since the
-//! entry before, and can add that to its deadlines. The same goes for wall clocks that were set forward.
+//! entry before, and can add that to its deadlines. The same goes for wall clocks that were set forward, and for a
+//! leader that could not serve for a while (`raft/outage.rs`).
 //!
 //! That *gap* also has the time for which the cluster was idle before its outage, because the log does not tell the two apart.
 //! A lease may therefore last longer than it should, but never less long.
@@ -16,9 +17,9 @@ use crate::time::Millis;
 const LEAST_JUMP: Millis = 1_000;
 
 impl<S: StateMachine> Machine<S> {
-    /// Moves on to the first entry of a leader, and reports the time since the entry before.
+    /// Moves on to a no-op, which begins a term or follows an outage of its leader, and reports the time since the entry before.
     #[cold]
-    pub(super) fn begin_term(&mut self, id: LogId, stamp: Stamp) {
+    pub(super) fn pass_outage(&mut self, id: LogId, stamp: Stamp) {
         let before = self.context().unix_ms;
         (self.applied, self.stamp) = (id, stamp);
         planted!("new-leader-reports-no-outage" => return);

@@ -172,7 +172,9 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Length => f.write_str("the snapshot has the wrong length"),
-            Self::Version(v) => write!(f, "the snapshot has version {v}, which this build does not know"),
+            Self::Version(v) => {
+                write!(f, "the snapshot (version {v}) needs a newer build, or belongs to another program")
+            }
             Self::Malformed(what) => write!(f, "the snapshot is malformed: {what}"),
             Self::Incompatible(why) => {
                 write!(f, "the snapshot does not fit this build's types: {}", why.as_str())

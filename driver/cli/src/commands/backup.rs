@@ -20,7 +20,8 @@ usage: quorate backup FILE [--stale] [FLAGS]
 
 Reads a backup from a node while the cluster serves, and prefers a follower. The backup has every write
 that was acknowledged before the command began. FILE is private to its owner, and gets its name only after
-it was read back. It may be - for standard output. 'quorate verify FILE' also loads the state in it.
+it was read back. It then replaces a file of that name. FILE may be - for standard output. 'quorate verify
+FILE' also loads the state in it.
 
   --stale                  take what a node has, even without a majority; the last writes may be missing
 

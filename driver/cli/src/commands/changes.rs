@@ -12,7 +12,7 @@ use super::doors::{Doors, Node};
 use super::show::{progress, tell};
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
-use crate::shell::Failure;
+use crate::shell::{Failure, printable};
 
 const INIT_HELP: &str = "\
 usage: quorate init [FLAGS]
@@ -46,7 +46,8 @@ id, wait until it is ready, and remove the old id.
 'add' is for an id that was removed. The node then receives the log, but has no vote. 'promote' waits
 until it has caught up, and gives it a vote. A removed node stops once it learns of its removal.
 
-'priority' says how much a node is wanted as the leader, from 0 to 255; the default is 1.
+'priority' says how much a node is wanted as the leader, from 0 to 255; the default is 1. It is
+written even if the node has that priority.
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -169,6 +170,18 @@ pub(super) fn member(parser: Parser) -> Result<(), Failure> {
     };
     // A node that removes itself may stop before it answers.
     let node = doors.choose(|it| knows_leader(it).map(|()| (it.id != id, it.not_ready.is_none())))?;
+    match (&order, node.report.members.iter().find(|it| it.id == id)) {
+        (Order::Priority(..), None) => {
+            return Err(Failure::not_done(format!("not done: node {id} is no member")));
+        }
+        (Order::Add(_, address), Some(member)) if *address != member.address => {
+            return Err(Failure::not_done(format!(
+                "not done: node {id} is a member at {}; 'quorate member move' changes its address",
+                printable(&member.address)
+            )));
+        }
+        _ => {}
+    }
     give(node, &order, &arguments, &format!("node {id} {done}"), &format!("node {id} {needless}"))
 }
 
@@ -189,7 +202,13 @@ pub(super) fn upgrade(parser: Parser) -> Result<(), Failure> {
     let node = doors.choose(|it| knows_leader(it).map(|()| (it.build, it.not_ready.is_none())))?;
     let (version, level) = node.report.build;
     let done = format!("the cluster has version {version} and feature level {level}");
-    give(node, &Order::Upgrade, &arguments, &done, &format!("{done} already"))
+    give(
+        node,
+        &Order::Upgrade,
+        &arguments,
+        &done,
+        &format!("{done} already, no node at these doors has a newer build"),
+    )
 }
 
 pub(super) fn align(parser: Parser) -> Result<(), Failure> {

@@ -25,8 +25,7 @@ use crate::text;
 const FLAGS: [&str; 6] =
     ["connect=", "token-file=", "cluster=", "tls-ca-cert-file=", "insecure", "timeout-ms="];
 
-const HELP: &str = "\
-  --json                   print JSON
+const HELP: &str = "  --json                   print JSON
 
 Reaching the nodes
   --connect LIST           the doors of one or more nodes, as HOST:PORT,… (QUORATE_CONNECT)
@@ -85,11 +84,15 @@ impl Doors {
         let setting = |flag: &str, name: &str| arguments.flag(flag).cloned().or_else(|| variable(name));
         let list = setting("connect", "QUORATE_CONNECT").ok_or_else(|| Usage::missing(command, "connect"))?;
         let addresses = flags::connect("connect", &flags::text("connect", list)?)?;
-        let token = match (arguments.flag("token-file"), variable("QUORATE_ADMIN_TOKEN")) {
-            (Some(file), _) => text::read(file.as_ref()).map_err(|why| Usage::flag("token-file", why))?,
-            (None, Some(token)) => token.to_string_lossy().into_owned(),
-            (None, None) => return Err(Usage::missing(command, "token-file").into()),
-        };
+        let token =
+            match (arguments.flag("token-file"), variable("QUORATE_ADMIN_TOKEN")) {
+                (Some(file), _) => text::read(file.as_ref()).map_err(|why| Usage::flag("token-file", why))?,
+                (None, Some(token)) => token.to_string_lossy().trim_start_matches('\u{feff}').into(),
+                (None, None) => return Err(Usage(format!(
+                    "{command} needs the administrator's token; set QUORATE_ADMIN_TOKEN, or give --token-file"
+                ))
+                .into()),
+            };
         let tls = setting("tls-ca-cert-file", "QUORATE_CLIENT_TLS_CA_CERT_FILE").map(dialler).transpose()?;
         let is_plain = tls.is_none() && arguments.flag("insecure").is_none();
         if let Some(address) = addresses.iter().find(|it| is_plain && !names_loopback(it)) {
@@ -170,7 +173,7 @@ impl Doors {
         }
         let mut stream = Stream::plain(socket?);
         stream.socket.set_nodelay(true)?;
-        stream.socket.set_read_timeout(Some(SILENCE))?;
+        stream.socket.set_read_timeout(Some(self.timeout.clamp(Duration::from_secs(1), SILENCE)))?;
         stream.socket.set_write_timeout(Some(SILENCE))?;
         if let Some(tls) = &self.tls {
             stream.secure(tls.open(address::host(address))?);
@@ -201,10 +204,9 @@ impl Node {
     pub(super) fn order(&mut self, order: &Order) -> Result<Bytes, Failure> {
         let has_effect = !matches!(order, Order::Backup { .. } | Order::More);
         self.link.conversation.give(order);
-        let result = self
-            .link
-            .exchange()
-            .unwrap_or_else(|error| Err(OrderError { may_have_run: true, text: explain(&error) }));
+        let result = self.link.exchange().unwrap_or_else(|error| {
+            Err(OrderError { may_have_run: true, text: format!("the connection was lost: {error}") })
+        });
         result.map_err(|error| {
             let text = for_operator(&format!("{}: {}", self.link.address, error.text));
             if error.may_have_run && has_effect {
@@ -213,7 +215,14 @@ impl Node {
                     text: format!("{text}; see 'quorate status', or repeat the command"),
                 }
             } else {
-                Failure::Failed { code: NOT_DONE, text }
+                Failure::Failed {
+                    code: NOT_DONE,
+                    text: if error.may_have_run {
+                        text + "; nothing was saved, so repeat the command"
+                    } else {
+                        text
+                    },
+                }
             }
         })
     }

@@ -11,8 +11,8 @@ use quorate_files::Files;
 use quorate_handle::{History, Recovery, Until};
 use serde::Serialize;
 
-use super::kind::Kind;
-use super::show::{progress, tell};
+use super::kind::{Kind, directories};
+use super::show::{progress, tell, with_subcommands};
 use super::{parse, unusable};
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
@@ -41,8 +41,11 @@ Makes the first node of a new cluster from the directories of stopped nodes. Use
 nodes is lost for ever, or with --until to undo a mistake. Name every directory that still has data, even
 if it is damaged. The first form only says what the result would have, and whether writes would be lost.
 
-OLD is only read, unless the state is a database. Then the database of the first directory is brought up
-to date, so keep a copy of it.
+To undo a mistake, copy the directories before you stop the nodes, and recover from the copies: a node
+that shuts down saves a snapshot, and may then drop the log before it.
+
+OLD is only read, unless the state is a database. Then even the first form opens the database of the first
+directory, and the second brings it up to date, so keep a copy of it.
 
   --until INDEX|TIME  keep the entries up to and including this one, or up to a time such as
                       2026-01-31T23:59:59Z; 'quorate log' shows both
@@ -104,6 +107,12 @@ fn failure(error: io::Error) -> Failure {
 pub(super) fn restore<S: StateMachine>(parser: Parser, kind: &Kind<S>) -> Result<(), Failure> {
     let arguments = parse("restore", RESTORE_HELP, parser, &FLAGS)?;
     let (path, founder) = (Path::new(&arguments.exactly(["a FILE"])?[0]), Founder::of(&arguments)?);
+    if path.metadata().is_ok_and(|it| !it.is_file()) {
+        return Err(unusable(format!(
+            "{} is no regular file; save the backup first, because it is read twice",
+            path.display()
+        )));
+    }
     let last_index = kind.check_backup(path)?.point.last.index;
     let files = Files::open(&kind.prepare(&founder.directory)?).map_err(unusable)?;
     let writing = progress("restoring", "");
@@ -128,7 +137,7 @@ fn until(text: &OsStr) -> Result<Until, Usage> {
 }
 
 fn read<S: StateMachine>(arguments: &Arguments, kind: &Kind<S>) -> Result<Recovery<S>, Failure> {
-    let directories = Vec::from_iter(arguments.operands.iter().map(PathBuf::from));
+    let directories = directories(&arguments.operands)?;
     if directories.is_empty() {
         return Err(Usage("recover takes at least one directory; see 'quorate recover --help'".into()).into());
     }
@@ -149,8 +158,10 @@ pub(super) fn recover<S: StateMachine>(parser: Parser, kind: &Kind<S>) -> Result
     let report = recovery.report().clone();
     let loss = Some(format!("{:?}", report.loss).to_lowercase());
     let found = Founded { written: founder.is_some(), last_index: report.last_index, loss };
+    let report = with_subcommands(&report.to_string());
     let Some(founder) = founder else {
-        tell(&arguments, &found, &format!("{report}\n\nNothing was written."));
+        let changes = if kind.is_on_disk { "No node was made." } else { "Nothing was written." };
+        tell(&arguments, &found, &format!("{report}\n\n{changes}"));
         return Ok(());
     };
     complain(format_args!("{report}\n"));

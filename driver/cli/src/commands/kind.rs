@@ -1,5 +1,6 @@
 //! What the subcommands on files must know about a program's state: whether it is a model or a database.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use super::unusable;
 use crate::shell::{Failure, printable};
 
 pub(super) struct Kind<S: StateMachine> {
-    is_on_disk: bool,
+    pub(super) is_on_disk: bool,
     /// Reads the directories of stopped nodes.
     pub(super) read: fn(&[PathBuf]) -> io::Result<Recovery<S>>,
 }
@@ -39,6 +40,17 @@ fn read_database<B: FromDirectory>(directories: &[PathBuf]) -> io::Result<Recove
     }
     let database = B::from_directory(&folder).map_err(io::Error::other)?;
     Recovery::read_on_disk(database.into(), directories.iter().map(|it| it.join(LOG_FOLDER)))
+}
+
+/// Returns the `operands` as the paths of directories that exist.
+pub(super) fn directories(operands: &[OsString]) -> Result<Vec<PathBuf>, Failure> {
+    let check = |path: PathBuf| match path.is_dir() {
+        true => Ok(path),
+        false => {
+            Err(unusable(format!("{} is no directory; name the data directory of a node", path.display())))
+        }
+    };
+    operands.iter().map(PathBuf::from).map(check).collect()
 }
 
 impl<S: StateMachine> Kind<S> {

@@ -86,6 +86,10 @@ fn mount_kind<S: TypedMachine>(own_commands: &str, kind: Kind<S>) {
         }
         _ => return,
     };
+    let done = done.and_then(|()| shell::check_output()).map_err(|failure| {
+        let (code, text) = failure.into_parts();
+        Failure::Failed { code, text: show::with_subcommands(&text) }
+    });
     std::process::exit(shell::exit_code(done).into());
 }
 

@@ -11,12 +11,12 @@ use quorate_handle::{Applied, History, HistoryError, Panicked};
 use serde::Serialize;
 
 use super::backup::Described;
-use super::kind::Kind;
+use super::kind::{Kind, directories};
 use super::show::{json, progress, tell, time};
 use super::{parse, unusable};
 use crate::arguments::Arguments;
 use crate::flags::{self, Usage};
-use crate::shell::{Failure, complain, printable};
+use crate::shell::{Failure, complain, is_written, printable};
 
 const LOG_HELP: &str = "\
 usage: quorate log DIR… [--from INDEX] [--voided] [--json]
@@ -32,7 +32,7 @@ snapshot when it shuts down, so copy the directory while the node runs.
   --voided      show only the commands that have panicked
   --json        print one JSON object for each line
 
-Exit codes: 0 done; 2 a flag or a directory is invalid; 3 this build cannot apply an entry.
+Exit codes: 0 done; 2 a flag, a directory or the output cannot be used; 3 this build cannot apply an entry.
 ";
 
 const VERIFY_HELP: &str = "\
@@ -43,7 +43,7 @@ With a FILE, checks that this backup is intact, and that this build can load it.
 
 With directories as for 'quorate log', replays their history with this build, and compares the state with
 each snapshot on the way. Run that with a new build before you roll it out. It needs a snapshot that
-follows a command, so the program must keep a history.
+follows a command, so take the directory of a node that has shut down, or of one that keeps a history.
 
   --json  print JSON
 
@@ -119,7 +119,7 @@ fn open<S: TypedMachine>(command: &str, arguments: &Arguments) -> Result<History
     if arguments.operands.is_empty() {
         return Err(Usage(format!("{command} takes a directory; see 'quorate {command} --help'")).into());
     }
-    History::open(&arguments.operands).map_err(failure)
+    History::open(directories(&arguments.operands)?).map_err(failure)
 }
 
 pub(super) fn log<S: TypedMachine>(parser: Parser) -> Result<(), Failure> {
@@ -140,14 +140,25 @@ pub(super) fn log<S: TypedMachine>(parser: Parser) -> Result<(), Failure> {
     // Returns `false` once the reader has gone, as `head` does.
     let mut print = |line: Line<S>| {
         let text = || if arguments.flag("json").is_some() { json(&line) } else { line.text() };
-        line.index < from || writeln!(out, "{}", text()).is_ok()
+        line.index < from || is_written(writeln!(out, "{}", text()))
     };
     if arguments.flag("voided").is_some() {
         panics.map_err(failure)?.into_iter().map(Line::of_void).all(print);
-        return Ok(());
+    } else {
+        // An entry that cannot be applied is reported after the changes before it.
+        print_changes(&mut history, panics.unwrap_or_default(), &mut print)?;
     }
-    // An entry that cannot be applied is reported below, after the changes before it.
-    let mut voids = VecDeque::from_iter(panics.unwrap_or_default().into_iter().map(Line::of_void));
+    is_written(out.flush());
+    Ok(())
+}
+
+/// Prints the changes of `history` and its `panics` in the order of the log, until `print` returns `false`.
+fn print_changes<S: TypedMachine>(
+    history: &mut History<S>,
+    panics: Vec<Panicked<S::Command>>,
+    mut print: impl FnMut(Line<S>) -> bool,
+) -> Result<(), Failure> {
+    let mut voids = VecDeque::from_iter(panics.into_iter().map(Line::of_void));
     loop {
         let next = match history.next_change() {
             Err(error @ HistoryError::Reply(..)) => {

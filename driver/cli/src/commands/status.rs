@@ -88,7 +88,7 @@ pub(super) fn status(parser: Parser) -> Result<(), Failure> {
     tell(&arguments, &entries, &format!("{}\n{notes}", table(&rows)));
     refuse_several_clusters(&nodes)?;
     match Vec::from_iter(nodes.iter().flatten()) {
-        answered if answered.is_empty() => Err(Failure::not_done("no node answers")),
+        answered if answered.is_empty() => Err(Failure::not_done("no node has given its status")),
         answered if answered.iter().all(|it| it.report.leader.is_none()) => {
             Err(Failure::not_done("no node knows a leader"))
         }

@@ -4,7 +4,6 @@ use quorate_core::bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 use quorate_core::internal::read_reply;
-use quorate_core::node::embedded::Freshness;
 use quorate_core::raft::LogIndex;
 use quorate_core::replica::{Outcome, Refused, Request, StateMachine};
 use quorate_core::typed::calls::Interface;
@@ -92,8 +91,7 @@ async fn read_at<S: StateMachine, D: Driver>(
     query: Bytes,
     index: LogIndex,
 ) -> Result<Bytes, CallError> {
-    let read =
-        node.order(move |machine, caller| machine.read_local(caller, query, Freshness::MinIndex(index)));
+    let read = node.order(move |machine, caller| machine.read_for_watch(caller, query, index));
     match read.await?.into_result()? {
         Outcome::Reply(reply) => Ok(reply),
         _ => Err(CallError::TimedOut),

@@ -102,8 +102,8 @@ impl fmt::Display for HistoryError {
                  has shut down, or set Config::history and call snapshot before you copy it. A state that is no Model also needs a digest",
             ),
             Self::OutOfRange(range) => {
-                write!(f, "the directories have only the states at the indexes {range:?}; add those of other nodes. With \
-                 Config::history, a node keeps more")
+                write!(f, "the directories have only the states at the indexes {} to {}; add those of other nodes if there are any. To keep \
+                 earlier states, a node needs Config::history", range.start(), range.end())
             }
         }
     }

@@ -146,6 +146,12 @@ async fn carry_out<S: StateMachine, D: Driver>(
         Order::Found => (node.found().await, None),
         Order::Upgrade => (node.upgrade().await, None),
         Order::Align => (node.align_states().await, None),
+        Order::Transfer(to) if to.is_some() && to == status.raft.as_ref().and_then(|it| it.leader) => {
+            // This node may know of an earlier leader, so the transfer is made all the same.
+            node.transfer_leadership(to).await?;
+            let [before, after] = [status, node.status().await?].map(|it| it.raft.map(|raft| raft.term));
+            return Ok(encode_checked(&(before != after))?);
+        }
         Order::Transfer(to) => (node.transfer_leadership(to).await, None),
         Order::Priority(id, priority) => (node.set_priority(id, priority).await, None),
         Order::Add(id, address) => {

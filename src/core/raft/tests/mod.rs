@@ -62,6 +62,7 @@ mod limits;
 mod log_time;
 mod membership;
 mod one;
+mod outages;
 mod overwrite;
 mod priorities;
 mod quorums;

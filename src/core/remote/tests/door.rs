@@ -68,7 +68,7 @@ fn bad_frame_of_a_client_ends_its_connection_before_the_node() {
     let cases = [
         ([(17u32 << 20).to_le_bytes(), [0; 4]].concat(), "a request has 17825792 bytes"),
         (damaged, "checksum"),
-        (framed(&[6; 40]), "unknown kind"),
+        (framed(&[7; 40]), "unknown kind"),
         (framed(&[3; 20]), "ends early"),
         (encoded(Question { id: 1, ask: Ask::Open { nonce: Bytes::new() } }), "malformed"),
     ];

@@ -45,7 +45,7 @@ fn state_is_told_that_a_watcher_awaits_every_reply() {
 #[test]
 fn replay_returns_the_changes_of_an_entry_only_if_it_is_watched() {
     let mut replay = Replay::<Tape>::new(None, None).unwrap();
-    let change = Journaled::Command(Context::at(1, 0), "a".into(), "1".into());
+    let change = Journaled::Command(Context { term: 1, ..Context::at(1, 0) }, "a".into(), "1".into());
     assert_eq!(replay.apply_entry(&entry(1, 1, b"a"), true), Ok(vec![change]));
     assert_eq!(replay.apply_entry(&entry(1, 2, b"b"), false), Ok(vec![]));
 }

@@ -94,6 +94,6 @@ fn key_outlives_a_restart_of_all_nodes() {
 
 #[test]
 fn release_that_adds_the_hook_needs_a_level_for_it() {
-    finds(careless::scenario().upgrading_from(plain::scenario()), "upgrade", "");
+    finds(careless::scenario().upgrading_from(plain::scenario()), "upgrade", "a level above 0");
     passes(careful::scenario().upgrading_from(plain::scenario()));
 }

@@ -29,7 +29,6 @@ struct Totals {
     repeated_replies: usize,
     /// The renewals that found the lease although the one before was longer ago than its time.
     survived_outages: usize,
-    lost_to_stuck_disks: usize,
 }
 
 fn bytes_of(value: &(impl serde::Serialize + serde::de::DeserializeOwned)) -> Bytes {
@@ -102,8 +101,6 @@ struct Holder {
     open: Vec<(usize, Micros)>,
     /// The beginning of the latest renewal that has succeeded.
     renewed_at: Option<Micros>,
-    /// The last time at which a disk hung or was full. A leader may stay in office then, so that is no outage.
-    stuck_at: Option<Micros>,
 }
 
 impl Holder {
@@ -114,12 +111,7 @@ impl Holder {
             match self.renewed_at {
                 // Renewals may overtake each other, so the first grant can be answered late.
                 Some(last) if !has_existed && began > last => {
-                    assert!(
-                        self.stuck_at >= Some(last),
-                        "lease: it is lost, although it was renewed at {} ms",
-                        last / MS
-                    );
-                    totals.lost_to_stuck_disks += 1;
+                    panic!("lease: it is lost, although it was renewed at {} ms", last / MS)
                 }
                 Some(last) if world.now > last + 2 * LEASE * MS => totals.survived_outages += 1,
                 Some(_) | None => {}
@@ -188,9 +180,9 @@ fn run(seed: u64, totals: &mut Totals) {
     world.form();
     let mut clients = (build == Build::Coordinator).then(|| {
         let client = world.add_client("bob", 2, 10 * SECOND);
-        (Holder { client, open: Vec::new(), renewed_at: None, stuck_at: None }, Follower::new(&mut world))
+        (Holder { client, open: Vec::new(), renewed_at: None }, Follower::new(&mut world))
     });
-    let (mut payments, mut has_full_disks) = (Payments::default(), false);
+    let mut payments = Payments::default();
     for round in 0..150 {
         let first = world.any_host();
         let payer = world.add_client("ann", first, 10 * SECOND);
@@ -200,26 +192,16 @@ fn run(seed: u64, totals: &mut Totals) {
         let moment = world.rng.below(12 * world.network.delay + 5 * MS);
         world.run_for(moment);
         match world.rng.below(60) {
-            0..8 => {
-                let fault = Fault::ALL[world.rng.below(Fault::ALL.len() as u64) as usize];
-                has_full_disks |= fault == Fault::FullDisk;
-                world.strike_one(&[fault]);
-            }
+            0..8 => world.strike_one(&Fault::ALL),
             8..10 => world.remote.break_soon(&mut world.rng),
             10..13 => {
                 world.hosts.iter_mut().for_each(|host| host.drive.disk.set_capacity(None));
-                has_full_disks = false;
                 world.start_all();
             }
             _ => {}
         }
         world.kill_last_client();
         if let Some((holder, follower)) = &mut clients {
-            let is_stuck =
-                world.hosts.iter().any(|it| it.drive.hangs_until.max(it.drive.log_is_full_until) > world.now);
-            if is_stuck || has_full_disks {
-                holder.stuck_at = Some(world.now);
-            }
             holder.advance(&mut world, totals);
             follower.advance(&mut world, totals);
             if round % 8 == 0 {
@@ -261,6 +243,7 @@ fn random_runs_find_a_gap_a_second_run_and_a_lost_lease() {
         ("feed-skips-what-it-has-dropped", "feed"),
         ("snapshot-without-keys", "exactly once"),
         ("new-leader-reports-no-outage", "lease"),
+        ("leader-hides-its-outage", "lease"),
         ("jump-of-the-clocks-is-no-outage", "lease"),
     ];
     for (name, finding) in bugs {

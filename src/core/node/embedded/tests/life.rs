@@ -106,6 +106,16 @@ fn calls_in_progress_delay_a_stop_by_at_most_two_election_timeouts() {
 }
 
 #[test]
+fn watch_delays_no_stop() {
+    let mut hosts = Hosts::of(1);
+    hosts[1].read_for_watch(1, "all".into(), 99);
+    hosts[1].stop();
+    hosts.step(1);
+    hosts.run_for(10_000);
+    assert_eq!((hosts.at_once(1), &hosts.ended[&1]), (Some(refused(Refused::Stopping)), &Ok(())));
+}
+
+#[test]
 fn idle_node_stops_at_once_and_stays_ended() {
     let mut hosts = Hosts::of(1);
     hosts[1].stop();

@@ -280,6 +280,14 @@ impl Run {
 
     fn upgrade(&mut self, node: NodeId) {
         if !self.is_upgraded && self.referee.build_of(node) == 0 {
+            let builds = &self.referee.builds;
+            let [old, new] = [0, 1].map(|at| builds[at].outage_level.is_some_and(|it| it <= builds[0].level));
+            assert!(
+                old == new,
+                "upgrade: only one of the builds calls after_outage before the upgrade, so their states would differ. Give \
+                 a new after_outage a level above {}, and never remove an old one.",
+                builds[0].level
+            );
             self.referee.installed.borrow_mut().insert(node, 1);
             self.restart(node);
         }
