@@ -54,8 +54,8 @@ impl Formation {
         steps.push(DiskOp::SyncDirectory);
         // Until formation, the identity file is written exactly once per boot, so its generation (its write
         // counter) equals the boot count.
-        let mut stored =
-            Stored { identity, generation: identity.boots, version: VERSION, sound: CopyOf::First };
+        let version = if super::has_skipped(recovered.commit) { super::identity::SKIPPED } else { VERSION };
+        let mut stored = Stored { identity, generation: identity.boots, version, sound: CopyOf::First };
         stored.replace(formed).into_iter().for_each(|op| steps.push(op));
         Self { steps, finished: false, identity: formed, log }
     }

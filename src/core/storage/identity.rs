@@ -93,6 +93,8 @@ const MAGIC: [u8; 4] = *b"QIDN";
 /// The format version of the identity file after the cluster version has been upgraded. See
 /// [`raise`](super::raise).
 pub(super) const RAISED: u16 = 2;
+/// The format version for the founder of a log that [has skipped ahead](super::has_skipped). Release 0.1.9 refuses it.
+pub(super) const SKIPPED: u16 = 3;
 /// The distance between the two copies in bytes, chosen so that they never share a sector or a page.
 const STRIDE: u64 = 4096;
 /// The length of the identity file, in bytes.
@@ -203,7 +205,7 @@ impl Stored {
             let offset = sound.offset();
             let copy = usize::try_from(offset).ok().and_then(|at| file.get(at..)).unwrap_or(&[]);
             match block::open_any(copy, MAGIC, 0) {
-                Ok((found, _)) if found > RAISED => version = Some(found),
+                Ok((found, _)) if found > SKIPPED => version = Some(found),
                 Ok((version, mut fields)) => {
                     let node = NodeId(fields.u64());
                     let disk = DiskId(fields.u128());

@@ -239,7 +239,7 @@ pub(crate) use raise::RaiseIdentity;
 pub(crate) use reapply::{Reapply, ReapplyError};
 pub(crate) use rebuild::{Rebuild, RebuildError};
 pub(crate) use recovery::{Opened, Recovery, RepairLog};
-pub(crate) use refounding::is_successor;
+pub(crate) use refounding::{has_skipped, is_successor};
 pub(crate) use results::{ReadResults, WriteResults};
 pub(crate) use scrub::{Damage, RewriteIdentity, Scrub};
 pub(crate) use set_aside::{SetAside, home_of, is_of_cluster};

@@ -9,9 +9,10 @@ use super::{
     Settings,
 };
 use crate::raft::{
-    Configuration, Entries, HardState, LogId, Member, Recovered, SnapshotMeta, SnapshotPoint, Stamp, Term,
+    Configuration, Entries, HardState, LogId, LogIndex, Member, Recovered, SnapshotMeta, SnapshotPoint,
+    Stamp, Term,
 };
-use crate::replica::{Relabelled, View};
+use crate::replica::{Relabelled, SESSION_ID_BITS, View};
 use crate::time::Millis;
 
 /// The lowest 32 bits of the id of a cluster that goes on from another cluster's state. Every later member knows the id,
@@ -27,6 +28,12 @@ pub const fn successor_id(random: u128) -> ClusterId {
 /// Returns whether `cluster` goes on from another cluster's state.
 pub(crate) const fn is_successor(cluster: ClusterId) -> bool {
     cluster as u32 == SUCCESSOR
+}
+
+/// Returns whether a log with this `index` has [skipped ahead](Remains::skip_ahead). Release 0.1.9 must never run such a log,
+/// because it would give other ids to its sessions.
+pub(crate) const fn has_skipped(index: LogIndex) -> bool {
+    index >> (SESSION_ID_BITS - 1) > 0
 }
 
 /// The state that was salvaged from the old cluster, and the addresses of the node that starts the new cluster.
@@ -188,7 +195,7 @@ mod tests {
     use super::super::tests::{pack, perform, recover, reopen, settings};
     use super::super::*;
     use super::*;
-    use crate::raft::{DiskId, Entry, EntryKind, LogIndex, NodeId, Persist, SnapshotSwitch, Status};
+    use crate::raft::{DiskId, Entry, EntryKind, NodeId, Persist, SnapshotSwitch, Status};
     use crate::replica::testing::Tape;
     use crate::replica::{Replay, ReplicaRestorer, ReplicaView, Restored};
     use crate::rng::Rng;
@@ -285,6 +292,18 @@ mod tests {
             client_address: "new:2".into(),
         };
         Refounding::new(new_settings(), NEW, remains)
+    }
+
+    #[test]
+    fn identity_of_a_log_that_has_skipped_ahead_has_a_version_that_release_0_1_9_refuses() {
+        let replay = everything(&mut old());
+        let Refounding { phase: Phase::Identity(_, remains), .. } = job(&replay) else { unreachable!() };
+        let mut disk = MemoryDisk::default();
+        disk.finish(Refounding::new(new_settings(), NEW, remains.skip_ahead(1_800_000_000_000)))
+            .take()
+            .unwrap();
+        let stored = identity::Stored::read(&disk.bytes(FileName::Identity).into(), &mut Vec::new()).unwrap();
+        assert_eq!((stored.version, look(&mut disk).unwrap().0.cluster), (3, Some(NEW)));
     }
 
     #[test]

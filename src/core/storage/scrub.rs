@@ -377,7 +377,7 @@ impl DiskJob for RewriteIdentity {
             Some(Ok(DiskReply::Bytes(bytes))) => Stored::read(&bytes, &mut Vec::new()).ok(),
             Some(_) => None,
         };
-        let version = if self.is_raised { RAISED } else { old.map_or(VERSION, |it| it.version) };
+        let version = old.map_or(VERSION, |it| it.version).max(if self.is_raised { RAISED } else { VERSION });
         let generation = old.map_or(0, |it| it.generation).max(self.identity.boots).saturating_add(1);
         let stored = Stored { identity: self.identity, generation, version, sound: CopyOf::First };
         self.steps.insert(stored.create().into_iter().collect()).next(None)

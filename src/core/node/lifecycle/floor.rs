@@ -7,6 +7,7 @@
 //!   handshake supports the floor, so this upgrade needs only a majority. It keeps the feature level of a user's state.
 //! * **A new cluster** has no older build to return to. Its leader therefore goes straight to the newest version and
 //!   feature level that the founders support, as far as it has met them.
+//! * **A restored cluster** has a log that release 0.1.9 cannot run, so its floor is cluster version 11.
 //! * **A follower** waits for that entry. A leader of the previous release appends none by itself. So if the follower has
 //!   caught up and the entry is *overdue*, it asks its operator for the upgrade, and refers its clients to the leader.
 
@@ -18,6 +19,7 @@ use crate::node::network::links::Links;
 use crate::node::outbox::Outbox;
 use crate::raft::{EntryKind, LogIndex, OLDEST_SERVED, Recovered, Version};
 use crate::replica::{Exported, Replica, Request, StateMachine, Tag};
+use crate::storage::has_skipped;
 use crate::time::Micros;
 
 /// The rounds of housekeeping after which a follower that has caught up no longer expects the upgrade.
@@ -112,6 +114,9 @@ impl Floor {
     /// Takes note of whether the `recovered` log, which ends at `last`, is that of a cluster without any command. A cluster
     /// that was founded from an export is new too.
     pub(in crate::node) fn note_start(&mut self, recovered: &Recovered, last: LogIndex, has_database: bool) {
+        if has_skipped(last) {
+            self.version = self.version.at_least(Version::new(11, 0));
+        }
         let kinds = recovered.entries.iter().map(|it| it.kind);
         let of_raft = kinds.filter(|it| !matches!(it, EntryKind::Command | EntryKind::Configuration));
         self.is_new = match &recovered.snapshot {
@@ -153,7 +158,7 @@ impl Floor {
         let met = replica.raft().configuration().members.keys().filter_map(|id| links.incarnation(*id));
         let common = met.fold(node.can_do(), |common, it| common.common(it.announcement.can_do));
         let target = self.target(applied, common);
-        if !self.is_new && proposes_at == 0 {
+        if !self.is_new && !has_skipped(replica.applied().index) && proposes_at == 0 {
             out.warn(format!(
                 "this leader upgrades the cluster from version {applied} to {target}, because its build serves no \
                  earlier version; releases before 0.1.9 then refuse the directories"
