@@ -96,6 +96,8 @@ pub(crate) fn cluster(flag: &str, text: &str) -> Result<BTreeMap<NodeId, Address
 
 #[cfg(test)]
 mod tests {
+    use quorate::raft::MAX_ADDRESS;
+
     use super::*;
 
     #[test]

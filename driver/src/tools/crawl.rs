@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use super::blocking_client::{BlockingConnection, Connector};
-use super::node_info::{NodeInfo, text};
+use super::node_info::NodeInfo;
 
 /// The maximum number of addresses that one crawl connects to.
 const MAX_NODES: usize = 64;
@@ -187,29 +187,12 @@ fn visit(connector: &Connector, address: String, until: Instant) -> (Visit, Memb
     let answer = BlockingConnection::connect_with(connector, &address, until).and_then(|mut connection| {
         let info = NodeInfo::ask(&mut connection, until)?;
         id = info.number("node_id");
-        members = match info.text("member_addresses") {
-            Some(all) => all
-                .split(',')
-                .filter_map(|it| it.split_once('='))
-                .map(|(id, at)| (at.into(), id.parse().ok()))
-                .collect(),
-            // Older builds have no `member_addresses`, so use `CLUSTER NODES`. If that command returns an error
-            // reply, the node's `INFO` is still used, without a member list.
-            None => members_in(&text(&connection.ask(&["CLUSTER", "NODES"], until)?).unwrap_or_default()),
-        };
+        let all =
+            info.text("member_addresses").unwrap_or_default().split(',').filter_map(|it| it.split_once('='));
+        members = all.map(|(id, at)| (at.into(), id.parse().ok())).collect();
         Ok((info, connection))
     });
     (Visit { address, id, answer }, members)
-}
-
-fn members_in(lines: &str) -> Members {
-    // Each line of `CLUSTER NODES` has the form `<id in hexadecimal> <ip>:<port>@<bus port>[,<host>] <flags>
-    // …`.
-    let member = |line: &str| {
-        let (name, address) = line.split_once('@')?.0.split_once(' ')?;
-        (!address.starts_with(':')).then(|| (address.into(), u64::from_str_radix(name, 16).ok()))
-    };
-    lines.lines().filter_map(member).collect()
 }
 
 #[cfg(test)]

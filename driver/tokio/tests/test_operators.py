@@ -1,6 +1,7 @@
-"""Operates clusters only through the mounted command line: test_operators.py OLD_PROGRAM NEW_PROGRAM COORDINATOR
+"""Operates clusters only through the mounted command line: test_operators.py OLD NEW COORDINATOR SERVER
 
-The first two are the program `operated` on mio, at two feature levels. The third is the example on tokio.
+The first two are the program `operated` on mio, at two feature levels. The third is the example on tokio, and
+the last is the command `quorate`.
 """
 
 import json
@@ -200,11 +201,14 @@ def coordinate(cluster, foreign_backup):
 
 
 def main():
-    old_program, new_program, example = (Path(it).resolve() for it in sys.argv[1:])
+    old_program, new_program, example, server = (Path(it).resolve() for it in sys.argv[1:])
     with tempfile.TemporaryDirectory() as directory:
         counter, coordinator = Cluster(old_program, Path(directory, "a")), Cluster(example, Path(directory, "b"))
         try:
             found(counter)
+            status = [server, "status", "--connect", counter.doors[1]]
+            said = subprocess.run(status, capture_output=True, text=True, check=False, timeout=PATIENCE)
+            assert "the door of a program" in said.stdout + said.stderr, said
             replace(counter)
             upgrade(counter, new_program)
             found_again(counter, look_back(counter))

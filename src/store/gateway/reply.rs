@@ -281,7 +281,7 @@ fn session_error(error: SessionError) -> &'static str {
         SessionError::ReplyDropped => {
             "STALESEQ the command has run, and its reply was dropped because sessions keep too much; it did not run again"
         }
-        _ => "ERR the session does not admit the command",
+        SessionError::KeyReused | SessionError::KeysFull | _ => "ERR the session does not admit the command",
     }
 }
 

@@ -44,7 +44,7 @@ async fn three_nodes() -> [Node<Numbers>; 3] {
     let network = memory::Network::default();
     let nodes = [1_u64, 2, 3].map(|id| {
         let config = Config::cluster("numbers", id, [(1, "1"), (2, "2"), (3, "3")]);
-        spawn(config, memory::Disk::default(), network.bind(&id.to_string())).unwrap()
+        spawn(config, memory::Disk::default(), network.bind(id.to_string())).unwrap()
     });
     lead(&nodes, 1).await;
     nodes

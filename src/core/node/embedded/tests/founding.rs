@@ -179,7 +179,7 @@ fn restored_node_waits_until_the_old_nodes_have_stopped() {
 #[test]
 fn restored_cluster_is_closed_to_release_0_1_9_before_it_serves() {
     let mut hosts = Hosts::of(3);
-    (1..=3).for_each(|id| hosts.crash(id));
+    (1..=3).for_each(|id| _ = hosts.crash(id));
     restore(&mut hosts, 1);
     hosts.run_until(|hosts| hosts[1].health().is_ready());
     assert_eq!(hosts[1].node.version(), Version::new(11, 0));
