@@ -25,7 +25,7 @@ use quorate::replica::{ReplicaRestorer, Restorer, View};
 use quorate::storage::{DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 
 /// The releases, each with the cluster version that it introduced.
-const RELEASES: [(&str, u16); 10] = [
+const RELEASES: [(&str, u16); 11] = [
     ("0.1.0", 1),
     ("0.1.1", 2),
     ("0.1.2", 3),
@@ -36,6 +36,7 @@ const RELEASES: [(&str, u16); 10] = [
     ("0.1.7", 8),
     ("0.1.8", 9),
     ("0.1.9", 10),
+    ("0.2.0", 11),
 ];
 
 /// The directories of a release, each with the id of its node and the first cluster version that has it.

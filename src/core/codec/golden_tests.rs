@@ -1,4 +1,4 @@
-//! Holds letters and handshakes to the bytes of release 0.1.9. They carry the names of their fields and variants, so a
+//! Holds letters and handshakes to the bytes of the releases. They carry the names of their fields and variants, so a
 //! renaming would break a cluster with two builds.
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use super::vitals::Vitals;
 use crate::raft::{
     Change, ChangeRefused, DiskId, LogId, Member, MemberChange, Message, NodeId, TransferFailed, Version,
 };
-use crate::replica::{Fingerprint, Outcome, Outline, RaiseRefused, Refused};
+use crate::replica::{Fingerprint, Outcome, Outline, RaiseRefused, Refused, SessionError};
 
 /// Returns the line for `frame`, after it has checked that the frame decodes to `message`.
 fn line(frame: &Frame, message: &PeerMessage) -> String {
@@ -27,7 +27,7 @@ fn lines(letters: impl Iterator<Item = Content>, others: impl IntoIterator<Item 
     messages.map(|it| line(&it.seal(|_| Bytes::new()), &it)).collect()
 }
 
-/// Returns the frames that release 0.1.9 sends. It has kept those that release 0.1.8 has added.
+/// Returns the frames that the last release sends. The file of each release has those that it has added.
 fn released() -> String {
     let read = |release| {
         std::fs::read_to_string(format!(
@@ -35,15 +35,14 @@ fn released() -> String {
             env!("CARGO_MANIFEST_DIR")
         ))
     };
-    ["0.1.8", "0.1.9"].map(|it| read(it).unwrap()).concat()
+    ["0.1.8", "0.1.9", "0.2.0"].map(|it| read(it).unwrap()).concat()
 }
 
 #[track_caller]
 fn assert_released(found: &str) {
     let released = released();
-    for line in found.lines() {
-        assert!(released.lines().any(|it| it == line), "{line}");
-    }
+    let new = Vec::from_iter(found.lines().filter(|line| released.lines().all(|it| it != *line)));
+    assert!(new.is_empty(), "no release has sent these frames:\n{}\n", new.join("\n"));
 }
 
 fn letters() -> impl Iterator<Item = Content> {
@@ -228,4 +227,33 @@ fn applications_handshakes_and_comparisons_keep_their_bytes() {
         PeerMessage::Vitals(Box::new(vitals)),
     ];
     assert_released(&(lines(letters_of_members(), others) + &handshakes()));
+}
+
+#[test]
+fn messages_of_cluster_version_11_keep_their_bytes() {
+    let fingerprint = Fingerprint { content: 1, order: 2, lists: 3, work: 4 };
+    let letters = [
+        Content::Amended(LogId::new(2, 9)),
+        Content::Fingerprint {
+            index: 7,
+            fingerprint,
+            has_changed: false,
+            is_doubted: true,
+            was_repaired: true,
+        },
+    ];
+    let outcomes = [
+        Outcome::Session(SessionError::KeyReused),
+        Outcome::Session(SessionError::KeysFull),
+        Outcome::Refused(Refused::Split),
+    ];
+    let others = [
+        PeerMessage::ForwardReply(outcomes.map(|outcome| Answered { id: 1, outcome }).into()),
+        PeerMessage::Vitals(Box::new(Vitals {
+            build: "0.2.0".into(),
+            lacks_space: true,
+            ..Vitals::default()
+        })),
+    ];
+    assert_released(&lines(letters.into_iter(), others));
 }

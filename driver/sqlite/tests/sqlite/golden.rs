@@ -1,4 +1,4 @@
-//! Holds the crate to the databases and to the commands of releases 0.1.8 and 0.1.9. `QUORATE_UPDATE=RELEASE` has written
+//! Holds the crate to the databases and to the commands of each release. `QUORATE_UPDATE=RELEASE` has written
 //! the files of each.
 
 use std::fs;
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::typed::{decode, encode};
 
+use super::nodes::Site;
 use super::*;
 
 const SCHEMA: &str = "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, at DEFAULT CURRENT_TIMESTAMP);
@@ -167,4 +168,72 @@ fn database_of_release_0_1_9_keeps_its_checksums_its_replies_and_its_fingerprint
     assert!(is_damaged(&Sqlite::open(directory.path()).unwrap()));
 
     assert_eq!(node.fingerprint(), Fingerprint::of_content(18_304_758_433_999_122_589, 17_142));
+}
+
+/// What the rules of cluster version 11 have changed.
+fn commands_of_version_11() -> impl Iterator<Item = Command> {
+    let migrations = [
+        Migration::new(1, 0, SCHEMA),
+        Migration::new(1, 0, format!("-- again\n{SCHEMA};").leak()),
+        Migration::new(1, 0, REBUILD),
+    ];
+    let statements = [
+        "SELECT * FROM quorate_migrations",
+        "SELECT\u{feff} 1",
+        "INSERT INTO a DEFAULT VALUES | SELECT changes()",
+    ];
+    let statements = statements.into_iter().chain(STATEMENTS_OF_VERSION_10).map(|it| Command::Sql(it.into()));
+    migrations.map(Command::Migrate).into_iter().chain(statements)
+}
+
+#[test]
+fn rules_of_release_0_2_0_keep_their_replies() {
+    let (path, mut node) = (golden("0.2.0").join("commands.cbor"), Node::of_0_1_8("SELECT 1"));
+    node.db.cluster_raised(11, 7).unwrap();
+    node.between_batches(|_| ());
+    let found = results(&mut node, commands_of_version_11());
+    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == "0.2.0") {
+        fs::write(&path, &found).unwrap();
+    }
+    let released = fs::read(path).unwrap();
+    let [log, released_log] =
+        [&found, &released].map(|it| decode::<Vec<(Command, Result<String, Error>)>>(it).unwrap());
+    for ((command, reply), (_, released)) in log.iter().zip(&released_log) {
+        assert_eq!(reply, released, "{command:?}");
+    }
+    assert_eq!(found, released);
+}
+
+/// Copies the log and the database of a stopped node, without the files that a start creates again.
+fn copy_node(from: &Path, to: &Path) {
+    for folder in ["log", "database"] {
+        fs::create_dir_all(to.join(folder)).unwrap();
+        for file in fs::read_dir(from.join(folder)).unwrap().map(Result::unwrap) {
+            let name = file.file_name().into_string().unwrap();
+            if file.path().is_file() && name != "lock" && !name.starts_with("spare-") {
+                fs::copy(file.path(), to.join(folder).join(name)).unwrap();
+            }
+        }
+    }
+}
+
+#[test]
+fn stopped_cluster_of_release_0_2_0_starts_with_its_rows_and_its_migrations() {
+    let (stored, first) =
+        (golden("0.2.0").join("stopped"), || Command::Migrate(Migration::new(1, 0, SCHEMA)));
+    if std::env::var("QUORATE_UPDATE").is_ok_and(|it| it == "0.2.0") {
+        let site = Site::of(1);
+        let node = site.start::<Plain>(0);
+        assert_eq!(node.write(first()), Ok(Ok("true".into())));
+        node.write(Command::Sql("INSERT INTO b VALUES (1, 'kept')".into())).unwrap().unwrap();
+        node.write(Command::Sql("INSERT INTO b VALUES (1, 'panicked') | !".into())).unwrap().unwrap_err();
+        node.shutdown().unwrap();
+        copy_node(&site.path(0, ""), &stored);
+    }
+    let site = Site::of(1);
+    copy_node(&stored, &site.path(0, ""));
+    let node = site.start::<Plain>(0);
+    assert_eq!(node.read("SELECT name FROM b ORDER BY name".into()), Ok(Ok("kept x".into())));
+    assert_eq!(node.write(first()), Ok(Ok("false".into())));
+    node.shutdown().unwrap();
 }

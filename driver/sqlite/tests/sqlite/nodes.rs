@@ -34,7 +34,7 @@ impl Site {
         }
     }
 
-    fn path(&self, at: usize, name: &str) -> PathBuf {
+    pub fn path(&self, at: usize, name: &str) -> PathBuf {
         self.root.path().join(at.to_string()).join(name)
     }
 

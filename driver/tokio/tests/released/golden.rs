@@ -17,7 +17,7 @@ use crate::file_database::FileDatabase;
 use crate::ledger::{Command, Ledger, Reply};
 
 /// The releases whose folder in `tests/golden` has the files of this module.
-const RELEASES: [&str; 3] = ["0.1.7", "0.1.8", "0.1.9"];
+const RELEASES: [&str; 4] = ["0.1.7", "0.1.8", "0.1.9", "0.2.0"];
 
 /// One of the two ways to replicate a `Ledger`.
 pub trait Machine: TypedMachine<Command = Command, Query = (), Reply = Reply> {
@@ -94,9 +94,12 @@ pub async fn state<S: Machine>(node: &Handle<S>) -> String {
     }
 }
 
+pub fn folder_of(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(release).join("tokio")
+}
+
 fn golden<S: Machine>(release: &str) -> PathBuf {
-    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    releases.join(release).join("tokio").join(S::FOLDER)
+    folder_of(release).join(S::FOLDER)
 }
 
 /// Retries the last write of each session in `replies.txt`, which must get its recorded reply. Returns the open
@@ -123,7 +126,7 @@ async fn retry_writes<S: Machine>(node: &Handle<S>, golden: &Path) -> Vec<(Sessi
 }
 
 /// Returns whether the node warns that its replay has differed from its file `results`.
-async fn has_changed_replay<S: TypedMachine>(node: &Handle<S>) -> bool {
+pub async fn has_changed_replay<S: TypedMachine>(node: &Handle<S>) -> bool {
     node.warnings().await.unwrap().iter().any(|it| it.contains("has got other results"))
 }
 

@@ -111,4 +111,5 @@ async fn record_golden_files() {
     };
     record::<Typed<Ledger>>(target.as_ref()).await;
     record::<OnDisk<FileDatabase>>(target.as_ref()).await;
+    crate::coordination::record(target.as_ref()).await;
 }
