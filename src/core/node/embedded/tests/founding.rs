@@ -142,7 +142,7 @@ fn restore(hosts: &mut Hosts, id: u64) {
     let job = Refounding::new(
         config.node.storage(),
         successor_id(random()),
-        remains.skip_ahead(hosts.clock().wall),
+        remains.skip_ahead(1_800_000_000_000 + hosts.clock().wall),
     );
     let mut disk = MemoryDisk::default();
     disk.finish(job).take().unwrap();
