@@ -102,7 +102,8 @@ fn found(files: &Files, id: NodeId, remains: Remains<impl View>) -> io::Result<(
         Refounding::new(Settings { name: None, ..config.storage() }, successor_id(random()?), remains);
     files.run(&mut job);
     job.take().map(drop).map_err(|error| {
-        // A node would take the remains for an empty directory, and the next attempt for a used one.
+        // `check_target` has found the locked directory empty, so all its files are from this attempt. They would make the
+        // next attempt fail.
         let is_cleared = matches!(files.perform(&DiskOp::List), Ok(DiskReply::Files(names))
             if names.iter().all(|it| files.perform(&DiskOp::Remove { file: it.0 }).is_ok()));
         let advice = if is_cleared { "you can repeat this" } else { "empty the directory, and repeat this" };
@@ -155,4 +156,18 @@ impl<R: Read + Send + 'static> View for State<R> {
     fn take_error(&mut self) -> Option<StateError> {
         self.error.take().map(Into::into)
     }
+}
+
+#[test]
+fn failed_founding_leaves_an_empty_directory_and_can_be_repeated() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = Files::open(directory.path()).unwrap();
+    let failing = [Ok(vec![1]), Err(io::Error::other("the export fails").into())];
+    let error = found_from(Box::new(failing.into_iter()), &files, 1, "a:1").unwrap_err();
+    assert!(error.to_string().ends_with("you can repeat this"), "{error}");
+    found_from(Box::new([Ok(vec![1])].into_iter()), &files, 1, "a:1").unwrap();
+
+    let error = found_from(Box::new([Ok(vec![2])].into_iter()), &files, 1, "a:1").unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
+    assert!(directory.path().join("identity").exists(), "a refusal removes nothing");
 }

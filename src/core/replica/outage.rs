@@ -5,8 +5,8 @@
 //! entry before, and can add that to its deadlines. The same goes for wall clocks that were set forward, and for a
 //! leader that could not serve for a while (`raft/outage.rs`).
 //!
-//! That *gap* also has the time for which the cluster was idle before its outage, because the log does not tell the two apart.
-//! A lease may therefore last longer than it should, but never less long.
+//! The reported time, or *gap*, includes any idle time before the outage, because the log does not record when an outage began.
+//! A lease may therefore last longer than it should. A stall of less than a second under one leader is not reported.
 
 use super::apply::Machine;
 use super::{Journaled, StateMachine};

@@ -175,7 +175,7 @@ fn restored_node_waits_until_the_old_nodes_have_stopped() {
     hosts.run_until(|hosts| !hosts[1].health().to_string().contains("another cluster"));
 }
 
-/// That release would lose writes in a log that has skipped ahead.
+/// A restore raises the log index beyond what release 0.1.9 can use in session ids, so a node of 0.1.9 would lose writes.
 #[test]
 fn restored_cluster_is_closed_to_release_0_1_9_before_it_serves() {
     let mut hosts = Hosts::of(3);
