@@ -117,6 +117,9 @@ impl App {
                 name,
                 "a node's handle has its own method of this name, which Rust would call instead; choose another",
             )
+        } else if name == "after_outage" {
+            // As a plain call it would compile, never run after an outage, and be open to every client.
+            refuse(name, "only a state in memory has `after_outage`; a call needs another name")
         } else if matches!(signature.output, ReturnType::Default) {
             refuse(name, "a call returns a `Result`, whose error can be made from the crate's `Error`")
         } else {

@@ -9,8 +9,12 @@ use quote::quote;
 use crate::parse::{self, TAKEN};
 
 fn errors(block: TokenStream) -> Vec<String> {
+    errors_for(crate::Target::Model(quote!(core)), block)
+}
+
+fn errors_for(target: crate::Target, block: TokenStream) -> Vec<String> {
     let mut block = syn::parse2(block).expect("an impl block");
-    let (_, errors) = parse::service(crate::Target::Model(quote!(core)), quote!(), &mut block);
+    let (_, errors) = parse::service(target, quote!(), &mut block);
     errors.iter().map(ToString::to_string).collect()
 }
 
@@ -166,6 +170,23 @@ fn each_mistake_gets_one_error_with_advice() {
         .to_string()
         .contains("on the `impl` block")
     );
+}
+
+#[test]
+fn each_mistake_in_the_calls_of_a_database_gets_one_error_with_advice() {
+    let cases = [
+        ("fn add(&mut self) -> Result<(), Error> {}", "all state is in the database"),
+        ("fn add(tx: &mut Write<'_>) -> Result<(), Error> {}", "first takes `tx: &Write<'_>`"),
+        ("fn add(tx: &Transaction<'_>) -> Result<(), Error> {}", "if this is a helper"),
+        ("fn add(tx: &Write<'_>) {}", "returns a `Result`"),
+        ("fn read_with(tx: &Read<'_>) -> Result<(), Error> {}", "its own method of this name"),
+        ("fn after_outage(tx: &Write<'_>, gap_ms: u64) -> Result<(), Error> {}", "only a state in memory"),
+    ];
+    for (function, advice) in cases {
+        let block = format!("impl Notes {{ {function} }}").parse().expect("tokens");
+        let errors = errors_for(crate::Target::Sqlite(quote!(sqlite)), block);
+        assert!(matches!(&errors[..], [error] if error.contains(advice)), "{function}: {errors:?}");
+    }
 }
 
 /// A new method of a handle would take the calls of the same name away from released programs, so it needs a name that no
