@@ -83,7 +83,7 @@ def test_all_types_arrive_through_the_loss_of_the_leader_of_the_source_and_of_th
         assert source("FUNCTION DELETE gone") == "+OK"
         source("DEL string:small")
         source("CONFIG SET repl-diskless-sync no")
-        with Import(source, nodes, "mover:p%40ss@") as follower:
+        with Import(source, nodes, "mover:p%40ss@", ["--overwrite"]) as follower:
             with writing(source):
                 follower.says("caught up")
                 assert nodes.connect()("FUNCTION LIST LIBRARYNAME gone") == []
@@ -101,6 +101,18 @@ def test_all_types_arrive_through_the_loss_of_the_leader_of_the_source_and_of_th
         with Import(source, nodes) as again:
             again.says("needs an empty cluster")
             assert again.wait(30) == 2
+
+
+def test_a_repeat_of_an_unfinished_import_keeps_what_programs_have_written(tmp_path):
+    with server("redis-server", tmp_path, *AT_ONCE) as source, Nodes(1) as nodes:
+        source("SET balance 1")
+        with Import(source, nodes) as killed:
+            killed.says("caught up")
+        assert nodes.connect()("INCR balance") == 2
+        with Import(source, nodes) as again:
+            assert "the last import did not finish" in again.stdout.readline()
+            assert again.wait(30) == 2
+        assert nodes.connect()("GET balance") == b"2"
 
 
 def test_a_key_that_expires_here_before_its_prolongation_arrives_is_not_lost(tmp_path):

@@ -158,7 +158,7 @@ def test_a_source_hands_over_to_its_real_replica_and_the_import_goes_along(tmp_p
         until(lambda: new("INCR n") == 2)
         until(lambda: nodes.connect()("GET n") == b"2")
         follower.kill()
-        with Import(new, nodes) as again:
+        with Import(new, nodes, flags=["--overwrite"]) as again:
             again.says("caught up")
             again.switch()
 

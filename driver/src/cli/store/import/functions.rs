@@ -4,8 +4,9 @@
 //! accepts only a cluster that is empty or has the mark of an earlier import from the same source. The mark is
 //! a function library, because a key would be visible in the user's data.
 //!
-//! Programs may use the cluster once an import by SCAN has ended, and a second run would undo their writes. So that import
-//! *seals* its mark with digests of the data, and a later run accepts the mark only while one of them holds.
+//! Programs may use the cluster once an import has ended, and a second run would undo their writes. So an import by SCAN
+//! *seals* its mark with digests of the data, and a later run accepts a mark only while one of its seals holds. An import
+//! with `--follow` never seals its mark, because it cannot tell whether the writers have switched over while it ran.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -83,17 +84,17 @@ impl Mark {
     }
 
     /// Describes the cluster's data, such as "7 keys", if it may not come from this source. Returns `None` if
-    /// the cluster is empty or has this source's mark.
+    /// the cluster is empty, or has this source's mark with a seal that holds.
     pub(super) fn foreign_data(&self, cluster: &mut dyn Server) -> Done<Option<String>> {
         let mut libraries = of(cluster)?;
         let found = libraries.get(self.name.as_bytes()).map(|it| String::from_utf8_lossy(it));
         let origin = match found {
             Some(text) if self.has_written(&text) => {
                 let seals = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix(SEAL)));
-                if self.name == UNFINISHED || digests(cluster)?.iter().any(|it| seals.contains(&&**it)) {
+                if digests(cluster)?.iter().any(|it| seals.contains(&&**it)) {
                     return Ok(None);
                 } else if seals.is_empty() {
-                    ", which programs may have written: the last import was killed, or others wrote while it ran"
+                    ", which programs may have written: the last import did not finish, or others wrote while it ran"
                 } else {
                     ", which have changed since the last import: programs have written there, or keys were evicted"
                 }
