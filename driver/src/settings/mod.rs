@@ -261,7 +261,7 @@ impl Chosen {
 
 /// The warning that a node and `quorate status` print if `maxmemory` is not set.
 pub(crate) const NO_MAXMEMORY: &str =
-    "nothing limits the data, so all nodes can run out of memory together: quorate config maxmemory=SIZE";
+    "the data has no limit, so writes get OOM only when memory is nearly full: quorate config maxmemory=SIZE";
 
 /// The column at which the descriptions in `--help` begin. They wrap at `WIDTH`.
 const COLUMN: usize = 28;

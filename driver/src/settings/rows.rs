@@ -62,7 +62,7 @@ pub(crate) const ROWS: &[SettingSpec] = &[
         "NAME",
         |to, flag, value| set(&mut to.settings.cluster_name, flags::text(flag, value).map(Some)),
         |of| Shown::Path(of.cluster_name.as_ref().map(Into::into)),
-        "a name that all nodes of this cluster have, and no other cluster. It is required. The data directory \
+        "a name that all nodes of this cluster have, and no other cluster; it is required. The data directory \
          stores it, and a node with another name does not start there",
     ),
     setting(
@@ -302,7 +302,8 @@ set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
             set(&mut to.settings.memory_limit, bytes.transpose())
         },
         |of| of.memory_limit.map_or(Shown::Text("cgroup"), Shown::Bytes),
-        "memory of the process; budgets follow it, and near it writes wait or get OOM; 0 for no limit",
+        "memory of the process; budgets follow it, and near it writes wait or get OOM; 0 for no limit. If the \
+         cgroup has no limit, the machine's memory counts",
     )
     .by(Changes::Set),
     setting(
