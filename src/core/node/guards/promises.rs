@@ -82,7 +82,8 @@
 //!
 //! **7. A node listens to the record of a peer that it rejects,** if the peer belongs to the same cluster.
 //! The members that it has forgotten are the only *witnesses* of the rollback, and reply to the rejection
-//! with their records. (`node/wiring/handshake.rs`; `refused-witness-is-not-heard`)
+//! with their records. That also holds on a connection that the node has dialled itself: a restored node dials
+//! its listed peers, and may always do so before they dial it. (`node/wiring/handshake.rs`; `refused-witness-is-not-heard`)
 //!
 //! **8. A rejection by such a node halts no peer that it has not met as a member since its start.** A node
 //! normally halts when it learns that it was removed from the cluster. Here the healthy members would halt,

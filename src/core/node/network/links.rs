@@ -256,11 +256,19 @@ impl Links {
         guests < MAX_GUESTS
     }
 
-    /// Keeps an inbound connection open after its handshake was rejected, so that the peer can still reply to
-    /// the rejection. Returns `false`, and changes nothing, if `link` is not an inbound connection in its
-    /// handshake.
-    pub(in crate::node) fn await_witness(&mut self, link: LinkId, facts: &Facts) -> bool {
-        let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
+    /// Keeps a connection open after its handshake was rejected, so that the peer's record of this node's disk
+    /// can still arrive. A caller sends that record in reply to the rejection, and a peer that was dialled has sent it
+    /// after its `Welcome`. Returns `false`, and changes nothing, if `link` is not in its handshake.
+    pub(in crate::node) fn await_witness(&mut self, link: LinkId, facts: &Facts, now: Micros) -> bool {
+        let until = match self.links.get(&link) {
+            Some(&Stage::Incoming { until }) => until,
+            Some(&Stage::Dialled { until, .. }) => {
+                // The dial has ended, so the next one need not wait for this connection.
+                self.closed(link, now);
+                until
+            }
+            Some(Stage::Applicant { .. } | Stage::Rejected { .. } | Stage::Open(_)) | None => return false,
+        };
         self.links.insert(link, Stage::Rejected { peer: facts.node, witness: facts.disk, until });
         true
     }

@@ -175,6 +175,22 @@ fn only_voter_halts_no_stranger_that_it_may_have_forgotten_and_awaits_its_record
     assert_eq!(rig.closed, [empty, formed]);
 }
 
+/// A restored node dials its listed peers. If it always dials before they do, it must learn from their answers.
+#[test]
+fn only_voter_awaits_the_record_of_a_stranger_that_it_has_dialled_itself() {
+    let mut rig = Rig::empty(1, plain);
+    let mut forgotten = rig.member(3);
+    forgotten.facts.last = 0;
+    let (links, contacts) = (&mut rig.node.network.links, [(NodeId(3), "h:3".into())].into());
+    links.set_peers([].into_iter(), &contacts, None, 0);
+    assert_eq!(links.due(0).len(), 1);
+    let link = rig.welcome(&forgotten);
+    assert_says(&rig.refusal(link), "Retry");
+    rig.receive_on(link, &PeerMessage::Promised { disk: disk(1), promise: Promise::of_log(99) });
+    assert_says(&rig.halted, "restored to an earlier state");
+    assert_eq!(rig.closed, [link]);
+}
+
 #[test]
 fn refused_member_returns_its_record_of_the_peer() {
     let mut rig = Rig::leading(plain);

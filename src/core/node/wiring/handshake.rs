@@ -130,8 +130,12 @@ impl<S: StateMachine> Node<S> {
                 self.send_rejection(link, peer, rejection, decision);
                 // We may be the node that is wrong: a rolled-back disk can have forgotten that this peer was added.
                 // Keep the connection open, so that the peer can reply with what our disk once acknowledged.
-                let may_witness = facts.cluster.is_some() && !planted!("refused-witness-is-not-heard");
-                if !(may_witness && self.network.links.await_witness(link, facts)) {
+                // Only a sole voter needs that on its own dials too, because it serves without accepting any peer.
+                let has_dialled = matches!(self.network.links.stage(link), Some(Stage::Dialled { .. }));
+                let may_witness = facts.cluster.is_some()
+                    && (!has_dialled || self.promises.began_alone())
+                    && !planted!("refused-witness-is-not-heard");
+                if !(may_witness && self.network.links.await_witness(link, facts, self.situation.now.mono)) {
                     self.close_link(link);
                 }
             }

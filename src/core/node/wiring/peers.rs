@@ -73,6 +73,8 @@ impl<S: StateMachine> Node<S> {
                 self.promises.check_promise(peer, (witness, link), disk, promise, &mut lend!(self));
                 self.close_link(link);
             }
+            // A peer that this node has dialled may have no record, and send anything before it reads the rejection.
+            (Stage::Rejected { .. }, _) => self.close_link(link),
             // An applicant has accepted this node and may send anything, but it is not a member yet.
             (Stage::Applicant { .. }, _) => {}
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {

@@ -221,14 +221,16 @@ fn contact_is_dialled_without_a_delay_but_is_no_member() {
 }
 
 #[test]
-fn only_an_incoming_link_stays_open_for_the_record_of_a_rejected_peer() {
+fn link_stays_open_for_the_record_of_a_rejected_peer_and_holds_up_no_dial() {
     let mut links = links(2, &[1]);
     dialled(&mut links, 0);
     assert!(links.opened(5, Some(NodeId(1)), 0) && links.opened(6, None, 0));
     let (node, disk) = (NodeId(1), DiskId(1));
     let facts = Facts { node, disk, cluster: Some(7), boots: 1, last: 0, founders: 0, complete: true };
-    assert_eq!([5, 6].map(|link| links.await_witness(link, &facts)), [false, true]);
-    assert_eq!(links.stage(6), Some(Stage::Rejected { peer: node, witness: disk, until: HANDSHAKE_TIMEOUT }));
+    assert_eq!([5, 6, 7].map(|link| links.await_witness(link, &facts, 0)), [true, true, false]);
+    let rejected = Stage::Rejected { peer: node, witness: disk, until: HANDSHAKE_TIMEOUT };
+    assert_eq!([5, 6].map(|link| links.stage(link)), [Some(rejected); 2]);
+    assert_eq!(dialled(&mut links, BACKOFF_MIN), [1]);
 }
 
 #[test]
