@@ -208,7 +208,8 @@ pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags
         ClerkError::TimedOut => Failure::Failed {
             code: NOT_DONE,
             text: format!(
-                "{error} (asked {asked}; is --connect right, and are more than half of the voters up?)"
+                "{error} (asked {asked}; is --connect right, and are more than half of the voters up? \
+                 'quorate health' says why a running node does not serve)"
             ),
         },
         _ => Failure::Failed { code: NOT_DONE, text: error.to_string() },

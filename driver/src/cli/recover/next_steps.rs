@@ -50,10 +50,12 @@ pub(in crate::cli) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old:
         "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {all}"
     );
     for (id, _) in others() {
+        // A node that joins without this flag gets a vote.
+        let learner = if old.is_voter(*id) { "" } else { " --learner yes" };
         let _ = write!(
             text,
             "\nstart node {id} with an empty directory, and with its other flags as before; it joins by itself:\n  \
-             quorate serve --id {id} --data-dir EMPTY --cluster {all}\n"
+             quorate serve --id {id} --data-dir EMPTY --cluster {all}{learner}\n"
         );
     }
     text.truncate(text.trim_end().len());
@@ -86,7 +88,7 @@ mod tests {
             peer_address: format!("h{n}:1"),
             client_address: format!("h{n}:2"),
         };
-        let old = Configuration::of_voters([1, 3].map(|n| (NodeId(n), member(n))).into());
+        let mut old = Configuration::of_voters([1, 3].map(|n| (NodeId(n), member(n))).into());
         let at = Addresses { peer: "p:1".into(), client: "p:2".into() };
         let text = next_steps(NodeId(3), Path::new("/a b"), &at, &old);
         assert_eq!(
@@ -96,6 +98,8 @@ mod tests {
              start node 1 with an empty directory, and with its other flags as before; it joins by itself:\n  \
              quorate serve --id 1 --data-dir EMPTY --cluster 3=p:1/p:2,1=h1:1/h1:2"
         );
+        old.voters.retain(|it| *it == NodeId(3));
+        assert_eq!(next_steps(NodeId(3), Path::new("/a b"), &at, &old), text + " --learner yes");
         assert_eq!(quoted("/data/new-1"), "/data/new-1");
         assert_eq!(quoted("it's"), r"'it'\''s'");
     }

@@ -190,7 +190,7 @@ impl Mirror {
             }
             "swapdb" if !(1..=2).all(|at| number(argv.get(at)).is_some_and(|it| it < DATABASES)) => {
                 return Err(Failure::not_done(
-                    "the source has swapped a database above 15; repeat the import",
+                    "the source has swapped a database above 15; repeat the import with --overwrite",
                 ));
             }
             "flushall" | "swapdb" => self.waiting.push((0, argv)),
