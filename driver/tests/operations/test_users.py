@@ -140,7 +140,8 @@ def test_our_commands_log_in_or_say_why_not(aclfile, tmp_path):
     (tmp_path / "password").write_text("\ufeffSECRET\r\n")
     (tmp_path / "json").write_text(json.dumps({"key": "a", "value": "b" * 99_999}))
     with Nodes(1, f"--aclfile={aclfile}") as nodes:
-        for line in f"put k v,get k,status,health,member list,config,snapshot save -,import {tmp_path}/json".split(","):
+        imports = f"import {tmp_path}/json --existing=keep"
+        for line in f"put k v,get k,status,health,member list,config,snapshot save -,{imports}".split(","):
             assert "NOAUTH" in nodes.run(*line.split(), code=3), line
             assert "WRONGPASS" in nodes.run(*line.split(), "--user=root", code=3, QUORATE_PASSWORD="x"), line
             nodes.run(*line.split(), "--user=root", "--password-file", tmp_path / "password")
