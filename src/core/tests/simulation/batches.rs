@@ -5,7 +5,7 @@ use std::panic::catch_unwind;
 use quorate_core::internal::planted;
 
 use crate::calls::Op;
-use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::cases::{check, is_done, keeps_its_leader, ready, when_thorough};
 use crate::faults::Fault;
 use crate::program::{Bug, Build, IS_FIXED};
 use crate::random::seeds;
@@ -150,16 +150,18 @@ fn batches_keep_the_promises_of_single_calls_under_random_faults() {
 
 #[test]
 fn random_batches_find_a_doubled_member_and_a_repeated_index() {
-    for (name, finding) in
-        [("commands-share-an-index", "share an index"), ("unbatched-write-is-renumbered", "exactly once")]
-    {
-        let bug = planted::find(name).expect("the bug is in the catalogue");
-        let is_found = |seed: &u64| {
-            let result = planted::with(bug, || catch_unwind(|| run(*seed))).0;
-            result.is_err_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(finding)))
-        };
-        println!("{name} is found at seed {}", (0..40).find(is_found).expect("some seed finds the bug"));
-    }
+    when_thorough(|| {
+        for (name, finding) in
+            [("commands-share-an-index", "share an index"), ("unbatched-write-is-renumbered", "exactly once")]
+        {
+            let bug = planted::find(name).expect("the bug is in the catalogue");
+            let is_found = |seed: &u64| {
+                let result = planted::with(bug, || catch_unwind(|| run(*seed))).0;
+                result.is_err_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(finding)))
+            };
+            println!("{name} is found at seed {}", (0..40).find(is_found).expect("some seed finds the bug"));
+        }
+    });
 }
 
 #[test]

@@ -18,6 +18,15 @@ pub fn check(bugs: &[&str], test: fn()) {
     }
 }
 
+/// Runs `search`, which tests the random runs themselves by a planted bug. Only a thorough run takes the time for that.
+pub fn when_thorough(search: impl FnOnce()) {
+    if is_thorough() {
+        search();
+    } else {
+        println!("skipped: only a run with THOROUGH_TESTS=1 searches for planted bugs");
+    }
+}
+
 /// Returns a world whose nodes have opened their sessions, with its leader and its two followers.
 pub fn ready(delay: Micros) -> (World, [usize; 3]) {
     let mut world = World::new(1, |it| it.network.delay = delay);

@@ -10,6 +10,7 @@ use quorate_core::replica::{Outcome, SessionError};
 use quorate_core::time::{Micros, Millis};
 use quorate_core::typed::{Cursor, Page, encode_checked};
 
+use crate::cases::when_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::program::coordinator::{Answer, Event, KEPT, Order, Question};
@@ -239,21 +240,23 @@ fn feeds_keys_and_leases_keep_their_promises_under_random_faults() {
 
 #[test]
 fn random_runs_find_a_gap_a_second_run_and_a_lost_lease() {
-    // Each search begins at the seed that has last found its bug, which keeps this test quick.
-    let bugs = [
-        ("feed-skips-what-it-has-dropped", "feed", 0),
-        ("snapshot-without-keys", "exactly once", 0),
-        ("new-leader-reports-no-outage", "lease", 1),
-        ("leader-hides-its-outage", "lease", 42),
-        ("jump-of-the-clocks-is-no-outage", "lease", 10),
-    ];
-    for (name, finding, first) in bugs {
-        let bug = planted::find(name).expect("the bug is in the catalogue");
-        let is_found = |seed: &u64| {
-            let result = planted::with(bug, || catch_unwind(|| run(*seed, &mut Totals::default()))).0;
-            result.is_err_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(finding)))
-        };
-        let seed = (first..first + 300).find(is_found).expect("some seed finds the bug");
-        println!("{name} is found at seed {seed}");
-    }
+    when_thorough(|| {
+        // Each search begins at the seed that has last found its bug, which keeps this test quick.
+        let bugs = [
+            ("feed-skips-what-it-has-dropped", "feed", 0),
+            ("snapshot-without-keys", "exactly once", 0),
+            ("new-leader-reports-no-outage", "lease", 1),
+            ("leader-hides-its-outage", "lease", 42),
+            ("jump-of-the-clocks-is-no-outage", "lease", 10),
+        ];
+        for (name, finding, first) in bugs {
+            let bug = planted::find(name).expect("the bug is in the catalogue");
+            let is_found = |seed: &u64| {
+                let result = planted::with(bug, || catch_unwind(|| run(*seed, &mut Totals::default()))).0;
+                result.is_err_and(|it| it.downcast_ref::<String>().is_some_and(|it| it.contains(finding)))
+            };
+            let seed = (first..first + 300).find(is_found).expect("some seed finds the bug");
+            println!("{name} is found at seed {seed}");
+        }
+    });
 }

@@ -7,7 +7,8 @@ use std::panic::catch_unwind;
 use quorate_core::internal::planted;
 
 use crate::calls::Op;
-use crate::effort::{is_thorough, seed_count};
+use crate::cases::when_thorough;
+use crate::effort::seed_count;
 use crate::faults::Fault;
 use crate::program::{Build, CLONE_COST};
 use crate::world::{Input, World};
@@ -139,9 +140,6 @@ fn needs(faults: &[Fault], build: Build, bug: &str) {
     // Each bug shows at seed 0 or 6, and the other seeds are for a change of the runs.
     let found = [0, 6].into_iter().chain(7..25).find(fails).expect("some seed finds the bug");
     println!("{fault:?} finds {} at seed {found}", bug.name);
-    if !is_thorough() {
-        return;
-    }
     run(found, build, &few);
     planted::with(bug, || run(found, build, &[Fault::Kill, Fault::Snapshot]));
 
@@ -153,36 +151,36 @@ fn needs(faults: &[Fault], build: Build, bug: &str) {
 
 #[test]
 fn only_a_failed_disk_shows_an_ignored_error() {
-    needs(&[Fault::FailedDisk], Build::Model, "failed-sync-is-ignored");
+    when_thorough(|| needs(&[Fault::FailedDisk], Build::Model, "failed-sync-is-ignored"));
 }
 
 #[test]
 fn only_a_power_cut_shows_a_missing_fsync_of_the_directory() {
-    needs(&[Fault::PowerCut], Build::Model, "directory-is-not-synced");
+    when_thorough(|| needs(&[Fault::PowerCut], Build::Model, "directory-is-not-synced"));
 }
 
 #[test]
 fn only_a_torn_write_shows_an_ignored_checksum() {
     // A write that fails is torn too.
-    needs(&[Fault::PowerCut, Fault::FailedDisk], Build::Model, "torn-record-is-whole");
+    when_thorough(|| needs(&[Fault::PowerCut, Fault::FailedDisk], Build::Model, "torn-record-is-whole"));
 }
 
 #[test]
 fn only_a_power_cut_shows_a_missing_fsync_of_the_database() {
-    needs(&[Fault::PowerCut], Build::Database, "log-is-cut-before-the-state-syncs");
+    when_thorough(|| needs(&[Fault::PowerCut], Build::Database, "log-is-cut-before-the-state-syncs"));
 }
 
 #[test]
 fn only_a_full_disk_shows_a_node_that_overlooks_free_space() {
-    needs(&[Fault::FullDisk], Build::Model, "disk-stays-full");
+    when_thorough(|| needs(&[Fault::FullDisk], Build::Model, "disk-stays-full"));
 }
 
 #[test]
 fn only_a_wrong_clock_shows_a_time_that_runs_backwards() {
-    needs(&[Fault::WrongClock], Build::Model, "time-follows-clocks-backwards");
+    when_thorough(|| needs(&[Fault::WrongClock], Build::Model, "time-follows-clocks-backwards"));
 }
 
 #[test]
 fn only_a_failed_database_shows_a_skipped_command() {
-    needs(&[Fault::FailedDatabase], Build::Database, "failed-command-is-skipped");
+    when_thorough(|| needs(&[Fault::FailedDatabase], Build::Database, "failed-command-is-skipped"));
 }
