@@ -190,7 +190,8 @@ impl Mirror {
             }
             "swapdb" if !(1..=2).all(|at| number(argv.get(at)).is_some_and(|it| it < DATABASES)) => {
                 return Err(Failure::not_done(
-                    "the source has swapped a database above 15; repeat the import with --overwrite",
+                    "the source has swapped a database above 15; the import must begin again, and --dry-run counts \
+                     what a new copy would delete",
                 ));
             }
             "flushall" | "swapdb" => self.waiting.push((0, argv)),
