@@ -89,7 +89,9 @@ fn moved_node_registers_its_new_address_in_a_tls_cluster() {
     nodes.cluster.fleet.relocate(place);
     nodes.cluster.restart(3);
     let cluster = &nodes.cluster;
+    // The leader records the move, and node 3 itself may win the next election.
     cluster.wait_for("the move", || {
-        [1, 2].iter().any(|id| cluster.log(*id).contains("node 3 has moved to")).then_some(())
+        (1..=3).any(|id| cluster.log(id).contains("node 3 has moved to")).then_some(())
     });
+    nodes.office();
 }
