@@ -220,7 +220,8 @@ fn live(seed: u64) {
 
 #[test]
 fn trap_23_and_rows_01_05_09_12_13_16_random_crashes_never_lose_durable_data() {
-    let runs = std::env::var("QUORATE_STORAGE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(300);
+    let usual = if crate::effort::is_thorough() { 300 } else { 60 };
+    let runs = std::env::var("QUORATE_STORAGE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(usual);
     let first = std::env::var("QUORATE_STORAGE_FIRST").ok().and_then(|n| n.parse().ok()).unwrap_or(0);
     for seed in first..first + runs {
         live(seed);

@@ -226,32 +226,3 @@ fn test_cluster_reveals_a_state_that_cannot_be_saved() {
     cluster.write(vec![1]).unwrap();
     cluster.write(vec![]).unwrap();
 }
-
-#[test]
-fn lease_expires_on_all_nodes_without_a_client_command() {
-    #[derive(Default, Clone, Serialize, Deserialize)]
-    struct Lease(Option<Millis>);
-    impl Model for Lease {
-        type Command = Millis;
-        type Query = ();
-        type Reply = bool;
-        fn apply(&mut self, context: Context, length: Millis) -> bool {
-            self.0.replace(context.unix_ms + length).is_some()
-        }
-        fn query(&self, _: Context, (): ()) -> bool {
-            self.0.is_some()
-        }
-        fn next_deadline(&self) -> Option<Millis> {
-            self.0
-        }
-        fn expire(&mut self, _: Context) {
-            self.0 = None;
-        }
-    }
-    let mut cluster = Cluster::<Typed<Lease>>::of(3);
-    cluster.write(1_000).unwrap();
-    cluster.run_for(900_000);
-    assert_eq!(cluster.read(()), Ok(true));
-    cluster.run_for(200_000);
-    assert!(cluster.ids().all(|id| cluster.state(id).0.is_none()));
-}

@@ -5,6 +5,15 @@ pub fn is_thorough() -> bool {
     std::env::var_os("THOROUGH_TESTS").is_some()
 }
 
+/// Runs `test` only in a thorough run. It is for searches for planted bugs, and for cases that cannot be made small.
+pub fn when_thorough(test: impl FnOnce()) {
+    if is_thorough() {
+        test();
+    } else {
+        std::println!("skipped: this test takes seconds, and runs only with THOROUGH_TESTS=1");
+    }
+}
+
 /// Returns the number of seeds of a series. `QUORATE_SEEDS` overrides both numbers.
 pub fn seed_count(quick: u64, thorough: u64) -> u64 {
     match std::env::var("QUORATE_SEEDS") {

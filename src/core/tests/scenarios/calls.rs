@@ -78,7 +78,11 @@ fn each_call_has_its_own_types_and_the_hooks_work() {
     assert_eq!(cluster.via(2.into()).holders(), Ok(vec!["a".into()]));
     assert_eq!(cluster.echo(b"b", "p".as_ref(), 1, true), Ok((b"b".into(), "p".into(), 1, true)));
     assert_eq!(Model::digest(&**cluster.state(cluster.leader().unwrap())), 101);
-    cluster.run_for(3_000_000);
+    cluster.run_for(1_500_000);
+    assert_eq!(cluster.holders(), Ok(vec!["a".into()]));
+    // The lease expires on all nodes, without a command of a client.
+    cluster.run_for(1_000_000);
+    assert!(cluster.ids().all(|id| cluster.state(id).until.is_empty()));
     assert_eq!(cluster.add_stock(-3, ()), Ok(()));
     assert_eq!(cluster.clear(), Ok(Leases { until: BTreeMap::new(), stock: -3 }));
 }

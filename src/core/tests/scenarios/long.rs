@@ -6,7 +6,7 @@ use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
-use crate::effort::{is_thorough, seed_count};
+use crate::effort::{is_thorough, seed_count, when_thorough};
 use crate::{model, panic_of};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -25,10 +25,8 @@ const OLD_AGE: u8 = 3;
 const RANDOM_EVICTION: u8 = 4;
 const UNSAVED_COUNTER: u8 = 5;
 
-/// Returns the number of commands after which the mistake `OLD_AGE` shows.
-fn old_age() -> u64 {
-    if is_thorough() { 4_000 } else { 2_000 }
-}
+/// The number of commands after which the mistake `OLD_AGE` shows.
+const OLD: u64 = 4_000;
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Shop<const MISTAKE: u8> {
@@ -45,7 +43,7 @@ model! { [const MISTAKE: u8] Shop<MISTAKE>, Command => u64,
     fn apply(&mut self, _: Context, command: Command) -> u64 {
         self.age += 1;
         self.since_sweep += 1;
-        assert!(MISTAKE != OLD_AGE || self.age < old_age(), "too old");
+        assert!(MISTAKE != OLD_AGE || self.age < OLD, "too old");
         if MISTAKE == UNSAVED_COUNTER && self.since_sweep == 300 {
             self.age = 0;
         }
@@ -101,7 +99,9 @@ fn counter_of_one_byte_overflows() {
 
 #[test]
 fn mistake_after_thousands_of_commands_is_found() {
-    assert!((old_age()..old_age() + 100).contains(&(moves_to_fail(shop::<OLD_AGE>, 0, "panic") as u64)));
+    when_thorough(|| {
+        assert!((OLD..OLD + 100).contains(&(moves_to_fail(shop::<OLD_AGE>, 0, "panic") as u64)))
+    });
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn eviction_in_the_order_of_a_hash_set_is_found() {
 
 #[test]
 fn unsaved_counter_that_acts_once_is_found_by_the_twin() {
-    assert!((300..320).contains(&moves_to_fail(shop::<UNSAVED_COUNTER>, 0, "determinism")));
+    when_thorough(|| assert!((300..320).contains(&moves_to_fail(shop::<UNSAVED_COUNTER>, 0, "determinism"))));
 }
 
 #[test]

@@ -5,6 +5,7 @@ use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
+use crate::effort::when_thorough;
 use crate::{finds, model, panic_of};
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -34,12 +35,12 @@ fn finds_planted(name: &str) {
 
 #[test]
 fn entry_that_is_applied_while_the_state_is_lent() {
-    finds_planted("entry-overtakes-a-task");
+    when_thorough(|| finds_planted("entry-overtakes-a-task"));
 }
 
 #[test]
 fn snapshot_that_is_taken_while_the_state_is_lent() {
-    finds_planted("snapshot-of-a-lent-state");
+    when_thorough(|| finds_planted("snapshot-of-a-lent-state"));
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::panic::catch_unwind;
 use quorate_core::internal::planted;
 
 use crate::calls::Op;
-use crate::cases::{check, is_done, keeps_its_leader, ready, when_thorough};
+use crate::cases::{check, is_done, keeps_its_leader, ready};
+use crate::effort::when_thorough;
 use crate::faults::Fault;
 use crate::program::{Bug, Build, IS_FIXED};
 use crate::random::seeds;

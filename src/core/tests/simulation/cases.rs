@@ -18,13 +18,9 @@ pub fn check(bugs: &[&str], test: fn()) {
     }
 }
 
-/// Runs `search`, which tests the random runs themselves by a planted bug. Only a thorough run takes the time for that.
-pub fn when_thorough(search: impl FnOnce()) {
-    if is_thorough() {
-        search();
-    } else {
-        println!("skipped: only a run with THOROUGH_TESTS=1 searches for planted bugs");
-    }
+/// Returns the distance between the cases that a series tries: 1 in a thorough run, and `quick` otherwise.
+pub fn stride(quick: usize) -> usize {
+    if is_thorough() { 1 } else { quick }
 }
 
 /// Returns a world whose nodes have opened their sessions, with its leader and its two followers.

@@ -10,7 +10,7 @@ use quorate_core::replica::{Outcome, SessionError};
 use quorate_core::time::{Micros, Millis};
 use quorate_core::typed::{Cursor, Page, encode_checked};
 
-use crate::cases::when_thorough;
+use crate::effort::when_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::program::coordinator::{Answer, Event, KEPT, Order, Question};

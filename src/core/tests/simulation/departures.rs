@@ -8,7 +8,7 @@ use quorate_core::replica::Request;
 use quorate_core::time::Micros;
 
 use crate::calls::Op;
-use crate::cases::{check, is_done};
+use crate::cases::{check, is_done, stride};
 use crate::program::Build;
 use crate::world::{Ask, Input, World};
 use crate::{MS, SECOND};
@@ -86,7 +86,7 @@ fn is_candidate(world: &World, host: usize) -> bool {
 #[test]
 fn successor_may_stop_at_any_moment_of_the_transfer() {
     check(&["retiring-successor-is-awaited", "stop-abandons-a-change-of-leader"], || {
-        for delay in (0..14).map(|it| it * MS / 2) {
+        for delay in (0..14).step_by(stride(5)).map(|it| it * MS / 2) {
             let mut world = cluster();
             world.hosts[0].tell(Input::Stop);
             world.run_for(delay);

@@ -8,6 +8,7 @@ use quorate_core::replica::Request;
 
 use crate::calls::Op;
 use crate::cases::{check, is_done};
+use crate::effort::is_thorough;
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::random::seeds;
@@ -36,7 +37,9 @@ fn neighbours(seed: u64, swaps: bool) {
 #[test]
 fn clusters_stay_apart_when_an_address_changes_hands() {
     // Whether a stranger does harm depends on which nodes lead.
-    check(&["other-cluster-is-welcome"], || (1..=6).for_each(|seed| neighbours(seed, true)));
+    check(&["other-cluster-is-welcome"], || {
+        (1..=if is_thorough() { 6 } else { 1 }).for_each(|seed| neighbours(seed, true))
+    });
     passes_with("other-cluster-is-welcome", || neighbours(1, false));
 }
 

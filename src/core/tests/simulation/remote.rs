@@ -8,7 +8,7 @@ use quorate_core::replica::SessionError;
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, ready};
-use crate::effort::is_thorough;
+use crate::effort::{is_thorough, when_thorough};
 use crate::faults::Fault;
 use crate::program::Build;
 use crate::random::seeds;
@@ -180,7 +180,7 @@ fn run_tools(count: usize, max_sessions: Option<usize>) {
 
 #[test]
 fn tools_that_never_close_their_sessions_lock_nobody_out() {
-    run_tools(2_000, Some(1_400));
+    when_thorough(|| run_tools(2_000, Some(1_400)));
 }
 
 #[test]

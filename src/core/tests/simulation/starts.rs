@@ -88,9 +88,9 @@ fn founder_that_dies_just_after_its_election_still_gets_its_level() {
     let mut world = World::empty(1);
     world.add_cluster(1, Build::NextModel);
     world.start_all();
-    while world.node(0).consensus().is_none_or(|it| it.1.commit < 2) {
-        world.run_for(1);
-    }
+    let has_committed = |world: &World| world.node(0).consensus().is_some_and(|it| it.1.commit >= 2);
+    world.run_at_most(10 * SECOND, has_committed);
+    assert!(has_committed(&world));
     restart_and_write(&mut world, 0);
     assert_eq!(world.node(0).consensus().unwrap().0.raised(), Some(Version::new(CLUSTER_VERSION, 1)));
 }

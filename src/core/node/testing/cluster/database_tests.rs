@@ -237,19 +237,24 @@ fn cluster_from_an_export_has_the_newest_version_and_passes_its_data_on() {
 #[test]
 fn tests_detect_planted_bugs_in_founding_and_repairing_a_database() {
     use crate::planted::assert_fails;
-    let halts = database_of_another_node_or_cluster_halts_a_node_that_repairs_itself;
-    assert_fails("repair-takes-any-database", halts);
-    assert_fails("database-joins-another-cluster", halts);
-    assert_fails("directory-moves-without-a-majority", wrong_database_path_on_a_majority_changes_nothing);
-    assert_fails(
-        "log-is-applied-to-a-used-database",
-        used_database_waits_while_the_leader_sends_the_whole_log,
-    );
-    assert_fails(
-        "cluster-from-an-export-is-not-raised",
-        cluster_from_an_export_has_the_newest_version_and_passes_its_data_on,
-    );
-    assert_fails("used-database-gets-no-copy", used_database_gets_a_copy_from_a_leader_with_a_complete_log);
+    crate::effort::when_thorough(|| {
+        let halts = database_of_another_node_or_cluster_halts_a_node_that_repairs_itself;
+        assert_fails("repair-takes-any-database", halts);
+        assert_fails("database-joins-another-cluster", halts);
+        assert_fails("directory-moves-without-a-majority", wrong_database_path_on_a_majority_changes_nothing);
+        assert_fails(
+            "log-is-applied-to-a-used-database",
+            used_database_waits_while_the_leader_sends_the_whole_log,
+        );
+        assert_fails(
+            "cluster-from-an-export-is-not-raised",
+            cluster_from_an_export_has_the_newest_version_and_passes_its_data_on,
+        );
+        assert_fails(
+            "used-database-gets-no-copy",
+            used_database_gets_a_copy_from_a_leader_with_a_complete_log,
+        );
+    });
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn run(seed: u64) {
 }
 
 fn run_all() {
-    let seeds = std::env::var("QUORATE_SEEDS").map_or(100, |it| it.parse().expect("a number"));
+    let seeds = crate::effort::seed_count(30, 100);
     let failed: Vec<u64> =
         (0..seeds).filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err()).take(3).collect();
     assert_eq!(failed, []);
@@ -164,7 +164,8 @@ fn run_all() {
 #[test]
 fn group_falls_asleep_after_random_faults_and_a_connected_majority_always_answers() {
     run_all();
-    ["request-leaves-a-follower-asleep", "old-timer-ends-the-sleep"]
-        .into_iter()
-        .for_each(|bug| assert_fails(bug, run_all));
+    if crate::effort::is_thorough() {
+        assert_fails("request-leaves-a-follower-asleep", run_all);
+        assert_fails("old-timer-ends-the-sleep", run_all);
+    }
 }

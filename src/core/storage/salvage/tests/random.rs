@@ -9,9 +9,6 @@ use crate::storage::salvage::{LogEnd, Plan};
 use crate::storage::testing::MemoryDisk;
 use crate::storage::{DiskOp, FileName};
 
-/// The number of seeds, unless the environment variable `QUORATE_STORAGE_SEEDS` asks for another number.
-const SEEDS: u64 = 500;
-
 fn below(rng: &mut Rng, bound: usize) -> usize {
     rng.below(bound as u64) as usize
 }
@@ -125,7 +122,8 @@ impl Drop for Seed {
 #[test]
 fn random_damage_gives_the_committed_history_or_an_exact_report() {
     let (mut proven, mut reported) = (0, 0);
-    let seeds = std::env::var("QUORATE_STORAGE_SEEDS").map_or(SEEDS, |it| it.parse().unwrap());
+    let usual = if crate::effort::is_thorough() { 500 } else { 100 };
+    let seeds = std::env::var("QUORATE_STORAGE_SEEDS").map_or(usual, |it| it.parse().unwrap());
     for seed in 0..seeds {
         let (_seed, mut rng) = (Seed(seed), Rng::new(seed));
         let mut cluster = history(&mut rng);

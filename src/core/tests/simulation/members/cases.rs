@@ -6,7 +6,7 @@ use quorate_core::replica::{Outcome, Refused, Request};
 
 use super::change;
 use crate::calls::Op;
-use crate::cases::check;
+use crate::cases::{check, stride};
 use crate::program::Build;
 use crate::world::{Ask, World, address};
 use crate::{MS, SECOND};
@@ -46,7 +46,7 @@ fn stays_outside(world: &mut World, host: usize) -> String {
 
 #[test]
 fn join_and_leave_can_be_repeated_after_a_crash_of_either_side_at_any_time() {
-    for (time, victim) in (0..140 * MS).step_by(7_000).flat_map(|time| [(time, 0), (time, 3)]) {
+    for (time, victim) in (0..140 * MS).step_by(7_000 * stride(4)).flat_map(|time| [(time, 0), (time, 3)]) {
         let mut world = grown(3);
         let restart = |world: &mut World| {
             world.run_for(time);
