@@ -295,9 +295,10 @@ impl<'a> Meter<'a> {
         if self.peek(key).is_some() { 0 } else { key.len() + Footprint::INDEX_ENTRY }
     }
 
-    /// Returns the bytes that `change` adds to the expiry index for `key`. Renewing a TTL adds nothing.
+    /// Returns the bytes that `change` adds to the expiry index for `key`. A renewed TTL counts like a first one,
+    /// because its entry moves to another leaf, and the old leaf keeps its memory until it is merged.
     pub(crate) fn new_ttl(&self, key: &[u8], change: TtlChange) -> usize {
-        let lacks_ttl = || self.db.is_none_or(|db| db.peek(key).is_some_and(|entry| entry.deadline() == 0));
-        if change.keeps_for_a_time() && lacks_ttl() { Footprint::INDEX_ENTRY } else { 0 }
+        let exists = || self.db.is_none_or(|db| db.peek(key).is_some());
+        if change.keeps_for_a_time() && exists() { Footprint::INDEX_ENTRY } else { 0 }
     }
 }

@@ -92,7 +92,7 @@ fn without_headroom_only_the_writes_that_add_something_are_refused() {
         ("hexpire h 9 fields 1 f", "-OOM"),
         ("rename k1 longer", "-OOM"),
         ("smove a new 1", "-OOM"),
-        ("expire k0 99", ":1"),
+        ("expire k0 99", "-OOM"),
         ("expire missing 9", ":0"),
         ("expire k2 0", ":1"),
         ("getex k0 persist", "$200"),
