@@ -7,8 +7,7 @@ use std::panic::catch_unwind;
 use quorate_core::internal::planted;
 
 use crate::calls::Op;
-use crate::effort::seed_count;
-use crate::effort::when_thorough;
+use crate::effort::{seed_count, when_thorough};
 use crate::faults::Fault;
 use crate::program::{Build, CLONE_COST};
 use crate::world::{Input, World};
