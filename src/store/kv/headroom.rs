@@ -35,9 +35,9 @@ const PATH_OF_KEY: u64 = 6 << 10;
 /// The bytes that the first change of a collection copies: one leaf, and the inner nodes above it.
 const PATH_OF_ELEMENT: u64 = 8 << 10;
 
-/// The most bytes that one key takes in the key tree. A longer record is stored apart, and is not copied with
-/// its leaf.
-const KEY_IN_TREE: u64 = 700;
+/// For each byte that a write leaves unused in the allocator's pages, it rewrites this many bytes of leaves. That makes
+/// 125 bytes for each element that it removes. The defragmenter frees them, but cannot run within one write.
+const REWRITTEN_PER_WASTED: u64 = 32;
 
 /// The most keys that are looked up for one transaction, which takes about 50 ms of the leader's event loop. A
 /// longer transaction is assumed to copy all data.
@@ -79,7 +79,7 @@ struct Copies {
 
 impl Copies {
     fn of(store: &KvStore) -> Self {
-        let tree_left = store.bytes().min(store.len() as u64 * KEY_IN_TREE);
+        let tree_left = store.bytes().min(store.len() as u64 * Footprint::KEY_IN_TREE as u64);
         Self { tree_left, values_left: allocated(store.bytes()), shared: BTreeMap::new() }
     }
 
@@ -152,6 +152,12 @@ impl Tally {
                 *filled += further;
                 footprint.added = footprint.added.saturating_add(further);
             });
+        }
+        if footprint.copied / REWRITTEN_PER_WASTED > SPARE / 8 && !operation.grows {
+            let mut size = 0_usize;
+            _ = (operation.keys)(arguments, &mut |key| size = size.saturating_add(meter.size(key)));
+            let wasted = (footprint.copied / REWRITTEN_PER_WASTED).min(size as u64 / 2);
+            footprint.working = footprint.working.saturating_add(wasted);
         }
         self.sum = self.sum.and(footprint);
         // A command without keys, such as FLUSHDB, changes them all.

@@ -3,6 +3,9 @@
 //! The estimates are not replicated, and may change between releases. They assume that the elements of a
 //! collection have about the same length. `tests/bulk/footprints.rs` compares them with the real allocations of
 //! every write.
+//!
+//! A write that moves something counts as adding it, with no credit for what it removes. Its insertion splits full
+//! leaves, while the leaves that it thins out stay until they can be merged.
 
 use super::meter::Meter;
 use crate::kv::store::{Kind, PAGED_FROM};
@@ -48,6 +51,10 @@ pub(crate) struct Footprint {
 impl Footprint {
     /// The bytes that an entry of the expiry index or of a stream's pending entries takes.
     pub(crate) const INDEX_ENTRY: usize = 64;
+
+    /// The most bytes that one key takes in the key tree. A longer record is stored apart, and is not copied with
+    /// its leaf.
+    pub(crate) const KEY_IN_TREE: usize = 700;
 
     /// Returns the footprint of a write that stores at most what it carries, and replies briefly. `len` is its
     /// encoded length in bytes, and `cost` is in nanoseconds.

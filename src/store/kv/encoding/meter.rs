@@ -295,10 +295,20 @@ impl<'a> Meter<'a> {
         if self.peek(key).is_some() { 0 } else { key.len() + Footprint::INDEX_ENTRY }
     }
 
+    /// Returns the bytes that moving the key `from` to the name `to`, or to another database, adds. The key counts like a
+    /// new one, because the leaves that it leaves keep their size.
+    pub(crate) fn moved_key(&self, from: &[u8], to: &[u8]) -> usize {
+        let in_tree = self.len(from).min(Footprint::KEY_IN_TREE);
+        if self.may_exist(from) { to.len() + in_tree + 2 * Footprint::INDEX_ENTRY } else { 0 }
+    }
+
+    fn may_exist(&self, key: &[u8]) -> bool {
+        self.db.is_none_or(|db| db.peek(key).is_some())
+    }
+
     /// Returns the bytes that `change` adds to the expiry index for `key`. A renewed TTL counts like a first one,
     /// because its entry moves to another leaf, and the old leaf keeps its memory until it is merged.
     pub(crate) fn new_ttl(&self, key: &[u8], change: TtlChange) -> usize {
-        let exists = || self.db.is_none_or(|db| db.peek(key).is_some());
-        if change.keeps_for_a_time() && exists() { Footprint::INDEX_ENTRY } else { 0 }
+        if change.keeps_for_a_time() && self.may_exist(key) { Footprint::INDEX_ENTRY } else { 0 }
     }
 }

@@ -45,6 +45,20 @@ fn deletion_is_refused_only_where_a_checkpoint_makes_it_copy_too_much() {
 }
 
 #[test]
+fn without_headroom_a_large_collection_is_thinned_only_in_steps() {
+    let client = &mut Client::at_level(KvStore::LEVEL);
+    let members =
+        |command: &str, count| (0..count).fold(format!("{command} s"), |all, n| all + &format!(" {n}"));
+    client.say(&members("sadd", 50_000));
+    // A set of this size cannot waste much, however many of its members go.
+    assert_eq!(say(client, 0, &[&members("srem", 40_000)]), ":40000");
+    (0..10).for_each(|n| _ = client.say(&format!("sadd s {n}{}", "m".repeat(1 << 20))));
+    assert_eq!(say(client, 0, &[&members("srem", 50_000)]), "-OOM");
+    assert_eq!(say(client, 0, &[&members("srem", 20_000)]), ":0");
+    assert_eq!(say(client, 0, &["del s"]), ":1");
+}
+
+#[test]
 fn key_that_a_transaction_changes_again_and_again_is_copied_once() {
     let lines = [&["lpop k1"; 5_000][..], &["getdel x"]].concat();
     assert_eq!(say(&mut filled(), 0, &lines), "*5001");
@@ -68,8 +82,9 @@ fn without_headroom_a_group_gets_no_new_pending_entries_but_can_finish_its_work(
         ("xreadgroup group g a count 1000 noack streams s >", "%1"),
         ("xreadgroup group g a streams s 0", "%1"),
         ("xreadgroup group g new streams s 0", "-OOM"),
-        ("xautoclaim s g a 0 0", "*3"),
-        ("xclaim s g a 0 2500 force", "-OOM"),
+        ("xautoclaim s g a 0 0", "-OOM"),
+        ("xclaim s g a 0 1", "-OOM"),
+        ("xreadgroup group g a claim 0 noack streams s >", "-OOM"),
         ("xack s g 1 2", ":2"),
         ("xtrim s maxlen 0", ":3000"),
     ] {
@@ -90,15 +105,16 @@ fn without_headroom_only_the_writes_that_add_something_are_refused() {
         ("expire k1 9", "-OOM"),
         ("getex k1 ex 9", "-OOM"),
         ("hexpire h 9 fields 1 f", "-OOM"),
-        ("rename k1 longer", "-OOM"),
-        ("smove a new 1", "-OOM"),
+        ("rename k1 x1", "-OOM"),
+        ("move k1 1", "-OOM"),
+        ("smove a b 1", "-OOM"),
         ("expire k0 99", "-OOM"),
         ("expire missing 9", ":0"),
         ("expire k2 0", ":1"),
         ("getex k0 persist", "$200"),
         ("hgetdel h fields 1 f", "*1"),
-        ("rename k1 x1", "+OK"),
-        ("smove a b 1", ":1"),
+        ("move missing 1", ":0"),
+        ("srem a 1", ":1"),
         ("unlink k3", ":1"),
         ("flushall", "+OK"),
     ] {

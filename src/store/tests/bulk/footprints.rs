@@ -128,6 +128,51 @@ fn no_write_allocates_more_than_its_estimate_or_far_less() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// A write that removes an entry and inserts another splits full leaves, while the emptied leaves keep their memory.
+/// The leader must not take it for free, or enough such writes get a full node killed.
+#[test]
+fn writes_that_pass_without_headroom_keep_no_memory() {
+    let mut wrong = Vec::new();
+    for line in [
+        "del k#",
+        "expire k# 100",
+        "hdel hash m#",
+        "hexpire hash 100 fields 1 m#",
+        "move k# 1",
+        "rename k# x#",
+        "renamenx k# x#",
+        "smove set other m#",
+        "srem set m#",
+        "xack stream busy #-1",
+        "xautoclaim stream busy other 0 #-1 count 1 justid",
+        "xclaim stream busy other 0 #-1 justid",
+        "xdel stream #-1",
+        "xreadgroup group busy other count 1 claim 0 noack streams stream >",
+        "xreadgroup group busy worker count 1 streams stream #-0",
+        "zrem zset m#",
+    ] {
+        let mut client = store_for(line);
+        // Creating a destination is refused anyway.
+        client.say("sadd other x");
+        client.say("xgroup createconsumer stream busy other");
+        let most = if line.contains(" claim ") { 200 } else { LEN / 2 };
+        let kept = allocation_counter::measure(|| {
+            for number in (0..most).step_by(2) {
+                let call = quorate_store::kv::parse(&expand(line, number..=number)).expect(line);
+                let Call::Write(packed) = call else { panic!("{line} is no write") };
+                if client.store.weigh_against_headroom(&packed, false, 0).is_ok() {
+                    client.store.apply(client.context(), &packed, &mut Vec::new());
+                }
+            }
+        });
+        println!("{:>8} {line}", kept.bytes_current);
+        if kept.bytes_current > 4096 {
+            wrong.push(format!("{line}: {} bytes", kept.bytes_current));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
 #[test]
 fn copy_of_a_collection_counts_in_full_until_it_is_deleted() {
     let mut client = store_for("copy zset new");

@@ -124,7 +124,7 @@ impl Write for Move {
     }
 
     fn footprint(meter: &Meter<'_>, (Key(key), _): Self::Arguments<'_>, usual: Footprint) -> Footprint {
-        usual.working(meter.flat_len(key)).copying(0)
+        usual.adding(meter.moved_key(key, key)).working(meter.flat_len(key)).copying(0)
     }
 }
 

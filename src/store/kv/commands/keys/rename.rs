@@ -83,7 +83,7 @@ impl Write for Rename {
         (_, Key(from), Key(to)): Self::Arguments<'_>,
         usual: Footprint,
     ) -> Footprint {
-        usual.adding(to.len().saturating_sub(from.len())).working(meter.flat_len(from)).copying(0)
+        usual.adding(meter.moved_key(from, to)).working(meter.flat_len(from)).copying(0)
     }
 }
 

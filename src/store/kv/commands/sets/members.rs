@@ -163,8 +163,12 @@ impl Write for SMove {
         Ok(())
     }
 
-    fn footprint(meter: &Meter<'_>, (_, Key(to), _): Self::Arguments<'_>, usual: Footprint) -> Footprint {
-        usual.adding(meter.new_key(to))
+    fn footprint(
+        meter: &Meter<'_>,
+        (_, Key(to), member): Self::Arguments<'_>,
+        usual: Footprint,
+    ) -> Footprint {
+        usual.adding(meter.new_key(to) + member.room() + Footprint::INDEX_ENTRY)
     }
 }
 

@@ -178,11 +178,11 @@ impl Write for Claim {
         (Key(key), Blob(group), argv): Self::Arguments<'_>,
         usual: Footprint,
     ) -> Footprint {
-        let Ok(Request { consumer, ids, is_forced, is_just_id, .. }) = Request::parse(argv, 0) else {
+        let Ok(Request { consumer, ids, is_just_id, .. }) = Request::parse(argv, 0) else {
             return usual;
         };
-        let forced = if is_forced { ids.len() * Footprint::INDEX_ENTRY } else { 0 };
-        let added = usual.adding(forced + new_consumer(meter, key, [group, consumer]));
+        let added =
+            usual.adding(ids.len() * Footprint::INDEX_ENTRY + new_consumer(meter, key, [group, consumer]));
         delivering(added, meter, key, ids.len(), is_just_id)
     }
 }
@@ -298,7 +298,9 @@ impl Write for AutoClaim {
         let Ok(Search { group, consumer, count, is_just_id, .. }) = Search::parse(argv) else { return usual };
         let pending =
             meter.in_stream(key, |it| it.group(group).map_or(0, |group| it.all_pending(group, None).len()));
-        let added = usual.adding(new_consumer(meter, key, [group, consumer]));
-        delivering(added, meter, key, count.min(pending), is_just_id)
+        let count = count.min(pending);
+        let moved = count.saturating_mul(Footprint::INDEX_ENTRY);
+        let added = usual.adding(moved).adding(new_consumer(meter, key, [group, consumer]));
+        delivering(added, meter, key, count, is_just_id)
     }
 }

@@ -122,9 +122,10 @@ impl Write for ReadGroup {
         request.streams().fold(usual.copying(0), |sum, (key, arg)| {
             let count = request.most_entries(meter, key, arg);
             // New pending entries go to the end of their index, but others are changed wherever they are.
-            let (is_new, is_scattered) =
-                (arg == b">" && request.needs_ack, arg != b">" || request.claim_ms.is_some());
-            let pending = if is_new { count.saturating_mul(Footprint::INDEX_ENTRY) } else { 0 };
+            let claims = request.claim_ms.is_some();
+            let (inserts, is_scattered) =
+                (arg == b">" && (request.needs_ack || claims), arg != b">" || claims);
+            let pending = if inserts { count.saturating_mul(Footprint::INDEX_ENTRY) } else { 0 };
             let sum =
                 sum.adding(pending).adding(new_consumer(meter, key, request.reader.unwrap_or_default()));
             delivering(
