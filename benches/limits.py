@@ -8,6 +8,9 @@
   full     Three nodes in cgroups, with default settings, are filled until they refuse writes. Clients go on writing
            during a slow backup and snapshots. Then all nodes are killed and restarted, and half of the keys are
            deleted. Shows the most memory in each stage, for each shape of data. Fails if the kernel ends a node.
+  thin     Three such nodes are filled, and then clients remove or move half of the data, in random order. That takes
+           memory before it frees any. Shows the most memory, also after a restart, and the longest time of 10,000
+           writes. Fails if the kernel ends a node, an election is held, or a removal gets an error.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
   freed    The most processor time that the event loop takes for one write, after FLUSHALL has freed 1,800,000 keys.
@@ -155,6 +158,19 @@ SHAPES = {
 }
 
 
+# For each shape, the command that adds an item, and the command that removes or moves it.
+MEMBER = b"m" * 60 + b"%012d"
+THINNED = {
+    "set": (b"SADD key " + MEMBER, b"SREM key " + MEMBER),
+    "sorted set": (b"ZADD key 1 " + MEMBER, b"ZREM key " + MEMBER),
+    "hashes": (
+        b"HSET key:%012d " + b" ".join(b"f%d %s" % (n, b"v" * 50) for n in range(20)),
+        b"HDEL key:%012d f1 f2 f3 f4 f5 f6",
+    ),
+    "moved keys": (SHAPES["100"], b"MOVE key:%012d 1"),
+}
+
+
 def flood(port: int, command: bytes, numbers: Sequence[int]) -> tuple[int, set[str]]:
     """Sends `command` for each number in four pipelines, up to a lasting error. Returns successes and errors."""
 
@@ -185,7 +201,9 @@ def sample_memory(cluster: Confined, samples: list[int]) -> None:
             time.sleep(0.01)
 
 
-def fill_and_restart(cluster: Confined, binary: str, command: bytes) -> list[object]:
+def watch_memory(cluster: Confined) -> Callable[[], int]:
+    """Returns a function that gives the most memory in MiB that any node has had since its last call."""
+
     def peak() -> int:
         time.sleep(0.1)
         most = max(samples)
@@ -194,12 +212,38 @@ def fill_and_restart(cluster: Confined, binary: str, command: bytes) -> list[obj
 
     samples: list[int] = []
     threading.Thread(target=sample_memory, args=(cluster, samples), daemon=True).start()
+    return peak
+
+
+def fill(cluster: Confined, command: bytes) -> int:
+    """Sends `command` for the numbers from 0 on, until the nodes are full. Returns the number of successes."""
     settle(cluster)
     # A node that has refused writes frees what it can, and then takes more.
     end = 0
     while (filled := flood(port_of(cluster), command, range(end, 1 << 30)))[0] > end // 100 or filled[1] != {"OOM"}:
         end += filled[0]
         time.sleep(2)
+    return end
+
+
+def restart(cluster: Confined, peak: Callable[[], int]) -> object:
+    """Kills all nodes, resets `peak`, starts them again, and waits until each has all keys. Returns their number."""
+    with Client(port_of(cluster)) as client:
+        keys = client("DBSIZE")
+    for i in cluster.ids:
+        assert i in cluster.alive()
+        cluster.kill(i)
+    peak()
+    for i in cluster.ids:
+        cluster.start(i)
+    for port in cluster.client.values():
+        wait(120, "all keys", functools.partial(has_keys, port, keys))
+    return keys
+
+
+def fill_and_restart(cluster: Confined, binary: str, command: bytes) -> list[object]:
+    peak = watch_memory(cluster)
+    end = fill(cluster, command)
     row: list[object] = [peak()]
     save = [binary, "snapshot", "save", "-", "--connect", f"127.0.0.1:{port_of(cluster)}"]
     with subprocess.Popen(save, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as backup:
@@ -213,16 +257,7 @@ def fill_and_restart(cluster: Confined, binary: str, command: bytes) -> list[obj
         while backup.stdout.read(MIB):
             pass
     row += [peak(), "given up" if backup.returncode else "whole"]
-    with Client(port_of(cluster)) as client:
-        keys = client("DBSIZE")
-    for i in cluster.ids:
-        assert i in cluster.alive()
-        cluster.kill(i)
-    peak()
-    for i in cluster.ids:
-        cluster.start(i)
-    for port in cluster.client.values():
-        wait(120, "all keys", functools.partial(has_keys, port, keys))
+    keys = restart(cluster, peak)
     row.append(peak())
     _, errors = flood(port_of(cluster), b"UNLINK key:%012d", range(0, end, 2))
     assert not errors and len(cluster.alive()) == 3, errors
@@ -245,6 +280,35 @@ def full(options: argparse.Namespace) -> Result:
                 print(*incidents(cluster), *rows, f"{shape}: the nodes {cluster.alive()} are alive", sep="\n")
                 raise
     head = ["shape", "keys", "MiB when full", "with a backup", "the backup", "after a restart", "after deletions"]
+    return measure.table(head, rows), {str(row[0]): row[1:] for row in rows}
+
+
+def fill_and_thin(cluster: Confined, add: bytes, remove: bytes) -> list[object]:
+    peak = watch_memory(cluster)
+    end = fill(cluster, add)
+    row: list[object] = [end, peak()]
+    term, numbers, longest = cluster.info(1)["term"], random.sample(range(end), end // 2), 0.0
+    for at in range(0, len(numbers), 10_000):
+        began = time.monotonic()
+        _, errors = flood(port_of(cluster), remove, numbers[at : at + 10_000])
+        longest = max(longest, time.monotonic() - began)
+        assert errors <= ({"OOM"} if remove.startswith(b"MOVE") else set()), errors
+    assert cluster.info(1)["term"] == term, "an election was held"
+    row += [peak(), f"{longest:.1f}"]
+    restart(cluster, peak)
+    return [*row, peak()]
+
+
+def thin(options: argparse.Namespace) -> Result:
+    rows = []
+    for shape, commands in THINNED.items():
+        with Confined(options.cgroup or own_cgroup(), options.memory_mib * MIB) as cluster:
+            try:
+                rows.append([shape, *fill_and_thin(cluster, *commands)])
+            except BaseException:
+                print(*incidents(cluster), *rows, f"{shape}: the nodes {cluster.alive()} are alive", sep="\n")
+                raise
+    head = ["shape", "items", "MiB when full", "while thinned", "longest 10,000 writes, s", "after a restart"]
     return measure.table(head, rows), {str(row[0]): row[1:] for row in rows}
 
 
@@ -349,7 +413,7 @@ def cache(options: argparse.Namespace) -> Result:
     return measure.table(["", "hits, %", "keys", "Valkey: hits, %", "keys"], rows), figures
 
 
-PARTS = {"soak": soak, "full": full, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
+PARTS = {"soak": soak, "full": full, "thin": thin, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
 
 
 def main() -> None:

@@ -8,28 +8,33 @@
 //! counts the bytes in each page, by the addresses of the allocations. If enough is wasted, a second pass moves the
 //! blocks of sparse pages. This needs nothing from the allocator, and no unsafe code.
 //!
-//! The store moves its leaves, its index of expiry times and its values of up to 8 KiB out of sparse pages.
-//! The leaves of large collections are not moved. The count assumes mimalloc's pages of 64 KiB, so it may
-//! gain less with another allocator.
+//! The store moves the leaves of its keys and of its large collections, its index of expiry times and its values
+//! of up to 8 KiB out of sparse pages. The count assumes mimalloc's pages of 64 KiB, so it may gain less with
+//! another allocator.
 //!
 //! A busy node moves blocks only if the waste is at least a quarter of the memory in use. A node that is idle
-//! or short of memory moves them from a sixteenth on. A pass stops at the first leaf that a snapshot, a
-//! backup or a long reply shares, because moving that leaf would free nothing. Passes are repeated until one
-//! gains too little.
+//! or short of memory moves them from a sixteenth on, and from half of that if it is both. A pass stops at the
+//! first leaf of the key tree that a snapshot, a backup or a long reply shares, because moving that leaf would
+//! free nothing. Passes are repeated until one gains too little.
 //!
 //! An idle node also moves blocks with spare capacity into smaller ones. Those need new pages, while the old pages
 //! are only emptied by the next pass. So each pass does this for a quarter of the pages, which keeps the memory from
 //! growing by more than about a tenth in between. A node that is short of memory needs that gain most, but has less
 //! room, so it takes one page in 32.
 //!
+//! A node that has no memory left makes its writes wait for the defragmenter (`defrag/rescue.rs`).
+//!
 //! Addresses differ between runs, so defragmentation is no part of a step, and must change nothing but addresses.
 
+mod rescue;
 #[cfg(test)]
 mod tests;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use self::rescue::Rescue;
+use crate::budget::MemoryBudget;
 use crate::time::Micros;
 
 /// The size of the pages in which mimalloc keeps small blocks, in bytes. Each page holds blocks of one size.
@@ -141,10 +146,11 @@ pub enum Walk {
 /// One walk over the allocations of a state.
 #[derive(Debug, Default)]
 pub struct Pass {
-    /// Where the state continues its walk: the number of one of its parts, and a position in that part. The meaning
-    /// is up to the state, and a new pass begins at 0.
+    /// Where the state continues its walk: the number of one of its parts, a position in that part, and a position
+    /// within the large values there. The meaning is up to the state, and a new pass begins at 0.
     pub part: usize,
     pub cursor: u128,
+    pub within: usize,
     /// The bytes in use in each page, by the page's number. Has no empty pages.
     pages: BTreeMap<usize, usize>,
     /// The sum of all values of `pages`.
@@ -185,6 +191,11 @@ impl Pass {
         self.work >= SLICE_WORK
     }
 
+    /// Counts the time for looking at an allocation that cannot be moved.
+    pub fn skip(&mut self) {
+        self.work += BLOCK_WORK;
+    }
+
     /// Shows one allocation to the pass. `block` returns the address and the length in bytes of the allocation that
     /// `owner` holds. If that is in a sparse page, `owner` is replaced by the result of `copy`.
     #[inline]
@@ -217,10 +228,13 @@ impl Pass {
     /// Like [`offer`](Self::offer), for an allocation of `len` bytes that could shrink to `needed` bytes. If this
     /// returns a length, the caller must move the block to an allocation of that length, and [`add`](Self::add) it.
     pub fn visit(&mut self, address: usize, len: usize, needed: usize) -> Option<usize> {
-        if !(1..=MAX_BLOCK).contains(&len) {
+        if len == 0 {
             return None;
         }
         (self.work, self.visits) = (self.work + BLOCK_WORK, self.visits + 1);
+        if len > MAX_BLOCK {
+            return None;
+        }
         let (page, size) = (address / PAGE, size_class(len));
         let spare = self.turns.map_or(0, |_| size - size_class(needed));
         if self.counted_waste.is_none() {
@@ -250,6 +264,11 @@ impl Pass {
         self.used += size_class(len);
     }
 
+    /// Turns a pass that has finished its count into a moving pass.
+    fn begin_moving(&mut self) {
+        (self.part, self.cursor, self.counted_waste) = (0, 0, Some(self.waste()));
+    }
+
     /// Returns the bytes in the counted pages that the state does not need. Some may belong to other data.
     fn waste(&self) -> usize {
         self.pages.len().saturating_mul(PAGE).saturating_sub(self.used) + self.spare
@@ -271,9 +290,23 @@ pub struct Defragmenter {
     turns: usize,
     /// The waste in bytes that moving could not remove, because other data shares the pages.
     stubborn_waste: usize,
+    rescue: Rescue,
 }
 
 impl Defragmenter {
+    /// Takes a new measurement of the process. If its memory is about to run out, a pass begins at once.
+    pub fn watch(&mut self, now: Micros, budget: &MemoryBudget) {
+        if self.rescue.begins(now, budget) {
+            // The counts of an earlier pass lack what the writes have wasted since.
+            (self.pass, self.due) = (Some(Pass::default()), now);
+        }
+    }
+
+    /// Returns whether writes must wait for the current pass. This is for [`MemoryBudget::holds_writes`].
+    pub fn holds_writes(&self) -> bool {
+        self.rescue.holds_writes()
+    }
+
     /// Returns whether [`work`](Self::work) should be called at the time `now`.
     #[inline]
     pub fn is_due(&self, now: Micros) -> bool {
@@ -297,7 +330,9 @@ impl Defragmenter {
         walk: impl FnOnce(&mut Pass) -> Walk,
     ) -> bool {
         self.due = now + CHECK_PERIOD;
+        let is_rescue = self.rescue.is_on();
         let (is_busy, turns, period) = match load {
+            _ if is_rescue => (false, None, 0),
             Load::Idle => (false, Some(TURNS), IDLE_PERIOD),
             Load::Busy => (true, None, BUSY_PERIOD),
             Load::ShortOfMemory => (false, Some(CAREFUL_TURNS), IDLE_PERIOD),
@@ -320,19 +355,30 @@ impl Defragmenter {
                 // The walk may have got far before it met the shared part, so the next attempt waits as well.
                 self.counted_at = None;
                 self.rest(now, &pass, SHARED_REST, is_busy);
+                self.rescue.postpone(now);
                 return false;
             }
             (Walk::Paused, _) => {}
+            (Walk::Finished, None) if is_rescue => pass.begin_moving(),
+            (Walk::Finished, Some(_)) if is_rescue => {
+                self.rescue.end();
+                return true;
+            }
             (Walk::Finished, None) => {
                 self.stubborn_waste = self.stubborn_waste.min(pass.waste());
                 let gain = pass.waste() - self.stubborn_waste;
                 // The writes of a busy node soon fill small holes again, so those wait until the node is idle.
-                if gain < MIN_WASTE.max(pass.used / if load == Load::Busy { 4 } else { 16 }) {
+                let share = match load {
+                    Load::Busy => 4,
+                    Load::Idle | Load::Strained => 16,
+                    Load::ShortOfMemory => 32,
+                };
+                if gain < MIN_WASTE.max(pass.used / share) {
                     self.counted_at = self.counted_at.filter(|_| !is_busy && pass.turns.is_some());
                     self.rest(now, &pass, REST, is_busy);
                     return false;
                 }
-                (pass.part, pass.cursor, pass.counted_waste) = (0, 0, Some(pass.waste()));
+                pass.begin_moving();
             }
             (Walk::Finished, Some(before)) => {
                 self.turns += 1;
@@ -349,6 +395,7 @@ impl Defragmenter {
                 return true;
             }
         }
+        self.rescue.proceed(now, pass.work > 0);
         self.due = now + if pass.work == 0 { BUSY_PERIOD } else { period };
         self.pass = Some(pass);
         false

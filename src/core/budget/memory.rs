@@ -33,9 +33,10 @@ const FIXED: u64 = 96 << 20;
 /// is enough for the keyspace events of about 10,000 keys.
 const LEAST_FOR_MESSAGES: u64 = 4 << 20;
 
-/// Returns the free memory, in bytes, below which a process with this `limit` is under critical pressure.
-fn margin(limit: u64) -> u64 {
-    (limit / 8).min(512 << 20)
+/// Returns the free memory, in bytes, below which a process with this `limit` is under critical pressure. It is a share
+/// of any limit, because the waste that the defragmenter cannot remove is a share of the data.
+const fn margin(limit: u64) -> u64 {
+    limit / 8
 }
 
 /// How close the process is to its memory limit. Without a limit, the pressure is at most `High`, which then
@@ -63,6 +64,9 @@ pub struct MemoryBudget {
     pub limit: Option<u64>,
     /// The result of the last [`measure`](Self::measure).
     pub pressure: Pressure,
+    /// Whether the node must neither take nor apply entries, because the driver is defragmenting the state. The wait
+    /// does not count for the request timeout. Step the node after clearing this.
+    pub holds_writes: bool,
     /// The largest data size measured since the process came close to its limit. 0 while the process is not
     /// close to the limit.
     most_data: u64,
@@ -151,6 +155,13 @@ impl MemoryBudget {
     #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
         self.pressure == Pressure::Critical && self.used > self.brink()
+    }
+
+    /// Returns whether the process is [exhausted](Self::is_exhausted), and has taken half of the memory that was free
+    /// when it used `least` bytes. A process at or beyond its limit must have grown by a 256th of the limit.
+    pub(crate) fn needs_rescue(&self, least: u64) -> bool {
+        let step = |limit: u64| (limit.saturating_sub(least) / 2).max(limit / 256);
+        self.is_exhausted() && self.limit.is_some_and(|limit| self.used.saturating_sub(least) > step(limit))
     }
 
     /// Returns whether `bytes` more would leave the process [exhausted](Self::is_exhausted).

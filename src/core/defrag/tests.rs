@@ -188,3 +188,65 @@ fn idle_node_shrinks_blocks_without_growing_much_in_between_and_a_full_node_hard
     }
     assert_eq!(shrink_half_of_the_blocks(Load::Busy), (500, 500));
 }
+
+/// Returns the budget of a process that uses `used` of 256 MiB.
+fn using(used: u64) -> MemoryBudget {
+    let mut budget = MemoryBudget::default();
+    budget.limit = Some(256 << 20);
+    budget.measure(used << 20, 0);
+    budget
+}
+
+/// Reports that the process uses `used` MiB, and runs the rescue if one begins. Returns whether writes have waited.
+fn rescue(heap: &mut Heap, it: &mut Defragmenter, used: u64) -> bool {
+    let (now, mut has_held) = (it.due + BUSY_PERIOD, false);
+    it.watch(now, &using(used));
+    while it.rescue.is_on() {
+        assert!(it.is_due(now), "a rescue makes no pauses");
+        it.work(now, 1, Load::Strained, |pass| heap.walk(pass));
+        has_held |= it.holds_writes();
+    }
+    assert!(!it.holds_writes());
+    has_held
+}
+
+#[test]
+fn exhausted_node_holds_its_writes_until_the_sparse_pages_are_empty() {
+    let (mut heap, mut it) = (Heap::new(80, true), Defragmenter::default());
+    assert!(!rescue(&mut heap, &mut it, 240));
+    let pages = heap.pages();
+    assert!(rescue(&mut heap, &mut it, 241));
+    assert!(heap.pages() < pages * 7 / 8, "{} of {pages}", heap.pages());
+}
+
+#[test]
+fn rescue_that_frees_nothing_is_repeated_only_after_the_process_has_grown() {
+    let (mut heap, mut it) = (Heap::new(100, true), Defragmenter::default());
+    let mut rescues_at = |sizes: &[u64]| -> Vec<u64> {
+        let is_rescued =
+            |used: &u64| [0; 3].map(|_| rescue(&mut heap, &mut it, *used)) == [true, false, false];
+        sizes.iter().copied().filter(is_rescued).collect()
+    };
+    assert_eq!(rescues_at(&[241, 248, 249, 252, 253, 300, 301, 302]), [241, 249, 253, 300, 302]);
+    assert_eq!(rescues_at(&[224, 240, 241]), [241], "the process has shrunk since");
+}
+
+#[test]
+fn writes_do_not_wait_for_a_rescue_while_a_snapshot_shares_the_state() {
+    let (mut heap, mut it) = (Heap::new(80, true), Defragmenter::default());
+    heap.is_shared = true;
+    assert!(!rescue(&mut heap, &mut it, 241));
+    heap.is_shared = false;
+    assert!(rescue(&mut heap, &mut it, 241));
+}
+
+#[test]
+fn writes_go_on_if_a_rescue_does_not_get_the_state() {
+    let mut it = Defragmenter::default();
+    it.watch(0, &using(241));
+    let holds = [0, super::rescue::PATIENCE - 1, super::rescue::PATIENCE].map(|now| {
+        it.work(now, 1, Load::Strained, |_| Walk::Paused);
+        it.holds_writes()
+    });
+    assert_eq!(holds, [true, true, false]);
+}

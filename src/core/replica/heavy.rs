@@ -381,13 +381,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Returns whether requests are stalled by a background task, by a snapshot that lacks memory, or by a long write
-    /// that is still making progress. Such time does not count toward their deadlines. The tasks of an embedded
-    /// node do count, because they may follow each other for ever.
+    /// Returns whether requests are stalled by a background task, by a lack of memory, or by a long write that is still
+    /// making progress. Such time does not count toward their deadlines. The tasks of an embedded node do count,
+    /// because they may follow each other for ever.
     #[inline]
     fn is_paused(&self) -> bool {
         (self.is_state_stalled() && (self.heavy.threshold.is_some() || !self.is_paced()))
             || self.policy.lacks_memory()
+            || self.policy.memory_budget.holds_writes
             || (self.has_long_write() && self.is_long_write_advancing())
     }
 

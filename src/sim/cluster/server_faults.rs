@@ -15,6 +15,9 @@ use crate::time::Micros;
 /// their minimum sizes.
 const SMALL_LIMIT: u64 = 128 << 20;
 
+/// The bytes that such a server uses when its pressure has become critical.
+const FULL: u64 = SMALL_LIMIT - SMALL_LIMIT / 8 + 1;
+
 /// The interval in microseconds at which a server that is shutting down checks whether its next stage can
 /// begin. A real driver checks in each iteration of its event loop.
 const STOP_INTERVAL: Micros = 5_000;
@@ -27,11 +30,22 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = &mut self.machine(node).process else { return };
         let mut memory_budget = MemoryBudget::default();
         memory_budget.limit = budget.map(|_| SMALL_LIMIT);
-        memory_budget.measure(if is_full { SMALL_LIMIT - SMALL_LIMIT / 8 + 1 } else { 0 }, 0);
+        memory_budget.measure(if is_full { FULL } else { 0 }, 0);
         process.node.set_allowance(memory_budget);
         process.shared.set_allowance(node, memory_budget);
         process.client_memory.set_limit(budget.unwrap_or(CLIENT_BYTES));
         self.keep_client_budget(node);
+    }
+
+    /// Makes the full server `node` hold its writes, or go on with them, as a driver does around a defragmentation.
+    pub(in crate::sim) fn hold_writes(&mut self, node: NodeId, holds: bool) {
+        let Some(process) = &mut self.machine(node).process else { return };
+        let mut memory_budget = MemoryBudget::default();
+        (memory_budget.limit, memory_budget.holds_writes) = (Some(SMALL_LIMIT), holds);
+        memory_budget.measure(FULL, 0);
+        process.node.set_allowance(memory_budget);
+        let life = self.machine(node).lives;
+        self.deliver(node, life, Event::Wake);
     }
 
     /// Leaves `node` too little memory to load any snapshot beside its state, without changing its budgets.

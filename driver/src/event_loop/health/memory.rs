@@ -4,6 +4,7 @@
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::internal::defrag::{Defragmenter, LoadMeter};
 use quorate::internal::methods::*;
+use quorate::node::Event;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
@@ -100,7 +101,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline(never)]
     pub(in crate::event_loop) fn measure_memory(&mut self) {
         self.follow_cgroup();
-        let Memory { memory_budget, due, copied, gauge, cgroup, .. } = &mut self.memory;
+        let Memory { memory_budget, due, copied, gauge, cgroup, defragmenter, .. } = &mut self.memory;
         memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
         let used = gauge.as_ref().and_then(Gauge::bytes).unwrap_or(0)
             + cgroup.as_ref().map_or(0, CgroupLimit::charged);
@@ -108,6 +109,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
         let usage = &self.process.usage;
         memory_budget.measure(usage.memory_after_restart(used), usage.bytes.unwrap_or(0));
+        defragmenter.watch(self.now.mono, memory_budget);
         *copied = usage.copied;
         *due = self.now.mono + if memory_budget.pressure == Pressure::Low { PERIOD } else { PERIOD / 5 };
         if self.backups.keep_within(memory_budget) {
@@ -143,6 +145,11 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             memory::release_freed();
         }
         self.memory.load_meter.discount(self.clock.mono().saturating_sub(now));
+        if self.memory.defragmenter.holds_writes() != self.memory.memory_budget.holds_writes {
+            self.memory.memory_budget.holds_writes ^= true;
+            self.measure_memory();
+            self.events.push(Event::Wake);
+        }
     }
 
     /// Returns the hard limit in bytes for unread replies to writes, which keeps the process from being killed

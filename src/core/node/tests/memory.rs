@@ -84,6 +84,30 @@ fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
 }
 
 #[test]
+fn writes_wait_for_the_defragmenter_without_a_timeout_or_an_election() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    let hold = |world: &mut World, holds_writes| {
+        let mut memory_budget = MemoryBudget::default();
+        memory_budget.holds_writes = holds_writes;
+        for id in 1..=3 {
+            world.machine(id).node.as_mut().unwrap().set_allowance(memory_budget);
+            world.tell(id, Event::Wake);
+        }
+    };
+    let digest = world.node(leader).status().digest;
+    // The first write is in the leader's log before the nodes stop, and the second is not.
+    let first = world.write(leader, b"a");
+    hold(&mut world, true);
+    let (second, logged) = (world.write(leader, b"b"), log_bytes(&world, leader));
+    world.run_for(2 * world.node(leader).situation.config.request_timeout);
+    assert!((1..=3).all(|id| world.node(id).status().digest == digest));
+    assert_eq!((world.leader(), log_bytes(&world, leader)), (leader, logged));
+    hold(&mut world, false);
+    assert!([first, second].into_iter().all(|it| matches!(world.answer(leader, it), Outcome::Reply(_))));
+}
+
+#[test]
 fn write_batching_does_not_wait_for_a_stalled_leader_disk() {
     let mut world = World::running(3);
     let leader = world.leader();

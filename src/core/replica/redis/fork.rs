@@ -103,10 +103,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    pub(in crate::replica) const fn has_fork(&self) -> bool {
+        self.scripts.ahead.is_some()
+    }
+
     /// Continues a defragmentation pass over the state. The pass pauses while the state is lent, and while a fork
     /// shares its memory, because neither lasts long.
     pub(crate) fn defragment(&mut self, pass: &mut Pass) -> Walk {
-        if self.scripts.ahead.is_some() || self.is_state_lent() {
+        if self.has_fork() || self.is_state_lent() {
             return Walk::Paused;
         }
         self.machine.state.hooks_mut().defragment(pass)

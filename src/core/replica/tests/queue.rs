@@ -147,6 +147,21 @@ fn defragmentation_pauses_while_a_fork_or_a_task_has_the_memory_of_the_state() {
 }
 
 #[test]
+fn node_that_holds_its_writes_applies_only_the_entries_that_keep_a_fork_alive() {
+    let mut budget = crate::budget::MemoryBudget::default();
+    budget.holds_writes = true;
+    for (command, is_applied) in [("script a", true), ("a", false)] {
+        let mut node = scripting();
+        let before = node.applied();
+        node.send(write(command));
+        node.set_allowance(budget);
+        node.settle();
+        assert_eq!(node.applied() != before, is_applied, "{command}");
+        assert_eq!(node.defragment(&mut Pass::default()), Walk::Finished);
+    }
+}
+
+#[test]
 fn kill_that_is_not_committed_times_out_at_its_deadline() {
     let mut node = scripting();
     node.send(write("script long"));

@@ -120,7 +120,10 @@ impl Scene {
                 self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), false);
                 consumers::replace_much_data(&mut self.run, node)?;
                 self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), true);
-                self.pass(SECOND)?;
+                for holds in [true, false] {
+                    self.run.cluster.hold_writes(node, holds);
+                    self.pass(SECOND / 2)?;
+                }
                 self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))?;
                 consumers::crowd(&mut self.run, node)?;
                 self.run.cluster.limit_memory(node, None, false);

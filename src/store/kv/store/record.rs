@@ -280,6 +280,14 @@ impl Record {
         }
     }
 
+    /// Returns the record's large collection for a change in place, unless the record is shared.
+    pub(super) fn unshared_large(&mut self) -> Option<&mut Large> {
+        match self {
+            Self::Long(long) => Arc::get_mut(long)?.large.as_deref_mut(),
+            Self::Short(_) => None,
+        }
+    }
+
     /// Shows the record's allocations to `pass`, and moves those that it selects. A shared record stays.
     pub(super) fn defragment(&mut self, pass: &mut Pass) {
         match self {

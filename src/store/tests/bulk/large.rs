@@ -47,13 +47,15 @@ fn defragmentation_between_commands_changes_no_reply_and_no_snapshot() {
     for turn in 0..12_000 {
         let (key, db) = (rng.below(3_000), rng.below(2) * 7);
         let value = "v".repeat(1 + rng.below([20, 300, 9_000][turn % 3]) as usize);
-        let line = match rng.below(8) {
+        let line = match rng.below(10) {
             0 | 1 => format!("set {key} {value} px {}", 1 + rng.below(20_000)),
             2 => format!("set {key} {value} pxat {}", plain.ms + rng.below(20_000)),
             3 => format!("append {key} {value}"),
             4 => format!("hset h{key} f {value}"),
             5 => format!("copy {key} {} db {db} replace", key + 1),
             6 => format!("getdel {key}"),
+            7 => format!("zadd z{} {key} {value}", key % 2),
+            8 => format!("lpush l {value}"),
             _ => format!("mget {key} {}", key + 1),
         };
         assert_eq!(moved.say(&line), plain.say(&line), "{line}");
@@ -70,6 +72,31 @@ fn defragmentation_between_commands_changes_no_reply_and_no_snapshot() {
     assert!(passes > 10 && pauses > passes, "{passes} passes with {pauses} pauses");
     assert_eq!(moved.restored().store.digest(), plain.store.digest());
     assert!(read_all(moved.store.view(), 4_096) == read_all(plain.store.view(), 4_096));
+}
+
+#[test]
+fn defragmentation_moves_each_leaf_of_a_large_collection_once_in_short_slices() {
+    let mut client = Client::at_level(KvStore::LEVEL);
+    for n in 0..20_000 {
+        client.say(&format!("zadd z{} {n} {n:060}", n % 2));
+    }
+    let moved_bytes = |client: &mut Client| {
+        let (mut pass, mut walk, mut all) = (Pass::moving_all(), Walk::Paused, 0);
+        while walk == Walk::Paused {
+            pass.resume();
+            let slice = allocation_counter::measure(|| walk = client.store.defragment(&mut pass)).bytes_total;
+            assert!(slice < 300_000, "one slice has moved {slice} bytes");
+            all += slice;
+        }
+        all
+    };
+    let (size, digest) = (client.store.usage().bytes.unwrap(), client.store.digest());
+    let moved = moved_bytes(&mut client);
+    assert!((size * 8 / 9..size * 9 / 8).contains(&moved), "{moved} of {size} bytes");
+    assert_eq!(client.restored().store.digest(), digest);
+
+    client.check(&[("copy z0 a", ":1|"), ("copy z1 b", ":1|")]);
+    assert!(moved_bytes(&mut client) < size / 100, "a leaf that two keys share stays one leaf");
 }
 
 #[test]

@@ -72,6 +72,7 @@ pub use stream::{StreamEntry, StreamId};
 
 use super::expiry::deadlines::Time;
 use super::hasher::KeyHasher;
+use crate::internal::defrag::{Pass, Walk};
 use crate::time::Millis;
 
 /// The type of a collection. The discriminant is the type byte that is stored in the key's record.
@@ -141,6 +142,15 @@ impl Large {
     const fn size(&self) -> usize {
         let bytes = self.elements.sum.bytes + self.index.sum.bytes;
         bytes + bytes / 8
+    }
+
+    /// Continues `pass` over both ropes. `start` is the position of the first element, as `pass.within` counts it, and
+    /// advances past the last.
+    pub(super) fn defragment(&mut self, start: &mut usize, pass: &mut Pass) -> Walk {
+        match self.elements.defragment(start, pass) {
+            Walk::Finished => self.index.defragment(start, pass),
+            unfinished => unfinished,
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use core::ops::Range;
 use smallvec::SmallVec;
 use triomphe::Arc;
 
+use crate::internal::defrag::{Pass, Walk};
 use crate::kv::store::hasher::KeyHasher;
 
 /// The maximum number of children of an inner node.
@@ -224,6 +225,13 @@ impl Rope {
         }
     }
 
+    /// Continues `pass` over this rope, whose first element has the position `start`, and advances `start` past it.
+    pub(super) fn defragment(&mut self, start: &mut usize, pass: &mut Pass) -> Walk {
+        let first = *start;
+        *start += self.sum.len;
+        defragment(&mut self.children, first, pass)
+    }
+
     pub(super) fn into_leaves(mut self) -> IntoLeaves {
         self.children.reverse();
         IntoLeaves(self.children)
@@ -327,6 +335,37 @@ fn cut(children: &mut Vec<Node>, ranks: Range<usize>, dropped: &mut Vec<Node>) {
         }
         !is_inside
     });
+}
+
+/// Shows the allocations of `children` and of all nodes below them to `pass`, from the position `pass.within` on. Their
+/// first element has the position `start`. Nodes that a copy of the collection or a reply shares stay where they are.
+fn defragment(children: &mut Vec<Node>, mut start: usize, pass: &mut Pass) -> Walk {
+    // An earlier slice of the pass has seen the nodes that begin before its position.
+    if start >= pass.within {
+        pass.offer_vec(children, children.len());
+    }
+    for child in children {
+        let end = start + child.sum.len;
+        if pass.is_spent() && start > pass.within {
+            pass.within = start;
+            return Walk::Paused;
+        }
+        match &mut child.below {
+            _ if end <= pass.within => {}
+            Below::Leaf(bytes) if bytes.is_unique() => {
+                let block = |it: &Arc<[u8]>| (it.as_ptr().addr(), size_of::<usize>() + it.len());
+                pass.offer(bytes, block, |it| it[..].into());
+            }
+            Below::Inner(inner) if inner.is_unique() => {
+                if defragment(Arc::make_mut(inner), start, pass) == Walk::Paused {
+                    return Walk::Paused;
+                }
+            }
+            Below::Leaf(_) | Below::Inner(_) => pass.skip(),
+        }
+        start = end;
+    }
+    Walk::Finished
 }
 
 /// A consuming iterator over the leaves of a tree, each with its bound. It releases each node as soon as it has

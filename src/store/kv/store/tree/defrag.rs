@@ -23,7 +23,12 @@ impl Child {
             return Walk::Paused;
         }
         match &mut self.node {
-            Node::Leaf(leaf) if leaf.owners() == 1 => leaf.defragment(pass),
+            Node::Leaf(leaf) if leaf.owners() == 1 => {
+                if leaf.defragment(pass) == Walk::Paused {
+                    pass.cursor = from.max(self.low).into();
+                    return Walk::Paused;
+                }
+            }
             Node::Inner(inner) if inner.is_unique() => {
                 // An earlier slice of the pass has seen the nodes that begin before the cursor.
                 if self.low >= from {

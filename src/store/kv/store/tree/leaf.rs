@@ -28,7 +28,7 @@ use core::ops::Range;
 use triomphe::{Arc, HeaderSlice};
 
 use super::Span;
-use crate::internal::defrag::{Pass, size_class};
+use crate::internal::defrag::{Pass, Walk, size_class};
 use crate::kv::store::record::{Record, RecordRef, Short, ZEROS};
 
 /// The maximum length of a packed record, in bytes. So few longer records would fit into a leaf that packing them
@@ -472,13 +472,26 @@ impl Leaf {
 
     /// Shows the allocations of this leaf and of its records to `pass`, and moves those that it selects. The leaf
     /// must not be shared.
-    pub(super) fn defragment(&mut self, pass: &mut Pass) {
-        if let Some(bytes) = pass.visit(self.address(), self.capacity(), self.bytes()) {
-            self.reallocate(bytes);
-            pass.add(self.address(), self.capacity());
+    ///
+    /// The walk can pause in a large collection. `pass.within` then counts the elements of all this leaf's collections
+    /// that it has passed.
+    pub(super) fn defragment(&mut self, pass: &mut Pass) -> Walk {
+        if pass.within == 0 {
+            if let Some(bytes) = pass.visit(self.address(), self.capacity(), self.bytes()) {
+                self.reallocate(bytes);
+                pass.add(self.address(), self.capacity());
+            }
+            let apart = &mut self.reserve(0).header.apart;
+            pass.offer_vec(apart, apart.len());
+            apart.iter_mut().for_each(|record| record.defragment(pass));
         }
-        let apart = &mut self.reserve(0).header.apart;
-        pass.offer_vec(apart, apart.len());
-        apart.iter_mut().for_each(|record| record.defragment(pass));
+        let mut start = 0;
+        for large in self.reserve(0).header.apart.iter_mut().filter_map(Record::unshared_large) {
+            if large.defragment(&mut start, pass) == Walk::Paused {
+                return Walk::Paused;
+            }
+        }
+        pass.within = 0;
+        Walk::Finished
     }
 }
