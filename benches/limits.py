@@ -167,6 +167,10 @@ THINNED = {
         b"HSET key:%012d " + b" ".join(b"f%d %s" % (n, b"v" * 50) for n in range(20)),
         b"HDEL key:%012d f1 f2 f3 f4 f5 f6",
     ),
+    "large hashes": (
+        b"HSET key:%012d " + b" ".join(b"%d %s" % (n, b"v" * 100) for n in range(64)),
+        b"HDEL key:%012d " + b" ".join(b"%d" % n for n in range(24)),
+    ),
     "moved keys": (SHAPES["100"], b"MOVE key:%012d 1"),
 }
 
@@ -288,11 +292,14 @@ def fill_and_thin(cluster: Confined, add: bytes, remove: bytes) -> list[object]:
     end = fill(cluster, add)
     row: list[object] = [end, peak()]
     term, numbers, longest = cluster.info(1)["term"], random.sample(range(end), end // 2), 0.0
-    for at in range(0, len(numbers), 10_000):
-        began = time.monotonic()
-        _, errors = flood(port_of(cluster), remove, numbers[at : at + 10_000])
-        longest = max(longest, time.monotonic() - began)
-        assert errors <= ({"OOM"} if remove.startswith(b"MOVE") else set()), errors
+    with Client(port_of(cluster)) as reader:
+        # This reply is never read, so the node has to keep the whole set as it is now, or give the reply up.
+        reader.send([("SMEMBERS", "key")])
+        for at in range(0, len(numbers), 10_000):
+            began = time.monotonic()
+            _, errors = flood(port_of(cluster), remove, numbers[at : at + 10_000])
+            longest = max(longest, time.monotonic() - began)
+            assert errors <= ({"OOM"} if remove.startswith(b"MOVE") else set()), errors
     assert cluster.info(1)["term"] == term, "an election was held"
     row += [peak(), f"{longest:.1f}"]
     restart(cluster, peak)

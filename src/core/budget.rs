@@ -44,7 +44,7 @@ pub(crate) const QUEUED: usize = 256 << 20;
 /// bytes.
 ///
 /// The node then leaves further long commands in their sockets, because in the queue they would only use up
-/// their timeout.
+/// their timeout. Under critical pressure the limit is a sixteenth of this, and writes that are held congest too.
 pub(crate) const CONGESTED: usize = 32 << 20;
 
 /// The maximum memory, in bytes, for blocked commands (such as `BLPOP`) at a leader. Further blocking commands
@@ -109,7 +109,7 @@ pub(crate) const TRACKED: usize = 64 << 20;
 /// At the limit, the node gives up the oldest plain reads, because their clients can ask again. The node never
 /// gives up a read that shares a log entry with a write, such as a pipeline of `LRANGE` and `LTRIM`: its reply
 /// is the only copy of what the write has removed. If such replies alone exceed the limit, connections stop
-/// putting reads into the same entry as writes.
+/// putting reads into the same entry as writes. A node that pauses for the defragmenter gives up all plain reads.
 pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 
 /// The number of bytes by which a cache may exceed `maxmemory` while eviction catches up. Beyond this margin,

@@ -22,7 +22,7 @@
 //! growing by more than about a tenth in between. A node that is short of memory needs that gain most, but has less
 //! room, so it takes one page in 32.
 //!
-//! A node that has no memory left makes its writes wait for the defragmenter (`defrag/rescue.rs`).
+//! A node that has no memory left pauses for the defragmenter (`defrag/rescue.rs`).
 //!
 //! Addresses differ between runs, so defragmentation is no part of a step, and must change nothing but addresses.
 
@@ -33,7 +33,7 @@ mod tests;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use self::rescue::Rescue;
+use self::rescue::{PATIENCE, Rescue};
 use crate::budget::MemoryBudget;
 use crate::time::Micros;
 
@@ -294,17 +294,22 @@ pub struct Defragmenter {
 }
 
 impl Defragmenter {
-    /// Takes a new measurement of the process. If its memory is about to run out, a pass begins at once.
+    /// Takes a new measurement of the process. If its memory is about to run out, a rescue begins.
     pub fn watch(&mut self, now: Micros, budget: &MemoryBudget) {
         if self.rescue.begins(now, budget) {
-            // The counts of an earlier pass lack what the writes have wasted since.
-            (self.pass, self.due) = (Some(Pass::default()), now);
+            self.restart(now);
         }
     }
 
-    /// Returns whether writes must wait for the current pass. This is for [`MemoryBudget::holds_writes`].
-    pub fn holds_writes(&self) -> bool {
-        self.rescue.holds_writes()
+    /// Replaces the current pass by a new count for a rescue. It begins after a moment, in which other threads can free
+    /// the views that the node has given up.
+    fn restart(&mut self, now: Micros) {
+        (self.pass, self.due) = (Some(Pass::default()), now + BUSY_PERIOD);
+    }
+
+    /// Returns whether reads and writes must wait for the current pass. This is for [`MemoryBudget::is_paused`].
+    pub fn pauses_node(&self) -> bool {
+        self.rescue.is_on()
     }
 
     /// Returns whether [`work`](Self::work) should be called at the time `now`.
@@ -351,13 +356,18 @@ impl Defragmenter {
         // If memory has become short since the pass began, the rest of the pass shrinks fewer pages.
         pass.turns = pass.turns.and(pass.turns.max(turns));
         match (walk(&mut pass), pass.counted_waste) {
+            (Walk::Shared, _) if is_rescue => {
+                self.rescue.wait(now);
+                self.restart(now);
+                return false;
+            }
             (Walk::Shared, _) => {
                 // The walk may have got far before it met the shared part, so the next attempt waits as well.
                 self.counted_at = None;
                 self.rest(now, &pass, SHARED_REST, is_busy);
-                self.rescue.postpone(now);
                 return false;
             }
+            (Walk::Paused, _) if pass.work == 0 => self.rescue.wait(now),
             (Walk::Paused, _) => {}
             (Walk::Finished, None) if is_rescue => pass.begin_moving(),
             (Walk::Finished, Some(_)) if is_rescue => {
@@ -395,16 +405,20 @@ impl Defragmenter {
                 return true;
             }
         }
-        self.rescue.proceed(now, pass.work > 0);
         self.due = now + if pass.work == 0 { BUSY_PERIOD } else { period };
         self.pass = Some(pass);
         false
     }
 
-    /// Runs passes without a pause until another would gain too little. This is for a state that serves no client yet.
-    pub fn finish(&mut self, mut walk: impl FnMut(&mut Pass) -> Walk) {
-        (self.counted_at, self.rests_until) = (None, 0);
-        while self.work(0, 0, Load::ShortOfMemory, &mut walk) || self.pass.is_some() {}
+    /// Takes a new measurement like [`watch`](Self::watch), for a state that serves no client yet. If a rescue is due,
+    /// runs it and then further passes, until another would gain too little.
+    pub fn watch_and_finish(&mut self, budget: &MemoryBudget, mut walk: impl FnMut(&mut Pass) -> Walk) {
+        self.watch(0, budget);
+        if self.rescue.is_on() {
+            (self.counted_at, self.rests_until) = (None, 0);
+            // The time makes a rescue give up at once if the state is shared, because nothing could change that.
+            while self.work(PATIENCE, 0, Load::ShortOfMemory, &mut walk) || self.pass.is_some() {}
+        }
     }
 
     fn rest(&mut self, now: Micros, pass: &Pass, factor: u64, is_busy: bool) {

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -176,23 +176,18 @@ fn parse_limit(text: &str) -> Option<u64> {
     }
 }
 
-/// Measures the process's resident memory, excluding file-backed pages that the kernel can reclaim. Each
-/// measurement takes one system call.
-#[derive(Debug)]
-pub(crate) struct Gauge(File);
-
-impl Gauge {
-    pub(crate) fn open() -> Option<Self> {
-        File::open("/proc/self/statm").ok().map(Self)
-    }
-
-    pub(crate) fn bytes(&self) -> Option<u64> {
+/// Returns the resident memory of this process in bytes, or 0 if the system does not tell. Pages of files do not count,
+/// because the kernel can reclaim them.
+pub(crate) fn resident() -> u64 {
+    static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
+    let read = |statm: &File| {
         let mut text = [0; 128];
-        let len = self.0.read_at(&mut text, 0).ok()?;
+        let len = statm.read_at(&mut text, 0).ok()?;
         let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).flat_map(str::parse::<u64>);
         let (resident, of_files) = (pages.next()?, pages.next()?);
         Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
-    }
+    };
+    STATM.as_ref().and_then(read).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub enum Pressure {
 
 /// The memory limits of a node and its current memory pressure, for
 /// [`Node::set_allowance`](crate::node::Node::set_allowance). All sizes are in bytes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default)]
 #[non_exhaustive]
 pub struct MemoryBudget {
     /// The cluster's `maxmemory`, or 0 for none.
@@ -64,9 +64,11 @@ pub struct MemoryBudget {
     pub limit: Option<u64>,
     /// The result of the last [`measure`](Self::measure).
     pub pressure: Pressure,
-    /// Whether the node must neither take nor apply entries, because the driver is defragmenting the state. The wait
-    /// does not count for the request timeout. Step the node after clearing this.
-    pub holds_writes: bool,
+    /// Whether reads and writes must wait, because the driver is defragmenting the state. The wait does not count for
+    /// the request timeout. Step the node after changing this.
+    pub is_paused: bool,
+    /// Returns the resident memory of the process. Only the job that applies the log at a restart calls this.
+    pub gauge: Option<fn() -> u64>,
     /// The largest data size measured since the process came close to its limit. 0 while the process is not
     /// close to the limit.
     most_data: u64,
@@ -101,10 +103,10 @@ impl MemoryBudget {
     }
 
     /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present.
-    /// That is half of what the process has left, because a request is copied on its way into the log.
+    /// That is a quarter of what the process has left, because a request is copied for the log and for each peer.
     pub(crate) fn room_for_requests(&self) -> usize {
-        let half = self.limit.map(|limit| (limit.saturating_sub(self.used) / 2).max(SPARE));
-        half.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
+        let quarter = self.limit.map(|limit| (limit.saturating_sub(self.used) / 4).max(SPARE));
+        quarter.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)
     }
 
     /// Updates `pressure` from the bytes that the process has `used` and the size of the stored `data`.
@@ -174,14 +176,17 @@ impl MemoryBudget {
     ///
     /// While a snapshot or a backup has a view, each write copies what it changes. The copies may take the memory up to
     /// critical pressure, or half of the way to [exhaustion](Self::is_exhausted) if that is more. For example, a full
-    /// node that uses 226 of 256 MiB can still be backed up, until it has grown to 233 MiB.
+    /// node that uses 226 of 256 MiB can still be backed up, until it has grown to 233 MiB. A [pause](Self::is_paused)
+    /// allows no view, because the defragmenter cannot move what a view shares.
     #[inline]
     pub(crate) fn has_outgrown(&self, opened: &Self) -> bool {
         // A view needs some buffers of its own, even if nothing is written.
         let least = || opened.used + self.limit.map_or(0, margin) / 16;
         // A driver may set the pressure without measuring anything.
         self.pressure == Pressure::Critical
-            && (self.used == 0 || self.used > opened.used.midpoint(self.brink()).max(least()))
+            && (self.used == 0
+                || self.is_paused
+                || self.used > opened.used.midpoint(self.brink()).max(least()))
     }
 
     /// Returns the bytes of pub/sub messages beyond which a write is refused: a third of the [free](Self::free) memory.

@@ -197,21 +197,19 @@ fn using(used: u64) -> MemoryBudget {
     budget
 }
 
-/// Reports that the process uses `used` MiB, and runs the rescue if one begins. Returns whether writes have waited.
+/// Reports that the process uses `used` MiB, and runs the rescue if one begins. Returns whether the node has paused.
 fn rescue(heap: &mut Heap, it: &mut Defragmenter, used: u64) -> bool {
-    let (now, mut has_held) = (it.due + BUSY_PERIOD, false);
-    it.watch(now, &using(used));
-    while it.rescue.is_on() {
-        assert!(it.is_due(now), "a rescue makes no pauses");
+    it.watch(it.due, &using(used));
+    let (now, has_paused) = (it.due, it.pauses_node());
+    while it.pauses_node() {
+        assert!(it.is_due(now), "one slice follows the other");
         it.work(now, 1, Load::Strained, |pass| heap.walk(pass));
-        has_held |= it.holds_writes();
     }
-    assert!(!it.holds_writes());
-    has_held
+    has_paused
 }
 
 #[test]
-fn exhausted_node_holds_its_writes_until_the_sparse_pages_are_empty() {
+fn exhausted_node_pauses_until_the_sparse_pages_are_empty() {
     let (mut heap, mut it) = (Heap::new(80, true), Defragmenter::default());
     assert!(!rescue(&mut heap, &mut it, 240));
     let pages = heap.pages();
@@ -232,21 +230,39 @@ fn rescue_that_frees_nothing_is_repeated_only_after_the_process_has_grown() {
 }
 
 #[test]
-fn writes_do_not_wait_for_a_rescue_while_a_snapshot_shares_the_state() {
+fn rescue_waits_until_a_snapshot_or_a_read_has_released_the_state() {
     let (mut heap, mut it) = (Heap::new(80, true), Defragmenter::default());
-    heap.is_shared = true;
-    assert!(!rescue(&mut heap, &mut it, 241));
-    heap.is_shared = false;
-    assert!(rescue(&mut heap, &mut it, 241));
+    let pages = heap.pages();
+    it.watch(0, &using(241));
+    while it.pauses_node() {
+        heap.is_shared = it.due < PATIENCE / 2;
+        it.work(it.due, 1, Load::Strained, |pass| heap.walk(pass));
+    }
+    assert!(heap.pages() < pages * 7 / 8, "{} of {pages}", heap.pages());
 }
 
 #[test]
-fn writes_go_on_if_a_rescue_does_not_get_the_state() {
-    let mut it = Defragmenter::default();
-    it.watch(0, &using(241));
-    let holds = [0, super::rescue::PATIENCE - 1, super::rescue::PATIENCE].map(|now| {
-        it.work(now, 1, Load::Strained, |_| Walk::Paused);
-        it.holds_writes()
-    });
-    assert_eq!(holds, [true, true, false]);
+fn node_goes_on_if_a_rescue_does_not_get_the_state() {
+    for walk in [Walk::Paused, Walk::Shared] {
+        let mut it = Defragmenter::default();
+        it.watch(0, &using(241));
+        let pauses = [0, PATIENCE - 1, PATIENCE].map(|now| {
+            it.work(now, 1, Load::Strained, |_| walk);
+            it.pauses_node()
+        });
+        assert_eq!(pauses, [true, true, false], "{walk:?}");
+    }
+}
+
+#[test]
+fn state_that_is_being_replayed_is_defragmented_only_when_the_memory_is_exhausted() {
+    let (mut heap, mut it) = (Heap::new(80, true), Defragmenter::default());
+    let pages = heap.pages();
+    it.watch_and_finish(&using(240), |pass| heap.walk(pass));
+    assert_eq!(heap.slices, 0);
+    it.watch_and_finish(&using(241), |pass| heap.walk(pass));
+    assert!(heap.pages() < pages * 7 / 8, "{} of {pages}", heap.pages());
+    it.watch_and_finish(&using(224), |_| unreachable!("the memory suffices"));
+    it.watch_and_finish(&using(241), |_| Walk::Shared);
+    assert!(!it.pauses_node());
 }

@@ -469,7 +469,10 @@ impl<S: StateMachine> Node<S> {
     /// from client sockets. Such commands would only use up their timeout in the queue, or be refused once it is full.
     #[inline]
     pub fn is_congested(&self) -> bool {
+        let budget = &self.situation.memory_budget;
+        let holds_writes = || budget.is_paused || self.held.is_paused();
         self.requests.is_congested(&self.situation)
+            || (budget.pressure == crate::budget::Pressure::Critical && holds_writes())
     }
 
     /// Returns whether a node that [drains](Event::Drain) is still waiting for another node to take over: its

@@ -388,7 +388,7 @@ impl<S: StateMachine> Replica<S> {
     fn is_paused(&self) -> bool {
         (self.is_state_stalled() && (self.heavy.threshold.is_some() || !self.is_paced()))
             || self.policy.lacks_memory()
-            || self.policy.memory_budget.holds_writes
+            || self.policy.memory_budget.is_paused
             || (self.has_long_write() && self.is_long_write_advancing())
     }
 

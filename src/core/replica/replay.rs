@@ -42,12 +42,10 @@ pub(crate) struct Replayed<S: StateMachine> {
 }
 
 impl<S: StateMachine> Replayed<S> {
-    /// Like [`Replay::apply`], but compares the results with those from before the restart.
-    pub(crate) fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
-        for entry in entries.iter() {
-            let effect = self.replay.apply_one(entry)?;
-            self.replay.compare(entry, &effect, &mut self.recheck);
-        }
+    /// Applies the next entry, and compares its result with that from before the restart.
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), Fault> {
+        let effect = self.replay.apply_one(entry)?;
+        self.replay.compare(entry, &effect, &mut self.recheck);
         Ok(())
     }
 }

@@ -6,14 +6,15 @@
 //! reads the older entries a second time, and applies them.
 //!
 //! The node was defragmented while it first applied these entries, and may have fitted into its memory only thanks to
-//! that. So under a memory limit, the job defragments too.
+//! that. So the job measures the process as it goes, and defragments when the memory runs out.
 
 use alloc::boxed::Box;
 
 use super::log_reader::LogReader;
 use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
-use crate::defrag::Defragmenter;
-use crate::raft::{Configuration, EntryKind, Fault, LogIndex};
+use crate::budget::MemoryBudget;
+use crate::defrag::{Defragmenter, Pass, Walk};
+use crate::raft::{Configuration, Entries, EntryKind, Fault, LogIndex};
 use crate::replica::{Recheck, Replay, Replayed, StateMachine};
 
 /// The committed entries after the snapshot that recovery has verified but not kept in memory. `last` is the
@@ -38,26 +39,47 @@ pub(crate) struct Reapply<S: StateMachine> {
     skipped: Skipped,
     replayed: Replayed<S>,
     error: Option<ReapplyError>,
-    /// The bytes of entries between two defragmentations.
-    interval: u64,
+    memory: Memory,
+}
+
+/// The bytes of entries after which the process is measured again. Short removals waste up to 40 times their length.
+const MEASURED_EVERY: usize = 16 << 10;
+
+/// Keeps the job within the memory limit.
+struct Memory {
+    budget: MemoryBudget,
+    /// The bytes that count against the limit besides the process itself, such as the kernel's buffers.
+    others: Option<u64>,
+    /// The bytes of entries since the last measurement.
+    unmeasured: usize,
     defragmenter: Defragmenter,
+}
+
+impl Memory {
+    /// Counts an applied entry of `len` bytes, and defragments the state with `walk` if that is necessary.
+    fn count(&mut self, len: usize, walk: impl FnMut(&mut Pass) -> Walk) {
+        let Some(gauge) = self.budget.gauge else { return };
+        let others = *self.others.get_or_insert_with(|| self.budget.used().saturating_sub(gauge()));
+        self.unmeasured += len;
+        if self.unmeasured >= MEASURED_EVERY {
+            self.unmeasured = 0;
+            self.budget.measure(gauge() + others, 0);
+            self.defragmenter.watch_and_finish(&self.budget, walk);
+        }
+    }
 }
 
 impl<S: StateMachine> Reapply<S> {
     /// Creates the job. `replay` and `configuration` are the state and the membership at the snapshot.
-    /// `memory_limit` is that of the process, in bytes.
     pub(crate) fn new(
         skipped: Skipped,
         replay: Replay<S>,
         configuration: Configuration,
         recheck: Recheck,
-        memory_limit: Option<u64>,
+        budget: MemoryBudget,
     ) -> Self {
-        let (replayed, interval) = (
-            Replayed { replay, configuration, bytes: 0, recheck },
-            memory_limit.map_or(u64::MAX, |it| 1 + it / 64),
-        );
-        Self { skipped, replayed, error: None, interval, defragmenter: Defragmenter::default() }
+        let memory = Memory { budget, others: None, unmeasured: 0, defragmenter: Defragmenter::default() };
+        Self { skipped, replayed: Replayed { replay, configuration, bytes: 0, recheck }, error: None, memory }
     }
 
     pub(crate) const fn replay(&self) -> &Replay<S> {
@@ -86,13 +108,12 @@ impl<S: StateMachine> Reapply<S> {
         let (Skipped { reader, last }, to) = (&mut self.skipped, &mut self.replayed);
         let next = reader.next(read).map_err(ReapplyError::Log)?;
         let wanted = to.replay.applied().index + 1..=*last;
-        let entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
-        to.apply(&entries).map_err(ReapplyError::Entry)?;
-        let intervals = to.bytes / self.interval;
-        to.bytes += entries.packed_len() as u64;
-        if to.bytes / self.interval > intervals {
-            self.defragmenter.finish(|pass| to.replay.defragment(pass));
+        let entries: Entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
+        for entry in entries.iter() {
+            to.apply(entry).map_err(ReapplyError::Entry)?;
+            self.memory.count(entry.packed_len(), |pass| to.replay.defragment(pass));
         }
+        to.bytes += entries.packed_len() as u64;
         if let Some(entry) = entries.iter().rfind(|it| it.kind == EntryKind::Configuration) {
             let fault = Fault::Invariant("the log holds a configuration that cannot be read");
             to.configuration = Configuration::from_cbor(&entry.data).or(Err(ReapplyError::Entry(fault)))?;

@@ -37,11 +37,11 @@ impl<S: StateMachine> Cluster<S> {
         self.keep_client_budget(node);
     }
 
-    /// Makes the full server `node` hold its writes, or go on with them, as a driver does around a defragmentation.
-    pub(in crate::sim) fn hold_writes(&mut self, node: NodeId, holds: bool) {
+    /// Makes the full server `node` pause its reads and writes, or go on with them, as a driver does around a defragmentation.
+    pub(in crate::sim) fn pause_for_memory(&mut self, node: NodeId, is_paused: bool) {
         let Some(process) = &mut self.machine(node).process else { return };
         let mut memory_budget = MemoryBudget::default();
-        (memory_budget.limit, memory_budget.holds_writes) = (Some(SMALL_LIMIT), holds);
+        (memory_budget.limit, memory_budget.is_paused) = (Some(SMALL_LIMIT), is_paused);
         memory_budget.measure(FULL, 0);
         process.node.set_allowance(memory_budget);
         let life = self.machine(node).lives;

@@ -1,6 +1,8 @@
 //! Keeps the process within its memory limit: measures the memory usage, and passes the limits that
 //! [`MemoryBudget`] derives from it to the node and the clients. Also defragments the state in the background.
 
+use std::mem;
+
 use quorate::budget::{CLIENTS, MemoryBudget, Pressure};
 use quorate::internal::defrag::{Defragmenter, LoadMeter};
 use quorate::internal::methods::*;
@@ -10,7 +12,7 @@ use quorate::time::Micros;
 
 use crate::event_loop::EventLoop;
 use crate::event_loop::threads::backups::OUT_OF_MEMORY;
-use crate::os::memory::{self, CgroupLimit, Gauge};
+use crate::os::memory::{self, CgroupLimit};
 use crate::timed::Timed;
 
 /// How often a busy event loop measures its memory usage, in microseconds. The loop allocates at most a few MiB
@@ -23,7 +25,6 @@ pub(in crate::event_loop) struct Memory {
     pub(in crate::event_loop) due: Micros,
     /// The bytes that the state had copied by sharing them, at the last measurement.
     copied: u64,
-    gauge: Option<Gauge>,
     /// The limit of the cgroup. `None` while the setting `memory-limit` overrides it.
     cgroup: Option<CgroupLimit>,
     /// The values of `maxmemory` and of the process's memory limit that were last logged.
@@ -34,11 +35,12 @@ pub(in crate::event_loop) struct Memory {
 
 impl Memory {
     pub(in crate::event_loop) fn new() -> Self {
+        let mut memory_budget = MemoryBudget::default();
+        memory_budget.gauge = Some(memory::resident);
         Self {
-            memory_budget: MemoryBudget::default(),
+            memory_budget,
             due: 0,
             copied: 0,
-            gauge: Gauge::open(),
             cgroup: None,
             logged: None,
             defragmenter: Defragmenter::default(),
@@ -101,15 +103,17 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline(never)]
     pub(in crate::event_loop) fn measure_memory(&mut self) {
         self.follow_cgroup();
-        let Memory { memory_budget, due, copied, gauge, cgroup, defragmenter, .. } = &mut self.memory;
+        let Memory { memory_budget, due, copied, cgroup, defragmenter, .. } = &mut self.memory;
         memory_budget.maxmemory = self.process.access.catalog().memory_limit().bytes;
-        let used = gauge.as_ref().and_then(Gauge::bytes).unwrap_or(0)
-            + cgroup.as_ref().map_or(0, CgroupLimit::charged);
+        let used = memory::resident() + cgroup.as_ref().map_or(0, CgroupLimit::charged);
         // The pressure follows the process's real memory, and not the counted size of the data. That size
         // includes the gaps of sparse strings, which take no memory here or on a node that loads a snapshot.
         let usage = &self.process.usage;
         memory_budget.measure(usage.memory_after_restart(used), usage.bytes.unwrap_or(0));
         defragmenter.watch(self.now.mono, memory_budget);
+        if mem::replace(&mut memory_budget.is_paused, defragmenter.pauses_node()) != memory_budget.is_paused {
+            self.events.push(Event::Wake);
+        }
         *copied = usage.copied;
         *due = self.now.mono + if memory_budget.pressure == Pressure::Low { PERIOD } else { PERIOD / 5 };
         if self.backups.keep_within(memory_budget) {
@@ -145,10 +149,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             memory::release_freed();
         }
         self.memory.load_meter.discount(self.clock.mono().saturating_sub(now));
-        if self.memory.defragmenter.holds_writes() != self.memory.memory_budget.holds_writes {
-            self.memory.memory_budget.holds_writes ^= true;
+        if self.memory.memory_budget.is_paused {
             self.measure_memory();
-            self.events.push(Event::Wake);
         }
     }
 

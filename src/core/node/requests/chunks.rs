@@ -175,16 +175,19 @@ impl Requests {
     /// Only old views count, because a young view still shares nearly all its data with the live state. The
     /// budget is `LONG_REPLIES` or the size of the state, whichever is larger. The views of writes are counted
     /// first and are never dropped. The views of reads then fill the rest of the budget, youngest first, and at
-    /// least one old view is always kept.
+    /// least one old view is kept. But a node that pauses for the defragmenter keeps no view of a read.
     pub(in crate::node) fn bound_views<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let turnover = self.turnover(cx);
-        if turnover < self.long.checked_at {
+        let is_paused = cx.node.memory_budget.is_paused;
+        if turnover < self.long.checked_at && !is_paused {
             return;
         }
         let size = cx.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
         let (long, least) = (&mut self.long, cx.node.memory_budget.hard(LONG_REPLIES as usize) as u64);
         long.checked_at = turnover.saturating_add(least / 16);
-        let is_old = |it: &Kept| turnover.saturating_sub(it.taken_at) > least.max(size / 4);
+        let is_old = |it: &Kept| {
+            turnover.saturating_sub(it.taken_at) > least.max(size / 4) || (is_paused && !it.is_of_write)
+        };
         let (of_writes, of_reads): (Vec<_>, Vec<_>) =
             long.views.iter().filter(|(_, it)| is_old(it)).partition(|(_, it)| it.is_of_write);
         let mut kept: u64 = of_writes.iter().map(|(_, it)| it.view.retained_bytes()).sum();
@@ -196,7 +199,7 @@ impl Requests {
         let (most, count) = (least.max(size), long.views.len());
         long.keeps_old_data = kept > most;
         for (_, reader, bytes) in youngest_first {
-            if kept == 0 || bytes.saturating_add(kept) <= most {
+            if !is_paused && (kept == 0 || bytes.saturating_add(kept) <= most) {
                 kept += bytes;
             } else {
                 // The client's connection finds the view gone when it asks for the next chunk, and closes.
@@ -402,6 +405,19 @@ mod tests {
         }
         only.call(|node| node.requests.drop_chunks_of_link(1, &mut node.out));
         assert!(!only.node.requests.keeps_old_data());
+    }
+
+    #[test]
+    fn node_that_pauses_for_the_defragmenter_keeps_only_the_views_of_writes() {
+        let mut only = Lone::only();
+        only.call(|node| node.requests.bound_views(&mut lend!(node)));
+        set_views(&mut only.node, &[(0, 1, false), (0, 1, true)]);
+        only.node.situation.memory_budget.is_paused = true;
+        only.call(|node| node.requests.bound_views(&mut lend!(node)));
+        assert!(only.node.requests.long.views.keys().eq(&[Reader::Peer(1, 1)]));
+        assert!(!only.node.is_congested());
+        only.node.situation.memory_budget.pressure = crate::budget::Pressure::Critical;
+        assert!(only.node.is_congested(), "long commands stay in their sockets");
     }
 
     #[test]

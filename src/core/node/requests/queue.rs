@@ -120,7 +120,8 @@ impl Requests {
     /// commands from client sockets. Such commands would only use up their timeout in the queue, or be refused
     /// once it is full.
     pub(in crate::node) fn is_congested(&self, node: &Situation) -> bool {
-        self.queued_bytes() > node.memory_budget.soft(budget::CONGESTED)
+        let is_critical = node.memory_budget.pressure == budget::Pressure::Critical;
+        self.queued_bytes() > node.memory_budget.soft(budget::CONGESTED) / if is_critical { 16 } else { 1 }
     }
 
     pub(in crate::node) fn queued_bytes(&self) -> usize {

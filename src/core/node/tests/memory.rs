@@ -84,12 +84,12 @@ fn writes_wait_for_the_running_snapshot_under_critical_memory_pressure() {
 }
 
 #[test]
-fn writes_wait_for_the_defragmenter_without_a_timeout_or_an_election() {
+fn requests_wait_for_the_defragmenter_without_a_timeout_or_an_election() {
     let mut world = World::running(3);
     let leader = world.leader();
-    let hold = |world: &mut World, holds_writes| {
+    let pause = |world: &mut World, is_paused| {
         let mut memory_budget = MemoryBudget::default();
-        memory_budget.holds_writes = holds_writes;
+        memory_budget.is_paused = is_paused;
         for id in 1..=3 {
             world.machine(id).node.as_mut().unwrap().set_allowance(memory_budget);
             world.tell(id, Event::Wake);
@@ -98,13 +98,17 @@ fn writes_wait_for_the_defragmenter_without_a_timeout_or_an_election() {
     let digest = world.node(leader).status().digest;
     // The first write is in the leader's log before the nodes stop, and the second is not.
     let first = world.write(leader, b"a");
-    hold(&mut world, true);
+    pause(&mut world, true);
     let (second, logged) = (world.write(leader, b"b"), log_bytes(&world, leader));
+    let read = world.ask(leader, Request::Read(Bytes::new()));
     world.run_for(2 * world.node(leader).situation.config.request_timeout);
     assert!((1..=3).all(|id| world.node(id).status().digest == digest));
     assert_eq!((world.leader(), log_bytes(&world, leader)), (leader, logged));
-    hold(&mut world, false);
-    assert!([first, second].into_iter().all(|it| matches!(world.answer(leader, it), Outcome::Reply(_))));
+    assert!(!world.machine(leader).replies.contains_key(&read));
+    pause(&mut world, false);
+    assert!(
+        [first, second, read].into_iter().all(|it| matches!(world.answer(leader, it), Outcome::Reply(_)))
+    );
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl<S: StateMachine> Node<S> {
     #[inline]
     pub(in crate::node) fn is_behind(&self) -> bool {
         let is_behind = self.listeners.undelivered().bytes() > budget::MESSAGES_BEHIND
-            || self.situation.memory_budget.holds_writes
+            || self.situation.memory_budget.is_paused
             || self.replica().is_some_and(|it| {
                 it.is_snapshot_behind(self.situation.config.segment_bytes) || it.is_state_behind()
             });

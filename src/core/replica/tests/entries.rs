@@ -152,7 +152,7 @@ fn replayed(results: Results, second: &str) -> Recheck {
     let (replay, configuration) = (Replay::<Shelf>::new(None, None).unwrap(), Configuration::default());
     let recheck = Recheck::new(results, Range { after: 0, last: 2 });
     let mut replayed = Replayed { replay, configuration, bytes: 0, recheck };
-    replayed.apply(&[entry(1, 1, b"push"), entry(1, 2, second.as_bytes())].into_iter().collect()).unwrap();
+    [entry(1, 1, b"push"), entry(1, 2, second.as_bytes())].iter().for_each(|it| replayed.apply(it).unwrap());
     replayed.recheck
 }
 
@@ -437,7 +437,7 @@ fn replay_repeats_the_hashes_that_a_running_program_has_taken_of_its_replies() {
 
     let (replay, configuration) = (Replay::<Shelf>::new(None, None).unwrap(), Configuration::default());
     let mut replayed = Replayed { replay, configuration, bytes: 0, recheck };
-    replayed.apply(&node.raft.entries(1, 4).cloned().collect()).unwrap();
+    node.raft.entries(1, 4).for_each(|it| replayed.apply(it).unwrap());
     assert!(replayed.recheck.has_passed());
     assert!(replayed.replay.machine.state.take_garbage().is_none(), "a replay frees its garbage at once");
     assert_eq!(

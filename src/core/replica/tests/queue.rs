@@ -147,9 +147,9 @@ fn defragmentation_pauses_while_a_fork_or_a_task_has_the_memory_of_the_state() {
 }
 
 #[test]
-fn node_that_holds_its_writes_applies_only_the_entries_that_keep_a_fork_alive() {
+fn paused_node_applies_only_the_entries_that_keep_a_fork_alive() {
     let mut budget = crate::budget::MemoryBudget::default();
-    budget.holds_writes = true;
+    budget.is_paused = true;
     for (command, is_applied) in [("script a", true), ("a", false)] {
         let mut node = scripting();
         let before = node.applied();

@@ -120,8 +120,8 @@ impl Scene {
                 self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), false);
                 consumers::replace_much_data(&mut self.run, node)?;
                 self.run.cluster.limit_memory(node, Some(SMALL_BUDGET), true);
-                for holds in [true, false] {
-                    self.run.cluster.hold_writes(node, holds);
+                for is_paused in [true, false] {
+                    self.run.cluster.pause_for_memory(node, is_paused);
                     self.pass(SECOND / 2)?;
                 }
                 self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))?;

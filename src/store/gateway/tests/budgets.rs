@@ -200,12 +200,12 @@ fn full_node_sends_ttls_to_the_leader_singly_so_that_each_can_be_refused() {
 }
 
 #[test]
-fn request_is_refused_while_it_arrives_if_it_would_take_half_of_the_memory_that_is_left() {
+fn request_is_refused_while_it_arrives_if_it_would_take_a_quarter_of_the_memory_that_is_left() {
     let long = format!("*2\r\n$3\r\nDEL\r\n${}\r\n", 10 << 20);
     let many = format!("*400000\r\n$3\r\nDEL\r\n{}", "$1\r\nk\r\n".repeat(300_000));
     let queued = format!("MULTI\r\n{}", format!("DEL {}\r\n", "k".repeat(50_000)).repeat(100));
     for (input, closes) in [(long, true), (many, true), (queued, false)] {
-        for (used, is_refused) in [(230, false), (240, true)] {
+        for (used, is_refused) in [(204, false), (224, true)] {
             let (mut h, mut budget) = (Harness::new(), crate::budget::MemoryBudget::default());
             budget.limit = Some(256 << 20);
             budget.measure(used << 20, 0);
