@@ -86,6 +86,13 @@ pub trait Hooks {
         Ok(0)
     }
 
+    /// Returns the error reply for a heavy `query` that might not fit into `headroom` bytes, or `None` if it may run. A
+    /// node asks only while its memory is short, so the estimate may be far too high.
+    fn refusal_of_query(&self, query: &[u8], headroom: u64) -> Option<Bytes> {
+        let _ = (query, headroom);
+        None
+    }
+
     /// Tells a [fork](StateKind::fork) how much memory in bytes the next script may take. `None` means no
     /// limit.
     fn limit_scripts(&mut self, headroom: Option<u64>) {

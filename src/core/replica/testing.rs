@@ -214,6 +214,10 @@ impl Hooks for Tape {
         if bytes <= headroom { Ok(bytes) } else { Err("refused".into()) }
     }
 
+    fn refusal_of_query(&self, query: &[u8], headroom: u64) -> Option<Bytes> {
+        (self.work(query) > headroom).then(|| "refused".into())
+    }
+
     fn is_ready(&self, command: &[u8], _is_new: bool) -> bool {
         !command.starts_with(b"never")
     }

@@ -17,7 +17,7 @@ use core::mem;
 use bytes::Bytes;
 
 use super::batches::transaction;
-use super::encoding::meter::{FIND, touching};
+use super::encoding::meter::{FIND, combining, touching};
 use super::encoding::{Footprint, Meter, OperationSpec, Run, fields};
 use super::scripts::effects::{self, Effects};
 use super::scripts::scripted;
@@ -27,6 +27,12 @@ use crate::budget::SPARE;
 
 pub(crate) const DOES_NOT_FIT: &str = "OOM the write would not fit into the memory of a node, and nothing was \
     done: to free memory, send deletions outside transactions and scripts, and pop or remove ranges in smaller steps";
+
+const READ_DOES_NOT_FIT: &str = "OOM the read might not fit into the memory that this node has left: read the \
+    data in parts, for example with SSCAN or ZRANGE";
+
+/// The bytes that a read may hold for each element that it combines, sorts or counts, in lists that keep doubling.
+const PER_COMBINED: u64 = 48;
 
 /// The bytes that the first change of a key copies: its leaf, and its share of the inner nodes and the expiry
 /// index.
@@ -256,6 +262,29 @@ fn footprint_of_read<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, argum
     let nanos = cost.saturating_sub(if count > 0 { touching(1) } else { FIND });
     let nanos = usize::try_from(nanos).unwrap_or(usize::MAX);
     Footprint::default().replying(count.min(nanos / 20), bytes.min(nanos.saturating_mul(2)))
+}
+
+/// Returns the reply that refuses an encoded read, or a transaction of reads, if it might not fit into `headroom`. A read
+/// that streams its reply always fits.
+pub(in crate::kv) fn refusal_of_read(store: &KvStore, packed: &[u8], headroom: u64) -> Option<Bytes> {
+    let (mut tally, mut meter) = (Tally::in_place(headroom), Meter::of(store.db(DbIndex::DEFAULT)));
+    let mut fits = |command| {
+        let Some((_, operation, arguments)) = table::find(command) else { return true };
+        tally.count(store, &mut meter, command);
+        let mut elements = 0_usize;
+        _ = (operation.keys)(arguments, &mut |key| elements = elements.saturating_add(meter.elements(key)));
+        let combined = (operation.cost)(&mut meter, arguments) / (combining(1) - combining(0));
+        tally.has_room_for(combined.min(elements as u64).saturating_mul(PER_COMBINED))
+    };
+    let error = match packed.split_first() {
+        Some((&transaction::READS, all)) => {
+            let (_, commands) = transaction::parts(all)?;
+            (!commands.take(MOST_LOOKUPS).all(fits)).then(|| transaction::discarded(READ_DOES_NOT_FIT))?
+        }
+        _ if table::find(packed)?.1.in_chunks.is_some() || fits(packed) => return None,
+        _ => READ_DOES_NOT_FIT.into(),
+    };
+    Some(alloc::format!("-{error}\r\n").into())
 }
 
 /// Returns whether an encoded write may add data, although `maxmemory` never refuses it. `EXPIRE` is an

@@ -340,6 +340,10 @@ impl Hooks for KvStore {
         headroom::weigh(self, command, is_reply_kept, headroom)
     }
 
+    fn refusal_of_query(&self, query: &[u8], headroom: u64) -> Option<Bytes> {
+        headroom::refusal_of_read(self, query, headroom)
+    }
+
     fn limit_scripts(&mut self, headroom: Option<u64>) {
         self.headroom = headroom;
     }

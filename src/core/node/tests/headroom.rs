@@ -23,6 +23,20 @@ fn applied(world: &mut World) -> Outcome {
 }
 
 #[test]
+fn heavy_read_is_weighed_only_by_a_node_that_is_short_of_memory() {
+    for (headroom, work, runs) in [(20, 20 << 20, true), (20, 21 << 20, false), (100, 200 << 20, true)] {
+        let mut world = World::running(3);
+        let leader = world.leader();
+        leave(&mut world, leader, headroom);
+        world.machine(leader).node.as_mut().unwrap().defer_heavy_work(1_000);
+        let read = world.ask(leader, Request::Read(alloc::format!("toil {work}").into()));
+        world.run_for(100_000);
+        assert_eq!(world.machine(leader).tasks.len(), usize::from(runs));
+        assert!(runs || world.answer(leader, read) == reply("refused"));
+    }
+}
+
+#[test]
 fn write_that_does_not_fit_is_replaced_on_every_path_into_the_log() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());

@@ -59,6 +59,30 @@ fn without_headroom_a_large_collection_is_thinned_only_in_steps() {
 }
 
 #[test]
+fn read_is_refused_only_if_it_builds_more_than_fits() {
+    let client = &mut Client::at_level(KvStore::LEVEL);
+    for thousands in 0..120 {
+        let members = (0..1_000).map(|n| format!(" {thousands}.{n}"));
+        client.say(&members.fold(String::from("sadd s"), |all, member| all + &member));
+    }
+    client.say("sadd small 1");
+    let refusal = |headroom, lines: &[&str]| {
+        let calls: Vec<_> = lines.iter().map(|line| parse(&words(line)).unwrap()).collect();
+        let call = if let [only] = &calls[..] { only.clone() } else { transaction(&[], &calls) };
+        let Call::Read(packed) = call else { panic!("{lines:?} is no read") };
+        let reply = client.store.refusal_of_query(&packed, headroom)?;
+        String::from_utf8_lossy(&reply).split(' ').next().map(String::from)
+    };
+    for line in ["sintercard 2 s s", "sunion s small", "zunion 1 s", "sort_ro s alpha", "dump s"] {
+        assert_eq!([0, 64 * MIB].map(|room| refusal(room, &[line])), [Some("-OOM".into()), None], "{line}");
+    }
+    for line in ["smembers s", "sinter s small", "sscan s 0 count 1000", "scard s"] {
+        assert_eq!(refusal(0, &[line]), None, "{line}");
+    }
+    assert_eq!(refusal(0, &["scard s", "sunion s s"]), Some("-EXECABORT".into()));
+}
+
+#[test]
 fn key_that_a_transaction_changes_again_and_again_is_copied_once() {
     let lines = [&["lpop k1"; 5_000][..], &["getdel x"]].concat();
     assert_eq!(say(&mut filled(), 0, &lines), "*5001");
