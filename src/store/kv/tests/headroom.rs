@@ -47,6 +47,7 @@ fn deletion_is_refused_only_where_a_checkpoint_makes_it_copy_too_much() {
 #[test]
 fn without_headroom_a_large_collection_is_thinned_only_in_steps() {
     let client = &mut Client::at_level(KvStore::LEVEL);
+    client.store.cluster_raised(crate::raft::CLUSTER_VERSION, 0);
     let members =
         |command: &str, count| (0..count).fold(format!("{command} s"), |all, n| all + &format!(" {n}"));
     client.say(&members("sadd", 50_000));
