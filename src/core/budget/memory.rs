@@ -103,7 +103,7 @@ impl MemoryBudget {
     }
 
     /// Returns the bytes that requests which are arriving, or the variables of a script, may hold at present.
-    /// That is a quarter of what the process has left, because a request is copied for the log and for each peer.
+    /// The bound is a quarter of the free memory, because the node copies a request for the log and for each peer.
     pub(crate) fn room_for_requests(&self) -> usize {
         let quarter = self.limit.map(|limit| (limit.saturating_sub(self.used) / 4).max(SPARE));
         quarter.and_then(|bytes| bytes.try_into().ok()).unwrap_or(usize::MAX)

@@ -5,9 +5,11 @@
 //! thus takes about a fifth more memory. A full node cannot refuse such writes, because they are the way out, and they
 //! waste memory faster than defragmentation in the background regains it.
 //!
-//! So a node that has [exhausted](MemoryBudget::is_exhausted) its memory pauses its reads and writes, gives up its
-//! long replies and its backup, and spends all its time on one counting and one moving pass. It still votes and sends
-//! heartbeats. If the memory was not wasted but in use, the rescue has only cost time, and the next one is not due
+//! A node whose memory is [exhausted](MemoryBudget::is_exhausted) therefore runs a *rescue*. It pauses all reads and
+//! writes, aborts a running backup, and drops the streamed replies to reads. Then it runs one counting pass and one
+//! moving pass at full speed. The node still votes and sends heartbeats.
+//!
+//! If the memory was not wasted but in use, the rescue has only cost time, and the next one is not due
 //! until the process has grown further.
 
 use crate::budget::MemoryBudget;
