@@ -42,7 +42,7 @@ pub(crate) struct Reapply<S: StateMachine> {
     memory: Memory,
 }
 
-/// The bytes of entries after which the process is measured again. Short removals waste up to 40 times their length.
+/// The bytes of entries after which the process is measured again. A short removal can waste a whole leaf.
 const MEASURED_EVERY: usize = 16 << 10;
 
 /// Keeps the job within the memory limit.
