@@ -15,9 +15,14 @@ use crate::map::{Map, fill, overwrite};
 use crate::nodes::{Node, Spawn, leadership, peak_mib, reset_peak};
 use crate::process::{Process, free_addresses, take_orders};
 
-/// Runs the node `id`, which obeys the lines of its input. The last of the `addresses` is that of no founder.
+/// Runs the node `id`, which obeys the lines of its input. The node with the last of the `addresses` joins as a learner.
 pub fn serve<D: Spawn>(runtime: &Runtime, id: u64, directory: &str, addresses: &[&str]) -> Result<()> {
-    let mut config = Config::cluster("bench", id, (1..).zip(&addresses[..addresses.len() - 1]));
+    let founders = &addresses[..addresses.len() - 1];
+    let mut config = if id as usize <= founders.len() {
+        Config::cluster("bench", id, (1..).zip(founders))
+    } else {
+        Config::cluster("bench", id, (1..).zip(addresses)).learner()
+    };
     // A call waits for the restart, and for the copy of the state.
     config.call_timeout = Duration::from_secs(600);
     let port = TcpListener::bind(addresses[id as usize - 1])?;
@@ -50,10 +55,6 @@ fn obey<D: Spawn>(runtime: &Runtime, node: &Node<Map, D>, words: &[&str]) -> Res
                 Ok(())
             })?;
             vec![resting, peak_mib(), saving.as_millis() as u64, longest.as_millis() as u64, rate as u64]
-        }
-        ["add", id, address] => {
-            runtime.block_on(node.add_learner(id.parse::<u64>()?, address))?;
-            Vec::new()
         }
         ["peak"] => vec![peak_mib()],
         ["hash"] => vec![runtime.block_on(node.inspect(|map| map.content_hash()))?],
@@ -90,7 +91,6 @@ pub fn run<D: Spawn>(is_persistent: bool, len: u64, count: usize) -> Result<()> 
     println!("restart: {time} ms, peak {:.2} times that", ratio(peak));
 
     let (began, mut new) = (Instant::now(), start(count + 1)?);
-    let [] = nodes[leader].ask(&format!("add {} {}", count + 1, addresses[count]))?;
     let [last_term, _] = new.ask("leadership")?;
     let (time, [peak]) = (began.elapsed().as_millis(), new.ask("peak")?);
     println!("new node: {time} ms, peak {:.2} times that", ratio(peak));
