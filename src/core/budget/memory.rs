@@ -33,10 +33,14 @@ const FIXED: u64 = 96 << 20;
 /// is enough for the keyspace events of about 10,000 keys.
 const LEAST_FOR_MESSAGES: u64 = 4 << 20;
 
+/// The bytes that a full node keeps free for what does not shrink with its limit: the pages of the program, the requests
+/// that are arriving, and the [`SPARE`] bytes of a write.
+const LEAST_MARGIN: u64 = 32 << 20;
+
 /// Returns the free memory, in bytes, below which a process with this `limit` is under critical pressure. It is a share
-/// of any limit, because the waste that the defragmenter cannot remove is a share of the data.
-const fn margin(limit: u64) -> u64 {
-    limit / 8
+/// of any large limit, because the waste that the defragmenter cannot remove is a share of the data.
+fn margin(limit: u64) -> u64 {
+    (limit / 8).max(LEAST_MARGIN.min(limit / 4))
 }
 
 /// How close the process is to its memory limit. Without a limit, the pressure is at most `High`, which then
@@ -128,7 +132,8 @@ impl MemoryBudget {
     /// Returns whether the state in a snapshot file of `len` bytes can be loaded beside the current state. Short
     /// keys take up to four times as much in memory as in the file.
     pub(crate) fn has_room_for_snapshot(&self, len: u64) -> bool {
-        self.limit.is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - limit / 8)
+        self.limit
+            .is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - margin(limit))
     }
 
     /// Returns the bytes by which the process may grow before the pressure is critical, or `None` without a limit.
@@ -262,6 +267,12 @@ mod tests {
         let most = |opened| (opened..256).take_while(|used| !at(*used).has_outgrown(&at(opened))).last();
         assert_eq!([100, 226, 242].map(most), [Some(224), Some(233), Some(244)]);
         assert_eq!([240, 241].map(|used| at(used).is_exhausted()), [false, true]);
+    }
+
+    #[test]
+    fn small_limit_keeps_more_than_an_eighth_free() {
+        let free = [64, 128, 192, 256, 1024].map(|limit| of(0, Some(limit)).free().unwrap() >> 20);
+        assert_eq!(free, [48, 96, 160, 224, 896]);
     }
 
     #[test]

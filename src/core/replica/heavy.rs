@@ -84,6 +84,9 @@
 //! state machine that cannot fork lends its state, as for a write. The code is in
 //! `replica/queue/long_reads.rs`.
 //!
+//! The task first weighs the read against the node's free memory, and refuses it if it might not fit. A step
+//! could not do that, because weighing looks up every key that the read names.
+//!
 //! # The rejected alternatives
 //!
 //! **A second thread for heartbeats** would keep the leader in office while the main thread is busy. But two
@@ -228,7 +231,8 @@ impl<S: StateMachine> Replica<S> {
     /// Returns `None` if the state would have to be lent but was only just returned in this step. The caller
     /// tries again in a later step.
     pub(super) fn start_query(&mut self, query: Bytes, out: &mut Actions<S>) -> Option<u64> {
-        let input = Input::Query { tag: None, query, wall: self.wall, in_chunks: self.replies_in_chunks };
+        let (in_chunks, headroom) = (self.replies_in_chunks, self.policy.memory_budget.headroom());
+        let input = Input::Query { tag: None, query, wall: self.wall, in_chunks, headroom };
         match self.machine.fork() {
             Some(fork) => Some(self.start(fork, input, out)),
             None if self.done.has_regained_state => None,

@@ -86,8 +86,8 @@ pub trait Hooks {
         Ok(0)
     }
 
-    /// Returns the error reply for a heavy `query` that might not fit into `headroom` bytes, or `None` if it may run. A
-    /// node asks only while its memory is short, so the estimate may be far too high.
+    /// Returns the error reply for a heavy `query` that might not fit into `headroom` bytes, or `None` if it may run.
+    /// This runs on the query's thread, so it may look at everything that the query names.
     fn refusal_of_query(&self, query: &[u8], headroom: u64) -> Option<Bytes> {
         let _ = (query, headroom);
         None

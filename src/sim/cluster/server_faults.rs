@@ -16,7 +16,7 @@ use crate::time::Micros;
 const SMALL_LIMIT: u64 = 128 << 20;
 
 /// The bytes that such a server uses when its pressure has become critical.
-const FULL: u64 = SMALL_LIMIT - SMALL_LIMIT / 8 + 1;
+const FULL: u64 = SMALL_LIMIT - SMALL_LIMIT / 4 + 1;
 
 /// The interval in microseconds at which a server that is shutting down checks whether its next stage can
 /// begin. A real driver checks in each iteration of its event loop.

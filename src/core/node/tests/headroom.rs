@@ -23,16 +23,17 @@ fn applied(world: &mut World) -> Outcome {
 }
 
 #[test]
-fn heavy_read_is_weighed_only_by_a_node_that_is_short_of_memory() {
-    for (headroom, work, runs) in [(20, 20 << 20, true), (20, 21 << 20, false), (100, 200 << 20, true)] {
+fn heavy_read_is_refused_if_it_does_not_fit_however_much_memory_is_free() {
+    for (headroom, work, runs) in [(20, 20, true), (20, 21, false), (200, 200, true), (200, 201, false)] {
         let mut world = World::running(3);
         let leader = world.leader();
         leave(&mut world, leader, headroom);
         world.machine(leader).node.as_mut().unwrap().defer_heavy_work(1_000);
-        let read = world.ask(leader, Request::Read(alloc::format!("toil {work}").into()));
+        let read = world.ask(leader, Request::Read(alloc::format!("toil {}", work << 20).into()));
         world.run_for(100_000);
-        assert_eq!(world.machine(leader).tasks.len(), usize::from(runs));
-        assert!(runs || world.answer(leader, read) == reply("refused"));
+        let task = world.machine(leader).tasks.pop().expect("the read is heavy");
+        world.tell(leader, Event::TaskDone(task.run()));
+        assert_eq!(world.answer(leader, read) != reply("refused"), runs, "{work} of {headroom} MiB");
     }
 }
 

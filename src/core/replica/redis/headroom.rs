@@ -13,11 +13,11 @@
 //! writes, and once that is an eighth of the headroom, later writes wait until the promised writes have been
 //! applied.
 //!
-//! A heavy read endangers only the node that runs it, so that node weighs it against its own headroom.
+//! A heavy read endangers only the node that runs it, so that node weighs it against its own headroom (`heavy.rs`).
 
 use bytes::Bytes;
 
-use crate::budget::{Pressure, SPARE};
+use crate::budget::SPARE;
 use crate::raft::LogIndex;
 use crate::replica::envelope::Envelope;
 use crate::replica::{Actions, Replica, Request, StateMachine, Wrapped};
@@ -96,14 +96,6 @@ impl<S: StateMachine> Replica<S> {
             self.drop_fork(out);
             false
         })
-    }
-
-    /// Returns the reply that refuses the heavy `query`, if this node is short of memory and the query might not fit.
-    #[cold]
-    pub(in crate::replica) fn refusal_for_memory(&self, query: &[u8]) -> Option<Bytes> {
-        let budget = &self.policy.memory_budget;
-        let headroom = budget.headroom().filter(|_| budget.pressure > Pressure::Low)?;
-        self.machine.state.hooks().refusal_of_query(query, headroom)
     }
 
     /// Weighs `request`, and returns whether later writes must wait for it. If they must, promises the memory
