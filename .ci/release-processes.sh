@@ -50,7 +50,7 @@ step_limits() {
     sync && benches/limits.py soak --seconds "$(amount 65 300)" --memory-mib "$memory" || failed=1
   done
   benches/limits.py full --shapes "$(amount 100,ttl 16,100,1000,ttl,hash)" || failed=1
-  benches/limits.py thin || failed=1
+  benches/limits.py thin small || failed=1
   benches/full_node.py --seconds "$(amount 0.1 1)" || failed=1
   return "$failed"
 }

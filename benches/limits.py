@@ -11,6 +11,9 @@
   thin     Three such nodes are filled, and then clients remove or move half of the data, in random order. That takes
            memory before it frees any. Shows the most memory, also after a restart, and the longest time of 10,000
            writes. Fails if the kernel ends a node, an election is held, or a removal gets an error.
+  small    One node has only 128 MiB. While it is half empty, a client asks for a union that cannot fit. When it is
+           full, twelve clients send removals of several MiB, and halve those that are refused. Fails if the kernel
+           ends the node, or if the replies do not count every removed member once.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
   freed    The most processor time that the event loop takes for one write, after FLUSHALL has freed 1,800,000 keys.
@@ -319,6 +322,36 @@ def thin(options: argparse.Namespace) -> Result:
     return measure.table(head, rows), {str(row[0]): row[1:] for row in rows}
 
 
+def remove_members(port: int, numbers: list[int]) -> int:
+    """Removes members in one command, or in halves if that is refused. Returns how many were removed."""
+    # The node may also close the connection, because of maxmemory-clients.
+    with Client(port) as client, contextlib.suppress(ConnectionError):
+        reply = client("SREM", "key", *(MEMBER % n for n in numbers))
+        if isinstance(reply, int):
+            return reply
+        assert str(reply).startswith("OOM"), reply
+    assert len(numbers) > 1, "a single member cannot be removed"
+    return remove_members(port, numbers[::2]) + remove_members(port, numbers[1::2])
+
+
+def small(options: argparse.Namespace) -> Result:
+    peaks = {}
+    with Confined(options.cgroup or own_cgroup(), 128 * MIB, 1) as node, Client(port_of(node)) as client:
+        peak = watch_memory(node)
+        for first in range(0, 2_000_000, 10_000):
+            assert client("SADD", "key", *range(first, first + 10_000)) == 10_000
+        assert str(client("ZUNION", 2, "key", "key", "WITHSCORES")).startswith("OOM the read")
+        peaks["a long union"] = peak()
+    with Confined(options.cgroup or own_cgroup(), 128 * MIB, 1) as node, ThreadPoolExecutor(12) as pool:
+        peak = watch_memory(node)
+        end = fill(node, THINNED["set"][0])
+        numbers = random.sample(range(end - 10_000), 12 * 41_000)
+        shares = [numbers[n::12] for n in range(12)]
+        assert sum(pool.map(functools.partial(remove_members, port_of(node)), shares)) == len(numbers)
+        peaks["long removals"] = peak()
+    return measure.table(["load", "most memory, MiB"], peaks.items()), peaks
+
+
 def disk(_: argparse.Namespace) -> Result:
     sizes = {}
     for name, keys, requests, connections in (("one key", 1, 6000, 1), ("100 MiB", 1048, 40_000, 64)):
@@ -420,7 +453,7 @@ def cache(options: argparse.Namespace) -> Result:
     return measure.table(["", "hits, %", "keys", "Valkey: hits, %", "keys"], rows), figures
 
 
-PARTS = {"soak": soak, "full": full, "thin": thin, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
+PARTS = {part.__name__: part for part in (soak, full, thin, small, disk, scale, freed, cache)}
 
 
 def main() -> None:
