@@ -17,22 +17,18 @@ use core::mem;
 use bytes::Bytes;
 
 use super::batches::transaction;
-use super::encoding::meter::{FIND, combining, touching};
-use super::encoding::{Footprint, Meter, OperationSpec, Run, fields};
+use super::encoding::{Footprint, Meter, OperationSpec, Run, fields, heavy_if_large};
 use super::scripts::effects::{self, Effects};
 use super::scripts::scripted;
 use super::store::{Db, DbIndex, KvStore, PAGED_FROM};
 use super::{Returns, table};
 use crate::budget::SPARE;
 
-pub(crate) const DOES_NOT_FIT: &str = "OOM the write would not fit into the memory of a node, and nothing was \
-    done: to free memory, send deletions outside transactions and scripts, and pop or remove ranges in smaller steps";
+pub(crate) const DOES_NOT_FIT: &str = "OOM the command would not fit into the memory of a node, and nothing was \
+    done: work in smaller steps, add memory, or delete keys outside transactions and scripts";
 
 const READ_DOES_NOT_FIT: &str = "OOM the read might not fit into the memory that this node has left: read the \
     data in parts, for example with SSCAN or ZRANGE";
-
-/// The bytes that a read may hold for each element that it combines, sorts or counts, in lists that keep doubling.
-const PER_COMBINED: u64 = 48;
 
 /// The bytes that the first change of a key copies: its leaf, and its share of the inner nodes and the expiry
 /// index.
@@ -233,7 +229,7 @@ impl Tally {
 /// Returns the footprint of an operation, and records in `meter` what it may write.
 fn footprint<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'a [u8]) -> Footprint {
     if let Run::Read(_) = operation.run {
-        return footprint_of_read(meter, operation, arguments);
+        return (operation.footprint)(meter, arguments, Footprint::default());
     }
     // A write that hands out data builds nothing that a later command could copy. XREADGROUP would record its
     // entries again at each call.
@@ -243,48 +239,35 @@ fn footprint<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'
     (operation.footprint)(meter, arguments, Footprint::usual(arguments.len(), cost, operation.grows))
 }
 
-/// Returns the footprint of a read within a transaction or a script. Its reply has at most the size of its
-/// values, and at most two bytes for each nanosecond that the read takes once it has found its key.
-fn footprint_of_read<'a>(meter: &mut Meter<'a>, operation: &OperationSpec, arguments: &'a [u8]) -> Footprint {
-    if operation.only_counts {
-        return Footprint::default();
+/// Returns the tally of a transaction of reads, given the bytes after its opcode.
+fn weigh_reads(store: &KvStore, packed: &[u8], headroom: u64) -> Tally {
+    let (mut tally, mut meter) = (Tally::in_place(headroom), Meter::of(store.db(DbIndex::DEFAULT)));
+    for command in transaction::parts(packed).into_iter().flat_map(|(_, commands)| commands) {
+        tally.count(store, &mut meter, command);
     }
-    let (mut stored, mut count, mut bytes, mut is_unchanged) =
-        (meter.without_writes(), 0_usize, 0_usize, true);
-    _ = (operation.keys)(arguments, &mut |key| {
-        let size = meter.size(key).max(meter.len(key));
-        is_unchanged &= size / 2 <= stored.size(key).max(stored.len(key));
-        count = count.saturating_add(meter.elements(key));
-        bytes = bytes.saturating_add(size);
-    });
-    // Within a transaction, the cost of reading a part of a string is that of the whole string.
-    let cost = (operation.cost)(if is_unchanged { &mut stored } else { meter }, arguments);
-    let nanos = cost.saturating_sub(if count > 0 { touching(1) } else { FIND });
-    let nanos = usize::try_from(nanos).unwrap_or(usize::MAX);
-    Footprint::default().replying(count.min(nanos / 20), bytes.min(nanos.saturating_mul(2)))
+    tally
+}
+
+/// Estimates the work of a transaction of reads, given the bytes after its opcode. It is heavy if it must be weighed.
+pub(in crate::kv) fn work_of_reads(store: &KvStore, packed: &[u8]) -> u64 {
+    heavy_if_large(transaction::work(store, packed), || weigh_reads(store, packed, u64::MAX).peak())
 }
 
 /// Returns the reply that refuses an encoded read, or a transaction of reads, if it might not fit into `headroom`. A read
 /// that streams its reply always fits.
 pub(in crate::kv) fn refusal_of_read(store: &KvStore, packed: &[u8], headroom: u64) -> Option<Bytes> {
-    let (mut tally, mut meter) = (Tally::in_place(headroom), Meter::of(store.db(DbIndex::DEFAULT)));
-    let mut fits = |command| {
-        let Some((_, operation, arguments)) = table::find(command) else { return true };
-        tally.count(store, &mut meter, command);
-        let mut elements = 0_usize;
-        _ = (operation.keys)(arguments, &mut |key| elements = elements.saturating_add(meter.elements(key)));
-        let combined = (operation.cost)(&mut meter, arguments) / (combining(1) - combining(0));
-        tally.has_room_for(combined.min(elements as u64).saturating_mul(PER_COMBINED))
-    };
-    let error = match packed.split_first() {
+    let (tally, error) = match packed.split_first() {
         Some((&transaction::READS, all)) => {
-            let (_, commands) = transaction::parts(all)?;
-            (!commands.take(MOST_LOOKUPS).all(fits)).then(|| transaction::discarded(READ_DOES_NOT_FIT))?
+            (weigh_reads(store, all, headroom), transaction::discarded(READ_DOES_NOT_FIT))
         }
-        _ if table::find(packed)?.1.in_chunks.is_some() || fits(packed) => return None,
-        _ => READ_DOES_NOT_FIT.into(),
+        _ if table::find(packed)?.1.in_chunks.is_some() => return None,
+        _ => {
+            let mut tally = Tally::in_place(headroom);
+            tally.count(store, &mut Meter::of(store.db(DbIndex::DEFAULT)), packed);
+            (tally, READ_DOES_NOT_FIT.into())
+        }
     };
-    Some(alloc::format!("-{error}\r\n").into())
+    (!tally.has_room_for(0)).then(|| alloc::format!("-{error}\r\n").into())
 }
 
 /// Returns whether an encoded write may add data, although `maxmemory` never refuses it. `EXPIRE` is an

@@ -492,7 +492,8 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
 #[inline(never)]
 fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
     match command.split_first() {
-        Some((&(transaction::WRITES | transaction::READS), all)) => transaction::work(store, all),
+        Some((&transaction::WRITES, all)) => transaction::work(store, all),
+        Some((&transaction::READS, all)) => headroom::work_of_reads(store, all),
         Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
         Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
         Some((&effects::OPCODE, all)) => effects::work(store, all),
@@ -516,7 +517,7 @@ fn work_beside_long_values(store: &KvStore, command: &[u8]) -> u64 {
         }
         Some((&(transaction::WRITES | transaction::READS), all)) if command.len() <= LONG_COMMAND => {
             let each = transaction::unpack(all, store.level).into_iter().flat_map(|it| it.commands);
-            each.map(|it| work_of_long_element(store, it)).fold(transaction::work(store, all), u64::max)
+            each.map(|it| work_of_long_element(store, it)).fold(work_of_several(store, command), u64::max)
         }
         _ => work_of_several(store, command).max(cost(command)),
     }

@@ -19,7 +19,8 @@ use crate::command::{Call, CommandError};
 use crate::kv::commands::keys::presence::Versions;
 use crate::kv::encoding::meter::FIND;
 use crate::kv::encoding::{
-    Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, fields, whole,
+    CERTAINLY_HEAVY, Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, fields,
+    whole,
 };
 use crate::kv::limits::{CommandLimits, MAX_REPLY, TOO_MUCH_WORK, old};
 use crate::kv::reply::{self, OOM};
@@ -47,10 +48,6 @@ const GROWTH_PER_BYTE: u64 = 64;
 
 /// An upper bound for the work of a bounded command, in nanoseconds per byte of its encoding.
 const NANOS_PER_BYTE: u64 = 1_000;
-
-/// The estimated work in nanoseconds above which a transaction is certainly heavy, so that estimating its
-/// remaining commands is unnecessary.
-const CERTAINLY_HEAVY: u64 = 8_000_000;
 
 /// The number of commands whose keys are prefetched together.
 const AHEAD: usize = 32;

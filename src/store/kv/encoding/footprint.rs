@@ -1,13 +1,14 @@
-//! Estimates how much memory a write takes, so that the leader can refuse a write that would not fit.
+//! Estimates how much memory a command takes, so that a node can refuse a command that would not fit.
 //!
 //! The estimates are not replicated, and may change between releases. They assume that the elements of a
 //! collection have about the same length. `tests/bulk/footprints.rs` compares them with the real allocations of
-//! every write.
+//! every command.
 //!
 //! A write that moves something counts as adding it, with no credit for what it removes. Its insertion splits full
 //! leaves, while the leaves that it thins out stay until they can be merged.
 
 use super::meter::Meter;
+use crate::budget::SPARE;
 use crate::kv::store::{Kind, PAGED_FROM};
 
 /// The most bytes that a write copies for each nanosecond of its cost. Touching one element costs 500 ns, and
@@ -32,7 +33,16 @@ const COPIES_OF_ELEMENT: usize = 3;
 /// The bytes of a page of a long string.
 const PAGE: usize = 8 << 10;
 
-/// The memory that a write takes, in bytes.
+/// The estimated work in nanoseconds from which a command or a transaction is certainly heavy.
+pub(crate) const CERTAINLY_HEAVY: u64 = 8_000_000;
+
+/// Returns `work`, or the work of a heavy read if the `peak` of its memory exceeds [`SPARE`]. A node weighs only heavy
+/// reads, and has room for that much at any time.
+pub(crate) fn heavy_if_large(work: u64, peak: impl FnOnce() -> u64) -> u64 {
+    if work < CERTAINLY_HEAVY && peak() > SPARE { CERTAINLY_HEAVY } else { work }
+}
+
+/// The memory that a command takes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     /// What stays in use after the write.
@@ -56,6 +66,14 @@ impl Footprint {
     /// its leaf.
     pub(crate) const KEY_IN_TREE: usize = 700;
 
+    /// The bytes of a score, a coordinate or another number in a reply.
+    pub(crate) const NUMBER: usize = 16;
+
+    /// Returns the footprint of a reply of `count` numbers.
+    pub(crate) fn of_numbers(count: usize) -> Self {
+        Self::default().replying(count, count.saturating_mul(Self::NUMBER))
+    }
+
     /// Returns the footprint of a write that stores at most what it carries, and replies briefly. `len` is its
     /// encoded length in bytes, and `cost` is in nanoseconds.
     pub(crate) fn usual(len: usize, cost: u64, grows: bool) -> Self {
@@ -78,7 +96,9 @@ impl Footprint {
         // Each element passes through several lists, and a sorted set also builds an index.
         let (stored, passing) = if kind == Kind::SortedSet { (24, 160) } else { (4, 80) };
         let added = elements.saturating_mul(stored).saturating_add(bytes);
-        Self::default().adding(added).working(elements.saturating_mul(passing)).copying(added)
+        // The longest element is assumed to have twice the average length.
+        let copies = (bytes / elements.max(1)).saturating_mul(2 * COPIES_OF_ELEMENT);
+        Self::default().adding(added).working(elements.saturating_mul(passing)).working(copies).copying(added)
     }
 
     /// Returns the footprint of writing `len` bytes in `parts` places of the string at `key`, up to the offset
@@ -111,6 +131,11 @@ impl Footprint {
         Self { copied: bytes as u64, ..self }
     }
 
+    /// Adds a list of `count` items of the type `T`, which keeps doubling while it is collected.
+    pub(crate) fn collecting<T>(self, count: usize) -> Self {
+        self.working(count.saturating_mul(size_of::<T>() * (1 + DOUBLING as usize)))
+    }
+
     /// Adds a reply of `count` values with `bytes` bytes in total.
     pub(crate) fn replying(self, count: usize, bytes: usize) -> Self {
         let len = count.saturating_mul(FRAMING).saturating_add(bytes) as u64;
@@ -133,7 +158,14 @@ impl Footprint {
         self.replying(count, meter.bytes_of_elements(key, count))
     }
 
-    /// Returns all bytes that the write takes at once, if nothing shares its values.
+    /// Like [`returning`](Self::returning), for a reply that also has the score or the value of each element if
+    /// `has_pairs` is set.
+    pub(crate) fn listing(self, meter: &Meter<'_>, key: &[u8], count: usize, has_pairs: bool) -> Self {
+        let seconds = if has_pairs { count.min(meter.elements(key)) } else { 0 };
+        self.returning(meter, key, count).replying(seconds, 0)
+    }
+
+    /// Returns all bytes that the command takes at once, if nothing shares its values.
     pub(crate) const fn peak(self) -> u64 {
         self.added.saturating_add(self.reply).saturating_add(self.working)
     }

@@ -258,6 +258,35 @@ impl<'a> Meter<'a> {
         Self { db: self.db, written: None, origins: None, depth: PROBED, before_patch: 0 }
     }
 
+    /// Returns the database, unless earlier commands of a transaction may have changed it.
+    pub(crate) fn unchanged_db(&self) -> Option<Db<'a>> {
+        self.db.filter(|_| self.written.is_none())
+    }
+
+    /// Estimates how many of `count` keys are `wanted`, and their length in bytes, from the first `sample` keys. Keys are
+    /// ordered by hash, so that is a fair sample.
+    pub(crate) fn listed_keys(
+        &self,
+        count: usize,
+        sample: usize,
+        mut wanted: impl FnMut(&[u8]) -> bool,
+    ) -> (usize, usize) {
+        let (mut seen, mut found, mut bytes) = (0, 0_usize, 0_usize);
+        for (_, entry) in self.db.into_iter().flat_map(|db| db.entries_from(0)).take(sample) {
+            seen += 1;
+            if wanted(entry.key()) {
+                (found, bytes) = (found + 1, bytes + entry.key().len());
+            }
+        }
+        let scale = count.min(self.keys()).div_ceil(seen.max(1));
+        (found.saturating_mul(scale), bytes.saturating_mul(scale))
+    }
+
+    /// Returns the bytes that it takes to see the string at `key` as one allocation.
+    pub(crate) fn flattening(&self, key: &[u8]) -> usize {
+        self.len(key).saturating_sub(self.flat_len(key))
+    }
+
     /// Returns the length in bytes of the string that the current command patches, before it does.
     pub(crate) const fn len_before_patch(&self) -> usize {
         self.before_patch

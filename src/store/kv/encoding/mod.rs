@@ -34,7 +34,7 @@ mod ttl_change;
 pub(super) use argument::{Argument, Blob, Byte, Key};
 pub(super) use argv::Argv;
 pub(super) use float::Extended;
-pub(super) use footprint::Footprint;
+pub(super) use footprint::{CERTAINLY_HEAVY, Footprint, heavy_if_large};
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{

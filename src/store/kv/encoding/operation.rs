@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::argument::Argument;
 use super::argv::Argv;
-use super::footprint::Footprint;
+use super::footprint::{Footprint, heavy_if_large};
 use super::meter::Meter;
 use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
@@ -63,9 +63,6 @@ pub(crate) trait Operation: 'static {
     /// arguments are below 256 KiB. A transaction that consists of such operations never has to be rolled back,
     /// so it needs no checkpoint.
     const IS_BOUNDED: bool = false;
-
-    /// Whether a read replies only with numbers, however much data it examines.
-    const ONLY_COUNTS: bool = false;
 
     /// Whether the first argument is a random seed (a `Draw`), which [`Call::drawing`] fills in.
     const DRAWS: bool = false;
@@ -179,6 +176,11 @@ pub(crate) trait Write: Operation {
 /// An operation that changes no data.
 pub(crate) trait Read: Operation {
     fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied;
+
+    /// Estimates the memory that the operation takes. Override this unless it builds nothing and replies briefly.
+    fn footprint(_: &Meter<'_>, _: Self::Arguments<'_>) -> Footprint {
+        Footprint::default()
+    }
 }
 
 /// An operation of a blocking command, such as BLPOP, which may wait until data is available.
@@ -232,6 +234,19 @@ pub(crate) fn metered<T: Operation + ?Sized>(db: Db<'_>, packed: &[u8]) -> u64 {
     if most <= CHEAP { most } else { T::cost(&mut Meter::of(db), arguments) }
 }
 
+/// Returns the [work](Operation::work) of a read, or more if it needs so much memory that it must be weighed. A read that
+/// may be part of a pipeline is too small for that.
+fn work_of_read<T: Read>(db: Db<'_>, packed: &[u8]) -> u64 {
+    let work = T::work(db, packed);
+    if T::MAY_JOIN {
+        return work;
+    }
+    heavy_if_large(work, || {
+        let arguments = whole::<T>(packed).ok().filter(|it| !T::may_join(*it));
+        arguments.map_or(0, |it| T::footprint(&Meter::of(db), it).peak())
+    })
+}
+
 /// Unpacks all arguments of the operation `T`. If the command is part of a pipeline (`is_joined`), also checks
 /// that the operation is allowed there.
 #[inline]
@@ -270,7 +285,6 @@ pub(crate) struct OperationSpec {
     pub(crate) key_at: Option<usize>,
     pub(crate) keys: VisitKeys,
     pub(crate) draws: bool,
-    pub(crate) only_counts: bool,
     pub(crate) is_bounded: fn(&[u8]) -> bool,
     pub(crate) returns: fn(&[u8]) -> Returns,
     pub(crate) run: Run,
@@ -293,7 +307,7 @@ pub(crate) struct OperationSpec {
     /// immediately.
     pub(crate) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
     pub(crate) work: fn(Db<'_>, &[u8]) -> u64,
-    /// See [`Write::footprint`]. Malformed arguments take no memory.
+    /// See [`Write::footprint`] and [`Read::footprint`]. Malformed arguments take no memory.
     pub(crate) footprint: fn(&Meter<'_>, &[u8], Footprint) -> Footprint,
 }
 
@@ -318,7 +332,13 @@ impl OperationSpec {
 
     /// Returns the operation spec of the read `T`.
     pub(crate) const fn read<T: Read>() -> Self {
-        Self::reading::<T>(Run::Read(read::<T>))
+        Self {
+            work: work_of_read::<T>,
+            footprint: |meter, packed, _| {
+                whole::<T>(packed).map_or(Footprint::default(), |it| T::footprint(meter, it))
+            },
+            ..Self::reading::<T>(Run::Read(read::<T>))
+        }
     }
 
     /// Returns this spec with the operation's [second opcode](Operation::EXTENDED), which requires feature
@@ -349,7 +369,6 @@ impl OperationSpec {
             key_at: <T::Arguments<'static>>::KEY_AT,
             keys: |packed, visit| whole::<T>(packed).map_or(Ok(()), |it| T::keys(it, visit)),
             draws: T::DRAWS,
-            only_counts: T::ONLY_COUNTS,
             is_bounded: T::is_bounded,
             returns: T::returns,
             run,

@@ -56,8 +56,8 @@ pub(crate) use access::database::{DATABASES, DbIndex};
 pub(super) use access::string::{SharedString, Text};
 pub(super) use access::writing::DbMut;
 pub(super) use collection::{
-    Collection, ConsumerGroup, Element, Head, Kind, ListMut, ListRef, Pending, PendingList, SetMut, SetRef,
-    Shared, SortedSetMut, SortedSetRef, StreamMut, StreamRef,
+    Collection, ConsumerGroup, Element, Head, Kind, ListMut, ListRef, PAGE_BYTES, Pending, PendingList,
+    SetMut, SetRef, Shared, SortedSetMut, SortedSetRef, StreamMut, StreamRef,
 };
 pub use collection::{StreamEntry, StreamId};
 pub(super) use eviction::NOMINATION;

@@ -74,10 +74,12 @@ fn read_is_refused_only_if_it_builds_more_than_fits() {
         let reply = client.store.refusal_of_query(&packed, headroom)?;
         String::from_utf8_lossy(&reply).split(' ').next().map(String::from)
     };
-    for line in ["sintercard 2 s s", "sunion s small", "zunion 1 s", "sort_ro s alpha", "dump s"] {
+    for line in ["sinter s s", "sunion s small", "zunion 1 s", "sort_ro s alpha", "dump s"] {
         assert_eq!([0, 64 * MIB].map(|room| refusal(room, &[line])), [Some("-OOM".into()), None], "{line}");
     }
-    for line in ["smembers s", "sinter s small", "sscan s 0 count 1000", "scard s"] {
+    for line in
+        ["smembers s", "sinter s small", "sintercard 2 s s", "sdiff s s", "sscan s 0 count 1000", "scard s"]
+    {
         assert_eq!(refusal(0, &[line]), None, "{line}");
     }
     assert_eq!(refusal(0, &["scard s", "sunion s s"]), Some("-EXECABORT".into()));

@@ -1,10 +1,11 @@
-//! Compares the memory that the leader expects each write to take with what the write allocates.
+//! Compares the memory that a node expects each command to take with what the command allocates.
 //!
-//! An estimate that is too low gets a node killed, and one that is far too high refuses a write that would fit.
+//! An estimate that is too low gets a node killed, and one that is far too high refuses a command that would fit.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_core::budget::SPARE;
 use quorate_core::internal::Hooks;
 use quorate_core::replica::StateMachine;
 use quorate_store::kv::test_client::{Client, words};
@@ -13,14 +14,20 @@ use quorate_store::kv::{COMMANDS, Call, KvStore, transaction};
 /// The number of keys, and of the elements of each collection.
 const LEN: usize = 20_000;
 
-/// The bytes that any write may allocate beyond its estimate, for the scratch buffers of the store.
+/// The bytes that any command may allocate beyond its estimate, for the scratch buffers of the store.
 const SLACK: u64 = 48 << 10;
+
+/// The work in nanoseconds from which a server runs a read on another thread.
+const HEAVY: u64 = 6_000_000;
 
 /// At least one large use of each write command, which `benches/full_node.py` sends to a real node too.
 ///
 /// A word such as `k#` stands for the 1,000 words `k0`, `k7` and so on, and commas separate words that are
 /// repeated together. `{100}` stands for 100 letters, and `DUMP(key)` for the reply to that command.
 const WRITES: &str = include_str!("writes.txt");
+
+/// At least one large use of each read command, in the same notation.
+const READS: &str = include_str!("reads.txt");
 
 /// Replaces each `{N}` in `word` by N letters.
 fn padded(word: &str) -> String {
@@ -70,6 +77,22 @@ fn store_for(line: &str) -> Client {
     let mentions = |key: &str| line.split([' ', '(', ')', ',', '*']).skip(1).any(|word| word == key);
     for (_, fill) in data.iter().filter(|(key, _)| mentions(key)) {
         assert!(!client.run(&expand(fill, 0..LEN)).starts_with(b"-"), "{fill}");
+    }
+    let smaller = [
+        ("half", "sadd half m#", LEN / 2),
+        ("apart", "sadd apart x#", LEN),
+        ("few", "sadd few {200}#", 100),
+        ("wide", "hset wide m#,{5000}", 1000),
+        ("ranked", "zadd ranked #,{5000}#", 1000),
+        ("short", "mset short {1500}", 1),
+        ("ids", "rpush ids #", 500),
+        ("ids", "mset doc:#,{10000}", 500),
+    ];
+    for (_, fill, len) in smaller.into_iter().filter(|(key, ..)| mentions(key)) {
+        assert!(!client.run(&expand(fill, 0..len)).starts_with(b"-"), "{fill}");
+    }
+    if line.starts_with("keys") || line.starts_with("scan") {
+        client.run(&expand("mset k#{100},v", 0..LEN));
     }
     if mentions("stream") {
         (0..LEN / 2).for_each(|id| _ = client.say(&format!("xadd stream {id}-1 field value other {id}")));
@@ -122,6 +145,52 @@ fn no_write_allocates_more_than_its_estimate_or_far_less() {
             println!("{:>7} {:>7} {has_checkpoint:5} {line}", estimate >> 10, allocated >> 10);
             if allocated > estimate + SLACK || estimate > 8 * allocated + (2 << 20) {
                 wrong.push(format!("{line}, checkpoint {has_checkpoint}: {allocated} of {estimate} bytes"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn every_read_command_has_a_case() {
+    let tested: BTreeSet<_> = READS.lines().filter_map(|line| line.split(' ').next()).collect();
+    let reads = COMMANDS.iter().filter(|info| info.flags.contains(&"readonly")).map(|info| info.name);
+    assert_eq!(reads.filter(|name| !tested.contains(name)).collect::<Vec<_>>(), [""; 0]);
+}
+
+/// Every node runs a read that is part of a writing transaction, so a low estimate would kill them all, at each restart.
+#[test]
+fn no_read_in_a_transaction_allocates_more_than_its_estimate_or_far_less() {
+    let mut wrong = Vec::new();
+    for line in READS.lines() {
+        let (estimate, allocated) = weigh_and_run(&mut store_for(line), line, true);
+        println!("{:>7} {:>7} {line}", estimate >> 10, allocated >> 10);
+        // An earlier command could change the sets, so no sample can show that their result is small.
+        let is_far_less = estimate > 8 * allocated + (256 << 10)
+            && !line.starts_with("sinter ")
+            && !line.starts_with("sdiff ");
+        if allocated > estimate + SLACK || is_far_less {
+            wrong.push(format!("{line}: {allocated} of {estimate} bytes"));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn read_that_takes_much_memory_is_heavy_and_is_refused_without_headroom() {
+    let mut wrong = Vec::new();
+    for line in READS.lines() {
+        let client = store_for(line);
+        let lone =
+            quorate_store::kv::parse(&expand(line, (0..1000).map(|n| n * 7))).expect(line).drawing(|| 1);
+        for call in [transaction(&[], std::slice::from_ref(&lone)), lone] {
+            let Call::Read(packed) = call else { panic!("{line} is no read") };
+            let is_refused =
+                client.store.work(&packed) >= HEAVY && client.store.refusal_of_query(&packed, 0).is_some();
+            let answer = || drop(client.store.run_query(client.context(), &packed, true, &mut Vec::new()));
+            let allocated = allocation_counter::measure(answer).bytes_max;
+            if if is_refused { allocated < SPARE / 4 } else { allocated > SPARE + SLACK } {
+                wrong.push(format!("{line}, opcode {}: {allocated} bytes, refused: {is_refused}", packed[0]));
             }
         }
     }

@@ -14,7 +14,9 @@ use core::ops::Range;
 use super::write_entry;
 use crate::command::CommandError;
 use crate::internal::Answer;
-use crate::kv::encoding::{Done, Operation, OperationSpec, Refused, Replied, Run, admitted, fail, whole};
+use crate::kv::encoding::{
+    Done, Footprint, Meter, Operation, OperationSpec, Refused, Replied, Run, admitted, fail, whole,
+};
 use crate::kv::limits::{CommandLimits, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
@@ -39,6 +41,9 @@ const TOO_LONG: &str = "ERR reply exceeds maximum allowed size, which is 16 MiB 
 /// A read operation that replies with a range of one collection, described by a [`Listing`].
 pub(crate) trait Lists: Operation {
     fn list<'d>(db: Db<'d>, arguments: Self::Arguments<'_>) -> Result<Listing<'d>, CommandError>;
+
+    /// Estimates the memory of the reply, where it cannot be streamed.
+    fn footprint(meter: &Meter<'_>, arguments: Self::Arguments<'_>) -> Footprint;
 }
 
 impl OperationSpec {
@@ -49,6 +54,9 @@ impl OperationSpec {
         Self {
             in_chunks: Some(in_chunks::<T>),
             work: |db, packed| T::work(db, packed).min(1_000_000),
+            footprint: |meter, packed, _| {
+                whole::<T>(packed).map_or(Footprint::default(), |it| T::footprint(meter, it))
+            },
             ..Self::reading::<T>(Run::Read(at_once::<T>))
         }
     }

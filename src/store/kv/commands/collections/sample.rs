@@ -183,6 +183,18 @@ impl Read for Sample {
         }
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (.., Key(key), count, shape): Self::Arguments<'_>) -> Footprint {
+        let (count, each) = (wanted(count, meter.elements(key)), meter.bytes_of_elements(key, 1));
+        let values = count.saturating_mul(if shape == Shape::Pairs { 2 } else { 1 });
+        // Repeats can make the reply far longer than the collection.
+        let bytes = if count > meter.elements(key) {
+            count.saturating_mul(each)
+        } else {
+            meter.bytes_of_elements(key, count)
+        };
+        Footprint::default().collecting::<Element<'_>>(count).replying(values, bytes)
+    }
 }
 
 #[cfg(test)]

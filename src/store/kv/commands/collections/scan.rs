@@ -15,7 +15,7 @@ use crate::kv::encoding::*;
 use crate::kv::limits::MAX_SCAN_KEYS;
 use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
-use crate::kv::store::{Db, Kind};
+use crate::kv::store::{Db, Element, Kind, PAGE_BYTES};
 
 /// The maximum number of glob-matching steps in one call, which limits matching to a few milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
@@ -105,6 +105,20 @@ impl Read for Scan {
             }
         }
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, (kind, Key(key), page, omits_values): Self::Arguments<'_>) -> Footprint {
+        let elements = meter.elements(key);
+        // A sorted set is scanned by its index, which does not have the long members.
+        let each = if kind == Kind::SortedSet { 1 } else { meter.size(key).div_ceil(elements.max(1)) };
+        let most = PAGE_BYTES / each.max(1) + 1;
+        let count = page.count().min(elements).min(most);
+        Footprint::default().collecting::<Element<'_>>(count).listing(
+            meter,
+            key,
+            count,
+            kind != Kind::Set && !omits_values,
+        )
     }
 }
 

@@ -70,6 +70,16 @@ impl Read for Dump {
         dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
         command_limits.check_reply(out.len() - start)
     }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>) -> Footprint {
+        // The value is serialized, then framed, and then copied to the reply.
+        let len = meter.size(key).max(meter.len(key));
+        Footprint::default()
+            .collecting::<Element<'_>>(meter.elements(key))
+            .collecting::<u8>(len)
+            .working(len)
+            .replying(1, len)
+    }
 }
 
 /// Parses RESTORE. The length of a compressed payload says little about the work of unpacking it. The node that

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::pattern::Pattern;
-use super::sorting::{BY_ELEMENT, Query, SORTED_ELEMENT, SortOptions, bytes_for_element, limited, values};
+use super::sorting::{BY_ELEMENT, Query, SortOptions, bytes_for_element, bytes_for_sorting, limited, values};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, Search, command,
 };
@@ -62,6 +62,15 @@ impl Sort {
     /// number of GET patterns.
     fn len(meter: &Meter<'_>, (Key(key), _, limit, _, gets): Query<'_>) -> usize {
         limited(limit, meter.elements(key)).len().saturating_mul(gets.len().max(1))
+    }
+
+    /// Estimates the bytes of the values in the result.
+    fn bytes(meter: &Meter<'_>, query @ (Key(key), _, limit, _, gets): Query<'_>) -> usize {
+        let selected = limited(limit, meter.elements(key)).len();
+        match gets.len() {
+            0 => meter.bytes_of_elements(key, selected),
+            _ => meter.db().map_or(0, |db| bytes_for_element(db, query)).saturating_mul(selected),
+        }
     }
 }
 
@@ -118,6 +127,12 @@ impl Read for Sort {
         values.into_iter().for_each(|value| reply::bulk_or_null(out, value));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, query: Self::Arguments<'_>) -> Footprint {
+        let count = Self::len(meter, query);
+        let values = Footprint::default().working(bytes_for_sorting(meter, query)).collecting::<&[u8]>(count);
+        values.replying(count, Self::bytes(meter, query))
+    }
 }
 
 struct SortStore;
@@ -156,18 +171,9 @@ impl Write for SortStore {
         Ok(())
     }
 
-    fn footprint(
-        meter: &Meter<'_>,
-        (_, query @ (Key(key), _, limit, _, gets)): Self::Arguments<'_>,
-        _: Footprint,
-    ) -> Footprint {
-        let (elements, count) = (meter.elements(key), Sort::len(meter, query));
-        let selected = limited(limit, elements).len();
-        let bytes = match gets.len() {
-            0 => meter.bytes_of_elements(key, selected),
-            _ => meter.db().map_or(0, |db| bytes_for_element(db, query)).saturating_mul(selected),
-        };
-        Footprint::building(Kind::List, count, bytes).working(elements.saturating_mul(SORTED_ELEMENT))
+    fn footprint(meter: &Meter<'_>, (_, query): Self::Arguments<'_>, _: Footprint) -> Footprint {
+        Footprint::building(Kind::List, Sort::len(meter, query), Sort::bytes(meter, query))
+            .working(bytes_for_sorting(meter, query))
     }
 }
 

@@ -8,7 +8,7 @@ use core::ops::Range;
 use super::pattern::Pattern;
 use crate::command::CommandError;
 use crate::kv::commands::collections::Score;
-use crate::kv::encoding::{Argv, Blob, Byte, Key, List};
+use crate::kv::encoding::{Argv, Blob, Byte, Key, List, Meter};
 use crate::kv::store::{Collection, Db, Kind};
 
 const NOT_A_NUMBER: &str = "ERR One or more scores can't be converted into double";
@@ -93,8 +93,14 @@ pub(super) fn bytes_for_element(db: Db<'_>, (Key(key), .., gets): Query<'_>) -> 
     (bytes / count.max(1)).saturating_mul(gets.len().div_ceil(64))
 }
 
-/// The bytes that sorting holds for each element.
-pub(super) const SORTED_ELEMENT: usize = size_of::<Weighted<'_>>() + size_of::<&[u8]>();
+/// Returns the bytes that a query holds while it sorts. Only a set is sorted although BY asks for no order.
+pub(super) fn bytes_for_sorting(meter: &Meter<'_>, (Key(key), _, _, Blob(by), _): Query<'_>) -> usize {
+    let kind = meter.peek(key).and_then(|entry| entry.value().as_collection()).map(Collection::kind);
+    if Pattern::new(by) == Pattern::Nothing && kind.is_some_and(|it| it != Kind::Set) {
+        return 0;
+    }
+    meter.elements(key).saturating_mul(size_of::<Weighted<'_>>() + size_of::<&[u8]>())
+}
 
 /// The state of one SORT command, which tracks the work done so far in order to enforce the command limits.
 /// Each pattern lookup counts as one element of work.

@@ -123,4 +123,8 @@ impl<const AS_HASH: bool> Read for Locate<AS_HASH> {
         }
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, (_, members): Self::Arguments<'_>) -> Footprint {
+        Footprint::of_numbers(if AS_HASH { members.len() } else { 2 * members.len() })
+    }
 }

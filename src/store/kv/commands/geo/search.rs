@@ -207,6 +207,19 @@ impl Read for Search {
         }
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, asked @ (Blob(name), Key(key), argv): Self::Arguments<'_>) -> Footprint {
+        let members = reach(meter, asked).min(meter.elements(key));
+        let query =
+            Query::parse(name, argv, meter.db().and_then(|db| db.peek_sorted_set(key).ok()), true).ok();
+        let returned = query.as_ref().and_then(|it| it.count).map_or(members, |count| count.min(members));
+        let (takes_any, [distance, score, point]) =
+            query.map_or((false, [true; 3]), |it| (it.takes_any, it.with));
+        let numbers = usize::from(distance) + usize::from(score) + 2 * usize::from(point);
+        Footprint::of_numbers(returned.saturating_mul(numbers))
+            .collecting::<(Element<'_>, f64)>(if takes_any { returned } else { members })
+            .returning(meter, key, returned)
+    }
 }
 
 struct Store;

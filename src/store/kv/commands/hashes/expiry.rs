@@ -247,6 +247,10 @@ impl Read for HTtl {
         }
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, (.., names): Self::Arguments<'_>) -> Footprint {
+        Footprint::of_numbers(names.len())
+    }
 }
 
 fn hexpire(unit: TimeUnit, args: &[Bytes], space: &mut BytesMut) -> Parsed {

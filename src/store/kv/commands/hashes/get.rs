@@ -75,6 +75,10 @@ impl Read for HGet {
         reply::bulk_or_null(out, db.hash(key)?.get(name).map(|field| field.value));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), _): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().returning(meter, key, 1)
+    }
 }
 
 pub(super) struct HMGet;
@@ -105,6 +109,13 @@ impl Read for HMGet {
     fn run(db: Db<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
         write_values(db.command_limits(), out, names, |name| hash.get(name).map(|field| field.value))
+    }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), names): Self::Arguments<'_>) -> Footprint {
+        // A field may be named more than once.
+        let rounds = names.len().div_ceil(meter.elements(key).max(1));
+        Footprint::default()
+            .replying(names.len(), meter.bytes_of_elements(key, names.len()).saturating_mul(rounds))
     }
 }
 

@@ -107,6 +107,10 @@ impl Lists for All {
         };
         Ok(Listing::new(db.collection(key, Kind::Hash)?, form))
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), part): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().listing(meter, key, usize::MAX, matches!(part, Part::Both))
+    }
 }
 
 fn all(part: Part, args: &[Bytes], space: &mut BytesMut) -> Parsed {

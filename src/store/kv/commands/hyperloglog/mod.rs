@@ -131,7 +131,6 @@ impl Operation for Count {
     const OPCODE: u8 = 0xe8;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "PFCOUNT";
-    const ONLY_COUNTS: bool = true;
     type Arguments<'a> = Keys<'a>;
 
     fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {

@@ -114,6 +114,13 @@ impl Read for ListKeys {
         out.splice(start..start, head);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, Blob(pattern): Self::Arguments<'_>) -> Footprint {
+        let mut steps = MAX_STEPS;
+        let (count, bytes) =
+            meter.listed_keys(usize::MAX, 256, |key| glob::matches(pattern, key, &mut steps) != Some(false));
+        Footprint::default().replying(count, bytes)
+    }
 }
 
 struct RandomKey;

@@ -90,7 +90,6 @@ struct Exists;
 impl Operation for Exists {
     const OPCODE: u8 = 0x84;
     const NAME: &'static str = "EXISTS";
-    const ONLY_COUNTS: bool = true;
     const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Keys<'a>;

@@ -122,6 +122,11 @@ impl Read for Scan {
         keys.iter().for_each(|key| reply::bulk(out, key));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (_, count, _): Self::Arguments<'_>) -> Footprint {
+        let (count, bytes) = meter.listed_keys(count.min(MAX_SCAN_KEYS as u64) as usize, 8, |_| true);
+        Footprint::default().collecting::<&[u8]>(count).replying(count, bytes)
+    }
 }
 
 /// Visits about `count` keys, starting at the hash `from`. Returns the next cursor, which is 0 at the end, and

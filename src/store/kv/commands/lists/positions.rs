@@ -139,6 +139,10 @@ impl Read for Get {
         reply::bulk_or_null(out, index.and_then(|index| list.get(index)));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), _): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().returning(meter, key, 1)
+    }
 }
 
 struct Set;
@@ -181,6 +185,15 @@ impl Write for Set {
 
 struct Range;
 
+impl Range {
+    /// Returns the most elements that a range selects in a list of at most `len` elements.
+    fn most(len: usize, start: i64, stop: i64) -> usize {
+        // A range from a negative start to a non-negative stop, such as -5 to 9, can select more elements in a shorter
+        // list, so count everything from index 0 to `stop`.
+        ranks(if start < 0 && stop >= 0 { 0 } else { start }, stop, len).len()
+    }
+}
+
 impl Operation for Range {
     const OPCODE: u8 = 0xae;
     const LEVEL: u64 = 1;
@@ -189,11 +202,8 @@ impl Operation for Range {
     type Arguments<'a> = (Key<'a>, i64, i64);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), start, stop): Self::Arguments<'a>) -> u64 {
-        // `len` is only an upper bound. A range from a negative start to a non-negative stop, such as -5 to 9,
-        // can select more elements in a shorter list, so charge for everything from index 0 to `stop`.
-        let len = meter.elements(key);
-        let most = if start < 0 && stop >= 0 { ranks(0, stop, len) } else { ranks(start, stop, len) };
-        walking(most.len()) + copying(bytes_of(meter, key, most.len()))
+        let most = Self::most(meter.elements(key), start, stop);
+        walking(most) + copying(bytes_of(meter, key, most))
     }
 
     /// Counts only the lookup. The remaining work is proportional to the size of the reply, which is accounted
@@ -210,6 +220,10 @@ impl Lists for Range {
     ) -> Result<Listing<'d>, CommandError> {
         let list = db.list(key)?;
         Ok(Listing::new(list.collection(), Form::Names).ranks(ranks(start, stop, list.len())))
+    }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), start, stop): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().returning(meter, key, Self::most(meter.elements(key), start, stop))
     }
 }
 

@@ -131,6 +131,15 @@ fn or_all(count: u64) -> usize {
 struct Position;
 
 impl Position {
+    /// Returns an upper bound on the number of positions in the reply.
+    fn most_returned(
+        meter: &Meter<'_>,
+        arguments @ (Key(key), ..): <Self as Operation>::Arguments<'_>,
+    ) -> usize {
+        let (search, skipped) = Self::search(meter.command_limits(), arguments);
+        (search.matches - skipped).min(search.elements).min(meter.elements(key))
+    }
+
     /// Builds the search for an LPOS command. Also returns the number of leading matches that RANK skips.
     fn search<'a>(
         command_limits: CommandLimits,
@@ -149,14 +158,12 @@ impl Operation for Position {
     const OPCODE: u8 = 0xaf;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LPOS";
-    const ONLY_COUNTS: bool = true;
     /// The key, the element, RANK, a pair of whether COUNT was given and its value (1 by default), and MAXLEN.
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments @ (Key(key), ..): Self::Arguments<'a>) -> u64 {
-        let (search, skipped) = Self::search(meter.command_limits(), arguments);
-        let returned = (search.matches - skipped).min(search.elements).min(meter.elements(key));
-        search.cost(meter, key) + walking(returned)
+        let (search, _) = Self::search(meter.command_limits(), arguments);
+        search.cost(meter, key) + walking(Self::most_returned(meter, arguments))
     }
 
     fn is_valid((_, _, rank, (has_count, count), _): Self::Arguments<'_>) -> bool {
@@ -187,6 +194,11 @@ impl Read for Position {
         }
         indexes.into_iter().for_each(|index| reply::count(out, index));
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, arguments: Self::Arguments<'_>) -> Footprint {
+        let count = Self::most_returned(meter, arguments);
+        Footprint::default().collecting::<usize>(count).replying(count, 0)
     }
 }
 

@@ -157,10 +157,56 @@ impl Operator {
         members.saturating_add(bytes).saturating_add(keys.len() as u64 * FIND)
     }
 
+    /// Estimates the number of members in the result, and their size in bytes. For large sets, that is done with a sample.
+    fn estimate(self, meter: &Meter<'_>, keys: Keys<'_>) -> (usize, usize) {
+        let most = self.result(keys.map(|Key(key)| meter.elements(key)));
+        let each = self.result(keys.map(|Key(key)| meter.size(key))).div_ceil(most.max(1));
+        let members = match self {
+            Self::Union => most.saturating_sub(repeated_members(meter, keys)),
+            _ => self.sampled(meter, keys).map_or(most, |members| members.min(most)),
+        };
+        (members, each.saturating_mul(members))
+    }
+
+    /// Estimates the size of an intersection or a difference from the first members of the set that it is a part of. Sets
+    /// are ordered by hash, so those are a fair sample. Returns `None` if the set is too small for that to pay.
+    fn sampled(self, meter: &Meter<'_>, keys: Keys<'_>) -> Option<usize> {
+        const SAMPLE: usize = 256;
+        /// Added to the members that are found, for the error of the sample.
+        const DOUBT: usize = 8;
+        let db = meter.unchanged_db().filter(|_| keys.len() <= 16)?;
+        let mut sets: Vec<_> = keys.map(|Key(key)| db.peek_set(key)).collect::<Option<_>>()?;
+        if self == Self::Intersection {
+            sets.sort_by_key(|set| set.len());
+        }
+        let (first, others) = sets.split_first().filter(|(first, _)| first.len() > 16 * SAMPLE)?;
+        let is_kept =
+            |member: &&[u8]| others.iter().all(|set| set.contains(member) == (self == Self::Intersection));
+        Some((first.iter().take(SAMPLE).filter(is_kept).count() + DOUBT) * first.len().div_ceil(SAMPLE))
+    }
+
+    /// Returns the bytes of the sorted list into which the operator merges sets.
+    fn bytes_for_merging(self, meter: &Meter<'_>, keys: Keys<'_>) -> usize {
+        let mut lens = keys.map(|Key(key)| meter.elements(key));
+        let merged = match self {
+            Self::Intersection => 0,
+            Self::Union => lens.fold(0, usize::saturating_add),
+            Self::Difference => {
+                let first = lens.next().unwrap_or(0);
+                lens.filter(|len| *len < first).fold(0, usize::saturating_add)
+            }
+        };
+        merged.saturating_mul(size_of::<(u64, &[u8])>())
+    }
+
     /// Applies the operator to `sets`, and returns the members of the result without duplicates.
     fn apply(self, command_limits: CommandLimits, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
         match self {
-            Self::Intersection => intersection(command_limits, sets, usize::MAX),
+            Self::Intersection => {
+                let mut members = Vec::new();
+                intersection(command_limits, sets, usize::MAX, |member| members.push(member))?;
+                Ok(members)
+            }
             Self::Union => {
                 check_passes(command_limits, sets.iter().copied())?;
                 Ok(union(&sets).into_iter().map(|(_, member)| member).collect())
@@ -181,27 +227,29 @@ fn check_passes<'d>(
     command_limits.check_held(members, bytes)
 }
 
-/// Computes the intersection by looking up each member of the smallest set in the other sets. Stops after
-/// finding `limit` members.
-fn intersection(
+/// Computes the intersection by looking up each member of the smallest set in the other sets. Passes at most `limit`
+/// members to `visit`, and returns their number.
+fn intersection<'d>(
     command_limits: CommandLimits,
-    mut sets: Vec<SetRef<'_>>,
+    mut sets: Vec<SetRef<'d>>,
     limit: usize,
-) -> Result<Vec<&[u8]>, CommandError> {
+    mut visit: impl FnMut(&'d [u8]),
+) -> Result<usize, CommandError> {
     sets.sort_by_key(|set| set.len());
-    let Some((&smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
+    let Some((&smallest, others)) = sets.split_first() else { return Ok(0) };
     let passes = others.len().max(1);
     if limit >= smallest.len() {
         check_passes(command_limits, core::iter::repeat_n(smallest, passes))?;
     }
-    let (mut found, mut lookups, mut bytes) = (Vec::new(), 0, 0);
+    let (mut found, mut lookups, mut bytes) = (0, 0, 0);
     for member in smallest.iter() {
         // LIMIT may end the search early, so check the work done so far instead of the worst case.
         (lookups, bytes) = (lookups + passes, member.len().saturating_mul(passes).saturating_add(bytes));
         command_limits.check_work(lookups, bytes)?;
         if others.iter().all(|set| set.contains(member)) {
-            found.push(member);
-            if found.len() == limit {
+            visit(member);
+            found += 1;
+            if found == limit {
                 break;
             }
         }
@@ -283,6 +331,16 @@ impl Read for Combine {
         members.iter().for_each(|member| reply::bulk(out, member));
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (operator, keys): Self::Arguments<'_>) -> Footprint {
+        let (members, bytes) = operator.estimate(meter, keys);
+        // A union keeps its members in the merged list.
+        let collected = if operator == Operator::Union { 0 } else { members };
+        Footprint::default()
+            .working(operator.bytes_for_merging(meter, keys))
+            .collecting::<&[u8]>(collected)
+            .replying(members, bytes)
+    }
 }
 
 struct Store;
@@ -319,15 +377,10 @@ impl Write for Store {
     }
 
     fn footprint(meter: &Meter<'_>, (operator, _, keys): Self::Arguments<'_>, _: Footprint) -> Footprint {
-        let members = operator.result(keys.map(|Key(key)| meter.elements(key)));
-        let bytes = operator.result(keys.map(|Key(key)| meter.size(key)));
-        if !matches!(operator, Operator::Union) {
-            return Footprint::building(Kind::Set, members, bytes);
-        }
-        let distinct = members.saturating_sub(repeated_members(meter, keys));
-        let result =
-            Footprint::building(Kind::Set, distinct, bytes.div_ceil(members.max(1)).saturating_mul(distinct));
-        result.working((members - distinct).saturating_mul(size_of::<(u64, &[u8])>()))
+        let (members, bytes) = operator.estimate(meter, keys);
+        let result = Footprint::building(Kind::Set, members, bytes);
+        // The merged list is freed before the result is built.
+        Footprint { working: result.working.max(operator.bytes_for_merging(meter, keys) as u64), ..result }
     }
 }
 
@@ -337,7 +390,6 @@ impl Operation for SInterCard {
     const OPCODE: u8 = 0xbb;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SINTERCARD";
-    const ONLY_COUNTS: bool = true;
     /// The value of LIMIT (0 for no limit), and the keys of the sets.
     type Arguments<'a> = (u64, Keys<'a>);
 
@@ -354,7 +406,7 @@ impl Read for SInterCard {
     fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let sets = keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?;
         let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        reply::count(out, intersection(db.command_limits(), sets, limit)?.len());
+        reply::count(out, intersection(db.command_limits(), sets, limit, |_| {})?);
         Ok(())
     }
 }

@@ -47,6 +47,10 @@ impl Lists for SMembers {
     fn list<'d>(db: Db<'d>, Key(key): Key<'_>) -> Result<Listing<'d>, CommandError> {
         Ok(Listing::new(db.set(key)?.collection(), Form::Set))
     }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().returning(meter, key, usize::MAX)
+    }
 }
 
 #[cfg(test)]

@@ -221,7 +221,6 @@ impl Operation for SMIsMember {
     const OPCODE: u8 = 0xb6;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SMISMEMBER";
-    const ONLY_COUNTS: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Members<'a>);
 
@@ -236,6 +235,10 @@ impl Read for SMIsMember {
         reply::array(out, members.len());
         members.for_each(|Blob(member)| reply::count(out, set.contains(member).into()));
         Ok(())
+    }
+
+    fn footprint(_: &Meter<'_>, (_, members): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().replying(members.len(), 0)
     }
 }
 

@@ -107,6 +107,14 @@ struct Hashed<'a> {
     score: f64,
 }
 
+/// Returns the bytes that it takes to combine inputs of the lengths `lens` into at most `members` members.
+pub(super) fn bytes_for_combining(members: usize, lens: impl Iterator<Item = usize>) -> usize {
+    let hashed = lens.filter(|len| len / MERGE_RATIO <= members).fold(0, usize::saturating_add);
+    hashed
+        .saturating_mul(size_of::<Hashed<'_>>())
+        .saturating_add(members.saturating_mul(size_of::<Element<'_>>()))
+}
+
 impl Hashed<'_> {
     fn order(&self, other: &Self) -> Ordering {
         self.hash.cmp(&other.hash).then_with(|| self.name.cmp(other.name))

@@ -6,7 +6,7 @@ use core::cmp::Ordering;
 
 use bytes::{Bytes, BytesMut};
 
-use super::algebra::{Aggregate, Source, count_up_to, difference, intersection, union};
+use super::algebra::{Aggregate, Source, bytes_for_combining, count_up_to, difference, intersection, union};
 use super::interval::size;
 use super::{counted, stored};
 use crate::command::{
@@ -241,6 +241,14 @@ impl Read for Combine {
         form.write_all(&members, out);
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (has_scores, formula): Self::Arguments<'_>) -> Footprint {
+        let (members, bytes, _) = formula.measure(meter);
+        let values = members.saturating_mul(if has_scores { 2 } else { 1 });
+        Footprint::default()
+            .working(bytes_for_combining(members, formula.keys.map(|Key(key)| meter.elements(key))))
+            .replying(values, bytes)
+    }
 }
 
 struct CombineAndStore;
@@ -289,7 +297,6 @@ impl Operation for InterCard {
     const OPCODE: u8 = 0xd9;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZINTERCARD";
-    const ONLY_COUNTS: bool = true;
     /// The value of LIMIT (0 for no limit), and the input keys.
     type Arguments<'a> = (u64, Keys<'a>);
 
@@ -311,6 +318,14 @@ impl Read for InterCard {
             count_up_to(db.command_limits(), &mut open(db, keys, core::iter::empty())?, limit)?,
         );
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, (limit, keys): Self::Arguments<'_>) -> Footprint {
+        let lens = keys.map(|Key(key)| meter.elements(key));
+        let members = lens.clone().min().unwrap_or(0);
+        // A count that may end early collects nothing.
+        let ends_early = (1..members as u64).contains(&limit);
+        Footprint::default().working(if ends_early { 0 } else { bytes_for_combining(members, lens) })
     }
 }
 

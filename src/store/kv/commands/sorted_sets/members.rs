@@ -120,6 +120,10 @@ impl Read for ZMScore {
         members.for_each(|Blob(member)| score_or_null(out, set.score(member)));
         Ok(())
     }
+
+    fn footprint(_: &Meter<'_>, (_, members): Self::Arguments<'_>) -> Footprint {
+        Footprint::of_numbers(members.len())
+    }
 }
 
 fn score_or_null(out: &mut Vec<u8>, score: Option<f64>) {

@@ -252,6 +252,10 @@ impl Lists for ZRange {
         let form = if has_scores { Form::Scored(db.protocol()) } else { Form::Names };
         Ok(Listing::new(set.collection(), form).ranks(selection.ranks(set)).reversed(selection.is_reversed))
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), selection, has_scores): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().listing(meter, key, selection.most_in(meter, key), has_scores)
+    }
 }
 
 struct ZRangeStore;

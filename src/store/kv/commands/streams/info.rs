@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::arguments::{Rest, is, saturated};
 use super::lag::Counters;
 use super::remove::per_node;
-use super::shared::{existing, group_in, misused, showing, subrow};
+use super::shared::{ROW, delivering, existing, group_in, misused, showing, subrow};
 use crate::command::{Categories, CommandError, CommandInfo, Group, KeyPositions, READ, command, help};
 use crate::kv::commands::collections::{write_entry, write_id};
 use crate::kv::commands::generic::subcommand;
@@ -223,13 +223,12 @@ impl Report<'_> {
 
 struct Describe;
 
-impl Operation for Describe {
-    const OPCODE: u8 = 0xe6;
-    const LEVEL: u64 = 1;
-    const NAME: &'static str = "XINFO";
-    type Arguments<'a> = (Blob<'a>, Key<'a>, Rest<'a>);
-
-    fn cost<'a>(meter: &mut Meter<'a>, (Blob(name), Key(key), argv): Self::Arguments<'a>) -> u64 {
+impl Describe {
+    /// Returns upper bounds on the number of groups, consumers and pending entries in the reply, and on that of the entries.
+    fn extent(
+        meter: &Meter<'_>,
+        (Blob(name), Key(key), argv): (Blob<'_>, Key<'_>, Rest<'_>),
+    ) -> (usize, usize) {
         let subject = Subject::parse(name, argv).unwrap_or(Subject::Stream);
         let rows = meter.in_stream(key, |stream| match subject {
             Subject::Consumers(name) => stream.group(name).map_or(0, |group| stream.consumers(group).0),
@@ -243,7 +242,18 @@ impl Operation for Describe {
                 lists.saturating_mul(most.saturating_add(1)).min(stream.rows())
             }
         });
-        let entries = if let Subject::Full(most) = subject { most } else { 2 };
+        (rows, if let Subject::Full(most) = subject { most } else { 2 })
+    }
+}
+
+impl Operation for Describe {
+    const OPCODE: u8 = 0xe6;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XINFO";
+    type Arguments<'a> = (Blob<'a>, Key<'a>, Rest<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, asked @ (_, Key(key), _): Self::Arguments<'a>) -> u64 {
+        let (rows, entries) = Self::extent(meter, asked);
         touching(rows.saturating_add(4)).saturating_add(showing(meter, key, entries))
     }
 }
@@ -264,5 +274,16 @@ impl Read for Describe {
             Subject::Stream => report.stream(),
             Subject::Full(most) => report.full(most),
         }
+    }
+
+    fn footprint(meter: &Meter<'_>, asked @ (_, Key(key), _): Self::Arguments<'_>) -> Footprint {
+        let (rows, entries) = Self::extent(meter, asked);
+        delivering(
+            Footprint::of_numbers(rows.saturating_mul(ROW)),
+            meter,
+            key,
+            entries.min(meter.elements(key)),
+            false,
+        )
     }
 }

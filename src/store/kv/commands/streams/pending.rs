@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::arguments::{Rest, end, start};
 use super::remove::ids;
-use super::shared::{checked, group_of, prepend, row};
+use super::shared::{ROW, checked, group_of, prepend, row};
 use crate::command::{CommandError, CommandInfo, KeyAccess, READ, WRITE_FAST};
 use crate::kv::commands::collections::write_id;
 use crate::kv::encoding::meter::{FIND, touching, walking};
@@ -181,6 +181,17 @@ fn summarize(
 
 struct Inspect;
 
+impl Inspect {
+    /// Returns an upper bound on the number of pending entries, or of consumers, that `query` looks at.
+    fn rows(meter: &Meter<'_>, key: &[u8], query: &Query<'_>) -> usize {
+        meter.in_stream(key, |stream| match (stream.group(query.group), query.filter) {
+            (Some(group), Some(filter)) => filter.list(stream, group).map_or(0, |list| list.len()),
+            (Some(group), None) => stream.consumers(group).0.min(stream.all_pending(group, None).len()),
+            (None, _) => 0,
+        })
+    }
+}
+
 impl Operation for Inspect {
     const OPCODE: u8 = 0xe5;
     const LEVEL: u64 = 1;
@@ -188,14 +199,9 @@ impl Operation for Inspect {
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), argv): Self::Arguments<'a>) -> u64 {
-        let Ok(Query { group, filter }) = Query::parse(argv) else { return FIND };
-        let rows = meter.in_stream(key, |stream| match (stream.group(group), filter) {
-            (Some(group), Some(filter)) => filter.list(stream, group).map_or(0, |list| list.len()),
-            (Some(group), None) => stream.consumers(group).0.min(stream.all_pending(group, None).len()),
-            (None, _) => 0,
-        });
-        let rows = rows.min(MAX_ELEMENTS);
-        match filter {
+        let Ok(query) = Query::parse(argv) else { return FIND };
+        let rows = Self::rows(meter, key, &query).min(MAX_ELEMENTS);
+        match query.filter {
             None => touching(3 + 3 * rows),
             Some(Filter { least_idle: 0, count, .. }) => touching(2 + rows.min(count)),
             Some(Filter { consumer: None, count, .. }) => touching(2 + rows.min(count)) + walking(rows),
@@ -213,5 +219,11 @@ impl Read for Inspect {
             Some(filter) => filter.write(command_limits, stream, group, db.unix_ms(), out),
             None => summarize(command_limits, stream, group, db.protocol(), out),
         }
+    }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), argv): Self::Arguments<'_>) -> Footprint {
+        let Ok(query) = Query::parse(argv) else { return Footprint::default() };
+        let rows = Self::rows(meter, key, &query).min(query.filter.map_or(usize::MAX, |it| it.count));
+        Footprint::of_numbers(rows.saturating_mul(ROW))
     }
 }

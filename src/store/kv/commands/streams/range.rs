@@ -6,7 +6,7 @@ use core::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Rest, end, start};
-use super::shared::{row, showing};
+use super::shared::{delivering, row, showing};
 use crate::command::{CommandError, CommandInfo, KeyAccess, READ, READ_FAST};
 use crate::kv::commands::collections::{Form, Listing, Lists};
 use crate::kv::encoding::meter::FIND;
@@ -127,6 +127,12 @@ impl Lists for Between {
         Ok(Listing::new(stream.collection(), Form::Entries)
             .ranks(interval.ranks(stream))
             .reversed(is_reversed))
+    }
+
+    fn footprint(meter: &Meter<'_>, (is_reversed, Key(key), argv): Self::Arguments<'_>) -> Footprint {
+        let Ok(interval) = Interval::parse(is_reversed, argv) else { return Footprint::default() };
+        let count = meter.in_stream(key, |stream| interval.ranks(stream).len()).min(interval.count);
+        delivering(Footprint::default(), meter, key, count, false)
     }
 }
 

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub(in crate::kv) use self::group::ReadGroup;
 use super::arguments::{INVALID_ID, Rest, id};
-use super::shared::{group_of, prepend, quoting, row, showing};
+use super::shared::{delivering, group_of, prepend, quoting, row, showing};
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
 use crate::kv::commands::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching, walking};
@@ -408,6 +408,13 @@ impl Read for ReadStreams {
             })
         })?;
         portion.check(out.len() - start)
+    }
+
+    fn footprint(meter: &Meter<'_>, argv: Self::Arguments<'_>) -> Footprint {
+        let Ok(request) = Request::parse(argv, false) else { return Footprint::default() };
+        request.streams().fold(Footprint::default(), |sum, (key, arg)| {
+            delivering(sum, meter, key, request.most_entries(meter, key, arg), false)
+        })
     }
 }
 

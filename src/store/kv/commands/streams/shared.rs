@@ -114,6 +114,9 @@ pub(super) fn showing(meter: &Meter<'_>, key: &[u8], count: usize) -> u64 {
     walking(count.saturating_mul(3)).saturating_add(copying(bytes.min(MAX_REPLY)))
 }
 
+/// The reply for one pending entry or one consumer is as long as this many numbers.
+pub(super) const ROW: usize = 3;
+
 /// Adds to `footprint` a reply with `count` entries of the stream at `key`, or only their IDs if `is_just_id`
 /// is set.
 pub(super) fn delivering(

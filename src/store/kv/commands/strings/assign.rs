@@ -470,7 +470,6 @@ impl Operation for Digest {
     const OPCODE: u8 = 0x8a;
     const LEVEL: u64 = 2;
     const NAME: &'static str = "DIGEST";
-    const ONLY_COUNTS: bool = true;
     type Arguments<'a> = Key<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
@@ -482,6 +481,10 @@ impl Read for Digest {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
         reply::bulk_or_null(out, db.string(key)?.map(digest).as_deref());
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().working(meter.flattening(key))
     }
 }
 

@@ -348,7 +348,6 @@ impl Operation for BitFieldRo {
     const OPCODE: u8 = 0x97;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITFIELD_RO";
-    const ONLY_COUNTS: bool = true;
     const IS_ALWAYS_CHECKED: bool = true;
     type Arguments<'a> = (Key<'a>, Steps<'a>);
 
@@ -375,6 +374,10 @@ impl Read for BitFieldRo {
             }
         }
         Ok(())
+    }
+
+    fn footprint(_: &Meter<'_>, (_, steps): Self::Arguments<'_>) -> Footprint {
+        Footprint::of_numbers(steps.len())
     }
 }
 

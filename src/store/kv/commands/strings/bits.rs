@@ -206,7 +206,6 @@ struct GetBit;
 impl Operation for GetBit {
     const OPCODE: u8 = 0x90;
     const NAME: &'static str = "GETBIT";
-    const ONLY_COUNTS: bool = true;
     const IS_ALWAYS_CHECKED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, BitOffset);
@@ -229,7 +228,6 @@ struct BitCount;
 impl Operation for BitCount {
     const OPCODE: u8 = 0x91;
     const NAME: &'static str = "BITCOUNT";
-    const ONLY_COUNTS: bool = true;
     type Arguments<'a> = (Key<'a>, Option<BitRange>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), range): Self::Arguments<'a>) -> u64 {
@@ -259,7 +257,6 @@ struct BitPos;
 impl Operation for BitPos {
     const OPCODE: u8 = 0x92;
     const NAME: &'static str = "BITPOS";
-    const ONLY_COUNTS: bool = true;
     type Arguments<'a> = (Key<'a>, bool, Option<BitRange>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, range): Self::Arguments<'a>) -> u64 {

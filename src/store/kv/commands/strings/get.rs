@@ -60,6 +60,10 @@ impl Read for Get {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
         reply_with(db, db.text(key)?, out)
     }
+
+    fn footprint(meter: &Meter<'_>, Key(key): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().replying(1, meter.len(key))
+    }
 }
 
 impl ReturnsStrings for Get {

@@ -119,6 +119,13 @@ impl Read for Lcs {
         }
         Ok(())
     }
+
+    fn footprint(meter: &Meter<'_>, (Key(one), Key(other), _): Self::Arguments<'_>) -> Footprint {
+        let cells = meter.len(one).saturating_add(1).saturating_mul(meter.len(other).saturating_add(1));
+        // A larger table is refused, but a transaction may have shortened the strings.
+        let table = cells.saturating_mul(size_of::<u32>()).min(meter.command_limits().value);
+        Footprint::default().working(table + meter.flattening(one) + meter.flattening(other))
+    }
 }
 
 /// Parses `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`.

@@ -24,7 +24,7 @@ pub(crate) trait ReturnsStrings: Read {
 
 impl OperationSpec {
     pub(crate) const fn returning_strings<T: ReturnsStrings>() -> Self {
-        Self { in_chunks: Some(in_chunks::<T>), ..Self::reading::<T>(Run::Read(at_once::<T>)) }
+        Self { in_chunks: Some(in_chunks::<T>), run: Run::Read(at_once::<T>), ..Self::read::<T>() }
     }
 }
 

@@ -88,6 +88,11 @@ impl Read for MGet {
             command_limits.check_reply(out.len() - start)
         })
     }
+
+    fn footprint(meter: &Meter<'_>, keys: Self::Arguments<'_>) -> Footprint {
+        Footprint::default()
+            .replying(keys.len(), keys.fold(0, |sum, Key(key)| meter.len(key).saturating_add(sum)))
+    }
 }
 
 impl ReturnsStrings for MGet {

@@ -54,7 +54,6 @@ struct StrLen;
 impl Operation for StrLen {
     const OPCODE: u8 = 0x82;
     const NAME: &'static str = "STRLEN";
-    const ONLY_COUNTS: bool = true;
     const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
@@ -95,6 +94,10 @@ impl Read for GetRange {
         db.command_limits().check_reply(range.len())?;
         reply::part(out, text, range);
         Ok(())
+    }
+
+    fn footprint(meter: &Meter<'_>, (Key(key), start, end): Self::Arguments<'_>) -> Footprint {
+        Footprint::default().replying(1, range(meter.len(key), start, end).len())
     }
 }
 

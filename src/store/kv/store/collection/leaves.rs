@@ -12,7 +12,7 @@ use super::order::{LEAF, key_bound, score_bound};
 use super::rope::{Leaf, Node, Rope};
 
 /// The size in bytes at which a scan call stops. The call always finishes its current leaf first.
-const PAGE_BYTES: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Leaves<'a> {

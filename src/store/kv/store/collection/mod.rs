@@ -60,6 +60,7 @@ use hash::Expired;
 pub(crate) use hash::{HashMut, HashRef};
 pub(super) use incoming::IncomingLeaf;
 use leaves::Leaves;
+pub(crate) use leaves::PAGE_BYTES;
 pub(crate) use list::{ListMut, ListRef};
 use order::{Layout, Order};
 pub(super) use rope::{IntoLeaves, Node};
