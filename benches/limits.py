@@ -344,10 +344,12 @@ def small(options: argparse.Namespace) -> Result:
         peaks["a long union"] = peak()
     with Confined(options.cgroup or own_cgroup(), 128 * MIB, 1) as node, ThreadPoolExecutor(12) as pool:
         peak = watch_memory(node)
-        end = fill(node, THINNED["set"][0])
-        numbers = random.sample(range(end - 10_000), 12 * 41_000)
-        shares = [numbers[n::12] for n in range(12)]
-        assert sum(pool.map(functools.partial(remove_members, port_of(node)), shares)) == len(numbers)
+        # Some of these numbers are no members, because the pipelines of `fill` were refused at different points.
+        numbers = random.sample(range(fill(node, THINNED["set"][0])), 12 * 41_000)
+        with Client(port_of(node)) as client:
+            [before] = client.all([("SCARD", "key")])
+            removed = sum(pool.map(remove_members, [port_of(node)] * 12, [numbers[n::12] for n in range(12)]))
+            assert client("SCARD", "key") == before - removed and removed > len(numbers) * 0.9, (before, removed)
         peaks["long removals"] = peak()
     return measure.table(["load", "most memory, MiB"], peaks.items()), peaks
 
