@@ -235,7 +235,7 @@ pub(crate) fn metered<T: Operation + ?Sized>(db: Db<'_>, packed: &[u8]) -> u64 {
 }
 
 /// Returns the [work](Operation::work) of a read, or more if it needs so much memory that it must be weighed. A read that
-/// may be part of a pipeline is too small for that.
+/// may be part of a pipeline returns few values or streams them, and is left out to keep the usual reads fast.
 fn work_of_read<T: Read>(db: Db<'_>, packed: &[u8]) -> u64 {
     let work = T::work(db, packed);
     if T::MAY_JOIN {

@@ -93,7 +93,7 @@ pub(super) fn bytes_for_element(db: Db<'_>, (Key(key), .., gets): Query<'_>) -> 
     (bytes / count.max(1)).saturating_mul(gets.len().div_ceil(64))
 }
 
-/// Returns the bytes that a query holds while it sorts. Only a set is sorted although BY asks for no order.
+/// Returns the bytes that a query holds while it sorts. With `BY nosort` it does not sort, unless the key is a set.
 pub(super) fn bytes_for_sorting(meter: &Meter<'_>, (Key(key), _, _, Blob(by), _): Query<'_>) -> usize {
     let kind = meter.peek(key).and_then(|entry| entry.value().as_collection()).map(Collection::kind);
     if Pattern::new(by) == Pattern::Nothing && kind.is_some_and(|it| it != Kind::Set) {

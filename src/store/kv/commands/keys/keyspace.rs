@@ -116,9 +116,11 @@ impl Read for ListKeys {
     }
 
     fn footprint(meter: &Meter<'_>, Blob(pattern): Self::Arguments<'_>) -> Footprint {
-        let mut steps = MAX_STEPS;
-        let (count, bytes) =
-            meter.listed_keys(usize::MAX, 256, |key| glob::matches(pattern, key, &mut steps) != Some(false));
+        const SAMPLE: usize = 256;
+        // The estimate may run on the event loop, so it gets few steps. A key for which they run out counts as a match.
+        let mut steps = 256 * SAMPLE as u64;
+        let (count, bytes) = meter
+            .listed_keys(usize::MAX, SAMPLE, |key| glob::matches(pattern, key, &mut steps) != Some(false));
         Footprint::default().replying(count, bytes)
     }
 }
