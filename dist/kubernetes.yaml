@@ -1,5 +1,5 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - the image quorate:0.2.0 of dist/Dockerfile, in a registry that the cluster reaches;
+# - the image quorate:0.3.0 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/running/security.md);
 # - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
@@ -86,7 +86,7 @@ spec:
                 matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.2.0
+          image: quorate:0.3.0
           command:
             - quorate
             - serve
@@ -180,7 +180,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: quorate:0.2.0
+              image: quorate:0.3.0
               securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
               command:
                 - sh

@@ -1,7 +1,7 @@
 apiVersion: v2
 name: quorate
 description: A replicated store for Redis clients that loses no acknowledged write
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
 kubeVersion: ">=1.28.0-0"
 keywords: [redis, valkey, raft, database]
