@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use quorate_core::node::embedded::PlainPeers;
-
 use crate::connection::Security;
 
 /// A node's secrets or certificates. Its `Debug` shows neither.
@@ -24,15 +22,6 @@ impl fmt::Debug for Credential {
 }
 
 impl Credential {
-    /// A cluster with certificates may have had them in release 0.1.9, so only a secret implies plain members.
-    pub(crate) const fn plain_peers(&self) -> PlainPeers {
-        match (self.was_insecure, &self.secret) {
-            (true, _) => PlainPeers::All,
-            (false, Some(_)) => PlainPeers::OldRelease,
-            (false, None) => PlainPeers::None,
-        }
-    }
-
     /// Returns the security of the connections between nodes, or the reason why the settings give none.
     #[cfg(feature = "tls")]
     pub(crate) fn security(&self) -> Result<Security, String> {
@@ -51,7 +40,7 @@ impl Credential {
                 Security::Secret(quorate_tls::internal::secret::for_secrets(all).map_err(|it| it.0)?.into())
             }
         };
-        Ok(if self.plain_peers() == PlainPeers::None { security } else { Security::OrPlain(security.into()) })
+        Ok(if self.was_insecure { Security::OrPlain(security.into()) } else { security })
     }
 
     #[cfg(not(feature = "tls"))]

@@ -27,7 +27,7 @@ pub(crate) const CHUNK: usize = 256 << 10;
 ///
 /// The log's index and term jump ahead to the present time in microseconds and in milliseconds, so that fencing tokens keep
 /// growing. A session that was opened after the backup has expired. The new cluster keeps the backup's feature level, and
-/// takes cluster version 11, so release 0.1.9 refuses it.
+/// its cluster version, which it upgrades to [`OLDEST_SERVED`](quorate_core::raft::OLDEST_SERVED) if that is higher.
 ///
 /// # Errors
 ///

@@ -222,11 +222,16 @@ fn upgrade(answers: &[Answer]) -> Option<String> {
     let current = infos.iter().map(|info| number(info, VERSION)).max()?;
     let can_do = |info: &&&NodeInfo| number(info, "newest_cluster_version");
     let (least, most) = (infos.iter().min_by_key(can_do)?, infos.iter().map(|info| can_do(&info)).max()?);
-    if current < OLDEST_SERVED.into() && most > OLDEST_SERVED.into() && infos.iter().any(|it| it.leads()) {
-        return Some(format!(
-            "the cluster is at version {current}, where nodes of this release serve nothing; before you restart \
-             another node, bring all to 0.1.9 or later, and run: quorate upgrade"
-        ));
+    if current < OLDEST_SERVED.into() && most > OLDEST_SERVED.into() {
+        // A leader of this release upgrades to the floor by itself, and so does any leader of a new cluster.
+        let leader = can_do(&infos.iter().find(|it| it.leads())?);
+        let is_new = current == 1 && leader >= OLDEST_SERVED.into();
+        return (leader <= OLDEST_SERVED.into() && !is_new).then(|| {
+            format!(
+                "the cluster is at version {current}, where nodes of this release serve nothing; before you restart \
+                 another node, bring all to 0.2.0 or later, and run: quorate upgrade"
+            )
+        });
     }
     if can_do(&least) > current {
         return Some(format!(
@@ -379,6 +384,30 @@ mod tests {
         let loading = NodeInfo::parse("node_id:2\ncluster_id:00\nphase:recovering\n");
         let said = leaderless(&[&running, &loading]).unwrap();
         assert_eq!(said, "no node knows a leader: wait until node 2 has read its disk");
+    }
+
+    #[test]
+    fn status_asks_for_the_upgrade_to_the_floor_only_if_the_leader_will_not_make_it() {
+        let (older, previous, this) = (OLDEST_SERVED - 1, OLDEST_SERVED, OLDEST_SERVED + 1);
+        for (current, leader, asks) in [
+            (older, previous, true),
+            (older, older, true),
+            (1, 1, true),
+            (older, this, false),
+            (1, this, false),
+            (1, previous, false),
+        ] {
+            let answers = [("leader", leader), ("follower", this)].map(|(role, newest)| {
+                let info =
+                    format!("raft_role:{role}\ncluster_version:{current}\nnewest_cluster_version:{newest}\n");
+                (String::new(), Ok(NodeInfo::parse(&info)))
+            });
+            assert_eq!(
+                upgrade(&answers).map(|it| it.contains("serve nothing")),
+                asks.then_some(true),
+                "{current} {leader}"
+            );
+        }
     }
 
     #[test]

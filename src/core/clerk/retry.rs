@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Action, AttemptId, Call, CallError, Clerk, Pending};
 use crate::raft::NodeId;
-use crate::replica::{Key, Outcome, Refused, Request, SessionError, panic_in};
+use crate::replica::{Outcome, Refused, Request, SessionError, panic_in};
 use crate::time::Micros;
 
 /// The backoff before the third attempt, in microseconds. The backoff doubles with each further attempt, up to
@@ -151,13 +151,7 @@ impl<T> Clerk<T> {
         let Some(number) = pending.number else {
             // The request is not a write in the clerk's session. Either it belongs to a session that the caller
             // manages, or the clerk failed to open its own session. The error is final.
-            pending.error = match &pending.call {
-                // Before cluster version 11, nodes take a key for a session that does not exist.
-                Call::Other(request) if why == SessionError::Expired && Key::is_in(request) => {
-                    CallError::Refused(Refused::NotRaised)
-                }
-                _ => CallError::Session(why),
-            };
+            pending.error = CallError::Session(why);
             // The error says that an earlier attempt may have run. But a remote client's clerk would take it for the
             // outcome of its own single attempt, and repeat the write in a new session.
             let is_remote = matches!(pending.call, Call::Other(Request::Signed(_)));

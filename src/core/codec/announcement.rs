@@ -1,17 +1,17 @@
 //! The announcement: the part of the handshake between nodes that identifies the sender's process and states
 //! which versions its build supports. It is sent in addition to the sender's [`Facts`](super::peer::Facts).
 //!
-//! The announcement is encoded as three CBOR tags in front of the list of fields, as release 0.1.9 expects it:
+//! The announcement is encoded as three CBOR tags in front of the list of fields, as release 0.2.0 expects it:
 //!
 //! ```text
-//! [version, kind, tag("QUOR" · link level · cluster version)( tag(process)( tag(machine)( [field, …] ) ) )]
+//! [version, kind, tag("QUOR" · cluster version)( tag(process)( tag(machine)( [field, …] ) ) )]
 //! ```
 //!
 //! Once a cluster has a catalog (its replicated metadata), two more tags follow: the term and the index of the
-//! newest entry that changed the catalog. A node that asks to be replaced adds a last tag, which makes the number
-//! of these optional tags odd. Only release 0.1.9 reads that tag and the link level.
+//! newest entry that changed the catalog. Release 0.2.0 may add a last tag, and puts a number before the cluster
+//! version. Both are skipped.
 //!
-//! The enclosure (`card.rs`) stands in front of the first field. Releases before 0.1.9 send none, and are refused.
+//! The enclosure (`card.rs`) stands in front of the first field.
 //! Each of its tags holds a length from 1 to 7 in its highest byte, followed by that many bytes of CBOR.
 
 use alloc::vec::Vec;
@@ -22,16 +22,10 @@ use super::card::Enclosure;
 use super::frame::Frame;
 use super::numbers;
 use super::peer::{PeerMessage, sealed};
-use crate::raft::{CLUSTER_VERSION, LogId, Version};
-
-/// The number by which release 0.1.9 knows that this build reads all its messages.
-const LINK_LEVEL: u16 = 6;
+use crate::raft::{CLUSTER_VERSION, LogId, OLDEST_SERVED, Version};
 
 /// The ASCII bytes "QUOR" in the upper 32 bits of the first CBOR tag, which mark the tag as an announcement.
 const MARK: u64 = 0x5155_4f52 << 32;
-
-/// The ASCII bytes "RPAI": the tag with which a node asks the leader to replace its lost disk.
-const APPLIES: u64 = 0x5250_4149;
 
 /// The number of bytes that precede the fields in an encoded handshake: one byte each for the header of the
 /// three-element CBOR list, the version and the message kind.
@@ -67,14 +61,11 @@ impl Announcement {
             return Frame::seal([payload]);
         };
         let mut out = before.to_vec();
-        numbers::put_tag(&mut out, MARK | u64::from(LINK_LEVEL) << 16 | u64::from(self.can_do.cluster));
+        numbers::put_tag(&mut out, MARK | u64::from(self.can_do.cluster));
         numbers::put_tag(&mut out, self.process);
         numbers::put_tag(&mut out, self.can_do.machine);
         for number in self.amendment.iter().flat_map(|id| [id.term, id.index]) {
             numbers::put_tag(&mut out, number);
-        }
-        if enclosure.asks_for_repair() {
-            numbers::put_tag(&mut out, APPLIES);
         }
         // A handshake has fewer than 24 fields, so the head of their list is one byte.
         let (head, fields) = fields.split_at(fields.len().min(1));
@@ -91,9 +82,13 @@ impl Announcement {
         Frame::seal([Bytes::from(out)])
     }
 
-    /// Decodes the announcement and the enclosure in the payload of a handshake. Returns `None` unless it has both, as
-    /// from a release before 0.1.9.
+    /// Decodes the announcement and the enclosure in the payload of a handshake. Returns `None` if the sender runs a
+    /// release before the previous one, which is refused.
     pub(crate) fn read(payload: &[u8]) -> Option<(Self, Enclosure)> {
+        Self::decode(payload).filter(|(it, _)| it.can_do.cluster >= OLDEST_SERVED)
+    }
+
+    pub(super) fn decode(payload: &[u8]) -> Option<(Self, Enclosure)> {
         let mut rest = payload.get(BEFORE_FIELDS..)?;
         let said = numbers::take_tag(&mut rest).filter(|tag| tag >> 32 == MARK >> 32)?;
         let process = numbers::take_tag(&mut rest)?;
@@ -131,12 +126,12 @@ mod tests {
 
     #[test]
     fn announcement_and_enclosure_of_any_length_leave_the_rest_of_a_handshake_unchanged() {
-        let numbers = [0, 7, APPLIES, u64::MAX].into_iter().cycle();
+        let numbers = [0, 7, 1 << 30, u64::MAX].into_iter().cycle();
         for ((length, message), number) in (0..9).zip(greetings().into_iter().cycle()).zip(numbers) {
             let amendment = (length % 2 == 0).then(|| LogId::new(number, number));
             let said =
                 Announcement { can_do: Version::new(u16::MAX, number / 2), process: number, amendment };
-            let card = Card { name: Some("n".repeat(length)), ..Card::blank(NodeId(3)) };
+            let card = Card { name: "n".repeat(length), ..Card::blank(NodeId(3)) };
             let enclosure = Enclosure { card, application: None, decision: None };
             let payload = payload(&said.seal(&message, &enclosure));
             assert_eq!(Announcement::read(&payload), Some((said, enclosure)));

@@ -13,9 +13,10 @@ use crate::replica::Outline;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Card {
     pub(crate) node: NodeId,
-    /// The name of the cluster in the sender's settings. Only a node of release 0.1.9 can have none.
-    pub(crate) name: Option<String>,
-    /// A hash of the name and the peers in the sender's settings.
+    /// The name of the cluster in the sender's settings.
+    pub(crate) name: String,
+    /// A hash of the name and the peers in the sender's settings. Nobody uses it, but release 0.2.0 reads no card without it.
+    #[serde(default)]
     pub(crate) settings: u128,
     /// The sender's address according to its settings, or nothing if they have none.
     pub(crate) address: String,
@@ -51,11 +52,11 @@ pub(crate) enum Memory {
 
 #[cfg(test)]
 impl Card {
-    /// Returns a card that says nothing but the id of its sender.
+    /// Returns a card that says nothing but the id of its sender, and the name "shop".
     pub(crate) fn blank(node: NodeId) -> Self {
         Self {
             node,
-            name: None,
+            name: "shop".into(),
             settings: 0,
             address: String::new(),
             cluster: None,

@@ -38,10 +38,33 @@ fn released() -> String {
     ["0.1.8", "0.1.9", "0.2.0"].map(|it| read(it).unwrap()).concat()
 }
 
+/// Returns the payload in a released `line`, without the parts that release 0.2.0 sends but does not read.
+fn needed_part(line: &str) -> String {
+    let hex = |bytes: &'static [u8]| format!("{:x}", Bytes::from(bytes));
+    let changes: [(&[u8], &[u8]); 4] = [
+        (b"QUOR\0\x06", b"QUOR\0\0"),
+        (b"\xdaRPAI", b""),
+        (b"Decision\xa4", b"Decision\xa3"),
+        (b"\x66leader\xf6\x67members", b"\x67members"),
+    ];
+    changes.into_iter().fold(line[16..].into(), |line, (from, to)| line.replace(&hex(from), &hex(to)))
+}
+
+fn payload(line: &str) -> Bytes {
+    (16..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
+}
+
+/// Asserts that the last release sends each frame that was `found`, and that this build reads the release's form of it.
 #[track_caller]
 fn assert_released(found: &str) {
-    let released = released();
-    let new = Vec::from_iter(found.lines().filter(|line| released.lines().all(|it| it != *line)));
+    let (released, mut new) = (released(), Vec::new());
+    let read = |line| (PeerMessage::open(&payload(line)).unwrap(), Announcement::decode(&payload(line)));
+    for line in found.lines() {
+        match released.lines().find(|it| needed_part(it) == line[16..]) {
+            Some(theirs) => assert_eq!(read(theirs), read(line)),
+            None => new.push(line),
+        }
+    }
     assert!(new.is_empty(), "no release has sent these frames:\n{}\n", new.join("\n"));
 }
 
@@ -99,24 +122,22 @@ fn decisions_keep_their_names() {
 }
 
 #[test]
-fn wish_of_a_released_founder_without_a_name_asks_for_nothing() {
-    let modest = released()
-        .lines()
-        .find(|it| it.contains(&format!("{:x}", Bytes::from("Modest"))))
-        .unwrap()
-        .to_owned();
-    let bytes = (16..modest.len()).step_by(2).map(|at| u8::from_str_radix(&modest[at..at + 2], 16).unwrap());
-    let expected = Content::Application(application_with_terms(Wish::Nothing));
-    assert_eq!(
-        PeerMessage::open(&bytes.collect()).unwrap().0,
-        PeerMessage::Letter(Box::new(Letter(expected)))
-    );
+fn handshakes_of_release_0_1_9_are_refused() {
+    let released = released();
+    let handshakes = Vec::from_iter(released.lines().map(payload).filter(|it| it.get(4..8) == Some(b"QUOR")));
+    assert!(handshakes.len() >= 3 && handshakes.iter().all(|it| Announcement::read(it).is_none()));
+}
+
+/// No released frame with a name has this variant.
+#[test]
+fn memory_of_a_stranger_keeps_its_name() {
+    assert_eq!(ciborium::from_reader(&b"\x68Stranger"[..]).ok(), Some(Memory::Stranger));
 }
 
 fn full_card(memory: Memory) -> Card {
     Card {
         node: NodeId(4),
-        name: Some("shop".into()),
+        name: "shop".into(),
         settings: 1 << 90,
         address: "peer".into(),
         cluster: Some(1 << 127),
@@ -132,7 +153,7 @@ fn full_card(memory: Memory) -> Card {
 
 fn application_with_terms(wish: Wish) -> Application {
     let terms = Terms {
-        name: Some("shop".into()),
+        name: "shop".into(),
         seeks: Some(1 << 126),
         wish,
         client_address: "client".into(),
@@ -161,7 +182,6 @@ fn letters_of_members() -> impl Iterator<Item = Content> {
     wishes.map(application_with_terms).map(Content::Application).into_iter().chain([
         Content::Decision {
             decision: Decision::Settled,
-            leader: None,
             members: Vec::new(),
             card: full_card(Memory::Member),
         },
@@ -180,20 +200,18 @@ fn letters_of_members() -> impl Iterator<Item = Content> {
     ])
 }
 
-/// Returns the lines of a `Hello`, a `Welcome` and a `Refuse`, each with an enclosure.
+/// Returns the lines of a `Hello` and a `Refuse`, each with an enclosure.
 fn handshakes() -> String {
     let (node, disk) = (NodeId(4), DiskId(1 << 100));
     let facts = Facts { node, disk, cluster: Some(5), boots: 4, last: 99, founders: 1 << 90, complete: true };
-    let bare = Card { memory: Memory::Stranger, ..Card::blank(node) };
     let refusal = PeerMessage::Refuse { text: "no".into(), severity: Severity::Proof };
     let handshakes = [
         (
-            PeerMessage::Hello(facts.clone()),
+            PeerMessage::Hello(facts),
             full_card(Memory::Founder),
             Some(application_with_terms(Wish::Voter)),
             None,
         ),
-        (PeerMessage::Welcome(facts), bare, None, None),
         (refusal, full_card(Memory::Met(1 << 80)), None, Some(Decision::Wait("why".into()))),
     ];
     let said = Announcement { can_do: Version::new(10, 4), process: 5, amendment: Some(LogId::new(2, 9)) };
@@ -202,7 +220,7 @@ fn handshakes() -> String {
         let enclosure = Enclosure { card, application, decision };
         let frame = said.seal(&message, &enclosure);
         let payload: Bytes = frame.0.iter().flatten().copied().skip(8).collect();
-        assert_eq!(Announcement::read(&payload), Some((said, enclosure)));
+        assert_eq!(Announcement::decode(&payload), Some((said, enclosure)));
         found += &line(&frame, &message);
     }
     found

@@ -25,8 +25,13 @@ pub(crate) enum Content {
     Receipt { id: u64, receipt: Receipt },
     /// A node asks to join, to move or to leave.
     Application(Application),
-    /// The answer to an application. `members` is always empty, but release 0.1.9 reads no answer without it.
-    Decision { decision: Decision, leader: Option<NodeId>, members: Vec<(NodeId, String)>, card: Card },
+    /// The answer to an application. `members` is always empty, but release 0.2.0 reads no answer without it.
+    Decision {
+        decision: Decision,
+        #[serde(default)]
+        members: Vec<(NodeId, String)>,
+        card: Card,
+    },
     /// A leader asks a follower to dial it at this address, which it cannot check by itself.
     CallMe(String),
     /// The answer to the question `id` whether the sender can read a command. With a `problem`, it cannot.
@@ -45,7 +50,7 @@ pub(crate) enum Content {
     },
     /// All members have taken the leader's state, so the differences up to this index are gone.
     Aligned(LogIndex),
-    /// The sender judges its clients by the catalog as of this change. This goes only to builds of cluster version 11.
+    /// The sender judges its clients by the catalog as of this change.
     Amended(crate::raft::LogId),
 }
 
@@ -127,7 +132,7 @@ pub(crate) struct Application {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Terms {
     /// The name of the cluster in the node's settings.
-    pub(crate) name: Option<String>,
+    pub(crate) name: String,
     /// The cluster that the node means. With `None`, an empty node only asks who is there.
     pub(crate) seeks: Option<u128>,
     pub(crate) wish: Wish,
@@ -145,10 +150,8 @@ pub(crate) struct Terms {
 /// The place in its cluster that a node's settings ask for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Wish {
-    /// An operator adds and moves this node, which is not among its own peers. A founder of release 0.1.9 without a name
-    /// sends the alias.
+    /// An operator adds and moves this node, which is not among its own peers.
     #[default]
-    #[serde(alias = "Modest")]
     Nothing,
     /// The node has no vote, and the address in its settings.
     Learner,

@@ -118,7 +118,7 @@ pub enum PeerMessage {
     },
     /// A Raft message.
     Raft(Message),
-    /// Client requests that a node forwards to the leader, in order.
+    /// Client requests other than writes that a node forwards to the leader, in order.
     Forward {
         /// The term in which the sender believes the receiver to be the leader. The receiver
         /// refuses requests of an older term, so that they cannot overtake requests that were sent

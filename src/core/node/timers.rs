@@ -100,7 +100,8 @@ impl<S: StateMachine> Node<S> {
         self.files.housekeep_disk(&mut lend!(self));
         self.watch.log_ailment(self.files.ailment(self.scene()), &mut self.out);
         self.files.housekeep_database(&mut lend!(self));
-        self.floor.housekeep(&self.situation, self.member.as_ref().map(|it| &it.replica), &mut self.out);
+        let replica = self.member.as_ref().map(|it| &it.replica);
+        self.floor.housekeep(&self.situation, &self.network.links, replica, &mut self.out);
         self.belonging.review_belonging(lend!(self).scene());
         self.rejoining.end_rejoining(&mut lend!(self));
         let peers: alloc::vec::Vec<NodeId> = self.network.links.peers().collect();

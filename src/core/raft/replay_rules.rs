@@ -78,6 +78,26 @@ impl Version {
     pub(crate) const fn has_exact_types(self) -> bool {
         self.cluster >= 9
     }
+
+    /// Returns whether a new session takes the place of a long-idle session if the table is full (from version 11).
+    pub(crate) const fn replaces_idle_sessions(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Returns whether the log may have voids, which stand for commands that have panicked (from version 11).
+    pub(crate) const fn has_voids(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Returns whether a call may have an idempotency key (from version 11).
+    pub(crate) const fn has_keys(self) -> bool {
+        self.cluster >= 11
+    }
+
+    /// Returns whether a state is told of each outage (from version 11).
+    pub(crate) const fn reports_outages(self) -> bool {
+        self.cluster >= 11
+    }
 }
 
 #[cfg(test)]
@@ -88,7 +108,7 @@ mod tests {
     #[test]
     fn each_feature_begins_at_its_cluster_version() {
         type Feature = fn(Version) -> bool;
-        let features: [(u16, &[Feature]); 8] = [
+        let features: [(u16, &[Feature]); 9] = [
             (2, &[Version::halts_at_unknown_entries]),
             (3, &[Version::has_steady_time]),
             (4, &[Version::has_catalog]),
@@ -97,6 +117,15 @@ mod tests {
             (7, &[Version::has_scaled_sessions, Version::has_parts]),
             (9, &[Version::has_exact_types]),
             (10, &[Version::has_unique_sessions, Version::has_exact_variants]),
+            (
+                11,
+                &[
+                    Version::replaces_idle_sessions,
+                    Version::has_voids,
+                    Version::has_keys,
+                    Version::reports_outages,
+                ],
+            ),
         ];
         for (first, features) in features {
             for has in features {

@@ -56,11 +56,6 @@ impl Key {
         let hash = u128::from(ack) << 64 | u128::from(seq);
         Self::is_marked(session).then(|| Self { hash, seconds: (session as u32).min(WEEK) })
     }
-
-    /// Returns whether `request` is a keyed call.
-    pub(crate) const fn is_in(request: &Request) -> bool {
-        matches!(request.bare(), Request::Once { session, .. } if Self::is_marked(*session))
-    }
 }
 
 #[cfg(test)]

@@ -413,7 +413,8 @@ pub enum RaiseRefused {
     Outdated(NodeId, Version),
     /// The given member is not connected, so the versions that it supports are unknown.
     Absent(NodeId),
-    /// The state of the given member differs from the leader's.
+    /// The state of the given member differs from the leader's. Only a leader of release 0.2.0 refuses for that
+    /// reason, and only the upgrade to cluster version 11.
     Diverged(NodeId),
 }
 

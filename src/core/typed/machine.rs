@@ -66,7 +66,7 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn view(&self) -> TypedView<M> {
-        TypedView(parts::Writer::new(self, self.cluster))
+        TypedView(parts::Writer::new(self))
     }
 
     fn restorer() -> TypedRestorer<M> {

@@ -14,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::problem::Problem;
 use super::quick::{self, Written};
 use super::{builds, cbor, shape};
-use crate::raft::Version;
 use crate::replica::{Fingerprint, RestoreError, StateError, View};
 
 /// Selects whether saving and restoring a state may silently lose information.
@@ -54,8 +53,6 @@ impl Rules {
 pub struct Writer<T> {
     value: Option<T>,
     rules: Rules,
-    /// Whether all nodes can read the tagged form.
-    may_tag: bool,
     /// Whether even a plain value is decoded as a check.
     is_checked: bool,
     /// Whether an error may show keys of the state.
@@ -72,20 +69,12 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         Self {
             value: Some(value),
             rules,
-            may_tag: true,
             is_checked: true,
             is_in_test: false,
             bytes: Vec::new(),
             offset: 0,
             error: None,
         }
-    }
-
-    /// Limits the writer to what every build can read that supports the cluster version `cluster`.
-    #[must_use]
-    pub const fn for_cluster(mut self, cluster: u16) -> Self {
-        self.may_tag = Version::new(cluster, 0).has_tagged_states();
-        self
     }
 
     /// Makes this a writer for the test kit. Unless `is_checked`, it decodes its bytes only if the value may have a
@@ -102,7 +91,6 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         Self {
             value: None,
             rules: Rules::Strict,
-            may_tag: true,
             is_checked: true,
             is_in_test: false,
             bytes: Vec::new(),
@@ -119,7 +107,7 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
         self.bytes.clear();
         if !is_plain {
             let shape = shape::of(&value)?;
-            if self.may_tag && cbor::write_tagged(&value, &shape, self.rules.reader(), &mut self.bytes) {
+            if cbor::write_tagged(&value, &shape, self.rules.reader(), &mut self.bytes) {
                 return Ok(());
             }
             if !self.is_checked && shape.nulls_in_some == 0 {

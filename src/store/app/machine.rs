@@ -10,7 +10,6 @@ use bytes::Bytes;
 use quorate_core::internal::snapshot;
 use quorate_core::internal::snapshot::Rules;
 use quorate_core::internal::{Hooks, StateKind};
-use quorate_core::raft::{CLUSTER_VERSION, Version};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -31,8 +30,6 @@ const VERSION: u32 = 1;
 pub struct AppState<A> {
     app: A,
     digest: u128,
-    /// The cluster version, which decides what a snapshot may contain.
-    cluster: u16,
 }
 
 impl<A: App> AppState<A> {
@@ -119,7 +116,7 @@ impl<A: App> StateMachine for AppState<A> {
     };
 
     fn empty(seed: u128) -> Self {
-        Self { app: A::default(), digest: seed, cluster: CLUSTER_VERSION }
+        Self { app: A::default(), digest: seed }
     }
 
     fn understands(&self, command: &[u8]) -> bool {
@@ -172,11 +169,11 @@ impl<A: App> StateMachine for AppState<A> {
     fn view(&self) -> AppView<A> {
         let digest = ((self.digest >> 64) as u64, self.digest as u64);
         let snapshot = Snapshot { version: VERSION, digest, app: self.app.clone() };
-        AppView(snapshot::Writer::new(snapshot, Rules::Lenient).for_cluster(self.cluster))
+        AppView(snapshot::Writer::new(snapshot, Rules::Lenient))
     }
 
     fn restorer() -> AppRestorer<A> {
-        AppRestorer { bytes: Vec::new(), cluster: CLUSTER_VERSION, app: core::marker::PhantomData }
+        AppRestorer { bytes: Vec::new(), app: core::marker::PhantomData }
     }
 
     fn digest(&self) -> u128 {
@@ -200,11 +197,7 @@ impl<A: App> AppState<A> {
     }
 }
 
-impl<A: App> Hooks for AppState<A> {
-    fn cluster_raised(&mut self, cluster: u16, _: u128) {
-        self.cluster = cluster;
-    }
-}
+impl<A: App> Hooks for AppState<A> {}
 
 impl<A> fmt::Debug for AppState<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -248,16 +241,11 @@ impl<A> fmt::Debug for AppView<A> {
 /// Collects the chunks of a snapshot, and deserializes them into an [`AppState`].
 pub struct AppRestorer<A> {
     bytes: Vec<u8>,
-    cluster: u16,
     app: core::marker::PhantomData<fn() -> A>,
 }
 
 impl<A: App> Restorer for AppRestorer<A> {
     type State = AppState<A>;
-
-    fn note_version(&mut self, version: Version) {
-        self.cluster = version.cluster;
-    }
 
     fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.bytes.extend_from_slice(chunk);
@@ -273,7 +261,7 @@ impl<A: App> Restorer for AppRestorer<A> {
         if let Some(rebuild) = A::AFTER_LOAD {
             rebuild(&mut app);
         }
-        Ok(AppState { app, digest: u128::from(high) << 64 | u128::from(low), cluster: self.cluster })
+        Ok(AppState { app, digest: u128::from(high) << 64 | u128::from(low) })
     }
 }
 

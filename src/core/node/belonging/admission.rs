@@ -22,8 +22,7 @@ use alloc::vec::Vec;
 use super::records::{Bars, Seat, Seats};
 use crate::codec::letter::{Application, Decision, Terms, Wish};
 use crate::node::options::Advice;
-use crate::raft::{Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId};
-use crate::replica::Refused;
+use crate::raft::{Change, Configuration, DiskId, Member, MemberChange, NodeId};
 use crate::time::Micros;
 
 /// The time for which an applicant must have waited, before an answer of its rival shows that both run.
@@ -123,16 +122,8 @@ impl Cluster<'_> {
 
     /// Handles an applicant whose id belongs to the member `lost`, which has another disk (rule 7).
     fn replace(&self, applicant: &Applicant<'_>, lost: &Member) -> Step {
-        let (&Application { node: id, disk, is_leaving, has_lost_data, .. }, terms) =
-            (applicant.application, applicant.terms);
-        let Some(address) = applicant.place_of(lost) else {
-            return match is_leaving {
-                true if has_lost_data && self.bars.mention(id) => Step::Answer(Decision::Removed),
-                // The id stays a member, so the caller must not believe that it has left.
-                true => Step::Answer(Decision::Refused(Refused::Change(ChangeRefused::AlreadyMember(id)))),
-                false => Step::Answer(self.reject_twin(id)),
-            };
-        };
+        let (&Application { node: id, disk, .. }, terms) = (applicant.application, applicant.terms);
+        let address = applicant.place_of(lost);
         // An applicant that only waited would replace the member at that member's next restart.
         let is_twin = applicant.has_rival
             && applicant.rival_answers
@@ -201,14 +192,7 @@ impl Cluster<'_> {
             };
         }
         if let Some(Seat { lost, .. }) = seat {
-            return match applicant.place_of(lost) {
-                Some(address) => applicant.add_at(address, Member { disk, ..lost.clone() }),
-                None => wait(format!(
-                    "the leader repairs node {id} at {:?}, so start it there; to give that repair up, use {}",
-                    lost.peer_address,
-                    self.advice.removing(id)
-                )),
-            };
+            return applicant.add_at(applicant.place_of(lost), Member { disk, ..lost.clone() });
         }
         let is_removed = self.is_barred(id);
         let blank = Member { disk, peer_address: String::new(), client_address: String::new() };
@@ -224,7 +208,7 @@ impl Cluster<'_> {
                 "node {id} was removed from the cluster; to bring it back, {}, or give it a new id and an empty directory",
                 self.advice.admitting(id, address)
             ))
-        } else if address.is_empty() || !terms.wish.is_firm() || terms.name.is_none() {
+        } else if address.is_empty() || !terms.wish.is_firm() {
             wait(format!("node {id} is not a member; to add it: {}", self.advice.adding(id)))
         } else {
             applicant.add_at(address, blank)
@@ -302,15 +286,10 @@ impl Applicant<'_> {
         self.answered_at == Some(address)
     }
 
-    /// Returns the address at which this applicant may take the place of `lost`, or `None` if it is another node with
-    /// the same id. Only a name shows that a node at another address is meant as the same member, and a node of release
-    /// 0.1.9 can have none.
-    fn place_of<'a>(&'a self, lost: &'a Member) -> Option<&'a str> {
+    /// Returns the address at which this applicant takes the place of `lost`.
+    fn place_of<'a>(&'a self, lost: &'a Member) -> &'a str {
         let own = &self.application.address;
-        if !self.terms.wish.is_firm() || own.is_empty() {
-            return Some(&lost.peer_address);
-        }
-        (*own == lost.peer_address || self.terms.name.is_some()).then_some(own)
+        if self.terms.wish.is_firm() && !own.is_empty() { own } else { &lost.peer_address }
     }
 
     /// Adds the applicant as `member` at `address`, once it has answered there. Otherwise the cluster could get a

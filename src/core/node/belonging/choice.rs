@@ -49,7 +49,7 @@ impl Past {
 struct Heard {
     node: NodeId,
     cluster: ClusterId,
-    name: Option<String>,
+    name: String,
     has_leader: bool,
     until: Micros,
 }
@@ -89,11 +89,12 @@ impl Evidence {
         let heard = card.cluster.map(|cluster| Heard {
             node: card.node,
             cluster,
-            name: if is_akin(settings, card) { Some(settings.name.clone()) } else { card.name.clone() },
+            name: card.name.clone(),
             has_leader: card.leader.is_some(),
             until: now.saturating_add(EVIDENCE_LASTS),
         });
-        let is_identified = card.cluster.is_some_and(|it| past.is_home(it) || is_akin(settings, card));
+        let is_identified =
+            card.cluster.is_some_and(|it| past.is_home(it) || has_same_name(settings, &card.name));
         match dialled {
             Some(address) if settings.lists(card.node, address) => {
                 self.answers.insert(address.into(), heard);
@@ -129,7 +130,7 @@ impl Evidence {
     /// Returns the answers and the call that count. A caller without a leader may be left over from an earlier cluster,
     /// so any answer outranks it.
     fn witnesses<'a>(&'a self, settings: &'a Settings) -> impl Iterator<Item = &'a Heard> {
-        let has_name = |it: &&Heard| has_same_name(settings, it.name.as_deref());
+        let has_name = |it: &&Heard| has_same_name(settings, &it.name);
         let answers = self.answers.values().flatten().filter(has_name);
         let has_answer = answers.clone().next().is_some();
         let call = self.call.iter().filter(move |it| it.has_leader || !has_answer);
@@ -138,7 +139,7 @@ impl Evidence {
 
     pub(super) fn choice(&self, settings: &Settings, past: &Past) -> Choice {
         let mut all = self.answers.values().flatten().chain(&self.call);
-        if let Some(heard) = all.find(|it| past.is_home(it.cluster) && !names_conflict(settings, &it.name)) {
+        if let Some(heard) = all.find(|it| past.is_home(it.cluster) && has_same_name(settings, &it.name)) {
             return Choice::Join(heard.cluster);
         }
         let has_asked_all = settings.listed().all(|it| self.answers.contains_key(it.1));
@@ -162,7 +163,7 @@ impl Evidence {
     }
 
     fn miss_home(&self, settings: &Settings, past: &Past) -> Choice {
-        let is_foreign = |it: &&Heard| has_same_name(settings, it.name.as_deref());
+        let is_foreign = |it: &&Heard| has_same_name(settings, &it.name);
         let mut foreign = self.answers.values().flatten().filter(is_foreign);
         let is_unanimous = foreign.clone().count() == settings.listed().count();
         match foreign.find(|it| it.has_leader) {
@@ -181,10 +182,10 @@ impl Evidence {
     fn explain_silence(&self, settings: &Settings) -> String {
         match self.answers.values().flatten().next() {
             Some(heard) => format!(
-                "{} belongs to {}, but this node to {}; check the list of peers, and the name in {}",
+                "{} belongs to the cluster {:?}, but this node to the cluster {:?}; check the list of peers, and the name in {}",
                 self.describe(heard),
-                cluster_called(heard.name.as_deref()),
-                cluster_called(Some(&settings.name)),
+                heard.name,
+                settings.name,
                 settings.advice.naming()
             ),
             None => "no member has answered at a listed address; if they have all left or moved, list a present member"
@@ -214,25 +215,9 @@ impl Evidence {
     }
 }
 
-/// Returns whether the sender of `card` has the name in the settings, or has the same settings without a name. The
-/// latter is the case while a cluster of release 0.1.9 is upgraded.
-pub(super) fn is_akin(settings: &Settings, card: &Card) -> bool {
-    has_same_name(settings, card.name.as_deref())
-        || (card.name.is_none() && [card.settings, !card.settings].contains(&settings.hash_with(None)))
-}
-
 /// Returns whether `name` is that in the settings.
-pub(super) fn has_same_name(settings: &Settings, name: Option<&str>) -> bool {
-    name == Some(&settings.name) || planted!("names-are-not-compared")
-}
-
-/// Returns whether there is a `name`, and it differs from that in the settings.
-pub(super) fn names_conflict(settings: &Settings, name: &Option<String>) -> bool {
-    name.is_some() && !has_same_name(settings, name.as_deref())
-}
-
-pub(super) fn cluster_called(name: Option<&str>) -> String {
-    name.map_or("a cluster without a name".into(), |name| format!("the cluster {name:?}"))
+pub(super) fn has_same_name(settings: &Settings, name: &str) -> bool {
+    name == settings.name || planted!("names-are-not-compared")
 }
 
 #[test]
@@ -240,7 +225,7 @@ fn answer_outlasts_the_dials_that_time_out_in_a_slow_lookup() {
     let address = |id: u64| crate::node::Addresses { peer: format!("{id}"), client: String::new() };
     let settings = Settings::of(NodeId(2), [1, 2].map(|id| (NodeId(id), address(id))).into());
     let (past, mut evidence) = (Past::default(), Evidence::default());
-    let card = Card { cluster: Some(7), name: Some("shop".into()), ..Card::blank(NodeId(1)) };
+    let card = Card { cluster: Some(7), ..Card::blank(NodeId(1)) };
     evidence.hear(&settings, &past, &card, Some("1"), 0);
     evidence.miss(&settings, "1", EVIDENCE_LASTS - 1);
     assert_eq!(evidence.choice(&settings, &past), Choice::Join(7));

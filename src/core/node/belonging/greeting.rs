@@ -21,7 +21,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use super::choice::{cluster_called, is_akin, names_conflict};
+use super::choice::has_same_name;
 use super::standing::Standing;
 use crate::codec::card::Card;
 use crate::codec::peer::{Facts, Severity};
@@ -64,14 +64,12 @@ impl Standing {
     /// counts before this check has passed.
     pub(in crate::node) fn check_card(&self, card: &Card, has_leader: bool) -> Result<(), Rejection> {
         let (settings, id, own) = (&self.settings, card.node, self.settings.id);
-        // Members of one cluster keep their links while it gets a name, and old files outrank a missing name.
-        let theirs = card.cluster.or(card.seeks);
-        let is_same_cluster = theirs.is_some() && theirs == self.meant_cluster();
-        if names_conflict(settings, &card.name) || !(is_akin(settings, card) || is_same_cluster) {
-            let (theirs, ours) = (cluster_called(card.name.as_deref()), cluster_called(Some(&settings.name)));
+        if !has_same_name(settings, &card.name) {
             let text = format!(
-                "node {id} belongs to {theirs}, and node {own} to {ours}, so they stay apart; check the lists of \
-                 peers, and the names in {}",
+                "node {id} belongs to the cluster {:?}, and node {own} to the cluster {:?}, so they stay apart; check the \
+                 lists of peers, and the names in {}",
+                card.name,
+                settings.name,
                 settings.advice.naming()
             );
             return reject(Severity::Retry, text);
@@ -79,7 +77,7 @@ impl Standing {
         if let Some((wanted, _)) = card.dialled.as_ref().filter(|it| it.0 != own) {
             return reject(Severity::Retry, format!("the address of node {wanted} belongs to node {own}"));
         }
-        match (self.cluster, theirs) {
+        match (self.cluster, card.cluster.or(card.seeks)) {
             _ if welcomes_others() => {}
             (Some(ours), Some(theirs)) if ours != theirs => {
                 // Neither node can tell which of the two is in the wrong place. Only a cluster with a leader may

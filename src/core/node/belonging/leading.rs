@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use super::admission::{Applicant, Cluster, RIVALRY, Step};
 use super::callbacks::Callback;
-use super::choice::names_conflict;
+use super::choice::has_same_name;
 use super::records::{BARS, Bars, SEATS, Seats};
 use super::{Belonging, PAUSE, Talks};
 use crate::codec::letter::{Application, Content, Decision};
@@ -77,7 +77,7 @@ impl Belonging {
     /// Returns whether `application` is meant for this cluster.
     pub(super) fn is_meant_by(&self, Application { terms, .. }: &Application, node: &Situation) -> bool {
         let is_sought = terms.seeks.is_some() && terms.seeks == node.cluster_id();
-        is_sought && !names_conflict(self.standing.settings(), &terms.name)
+        is_sought && has_same_name(self.standing.settings(), &terms.name)
     }
 
     /// Returns the letter that answers `application`.
@@ -88,7 +88,7 @@ impl Belonging {
     ) -> Content {
         let decision = self.consider(application, cx);
         let card = self.card(application.node, cx.scene());
-        Content::Decision { decision, leader: cx.node.leader, members: Vec::new(), card }
+        Content::Decision { decision, members: Vec::new(), card }
     }
 
     /// Takes the next step for `application` if this node leads, and returns the answer.
@@ -150,10 +150,10 @@ impl Belonging {
         application: &Application,
         cx: &mut Talks<'_, S>,
     ) -> Option<Decision> {
-        let (id, terms) = (application.node, &application.terms);
+        let id = application.node;
         let route = cx.network.links.route_to(id).filter(|_| cx.node.leader == Some(id))?;
         let is_elsewhere = cx.network.links.address_of(id) != Some(&application.address);
-        if terms.name.is_none() || !is_elsewhere || planted!("twin-of-the-leader-goes-unnoticed") {
+        if !is_elsewhere || planted!("twin-of-the-leader-goes-unnoticed") {
             return None;
         }
         cx.out.send_letter(route.link, Content::Application(application.clone()));

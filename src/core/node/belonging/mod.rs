@@ -9,8 +9,7 @@
 //!
 //! 1. **A node chooses its cluster, and is never chosen.** It goes by its own files, including damaged ones and its
 //!    database, then by its name, and then by the answers of its listed peers. If those disagree, it waits and says so.
-//! 2. **Nodes with different names do nothing to each other.** A node of release 0.1.9 can have no name. It is accepted
-//!    if it is of the same cluster, or has exactly this node's list of peers, so that such a cluster can be upgraded.
+//! 2. **Nodes with different names do nothing to each other.**
 //! 3. **A call alone proves little.** It keeps an empty node from founding. It adopts that node only if the node's
 //!    settings identify the caller's cluster, or if an operator has added the node's disk there.
 //! 4. **Nodes found a cluster only if they are asked to,** and if every listed peer is empty, and has the same list and

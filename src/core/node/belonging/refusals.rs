@@ -67,9 +67,7 @@ impl Standing {
             self.refusals.of_identity.remove(&card.node);
         }
         match log {
-            _ if !has_same_name(&self.settings, card.name.as_deref()) && !self.means(card) => {
-                Consequence::None
-            }
+            _ if !has_same_name(&self.settings, &card.name) => Consequence::None,
             None => self.refused_while_empty(refusal),
             Some(log) if severity == Severity::Identity => self.refused_as_foreign(refusal, log, now),
             Some(log) if self.means(card) => self.refused_as_member(refusal, log, now),
@@ -106,7 +104,7 @@ impl Standing {
     /// A member has the wrong directory if another cluster with a leader answers at most of the addresses that its
     /// settings list, and its own cluster does not call it either (rule 5). Stored addresses prove nothing.
     fn refused_as_foreign(&mut self, refusal: &Refusal<'_>, log: &Log<'_>, now: Micros) -> Consequence {
-        if self.is_listed(refusal) && has_same_name(&self.settings, refusal.card.name.as_deref()) {
+        if self.is_listed(refusal) {
             self.refusals.of_identity.insert(refusal.card.node);
         }
         // A restored node waits instead, because the old nodes may be about to stop (rule 8).

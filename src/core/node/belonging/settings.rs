@@ -54,18 +54,11 @@ impl Settings {
 
     /// Returns a hash of the name and of the listed peers.
     pub(super) fn hash(&self) -> u128 {
-        self.hash_with(Some(&self.name))
-    }
-
-    /// Returns the hash that these settings would have with `name`. A node of release 0.1.9 can have none.
-    pub(super) fn hash_with(&self, name: Option<&str>) -> u128 {
         let mut input = Vec::new();
         for (id, addresses) in &self.founders {
             push_founder(&mut input, *id, addresses);
         }
-        if let Some(name) = name {
-            push_text(&mut input, name);
-        }
+        push_text(&mut input, &self.name);
         xxh3_128(&input)
     }
 

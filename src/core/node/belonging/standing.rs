@@ -8,7 +8,7 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::choice::{Choice, Evidence, Past, is_akin};
+use super::choice::{Choice, Evidence, Past, has_same_name};
 use super::founding::{Founded, Founding};
 use super::refusals::Refusals;
 use super::rivals::Rivals;
@@ -206,14 +206,10 @@ impl Standing {
     pub(in crate::node) fn hear(&mut self, card: &Card, dialled: Option<&str>, now: Micros) {
         if self.cluster.is_none() {
             self.evidence.hear(&self.settings, &self.past, card, dialled, now);
-            // A cluster of release 0.1.9 without a name sends no refusal that would keep this node from founding.
-            let is_being_named = card.name.is_none() && is_akin(&self.settings, card);
-            if is_being_named && card.cluster.is_some() && card.leader.is_some() {
-                self.give_up_founding();
-            }
         } else {
-            let is_rival =
-                card.cluster.is_some() && card.cluster != self.cluster && is_akin(&self.settings, card);
+            let is_rival = card.cluster.is_some()
+                && card.cluster != self.cluster
+                && has_same_name(&self.settings, &card.name);
             self.rivals.hear(card, is_rival, dialled, now);
         }
     }
@@ -351,7 +347,7 @@ impl Standing {
         let is_racing = probation.race_until.is_some();
         let is_proof = match card.memory {
             _ if card.dialled.as_ref().is_none_or(|it| it.0 != self.settings.id) => false,
-            _ if !is_akin(&self.settings, card) => false,
+            _ if !has_same_name(&self.settings, &card.name) => false,
             Memory::Stranger => false,
             Memory::Met(_) if is_racing => true,
             Memory::Met(_) | Memory::Member | Memory::Founder => {
@@ -431,7 +427,7 @@ impl Standing {
         }
         let own = settings.founders.get(&settings.id);
         let terms = Terms {
-            name: Some(settings.name.clone()),
+            name: settings.name.clone(),
             seeks: self.meant_cluster(),
             wish,
             client_address: own.map(|it| it.client.clone()).unwrap_or_default(),
@@ -468,7 +464,7 @@ impl Standing {
         };
         Card {
             node: settings.id,
-            name: Some(settings.name.clone()),
+            name: settings.name.clone(),
             settings: settings.hash(),
             address: settings.announced().into(),
             cluster: self.cluster,

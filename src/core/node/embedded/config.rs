@@ -2,7 +2,6 @@
 
 use alloc::string::{String, ToString};
 
-use super::PlainPeers;
 use crate::clerk;
 use crate::node::{self, Addresses, Options};
 use crate::raft::{ConfigError, DiskId, NodeId};
@@ -33,8 +32,8 @@ pub struct Config {
     pub call_timeout: Micros,
     /// Whether this node wants no vote, and only keeps a copy of the state. Off by default.
     pub is_learner: bool,
-    /// The members that may connect without a credential. This matters only to a driver that reports such connections.
-    pub plain_peers: PlainPeers,
+    /// Whether members may connect without a credential. This matters only to a driver that reports such connections.
+    pub accepts_plain_peers: bool,
     nonce: u128,
 }
 
@@ -71,7 +70,7 @@ impl Config {
             options: Options::embedded(),
             call_timeout: 10_000_000,
             is_learner,
-            plain_peers: PlainPeers::None,
+            accepts_plain_peers: false,
             nonce: random,
         }
     }

@@ -137,8 +137,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
             .belonging
             .led_repair(node.scene())
             .map(|it| format!("node {} is being repaired: {}", it.node, it.stage));
-        let plain = self.plain_warning().map(String::from);
-        let upgrade = upgrade::due_upgrade(&node.divergence, node.scene()).map(|it| {
+        let plain = self.accepts_plain_peers.then(|| super::plain::WARNING.into());
+        let upgrade = upgrade::due_upgrade(node.scene()).map(|it| {
             format!("all members support version {it}; once you need no way back to the earlier build, call Handle::upgrade")
         });
         let status = node.status_without_state();
@@ -160,7 +160,8 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 .into_iter()
                 .chain(moved)
                 .chain(repair)
-                .chain(plain.or(upgrade))
+                .chain(plain)
+                .chain(upgrade)
                 .chain(of_cluster)
                 .collect(),
         }

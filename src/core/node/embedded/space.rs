@@ -44,7 +44,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             self.pulse.hasten();
         }
         let may_ask = self.shortage.request.is_none() && self.shortage.pauses_until <= now;
-        if !(may_ask && node.situation.leads() && node.version().limits_growth()) {
+        if !(may_ask && node.situation.leads()) {
             return;
         }
         let (reports, own) = (node.reports(), node.situation.id());

@@ -14,8 +14,6 @@
 //! writes again once it has caught up. By then, the connections of users who have lost permissions have
 //! [revoked](crate::redis::pubsub::Interest::Revoked) theirs.
 
-use alloc::vec::Vec;
-
 use crate::codec::letter::Content;
 use crate::node::belonging::Founding;
 use crate::node::context::{Context, Scene};
@@ -95,16 +93,10 @@ impl Amendments {
         let Some(replica) = cx.replica().filter(|_| !cx.node.is_embedded) else { return };
         let applied = replica.catalog().changed();
         if core::mem::replace(&mut self.reported, applied) != applied {
-            for (_, link) in
-                Vec::from_iter(cx.links.open().filter(|it| self.reports_amendments(it.0, cx.scene())))
-            {
+            for (_, link) in cx.links.open() {
                 cx.out.send_letter(link, Content::Amended(applied));
             }
         }
-    }
-
-    fn reports_amendments<S: StateMachine>(&self, peer: NodeId, scene: Scene<'_, S>) -> bool {
-        scene.links.incarnation(peer).is_some_and(|it| it.announcement.can_do.reports_amendments())
     }
 
     /// Returns whether `peer` may have admitted its requests by outdated permissions. An embedded node has no users.
@@ -119,7 +111,7 @@ impl Amendments {
         let newest =
             self.awaited.filter(|_| self.awaits_catalog(scene)).unwrap_or(replica.catalog().changed());
         let theirs = scene.links.incarnation(peer).and_then(|it| it.announcement.amendment);
-        rank(&theirs.unwrap_or(LogId::ZERO)) < rank(&newest) && self.reports_amendments(peer, scene)
+        rank(&theirs.unwrap_or(LogId::ZERO)) < rank(&newest)
     }
 
     /// Returns the log position of the newest catalog change that this node knows of in its own cluster,

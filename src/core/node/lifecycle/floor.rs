@@ -7,9 +7,10 @@
 //!   handshake supports the floor, so this upgrade needs only a majority. It keeps the feature level of a user's state.
 //! * **A new cluster** has no older build to return to. Its leader therefore goes straight to the newest version and
 //!   feature level that the founders support, as far as it has met them.
-//! * **A restored cluster** has a log that release 0.1.9 cannot run, so its floor is cluster version 11.
-//! * **A follower** waits for that entry. A leader of the previous release appends none by itself. So if the follower has
-//!   caught up and the entry is *overdue*, it asks its operator for the upgrade, and refers its clients to the leader.
+//! * **A follower** waits for that entry. A leader of the previous release appends none by itself, because it serves at the
+//!   version before the floor. So if the follower has caught up with such a leader, the entry is *overdue*. The follower
+//!   then asks its operator for the upgrade, and refers its clients to the leader. With any other leader the entry is only
+//!   late, as when disks stall, and the requests go on waiting.
 
 use alloc::format;
 use alloc::string::String;
@@ -37,7 +38,7 @@ pub(in crate::node) struct Floor {
     proposal: Option<Tag>,
     /// The earliest time of the next proposal. The replica may refuse a proposal within the same step.
     proposes_at: Micros,
-    /// The rounds of housekeeping for which this follower has been caught up, but below the floor.
+    /// The rounds of housekeeping for which this follower has been caught up with a leader of the previous release.
     rounds: u8,
 }
 
@@ -106,17 +107,14 @@ impl Floor {
     }
 
     /// Counts a round of housekeeping. Returns whether the upgrade has become overdue with it.
-    const fn count_round(&mut self, has_caught_up: bool) -> bool {
-        self.rounds = if self.is_below && has_caught_up { self.rounds.saturating_add(1) } else { 0 };
+    const fn count_round(&mut self, waits_in_vain: bool) -> bool {
+        self.rounds = if self.is_below && waits_in_vain { self.rounds.saturating_add(1) } else { 0 };
         self.rounds == PATIENCE
     }
 
     /// Takes note of whether the `recovered` log, which ends at `last`, is that of a cluster without any command. A cluster
     /// that was founded from an export is new too.
     pub(in crate::node) fn note_start(&mut self, recovered: &Recovered, last: LogIndex, has_database: bool) {
-        if has_skipped(last) {
-            self.version = self.version.at_least(Version::new(11, 0));
-        }
         let kinds = recovered.entries.iter().map(|it| it.kind);
         let of_raft = kinds.filter(|it| !matches!(it, EntryKind::Command | EntryKind::Configuration));
         self.is_new = match &recovered.snapshot {
@@ -161,7 +159,7 @@ impl Floor {
         if !self.is_new && !has_skipped(replica.applied().index) && proposes_at == 0 {
             out.warn(format!(
                 "this leader upgrades the cluster from version {applied} to {target}, because its build serves no \
-                 earlier version; releases before 0.1.9 then refuse the directories"
+                 earlier version; releases before 0.2.0 then refuse the directories"
             ));
         }
         self.proposal =
@@ -173,13 +171,17 @@ impl Floor {
     pub(in crate::node) fn housekeep<S: StateMachine>(
         &mut self,
         node: &Situation,
+        links: &Links,
         replica: Option<&Replica<S>>,
         out: &mut Outbox<S>,
     ) {
-        let follows = node.leader.is_some() && !node.leads();
-        let has_caught_up = follows && replica.is_some_and(|it| it.applied().term == node.term);
-        if self.count_round(has_caught_up) {
-            let applied = replica.map_or(Version::FIRST, Replica::version);
+        let applied = replica.map_or(Version::FIRST, Replica::version);
+        let leader = node.leader.filter(|_| !node.leads()).and_then(|it| links.incarnation(it));
+        // A leader of the previous release upgrades a new cluster by itself too.
+        let is_left_to_operator = applied != Version::FIRST
+            && leader.is_some_and(|it| it.announcement.can_do.cluster == OLDEST_SERVED);
+        let has_caught_up = replica.is_some_and(|it| it.applied().term == node.term);
+        if self.count_round(is_left_to_operator && has_caught_up) {
             out.warn(format!("this node serves no requests, because {}", self.explain(applied, node)));
         }
     }

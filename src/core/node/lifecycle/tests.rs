@@ -409,7 +409,7 @@ fn intact_snapshot_that_this_build_cannot_load_halts_a_node_that_repairs_itself(
 fn cluster_version_is_never_lowered() {
     let node = Lone::only().node;
     assert_eq!(
-        upgrade::next_version(Version::FIRST, &node.divergence, node.scene()),
+        upgrade::next_version(Version::FIRST, node.scene()),
         Err(RaiseRefused::Newest(node.version()))
     );
 }

@@ -9,7 +9,6 @@ use alloc::string::String;
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::Facts;
 use crate::node::context::Scene;
-use crate::node::guards::divergence::Divergence;
 use crate::raft::{NodeId, Version};
 use crate::replica::{RaiseRefused, StateMachine};
 
@@ -20,7 +19,6 @@ use crate::replica::{RaiseRefused, StateMachine};
 /// earlier connection does not count, because the member may have been restarted with an older build since.
 pub(in crate::node) fn next_version<S: StateMachine>(
     wanted: Version,
-    divergence: &Divergence,
     scene: Scene<'_, S>,
 ) -> Result<Version, RaiseRefused> {
     let current = scene.version();
@@ -39,11 +37,6 @@ pub(in crate::node) fn next_version<S: StateMachine>(
         }
         next = common;
     }
-    // From then on the cluster would stop serving from some of these states, and overwrite them.
-    let begins_doubts = next.doubts_states() && !current.doubts_states() && !scene.floor.is_below();
-    if let Some(&(peer, _)) = divergence.lasting().first().filter(|_| begins_doubts) {
-        return Err(RaiseRefused::Diverged(peer));
-    }
     match least {
         _ if next != current && next.covers(&current) => Ok(next),
         Some((id, version)) => Err(RaiseRefused::Outdated(id, version)),
@@ -52,16 +45,11 @@ pub(in crate::node) fn next_version<S: StateMachine>(
 }
 
 /// Returns the version that all members support, if that is above the cluster's.
-pub(in crate::node) fn due_upgrade<S: StateMachine>(
-    divergence: &Divergence,
-    scene: Scene<'_, S>,
-) -> Option<Version> {
+pub(in crate::node) fn due_upgrade<S: StateMachine>(scene: Scene<'_, S>) -> Option<Version> {
     // A node that lags may not have applied an upgrade yet.
     let is_current =
         scene.replica().is_some_and(|it| it.applied().term == scene.node.term) && scene.node.leader.is_some();
-    next_version(scene.node.can_do(), divergence, scene)
-        .ok()
-        .filter(|_| is_current && !scene.floor.is_below())
+    next_version(scene.node.can_do(), scene).ok().filter(|_| is_current && !scene.floor.is_below())
 }
 
 /// Returns a rejection message if the peer's build does not support this cluster's version. Returns `None`

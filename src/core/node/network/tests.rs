@@ -6,8 +6,8 @@ use crate::codec::peer::{MAX_TEXT, PeerMessage, Severity};
 use crate::node::belonging::Rejection;
 use crate::node::network::links::Incarnation;
 use crate::node::tests::rig::{Peer, Rig, Setup, assert_says, disk, never_founding, plain};
-use crate::node::{Event, Node, Phase};
-use crate::raft::{CLUSTER_VERSION, Member, MemberChange, Message, NodeId, Promise};
+use crate::node::{Event, LinkId, Node, Phase};
+use crate::raft::{CLUSTER_VERSION, Member, MemberChange, Message, NodeId, OLDEST_SERVED, Promise};
 use crate::replica::{self, Refused};
 
 const TIMEOUT: u64 = 300_000;
@@ -203,30 +203,46 @@ fn refused_member_returns_its_record_of_the_peer() {
 /// `Severity::Proof` would let one new node halt an old majority.
 #[test]
 fn node_of_an_earlier_release_is_only_told_to_retry() {
-    let mut rig = Rig::leading(plain);
-    let link = rig.open(None);
-    rig.receive_on(link, &PeerMessage::Hello(rig.member(3).facts));
-    assert_says(&rig.refusal(link), "(Retry, \"node 3 runs a release before 0.1.9");
-    assert_eq!(rig.closed, [link]);
+    for is_announced in [false, true] {
+        let mut rig = Rig::leading(plain);
+        let (link, peer) = (rig.open(None), rig.member(3));
+        send_as_old_release(&mut rig, link, &peer, &PeerMessage::Hello(peer.facts.clone()), is_announced);
+        assert_says(&rig.refusal(link), "(Retry, \"node 3 runs a release before 0.2.0");
+        assert_eq!(rig.closed, [link]);
+    }
+}
+
+/// Lets `peer` send a handshake as the release before the previous one does, or as a release without announcements.
+fn send_as_old_release(rig: &mut Rig, link: LinkId, peer: &Peer, message: &PeerMessage, is_announced: bool) {
+    if is_announced {
+        let mut peer = peer.clone();
+        peer.announcement.can_do.cluster = OLDEST_SERVED - 1;
+        rig.greet(link, &peer, message, None);
+    } else {
+        rig.receive_on(link, message);
+    }
 }
 
 #[test]
 fn refusal_by_an_earlier_release_halts_nobody_but_keeps_an_empty_node_from_founding() {
     let refusal = |severity| PeerMessage::Refuse { text: "no".into(), severity };
-    let mut member = Rig::leading(plain);
-    redial(&mut member);
-    let link = member.open(Some(3));
-    member.receive_on(link, &refusal(Severity::Proof));
-    assert_eq!((&member.halted, member.count_notes("runs a release before 0.1.9")), (&None, 1));
+    for is_announced in [false, true] {
+        let mut member = Rig::leading(plain);
+        redial(&mut member);
+        let (link, peer) = (member.open(Some(3)), member.member(3));
+        send_as_old_release(&mut member, link, &peer, &refusal(Severity::Proof), is_announced);
+        assert_eq!((&member.halted, member.count_notes("runs a release before 0.2.0")), (&None, 1));
 
-    for is_call in [false, true] {
-        let mut founder = Rig::empty(3, plain);
-        founder.node.network.links.dial_at(NodeId(2), "n2", 0);
-        founder.step(Event::Wake);
-        let link = founder.open((!is_call).then_some(2));
-        let hello = PeerMessage::Hello(founder.member(2).facts);
-        founder.receive_on(link, &if is_call { hello } else { refusal(Severity::Replaced(9)) });
-        assert!(founder.halted.is_none() && founder.node.belonging.founding().is_joining());
+        for is_call in [false, true] {
+            let mut founder = Rig::empty(3, plain);
+            founder.node.network.links.dial_at(NodeId(2), "n2", 0);
+            founder.step(Event::Wake);
+            let (link, peer) = (founder.open((!is_call).then_some(2)), founder.member(2));
+            let message =
+                if is_call { PeerMessage::Hello(peer.facts.clone()) } else { refusal(Severity::Replaced(9)) };
+            send_as_old_release(&mut founder, link, &peer, &message, is_announced);
+            assert!(founder.halted.is_none() && founder.node.belonging.founding().is_joining());
+        }
     }
 }
 

@@ -58,8 +58,7 @@ pub(super) struct Senders(Vec<Sender>);
 struct Sender {
     node: NodeId,
     term: Term,
-    /// The id of the sending process, which stays the same when the peer reconnects. A follower of release 0.1.9
-    /// that has not applied cluster version 6 yet sends none, and the link id is used instead.
+    /// The id of the sending process, which stays the same when the peer reconnects.
     source: u64,
     /// A unique number that distinguishes this record from earlier records for the same node.
     serial: Tag,
@@ -111,9 +110,9 @@ impl Requests {
     /// Handles a frame of requests that a peer has forwarded for `term`. The requests are refused unless this
     /// node is the leader in exactly that term.
     ///
-    /// If `process` is given, the log entry of each write names that process and the write's id as its origin,
-    /// so that the peer recognizes the write when it applies the entry. The requests are refused unless the peer's catalog
-    /// `is_current`.
+    /// A frame with writes has the sender's `process`. The log entry of each write names that process and the write's id
+    /// as its origin, so that the peer recognizes the write when it applies the entry. The requests are refused unless
+    /// the peer's catalog `is_current`.
     pub(in crate::node) fn forwarded<S: StateMachine>(
         &mut self,
         (peer, link): (NodeId, LinkId),
@@ -189,19 +188,18 @@ impl Requests {
             refused = Some(Refused::Transferring);
         }
         if request.is_write()
-            && let Some(sender) = self.senders.of(peer, cx.node.term, process.unwrap_or(link), tag)
+            && let Some(process) = process
+            && let Some(sender) = self.senders.of(peer, cx.node.term, process, tag)
         {
             // A write from an old connection can arrive after later writes from a new connection. Drop it,
             // because the sender may have concluded that it will never run, and may have sent it again.
-            if process.is_some() && id <= sender.last && !planted!("overtaken-write-is-taken") {
+            if id <= sender.last && !planted!("overtaken-write-is-taken") {
                 return;
             }
             (sender.last, delegated.sender) = (id.max(sender.last), sender.serial);
             refused =
                 refused.or(sender.refusals.contain(connection, epoch, id).then_some(Refused::AfterRefusal));
-            if let Some(process) = process {
-                request = request.traced(Origin { process, tag: id });
-            }
+            request = request.traced(Origin { process, tag: id });
         }
         self.delegated_bytes += bytes;
         match refused {

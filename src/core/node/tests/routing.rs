@@ -172,12 +172,29 @@ fn leader_refuses_a_write_that_was_forwarded_in_an_earlier_term() {
     let (term, link) = (world.node(leader).situation.term, world.link(leader, follower));
     let request = Request::Write(Bytes::from_static(b"late"));
     let late = Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request };
-    world.inject(leader, link, &PeerMessage::Forward { term: term - 1, requests: vec![late.clone()] });
+    world.inject(
+        leader,
+        link,
+        &PeerMessage::Submit { term: term - 1, process: 5, requests: vec![late.clone()] },
+    );
     world.run_for(200_000);
     assert_eq!(world.query(leader, b"count"), reply("0"));
-    world.inject(leader, link, &PeerMessage::Forward { term, requests: vec![late] });
+    world.inject(leader, link, &PeerMessage::Submit { term, process: 5, requests: vec![late] });
     world.run_for(200_000);
     assert_eq!(world.query(leader, b"count"), reply("1"));
+}
+
+/// Without the process, the leader could not notice that the write was overtaken.
+#[test]
+fn leader_takes_no_write_without_the_process_of_its_sender() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    let (term, link) = (world.node(leader).situation.term, world.link(leader, follower));
+    let write =
+        Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request: Request::Write("a".into()) };
+    world.inject(leader, link, &PeerMessage::Forward { term, requests: vec![write] });
+    world.run_for(200_000);
+    assert_eq!(world.query(leader, b"count"), reply("0"));
 }
 
 #[test]
@@ -191,7 +208,7 @@ fn leader_refuses_the_rest_of_a_forwarded_pipeline_after_one_refusal() {
     let mut forward = |id, epoch, len| {
         let request = Request::Write(Bytes::from(vec![b'x'; len]));
         let one = Forwarded { id, connection: 1, epoch, budget: 1_000_000, request };
-        world.inject(leader, link, &PeerMessage::Forward { term, requests: vec![one] });
+        world.inject(leader, link, &PeerMessage::Submit { term, process: 5, requests: vec![one] });
         world.run_for(100_000);
         world.query(leader, b"count")
     };

@@ -18,7 +18,7 @@ use crate::storage::FileName;
 const NEWEST: Version = Version::new(CLUSTER_VERSION, 0);
 const FLOOR: Version = Version::new(OLDEST_SERVED, 0);
 
-/// Returns a running cluster at cluster version 1, whose nodes serve at that version as the previous release does.
+/// Returns a running cluster at cluster version 1, whose nodes serve at that version as release 0.1.0 does.
 pub(super) fn first_version() -> World {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
@@ -164,7 +164,7 @@ fn majority_of_an_old_cluster_upgrades_to_the_floor_and_serves() {
     (1..=2).for_each(|id| world.start(id));
     world.settle();
     assert!(
-        world.machines[&world.leader()].notes.concat().contains("upgrades the cluster from version 1 to 10")
+        world.machines[&world.leader()].notes.concat().contains("upgrades the cluster from version 1 to 11")
     );
     assert_eq!(world.write_through(world.follower(), b"b"), reply("2"));
     world.start(3);
@@ -211,16 +211,46 @@ fn old_cluster_on_full_disks_upgrades_and_serves_reads() {
     assert_eq!(write(&mut world), Outcome::Refused(Refused::DiskFull));
 }
 
-#[test]
-fn follower_of_the_previous_release_asks_for_the_upgrade_and_refers_its_clients_to_the_leader() {
+/// Makes the `follower` believe that its leader runs the previous release.
+fn show_previous_release(world: &mut World, follower: u64) {
+    world.run_until(5_000_000, |world| world.node(follower).leader().is_some());
+    let leader = NodeId(world.leader());
+    let links = &mut world.machine(follower).node.as_mut().unwrap().network.links;
+    let incarnation = links.incarnation(leader).unwrap();
+    let announcement = Announcement { can_do: FLOOR, ..incarnation.announcement };
+    links.set_incarnation(leader, Incarnation { announcement, ..incarnation });
+}
+
+/// Returns a cluster that serves at the version before the floor, and a follower that has restarted with this build.
+fn restarted_below_the_floor() -> (World, u64) {
     let mut world = first_version();
-    let (leader, follower) = (world.leader(), world.follower());
+    let (leader, follower, version) = (world.leader(), world.follower(), Version::new(OLDEST_SERVED - 1, 0));
+    let raise = world.ask(leader, Request::Raise(version));
+    assert_eq!(world.answer(leader, raise), Outcome::Raised(version));
     world.crash(follower);
     world.start(follower);
+    (world, follower)
+}
+
+#[test]
+fn follower_of_this_build_waits_for_the_upgrade_of_an_old_cluster() {
+    let (mut world, follower) = restarted_below_the_floor();
+    world.run_for(5_000_000);
+    assert_eq!(
+        world.node(follower).why_not_ready().unwrap(),
+        "it has not applied the upgrade of the cluster version yet"
+    );
+}
+
+#[test]
+fn follower_of_the_previous_release_asks_for_the_upgrade_and_refers_its_clients_to_the_leader() {
+    let (mut world, follower) = restarted_below_the_floor();
+    show_previous_release(&mut world, follower);
+    let leader = world.leader();
     assert_eq!(world.write_through(follower, b"a"), Outcome::Refused(Refused::NotLeader(NodeId(leader))));
     world.run_for(5_000_000);
     let advice =
-        "its cluster is at version 1, and its build serves only from version 10; run 'quorate upgrade'";
+        "its cluster is at version 10, and its build serves only from version 11; run 'quorate upgrade'";
     assert!(world.node(follower).why_not_ready().unwrap().starts_with(advice));
     assert_eq!(world.machines[&follower].notes.iter().filter(|it| it.contains(advice)).count(), 1);
     assert_eq!(world.write_through(leader, b"b"), reply("1"));
@@ -229,4 +259,30 @@ fn follower_of_the_previous_release_asks_for_the_upgrade_and_refers_its_clients_
     world.run_for(100_000);
     let write = world.ask_in(follower, 2, 0, Request::Write("c".into()));
     assert_eq!((world.answer(follower, write), world.node(follower).why_not_ready()), (reply("2"), None));
+}
+
+#[test]
+fn new_cluster_whose_disks_stall_holds_its_calls_and_asks_for_no_upgrade() {
+    for has_older_leader in [false, true] {
+        let mut world = World::new(3);
+        (1..=3).for_each(|id| world.start(id));
+        // The leader's first entry is committed, and its upgrade is on no follower's disk yet.
+        world.run_until(30_000_000, |world| {
+            (1..=3).any(|id| world.node(id).replica().is_some_and(|it| it.applied().term > 0))
+        });
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
+        let follower = world.follower();
+        if has_older_leader {
+            show_previous_release(&mut world, follower);
+        }
+        world.run_for(3_000_000);
+        assert!(world.node(follower).replica().unwrap().applied().term > 0);
+        assert_eq!(world.node(follower).version(), Version::FIRST);
+        let write = world.write(follower, b"a");
+        world.run_for(500_000);
+        (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
+        assert_eq!(world.answer(follower, write), reply("1"));
+        let notes = Vec::from_iter(world.machines.values().flat_map(|it| &it.notes));
+        assert!(!notes.iter().any(|it| it.contains("upgrade")), "{notes:?}");
+    }
 }

@@ -381,7 +381,7 @@ impl World {
         self.tell(from, Event::LinkOpened { link, dialled: Some(peer) });
         let text = "it belongs to another cluster".into();
         let leader = Some((peer, addresses(peer.0).peer));
-        let card = Card { name: Some("shop".into()), cluster: Some(0xabc), leader, ..Card::blank(peer) };
+        let card = Card { cluster: Some(0xabc), leader, ..Card::blank(peer) };
         self.inject_handshake(from, link, card, &PeerMessage::Refuse { text, severity: Severity::Identity });
     }
 

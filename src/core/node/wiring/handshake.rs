@@ -77,7 +77,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The checks run in this order:
     ///
-    /// 1. The peer must run release 0.1.9 or later.
+    /// 1. The peer must run release 0.2.0 or later.
     /// 2. It must mean this node and its cluster.
     /// 3. Its build must support the cluster version.
     /// 4. Its node id and disk id must fit the configuration. A peer that is no member may apply instead.
@@ -142,16 +142,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Refuses a node of a release before 0.1.9. The refusal must halt nobody, because the old nodes may be a majority
+    /// Refuses a node of a release before 0.2.0. The refusal must halt nobody, because the old nodes may be a majority
     /// that still serves.
     fn reject_old_release(&mut self, link: LinkId, facts: &Facts) {
-        // Such a node has no name to compare, so its cluster may be that which this node has lost.
+        // The card of such a node is not read, so its cluster may be that which this node has lost.
         if facts.cluster.is_some() {
             self.tell_belonging(Belonging::give_up_founding);
         }
         let text = format!(
-            "node {} runs a release before 0.1.9, which cannot work with the build of node {}; bring all nodes to 0.1.9 \
-             first, or stop all nodes and start them with the new build",
+            "node {} runs a release before 0.2.0, which cannot work with the build of node {}; bring all nodes to 0.2.0 \
+             and upgrade the cluster first, or stop all nodes and start them with the new build",
             facts.node,
             self.situation.id()
         );
@@ -301,7 +301,7 @@ impl<S: StateMachine> Node<S> {
     ) {
         let Some((_, Enclosure { card, decision, .. })) = Announcement::read(frame) else {
             let text =
-                format!("node {peer} runs a release before 0.1.9, and refuses this node: {}", refusal.0);
+                format!("node {peer} runs a release before 0.2.0, and refuses this node: {}", refusal.0);
             self.out.warn_once(text);
             if matches!(refusal.1, Severity::Stranger(_) | Severity::Replaced(_)) {
                 self.tell_belonging(Belonging::give_up_founding);

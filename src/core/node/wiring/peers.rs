@@ -80,8 +80,6 @@ impl<S: StateMachine> Node<S> {
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
                 self.check_greeting(link, &facts, frame);
             }
-            // A node of release 0.1.9 also applies on connections of their own. Its handshakes say the same.
-            (Stage::Incoming { .. }, PeerMessage::Letter(_)) => self.close_link(link),
             _ => self.malformed(link, FrameError::Malformed("a message before the handshake")),
         }
     }
@@ -162,6 +160,9 @@ impl<S: StateMachine> Node<S> {
     ) {
         match message {
             PeerMessage::Raft(message) => self.receive(peer, message, packed),
+            PeerMessage::Forward { requests, .. } if requests.iter().any(|it| it.request.is_write()) => {
+                self.malformed(link, FrameError::Malformed("a write without the process of its sender"));
+            }
             PeerMessage::Forward { term, requests } => {
                 let is_current = !self.amendments.has_old_catalog(peer, self.scene());
                 self.requests.forwarded((peer, link), (term, None), is_current, requests, &mut lend!(self))

@@ -46,8 +46,7 @@ impl<S: StateMachine> Node<S> {
     fn judge_order(&mut self, request: &Request) -> Result<Option<Request>, Refused> {
         match request {
             Request::Raise(wanted) => {
-                let version =
-                    upgrade::next_version(*wanted, &self.divergence, self.scene()).map_err(Refused::Raise)?;
+                let version = upgrade::next_version(*wanted, self.scene()).map_err(Refused::Raise)?;
                 Ok(Some(Request::Raise(version)))
             }
             Request::Reconfigure(change) if self.belonging.holds_back(change, &mut talks!(self))? => Ok(None),

@@ -15,9 +15,6 @@ use crate::remote::wire::{Greeting, MAX_HEAD, Notice, Reason, VERSION};
 use crate::remote::{Action, SECOND};
 use crate::time::Micros;
 
-/// The last cluster version at which a cluster could have no name.
-const LAST_UNNAMED: u16 = 10;
-
 /// The administrators that get in although the door has its limit of clients.
 const ADMINS: usize = 16;
 
@@ -210,12 +207,9 @@ impl Door {
                 "this is a port for clients of Quorate, and that was no greeting".into(),
             ));
         };
-        // A cluster of release 0.1.9 may get its name while its clients run. They can give it only once every door has
-        // it, so they are served without a name until the upgrade. A new cluster never has this version.
-        let lacks_name = greeting.cluster.is_empty() && self.standing.version.cluster == LAST_UNNAMED;
         // An administrator need not give the name, but a name that is given protects against a wrong address.
         let takes_any = greeting.cluster.is_empty() && greeting.is_admin;
-        if greeting.cluster != self.name && !lacks_name && !takes_any {
+        if greeting.cluster != self.name && !takes_any {
             self.warn("refused a client that asks for another cluster");
             let why =
                 format!("the node's cluster has the name {:?}; check the name and the addresses", self.name);

@@ -37,14 +37,10 @@ fn each_bad_beginning_gets_its_farewell_and_no_warning_quotes_it() {
 }
 
 #[test]
-fn client_without_a_name_is_served_only_while_its_cluster_comes_from_release_0_1_9() {
-    for (version, is_served) in [(1, false), (10, true), (11, false)] {
-        let mut rig = Rig::new(Access::anyone());
-        rig.standing.version.cluster = version;
-        rig.wait(0);
-        let link = rig.dial(&greeting("", ""));
-        assert_eq!(matches!(rig.notices(link)[..], [Notice::Welcome { .. }]), is_served, "{version}");
-    }
+fn client_without_a_name_is_refused() {
+    let mut rig = Rig::new(Access::anyone());
+    let link = rig.dial(&greeting("", ""));
+    assert!(matches!(rig.notices(link)[..], [Notice::Farewell(Reason::OtherCluster, _)]));
 }
 
 #[test]

@@ -297,7 +297,7 @@ fn last_old_node_of_a_rollout_has_a_veto() {
     assert!(world.unreadable(other).starts_with(&format!("not done: node {} cannot read", old + 1)));
     deploy(&mut world, old, Build::NextModel);
     world.await_readiness();
-    assert!(world.warns(one, "all members support version 11, feature level 1"));
+    assert!(world.warns(one, "all members support version 12, feature level 1"));
     assert_eq!(world.try_call(other, Op::AddedWrite), Ok(()));
 }
 

@@ -30,7 +30,6 @@ const MERGED: &str = "two keys would come back as one; check what their `Deseria
 /// Produces the same bytes as a [`snapshot::Writer`] of the format's number and the model.
 pub(in crate::typed) struct Writer<M> {
     stage: Stage<M>,
-    cluster: u16,
 }
 
 enum Stage<M> {
@@ -41,11 +40,11 @@ enum Stage<M> {
 }
 
 impl<M: Clone + Serialize + DeserializeOwned> Writer<M> {
-    /// Takes the smaller copy of `model`: its clone or its encoding. `cluster` is the cluster version.
-    pub(in crate::typed) fn new(model: &M, cluster: u16) -> Self {
+    /// Takes the smaller copy of `model`: its clone or its encoding.
+    pub(in crate::typed) fn new(model: &M) -> Self {
         let encoded =
             costly_clone(model).and_then(|cloned| InParts::encoded(model, cloned.saturating_mul(2)));
-        Self { stage: encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts), cluster }
+        Self { stage: encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts) }
     }
 }
 
@@ -57,10 +56,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
                     let Some(model) = model.take() else { return false };
                     match Survey::total(&model).and_then(|_| InParts::of_clone(&model)) {
                         Some(parts) => Stage::InParts(Box::new(InParts { model: Some(model), ..parts })),
-                        None => {
-                            let whole = snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict);
-                            Stage::Whole(whole.for_cluster(self.cluster))
-                        }
+                        None => Stage::Whole(snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict)),
                     }
                 }
                 Stage::InParts(parts) => match parts.read(target, out) {

@@ -39,7 +39,7 @@ fn drain(mut view: impl View, target: usize) -> Result<Vec<u8>, String> {
 }
 
 fn save<M: State>(model: &M) -> Result<Vec<u8>, String> {
-    drain(Writer::new(model, crate::raft::CLUSTER_VERSION), 50_000)
+    drain(Writer::new(model), 50_000)
 }
 
 /// Saves `model` as the released builds do.
@@ -131,7 +131,7 @@ fn saving_and_loading_hold_no_second_copy_of_the_values() {
 #[test]
 fn cheap_clone_is_encoded_later_and_only_as_far_as_it_is_read() {
     let model = store(Arc::new(Vec::from_iter((0..4 * MANY).map(|it| Counted::from(text(it))))));
-    let mut view = Writer::new(&model, crate::raft::CLUSTER_VERSION);
+    let mut view = Writer::new(&model);
     assert!(COUNTS.get()[2] < 50, "only samples are looked at");
     let mut bytes = Vec::new();
     while bytes.len() < 1_000 && view.read(1_000, &mut bytes) {}
@@ -159,10 +159,7 @@ fn encoding_is_given_up_if_the_later_values_are_far_larger() {
     let large: Arc<str> = text(0).repeat(10).into();
     let model = both(|it| (text(it), (it > 100).then(|| Arc::clone(&large)))).0;
     assert!(is_costly_to_clone(&model));
-    assert!(
-        Writer::new(&model, crate::raft::CLUSTER_VERSION).fingerprint().is_some(),
-        "only a clone has one"
-    );
+    assert!(Writer::new(&model).fingerprint().is_some(), "only a clone has one");
 }
 
 #[test]
@@ -201,7 +198,7 @@ fn parts_give_the_bytes_of_the_whole_state() {
 fn chunks_may_have_any_length() {
     let model = both(text).0;
     for target in [0, 7, usize::MAX] {
-        assert_eq!(drain(Writer::new(&model, crate::raft::CLUSTER_VERSION), target), save_whole(&model));
+        assert_eq!(drain(Writer::new(&model), target), save_whole(&model));
     }
 }
 
@@ -359,8 +356,6 @@ fn null_within_a_some_is_stored_from_cluster_version_11_on() {
     assert_round_trip(&plain);
     assert_round_trip(&shared);
     assert_round_trip(&store((Some(None::<u8>), "x".repeat(2 << 20))));
-    let error = drain(Writer::new(&plain, 10), 50_000).expect_err("release 0.1.9 could not load it");
-    assert!(error.contains("Some(None)") && error.contains("`values[…]"), "{error}");
 }
 
 #[test]
@@ -375,7 +370,9 @@ fn type_that_reads_a_null_as_some_none_keeps_its_plain_bytes() {
     }
     let model = both(|it| (text(it), Patch { age: [None, Some(None)][it % 2] })).0;
     assert_round_trip(&model);
-    assert!(save(&model) == drain(Writer::new(&model, 10), 50_000));
+    let mut plain = Vec::new();
+    ciborium::into_writer(&(1u32, &model), &mut plain).unwrap();
+    assert!(save(&model).unwrap().starts_with(&plain));
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn applicant_is_barred_only_beside_a_member_that_still_answers_after_the_wait() 
     let leader = Leader::new(configuration(&[1, 2, 3], &[]));
     let is_barred = |(waited, rival_answers)| {
         let application = &Application { address: "elsewhere".into(), ..leader.application(3) };
-        let name = Some("shop".into());
+        let name = "shop".into();
         let terms = &Terms { name, wish: Wish::Voter, repairs: true, waited, ..Terms::default() };
         let applicant = Applicant {
             application,
@@ -166,7 +166,7 @@ impl Case {
             members: leader.members,
             bars: Bars::default(),
             seats: leader.seats,
-            terms: Terms { name: Some("shop".into()), wish: Wish::Voter, repairs: true, ..Terms::default() },
+            terms: Terms { name: "shop".into(), wish: Wish::Voter, repairs: true, ..Terms::default() },
             answered_at: Some("n4"),
             has_rival: false,
             may_be_forgotten: false,
@@ -197,12 +197,6 @@ impl Case {
     fn rivalled(&mut self) -> &mut Self {
         self.has_rival = true;
         self.terms.waited = RIVALRY;
-        self
-    }
-
-    /// Makes the applicant a node of release 0.1.9 without a name.
-    fn nameless(&mut self) -> &mut Self {
-        self.terms.name = None;
         self
     }
 
@@ -256,7 +250,6 @@ fn stranger_is_added_only_if_it_is_wanted_and_has_answered_at_its_address() {
         (|it| _ = it.at(""), "is not a member"),
         (|it| _ = it.at("n2"), "AddLearner"),
         (|it| _ = it.wishing(Wish::Nothing), "is not a member"),
-        (|it| _ = it.nameless(), "is not a member"),
     ]);
 }
 
@@ -284,13 +277,6 @@ fn leaving_node_is_barred_before_it_is_removed() {
         (|it| _ = it.member(3).leaving().barred(true), "Change(Remove("),
         (|it| _ = it.leaving(), "asks to leave"),
         (|it| _ = it.leaving().barred(false), "Removed"),
-        (|it| _ = it.twin().nameless().leaving().at("new"), "AlreadyMember"),
-        (|it| _ = it.twin().nameless().leaving().at("new").barred(false), "AlreadyMember"),
-        (|it| it.twin().nameless().leaving().at("new").application.has_lost_data = true, "AlreadyMember"),
-        (
-            |it| it.twin().nameless().leaving().at("new").barred(false).application.has_lost_data = true,
-            "Removed",
-        ),
     ]);
 }
 
@@ -329,7 +315,6 @@ fn empty_node_replaces_a_member_only_if_nothing_shows_that_it_is_another_node() 
         (|it| _ = it.twin().barred(true), "has not joined"),
         (|it| _ = it.twin().barred(true).leaving(), "Removed"),
         (|it| it.twin().barred(true).application.cluster = Some(7), "Removed"),
-        (|it| _ = it.twin().at("new").nameless(), "has not joined"),
         (|it| _ = it.twin().at("new"), "repairing it"),
         (|it| it.twin().at("new").terms.old_disks = vec![3], "repairing it"),
         (|it| it.twin().at("new").terms.old_disks = vec![9], "only outdated files"),

@@ -33,7 +33,7 @@ fn check_peer(known: &Known, facts: &Facts, applies: bool) -> Result<(), Rejecti
         standing.give_up_founding();
     }
     let facts = Facts { founders: facts.founders ^ 1 ^ standing.founding.hash(), ..facts.clone() };
-    let card = Card { name: Some("shop".into()), cluster: facts.cluster, ..Card::blank(facts.node) };
+    let card = Card { cluster: facts.cluster, ..Card::blank(facts.node) };
     standing.check_card(&card, has_leader)?;
     standing.check_peer(&super::Known { commit, has_leader, is_authoritative, member }, &facts, applies)
 }

@@ -43,10 +43,7 @@ fn lose_leader(rig: &mut Rig) {
 
 fn answer(rig: &mut Rig, from: u64, decision: Decision) {
     let card = rig.member(from).card;
-    rig.receive_letter(
-        rig.link(from),
-        Content::Decision { decision, leader: None, members: Vec::new(), card },
-    );
+    rig.receive_letter(rig.link(from), Content::Decision { decision, members: Vec::new(), card });
 }
 
 #[test]
@@ -164,7 +161,7 @@ fn new_series_of_applications_forgets_the_last_refusal() {
 fn decision_in_a_refusal_counts_only_from_the_chosen_cluster() {
     let mut rig = joining();
     let mut foreign = rig.member(2);
-    foreign.card.name = Some("bank".into());
+    foreign.card.name = "bank".into();
     rig.refuse(&foreign, Severity::Retry, Some(Decision::Rejected("foreign".into())));
     rig.refuse(&rig.member(3), Severity::Retry, Some(Decision::Rejected("own".into())));
     assert_eq!(rig.halted, Some(Fault::Fenced("own".into())));
@@ -252,7 +249,7 @@ fn answer_to_an_application_tells_where_the_leader_is() {
     let mut rig = leaving();
     rig.hang_up(2);
     let card = Card { leader: Some((NodeId(2), "new".into())), ..rig.member(3).card };
-    let content = Content::Decision { decision: Decision::Settled, leader: None, members: Vec::new(), card };
+    let content = Content::Decision { decision: Decision::Settled, members: Vec::new(), card };
     rig.receive_letter(rig.link(3), content);
     assert_eq!(rig.dials, [(2, "new".into())]);
 }

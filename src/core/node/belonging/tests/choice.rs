@@ -1,6 +1,6 @@
 //! Tests of how a node with an empty directory chooses its cluster.
 
-use super::super::choice::{Choice, EVIDENCE_LASTS, is_akin};
+use super::super::choice::{Choice, EVIDENCE_LASTS};
 use super::*;
 use crate::codec::peer::Severity;
 
@@ -46,7 +46,7 @@ fn node_joins_only_the_one_cluster_that_answers_at_its_listed_addresses() {
 #[test]
 fn answer_with_another_id_than_the_listed_one_counts_as_silence() {
     let mut standing = after_dials([Some(OURS), None]);
-    standing.hear(&Card { name: Some("bank".into()), ..card(&standing, 9, THEIRS) }, Some("n2"), 0);
+    standing.hear(&Card { name: "bank".into(), ..card(&standing, 9, THEIRS) }, Some("n2"), 0);
     assert_says(&standing.choice(), "no member has answered");
 }
 
@@ -54,7 +54,7 @@ fn answer_with_another_id_than_the_listed_one_counts_as_silence() {
 fn call_of_a_listed_peer_replaces_its_answer_only_if_the_settings_identify_its_cluster() {
     let mut standing = seeking(settings(2));
     let card = card(&standing, 2, OURS);
-    standing.hear(&Card { name: Some("bank".into()), ..card.clone() }, None, 0);
+    standing.hear(&Card { name: "bank".into(), ..card.clone() }, None, 0);
     assert_eq!(standing.choice(), Some(Choice::Ask));
     standing.hear(&card, None, 0);
     assert_eq!(standing.choice(), joins(OURS));
@@ -92,21 +92,6 @@ fn only_a_caller_with_a_leader_casts_doubt_on_an_answer() {
 }
 
 #[test]
-fn settings_identify_a_caller_by_its_name_or_else_by_its_list_of_peers() {
-    let same = settings(3).hash_with(None);
-    for (name, hash, is_identified) in [
-        (Some("shop"), OTHER_SETTINGS, true),
-        (Some("bank"), same, false),
-        (None, same, true),
-        (None, !same, true),
-        (None, OTHER_SETTINGS, false),
-    ] {
-        let card = Card { name: name.map(String::from), settings: hash, ..Card::blank(NodeId(9)) };
-        assert_eq!(is_akin(&settings(3), &card), is_identified, "{card:?}");
-    }
-}
-
-#[test]
 fn node_with_old_files_joins_no_other_cluster_and_halts_only_for_a_database_among_foreign_leaders() {
     let choice = |is_in_database, clusters, change: fn(&mut Card)| {
         let mut standing = seeking(settings(3));
@@ -120,7 +105,7 @@ fn node_with_old_files_joins_no_other_cluster_and_halts_only_for_a_database_amon
     assert_says(&choice(false, foreign, |_| {}), "old files belong to another cluster");
     assert_says(&choice(true, [Some(THEIRS), None], |_| {}), "old files belong to another cluster");
     assert_says(&choice(true, foreign, |it| it.leader = None), "no member of the cluster");
-    assert_says(&choice(true, foreign, |it| it.name = Some("bank".into())), "no member of the cluster");
+    assert_says(&choice(true, foreign, |it| it.name = "bank".into()), "no member of the cluster");
 }
 
 #[test]
@@ -151,33 +136,25 @@ fn operator_may_add_a_node_to_another_cluster_unless_that_overwrites_a_database(
 }
 
 #[test]
-fn member_keeps_its_links_while_its_cluster_gets_a_name_but_rejects_any_other_name() {
+fn member_rejects_any_other_name_without_halting_its_sender() {
     let standing = formed(settings(3));
-    let check = |name: Option<&str>, cluster| {
-        let card =
-            Card { name: name.map(String::from), settings: OTHER_SETTINGS, ..card(&standing, 2, cluster) };
+    let check = |name: &str, cluster| {
+        let card = Card { name: name.into(), ..card(&standing, 2, cluster) };
         standing.check_card(&card, true).map_err(|it| it.severity)
     };
-    assert_eq!(check(None, OURS), Ok(()));
-    assert_eq!(check(Some("bank"), OURS), Err(Severity::Retry));
-    assert_eq!(check(None, THEIRS), Err(Severity::Retry));
-    assert_eq!(check(Some("shop"), THEIRS), Err(Severity::Identity));
+    assert_eq!(check("shop", OURS), Ok(()));
+    assert_eq!(check("bank", OURS), Err(Severity::Retry));
+    assert_eq!(check("bank", THEIRS), Err(Severity::Retry));
+    assert_eq!(check("shop", THEIRS), Err(Severity::Identity));
     let twin = standing.check_card(&card(&standing, 1, THEIRS), true);
     assert_eq!(twin.map_err(|it| it.severity), Err(Severity::Retry));
-}
-
-#[test]
-fn node_joins_a_cluster_without_a_name_that_has_its_list_of_peers() {
-    let mut standing = seeking(settings(2));
-    standing.hear(&without_a_name(&standing, card(&standing, 2, OURS)), Some("n2"), 0);
-    assert_eq!(standing.choice(), joins(OURS));
 }
 
 #[test]
 fn old_files_do_not_lead_a_node_to_a_cluster_with_another_name() {
     let mut standing = seeking(settings(3));
     standing.remember(Some(OURS as u64), false);
-    dial(&mut standing, [Some(OURS); 2], |it| it.name = Some("bank".into()));
+    dial(&mut standing, [Some(OURS); 2], |it| it.name = "bank".into());
     assert_says(&standing.choice(), "no member of the cluster");
 }
 
@@ -192,19 +169,9 @@ fn peer_that_names_no_cluster_does_not_help_to_halt_a_node_with_a_database() {
 
 #[test]
 fn call_of_an_empty_listed_peer_replaces_its_answer_and_names_no_cluster() {
-    for hash in [settings(2).hash(), OTHER_SETTINGS] {
-        let mut standing = seeking(settings(2));
-        standing.hear(&Card { cluster: None, settings: hash, ..card(&standing, 2, OURS) }, None, 0);
-        assert_says(&standing.choice(), "no member has answered");
-    }
-}
-
-#[test]
-fn old_files_identify_a_caller_whatever_its_list_of_peers() {
-    let mut standing = seeking(settings(3));
-    standing.remember(Some(OURS as u64), false);
-    standing.hear(&Card { name: None, settings: OTHER_SETTINGS, ..card(&standing, 9, OURS) }, None, 0);
-    assert_eq!(standing.choice(), joins(OURS));
+    let mut standing = seeking(settings(2));
+    standing.hear(&Card { cluster: None, ..card(&standing, 2, OURS) }, None, 0);
+    assert_says(&standing.choice(), "no member has answered");
 }
 
 #[test]

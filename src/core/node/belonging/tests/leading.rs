@@ -50,7 +50,7 @@ fn leader_takes_no_step_for_another_cluster_a_later_term_or_an_older_build() {
     };
     assert_eq!(decide(|_| {}), Decision::Settled);
     assert_says(&decide(|it| it.application.terms.seeks = Some(THEIRS)), "not a member of the cluster");
-    assert_says(&decide(|it| it.application.terms.name = Some("bank".into())), "not a member of the cluster");
+    assert_says(&decide(|it| it.application.terms.name = "bank".into()), "not a member of the cluster");
     assert_eq!(decide(|it| it.application.term += 1), Decision::Refused(Refused::NoLeader));
     assert_says(&decide(|it| it.application.can_do = Version::FIRST), "Rejected(\"the cluster is at version");
     rig.follow(2);
@@ -146,7 +146,6 @@ fn follower_reports_a_named_node_with_the_id_of_the_leader_at_another_address() 
     assert_says(&report(|it| (it.disk, it.cluster) = (disk(66), Some(OURS))), "stop one of the two");
     assert_eq!(report(|it| it.node = NodeId(3)), None);
     assert_eq!(report(|it| it.address = "n2".into()), None);
-    assert_eq!(report(|it| it.terms.name = None), None);
 }
 
 #[test]

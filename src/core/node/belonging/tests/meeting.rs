@@ -90,7 +90,7 @@ fn replaced_node_repairs_itself_unless_it_has_started_as_the_only_voter() {
 fn refusal_is_logged_only_with_advice_that_fits_this_node() {
     let logged = |mut rig: Rig, text: &str, severity| {
         // A card of another cluster keeps the refusal from having any other consequence.
-        let card = Card { name: Some("bank".into()), cluster: Some(THEIRS), ..rig.member(2).card };
+        let card = Card { name: "bank".into(), cluster: Some(THEIRS), ..rig.member(2).card };
         rig.notes.clear();
         rig.with(|node| {
             let sequel = node.belonging.refused(&card, (text.into(), severity), None, &mut talks!(node));

@@ -39,11 +39,6 @@ fn settings(founders: u64) -> Settings {
     Settings::of(NodeId(1), (1..=founders).map(|id| (NodeId(id), addresses(id))).collect())
 }
 
-/// Returns `card` as a node of release 0.1.9 sends it, which has the peers of `standing` but no name.
-fn without_a_name(standing: &Standing, card: Card) -> Card {
-    Card { name: None, settings: standing.settings.hash_with(None), ..card }
-}
-
 fn empty(settings: Settings) -> Standing {
     let mut standing = Standing::new(settings);
     standing.begin_empty(disk(1), 0);

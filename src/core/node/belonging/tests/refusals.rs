@@ -84,19 +84,16 @@ fn member_halts_only_if_it_stays_alone_while_another_cluster_answers_at_most_lis
     assert_eq!(case().insist(&[2], Severity::Identity, LISTENING), Consequence::None);
     assert_eq!(insist(Case { is_listed: false, ..case() }), Consequence::None);
     assert_eq!(insist(Case { has_leader: true, ..case() }), Consequence::None);
-    let renamed = Case { change_card: |it| it.name = None, ..Case::member() };
+    let renamed = Case { change_card: |it| it.name = "bank".into(), ..case() };
     assert_eq!(insist(renamed), Consequence::None);
     assert_eq!(insist(Case { connected: vec![NodeId(4)], ..case() }), Consequence::None);
 }
 
 #[test]
-fn only_its_own_cluster_halts_a_member_with_a_proof_whatever_the_name() {
-    let renamed: fn(&mut Card) = |it| it.name = Some("shop".into());
+fn only_its_own_cluster_halts_a_member_with_a_proof() {
+    let renamed: fn(&mut Card) = |it| it.name = "bank".into();
     assert_eq!(Case::member().refuse(2, Severity::Proof), Consequence::Fenced);
-    assert_eq!(
-        Case { change_card: renamed, ..Case::member() }.refuse(2, Severity::Proof),
-        Consequence::Fenced
-    );
+    assert_eq!(Case { change_card: renamed, ..Case::member() }.refuse(2, Severity::Proof), Consequence::None);
     assert_eq!(Case { cluster: THEIRS, ..Case::member() }.refuse(2, Severity::Proof), Consequence::None);
 }
 
@@ -144,7 +141,7 @@ fn peer_that_refuses_only_for_the_moment_withdraws_its_doubt_of_the_identity() {
 #[test]
 fn refusal_under_another_name_does_not_keep_a_founder_from_founding() {
     let mut case = Case::new(empty(settings(3)));
-    case.change_card = |it| it.name = Some("bank".into());
+    case.change_card = |it| it.name = "bank".into();
     case.refuse(2, Severity::Stranger(9));
     assert!(!case.standing.founding.is_joining());
     case.change_card = |_| {};

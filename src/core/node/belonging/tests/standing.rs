@@ -40,22 +40,6 @@ fn founder_that_repairs_itself_first_listens_for_its_old_cluster() {
 }
 
 #[test]
-fn founder_yields_to_a_live_cluster_without_a_name_that_has_its_list_of_peers() {
-    let gives_up = |change: fn(&mut Card)| {
-        let mut founder = empty(settings(3));
-        let mut card = without_a_name(&founder, card(&founder, 2, OURS));
-        change(&mut card);
-        founder.hear(&card, None, 0);
-        founder.founding.is_joining()
-    };
-    assert!(gives_up(|_| {}));
-    assert!(!gives_up(|it| it.leader = None));
-    assert!(!gives_up(|it| it.cluster = None));
-    assert!(!gives_up(|it| it.name = Some("shop".into())), "such a cluster sends a refusal");
-    assert!(!gives_up(|it| it.settings = OTHER_SETTINGS));
-}
-
-#[test]
 fn founder_tells_a_peer_that_has_given_up_from_a_peer_with_other_settings() {
     let known = Known { commit: 0, has_leader: false, is_authoritative: true, member: Some(None) };
     let check = |hash| empty(settings(3)).check_peer(&known, &facts(None, hash), false);
@@ -113,7 +97,7 @@ fn older_cluster_with_a_leader_halts_a_founder_for_ten_minutes() {
     assert!(!after(600_000_000, |_| {}));
     assert!(!after(0, |it| it.leader = None));
     assert!(after(0, |it| it.settings = OTHER_SETTINGS));
-    assert!(!after(0, |it| it.name = Some("bank".into())));
+    assert!(!after(0, |it| it.name = "bank".into()));
     assert!(!after(0, |it| it.memory = Memory::Stranger));
     assert!(!after(0, |it| it.dialled = Some((NodeId(2), "n1".into()))));
     assert!(!after(0, |it| it.node = NodeId(2)));

@@ -92,7 +92,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Some(why @ Refused::Change(change)) if is_late || change.rests_on_the_membership() => {
                 CallError::Refused(why)
             }
-            Some(why @ (Refused::NotRaised | Refused::DiskFull)) => CallError::Refused(why),
+            Some(why @ Refused::DiskFull) => CallError::Refused(why),
             _ if !is_late => return Some(now.saturating_add(PAUSE)),
             _ if has_applied => CallError::Undetermined,
             _ => CallError::TimedOut,

@@ -405,7 +405,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
                 orders.for_each(|it| it.deadline = Some(now));
                 format!("node {} answers there", facts.node)
             }
-            Ok((Ok(PeerMessage::Welcome(_)), None)) => "it runs a release before 0.1.9".into(),
+            Ok((Ok(PeerMessage::Welcome(_)), None)) => "it runs a release before 0.2.0".into(),
             Ok((Ok(PeerMessage::Welcome(_)), Some(can_do))) if !can_do.covers(&self.node.version()) => {
                 let receipt = Receipt::Refused(Refused::Raise(RaiseRefused::Outdated(id, can_do)));
                 return orders.for_each(|it| it.progress = Progress::Answered(receipt));

@@ -175,14 +175,13 @@ fn restored_node_waits_until_the_old_nodes_have_stopped() {
     hosts.run_until(|hosts| !hosts[1].health().to_string().contains("another cluster"));
 }
 
-/// A restore raises the log index beyond what release 0.1.9 can use in session ids, so a node of 0.1.9 would lose writes.
 #[test]
-fn restored_cluster_is_closed_to_release_0_1_9_before_it_serves() {
+fn restored_cluster_goes_to_the_floor_before_it_serves() {
     let mut hosts = Hosts::of(3);
     (1..=3).for_each(|id| _ = hosts.crash(id));
     restore(&mut hosts, 1);
     hosts.run_until(|hosts| hosts[1].health().is_ready());
-    assert_eq!(hosts[1].node.version(), Version::new(11, 0));
+    assert_eq!(hosts[1].node.version(), Version::new(crate::raft::OLDEST_SERVED, 0));
 }
 
 #[test]
@@ -243,14 +242,14 @@ fn later_restore_of_the_same_backup_goes_beyond_the_earlier_one() {
     }
 }
 
-/// Lets a caller with the `disk` and the build `version` greet node 1 in plain text as node 2. Returns whether it is answered.
-fn is_plain_caller_answered(hosts: &mut Hosts, disk: Option<crate::raft::DiskId>, version: u16) -> bool {
+/// Lets a caller with the `disk` greet node 1 in plain text as node 2. Returns whether it is answered.
+fn is_plain_caller_answered(hosts: &mut Hosts, disk: Option<crate::raft::DiskId>) -> bool {
     let (facts, card) =
         (hosts[2].node.facts().unwrap(), hosts[2].node.belonging.card(NodeId(1), hosts[2].node.scene()));
     let hello = PeerMessage::Hello(crate::codec::peer::Facts { disk: disk.unwrap_or(facts.disk), ..facts });
     let announcement = Announcement::of_this_build(hosts[2].node.situation.name_process(), 0);
     let enclosure = crate::codec::card::Enclosure { card, application: None, decision: None };
-    let frame = Announcement { can_do: Version::new(version, 0), ..announcement }.seal(&hello, &enclosure);
+    let frame = announcement.seal(&hello, &enclosure);
     let (now, machine) = (hosts.clock(), &mut hosts[1]);
     let link = machine.accept().unwrap();
     machine.connected_in_plain(link);
@@ -260,37 +259,11 @@ fn is_plain_caller_answered(hosts: &mut Hosts, disk: Option<crate::raft::DiskId>
 
 #[test]
 fn plain_caller_must_be_a_member_that_the_settings_admit() {
-    let (stranger, old) = (Some(crate::raft::DiskId(5)), crate::raft::OLDEST_SERVED);
-    for (peers, is_upgraded, disk, version, is_answered) in [
-        (PlainPeers::OldRelease, false, None, old, true),
-        (PlainPeers::OldRelease, false, stranger, old, false),
-        (PlainPeers::OldRelease, false, None, old + 1, false),
-        (PlainPeers::OldRelease, true, None, old, false),
-        (PlainPeers::All, true, None, old + 1, true),
-        (PlainPeers::All, true, stranger, old + 1, false),
-        (PlainPeers::None, false, None, old, false),
-    ] {
-        let mut hosts = if is_upgraded { Hosts::of(2) } else { at_the_previous_version() };
-        hosts[1].plain_peers = peers;
-        assert_eq!(
-            is_plain_caller_answered(&mut hosts, disk, version),
-            is_answered,
-            "{peers:?} {disk:?} {version}"
-        );
-        let is_open = peers == PlainPeers::All || (peers == PlainPeers::OldRelease && !is_upgraded);
-        assert_eq!(hosts[1].health().to_string().contains("plain connections"), is_open);
+    let stranger = Some(crate::raft::DiskId(5));
+    for (accepts, disk, is_answered) in [(true, None, true), (true, stranger, false), (false, None, false)] {
+        let mut hosts = Hosts::of(2);
+        hosts[1].accepts_plain_peers = accepts;
+        assert_eq!(is_plain_caller_answered(&mut hosts, disk), is_answered, "{accepts} {disk:?}");
+        assert_eq!(hosts[1].health().to_string().contains("plain connections"), accepts);
     }
-}
-
-fn at_the_previous_version() -> Hosts {
-    let mut hosts = Hosts::none();
-    for id in 1..=2 {
-        hosts.start(founder(id, 2), MemoryDisk::default());
-        hosts[id].node.floor = crate::node::lifecycle::floor::Floor::at(Version::FIRST);
-    }
-    hosts.run_until(Hosts::are_ready);
-    let raise = Request::Raise(Version::new(crate::raft::OLDEST_SERVED, 0));
-    assert!(hosts.call(1, Call::Other(raise)).is_ok());
-    hosts.run_for(SECOND);
-    hosts
 }

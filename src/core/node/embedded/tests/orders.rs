@@ -248,7 +248,8 @@ fn greeting_of_an_outdated_learner_ends_only_the_order_that_adds_it() {
     hosts.start(founder(2, 1), MemoryDisk::default());
     hosts.run_for(0);
     let welcome = PeerMessage::Welcome(hosts[2].node.facts().unwrap());
-    let older = Announcement { can_do: Version::FIRST, ..Announcement::of_this_build(7, 0) };
+    let can_do = Version::new(crate::raft::OLDEST_SERVED, 0);
+    let older = Announcement { can_do, ..Announcement::of_this_build(7, 0) };
     let machine = &mut hosts[1];
     for id in [2, 3] {
         machine.add_learner(id, NodeId(id), address(id));
@@ -257,7 +258,7 @@ fn greeting_of_an_outdated_learner_ends_only_the_order_that_adds_it() {
     machine.connected(link);
     let enclosure = Enclosure { card: Card::blank(NodeId(2)), application: None, decision: None };
     machine.receive(link, &older.seal(&welcome, &enclosure).0.concat());
-    let outdated = Refused::Raise(RaiseRefused::Outdated(NodeId(2), Version::FIRST));
+    let outdated = Refused::Raise(RaiseRefused::Outdated(NodeId(2), can_do));
     assert_eq!(endings(tend_members(machine, 0)), [(2, refused(outdated))]);
 }
 

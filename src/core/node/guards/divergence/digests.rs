@@ -142,7 +142,7 @@ impl Divergence {
             is_contradicted |= !agrees;
         }
         // A comparison of the states themselves can end in a repair.
-        if self.can_compare_states(cx.node) && cx.scene().version().doubts_states() {
+        if self.can_compare_states(cx.node) {
             if is_contradicted {
                 self.suspect_states(cx);
             }

@@ -230,7 +230,8 @@ impl Divergence {
         {
             member.replica.accept_state();
         }
-        if cx.scene().version().doubts_states() {
+        // Below the floor, a node of the previous release neither repairs a doubted state nor ends a doubt.
+        if !cx.floor.is_below() {
             let is_complete =
                 cx.links.open().all(|(id, _)| claims.contains_key(&id) || !members.is_voter(id));
             let comparison =
