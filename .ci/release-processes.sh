@@ -72,10 +72,11 @@ step_databases() {
     cargo build "${example[@]}" --release || return
     profile=release
   fi
-  local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") release old
+  local run=(examples/databases/tests/test_processes.py "examples/databases/target/$profile/sqlite-server") release old version
   sync && QUORATE_KILLS="$(amount 40 200)" QUORATE_DATABASE_MB="$(amount 400 1000)" "${run[@]}" kills large backup || return
   for release in $(.ci/releases commits quorate-sqlite); do
-    old="$(.ci/released sql "$release")" && sync && QUORATE_OLD_SERVER="$old" "${run[@]}" stopped || return
+    read -r _ version _ <<<"$(.ci/releases fields "$release")"
+    old="$(.ci/released sql "$release")" && sync && QUORATE_OLD_SERVER="$old" QUORATE_OLD_VERSION="$version" "${run[@]}" stopped || return
   done
   QUORATE_OLD_SERVER="$old" "${run[@]}" upgrade
 }

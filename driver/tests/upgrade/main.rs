@@ -1,7 +1,7 @@
 //! Rolling upgrade tests: a cluster switches between a released build and the current build, node by node,
 //! while it serves clients. `.ci/upgrade` builds the release and runs these tests.
 //!
-//! `test_releases.py` has the clusters without a name, and those of earlier releases.
+//! `test_releases.py` has the joins and repairs between the two builds, and the clusters of earlier releases.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,13 +1,15 @@
 """Upgrades clusters of every release to this build: test_releases.py VERSION=SERVER…
 
 Each argument is the cluster version of a release and the path of its command, and the last is the last release.
-QUORATE is the path of this build. `main.rs` rolls a named cluster under a heavier load.
+QUORATE is the path of this build. `main.rs` rolls a cluster under a heavier load.
 """
 
 import contextlib
+import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 from cluster import BINARY
@@ -15,17 +17,23 @@ from nodes import RETRY, Nodes, Writers, missing, quorate, restored, until
 
 RELEASES = {int(version): server for version, server in (it.split("=", 1) for it in sys.argv[1:])}
 FLOOR = max(RELEASES)
-# The first cluster versions with `snapshot save`, and with shards.
-BACKUPS, SHARDS = 5, 7
+# The first cluster versions with `snapshot save`, with shards, and with a name in every cluster.
+BACKUPS, SHARDS, NAMES = 5, 7, 11
 KEYS = [f"key:{n}" for n in range(1000)]
 
 
 class Released(Nodes):
-    """Three nodes without a name, which begin with the release that has the cluster version `version`."""
+    """Three nodes, which begin with the release that has the cluster version `version`."""
 
-    def __init__(self, version):
+    def __init__(self, version, is_named=False):
         super().__init__(3, "--snapshot-log-bytes=32KiB")
-        self.binary, self.version, self.new_name, self.name = RELEASES[version], version, self.name, None
+        self.version, self.is_named, self.own_name = version, is_named, self.name
+        self.choose(version)
+
+    def choose(self, version):
+        """Later starts use a release, or with `None` this build. Unless `is_named`, only those that need it get a name."""
+        self.binary = RELEASES[version] if version else BINARY
+        self.name = self.own_name if self.is_named or not version or version >= NAMES else None
 
     def __enter__(self):
         super().__enter__()
@@ -41,12 +49,12 @@ class Released(Nodes):
     def versions(self):
         return {int(self.info(i).get("cluster_version", 1)) for i in self.alive()}
 
-    def restart(self, i, version=None, *flags):
-        """Starts node `i` with a release and no name, or by default with this build and a name."""
+    def restart(self, i, version=None):
+        """Starts node `i` with a release, or by default with this build."""
         if i in self.alive():
             self.stop(i)
-        self.binary, self.name = (RELEASES[version], None) if version else (BINARY, self.new_name)
-        self.start(i, *flags)
+        self.choose(version)
+        self.start(i)
 
     def insist(self, line, *more, node=1):
         def attempt():
@@ -81,6 +89,8 @@ def stopped(version):
                 assert nodes.insist("INCR later", node=i) == i and nodes.insist(once, node=i) == 1
                 assert not missing(nodes.connect(i), KEYS)
         assert nodes.versions() == {FLOOR} and nodes.digest()
+        nodes.restart(1, FLOOR)
+        assert nodes.insist(once) == 1 and not missing(nodes.connect(1), KEYS)
         if version >= BACKUPS:
             with restored(backup) as copy:
                 assert not missing(copy.connect(3), KEYS) and copy.connect(2)("INCR count") == 2
@@ -115,22 +125,26 @@ def stopped_shards(version):
             until(lambda: copy.connect()("DBSIZE") == saved)
 
 
-def unnamed_with_a_learner():
+def repair_and_join(leading, coming):
+    """Nodes of one build repair themselves and join, under a leader of the other build."""
     with Released(FLOOR) as nodes:
-        nodes.start(4, among=["--join", f"1={nodes.address(1)}"])
-        nodes.run("member", "add", f"4={nodes.address(4)}")
+        nodes.fill()
+        for i in 1, 2:
+            nodes.restart(i, leading)
+            nodes.ready(*nodes.ids)
+        nodes.stop(3)
+        shutil.rmtree(nodes.data_dir(3))
         nodes.ids.append(4)
-        with Writers(nodes, 4) as writers:
-            for step in (1,), (4, None, "--learner=yes"), (2,), (1, FLOOR), (3,), (1,):
-                writers.go_on(200)
-                nodes.restart(*step)
-                nodes.ready(*nodes.ids)
-            writers.go_on(200)
-        assert not missing(nodes.connect(4), writers.done) and nodes.digest()
-        assert [line.split()[1] for line in nodes.run("member", "list").splitlines()[1:]].count("learner") == 1
+        nodes.choose(coming)
+        for i in 3, 4:
+            nodes.start(i)
+            nodes.ready(i)
+        until(lambda: nodes.run("member", "list").split().count("learner") == 0)
+        assert not missing(nodes.connect(3), KEYS) and not missing(nodes.connect(4), KEYS)
+        assert {nodes.info(i)["frames_malformed"] for i in nodes.ids} == {"0"}
 
 
-def below_the_floor():
+def below_the_floor(new_leads):
     with Released(FLOOR - 1) as nodes, Writers(nodes, 3) as writers:
         for i in nodes.ids:
             nodes.restart(i, FLOOR)
@@ -141,7 +155,13 @@ def below_the_floor():
         writers.go_on(200)
         assert nodes.versions() == {FLOOR - 1} and nodes.get(new, "/readyz")[0] == 503
         assert "serve nothing" in nodes.run("status")
-        nodes.run("upgrade", "--yes")
+        nodes.restart(new, FLOOR)
+        nodes.ready(*nodes.ids)
+        nodes.restart(new)
+        until(lambda: "quorate upgrade" in nodes.get(new, "/readyz")[1])
+        nodes.run(*(("transfer", new) if new_leads else ("upgrade", "--yes")))
+        nodes.ready(*nodes.ids)
+        assert nodes.versions() == {FLOOR}
         for i in nodes.ids:
             nodes.ready(*nodes.ids)
             nodes.restart(i)
@@ -149,14 +169,17 @@ def below_the_floor():
         assert not missing(nodes.connect(nodes.leader()), list(writers.done))
 
 
-def older_release_is_refused():
-    with Released(FLOOR - 1) as nodes:
+def older_release_is_refused(is_named):
+    with Released(FLOOR - 1, is_named) as nodes:
         nodes.fill()
         # The new build is first in the minority, and then in the majority.
         for new, serving in (3, 1), (2, 3):
             nodes.restart(new)
-            until(lambda new=new: "before 0.1.9" in nodes.whole_log(new))
-            assert nodes.insist("INCR later", node=serving) and nodes.alive() == nodes.ids
+            until(lambda new=new: "before 0.2.0" in nodes.whole_log(new))
+            assert nodes.insist("INCR later", node=serving)
+            # A node believes some refusals only after they have lasted for 2.5 seconds.
+            time.sleep(5)
+            assert nodes.alive() == nodes.ids
         nodes.restart(1)
         assert nodes.insist("GET later") == b"2" and not missing(nodes.connect(1), KEYS)
 
@@ -170,5 +193,8 @@ for each in RELEASES:
     run(stopped, each)
     if each >= SHARDS:
         run(stopped_shards, each)
-for each in unnamed_with_a_learner, below_the_floor, older_release_is_refused:
-    run(each)
+run(repair_and_join, None, FLOOR)
+run(repair_and_join, FLOOR, None)
+for each in False, True:
+    run(below_the_floor, each)
+    run(older_release_is_refused, each)

@@ -10,7 +10,8 @@ large   Fills a database of 1 GB, with each node in a cgroup of 256 MiB. Checks 
 backup  Founds a new cluster from a backup that was made while clients wrote, and from a node without a majority.
 upgrade Replaces the released server in QUORATE_OLD_SERVER node by node while clients write. Each build imports the
         other's database, and runs the same SQL.
-stopped Starts the directories and the backup of a cluster without a name that ran the server in QUORATE_OLD_SERVER.
+stopped Starts the directories and the backup of a cluster that ran the server in QUORATE_OLD_SERVER. That
+        cluster has no name, unless QUORATE_OLD_VERSION is a cluster version that needs one.
 
 QUORATE_KILLS and QUORATE_DATABASE_MB set other amounts than 200 and 1000.
 """
@@ -361,8 +362,9 @@ def upgrade():
 
 def stopped():
     with Cluster(log_bytes=64 << 10) as cluster, Cluster(founders=1) as new:
+        name = "notes@" if int(os.environ["QUORATE_OLD_VERSION"]) >= 11 else ""
         for i in (1, 2, 3):
-            cluster.start(i, server=os.environ["QUORATE_OLD_SERVER"], name="")
+            cluster.start(i, server=os.environ["QUORATE_OLD_SERVER"], name=name)
         cluster.insist("/execute", {"sql": "CREATE TABLE IF NOT EXISTS t (name, padding, note)"})
         writer = Writer(cluster)
         request = [writer.write() for _ in range(300)][-1]

@@ -1,4 +1,4 @@
-//! What `test_secret.py` needs of a node beyond loopback. Earlier releases are built without this module.
+//! What `test_secret.py` needs of a node beyond loopback. Releases without secrets are built without this module.
 //!
 //! The variables `SECRET`, `FORMER_SECRET` and `INSECURE` set the credential. With `DOOR` and the directory `PEMS`, the node
 //! serves clients. The further lines of the input are `found`, `upgrade`, `health` and `remote NUMBER`.

@@ -1,10 +1,9 @@
 //! One node for the tests in this folder: `mixed_node mio|tokio ID DIRECTORY ADDRESS…`, with default settings but early
 //! snapshots. Node 4 is a learner.
 //!
-//! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, `add ADDRESS` to add
-//! node 4, `voters` to count them, or `all` to print every written number with its index. `.ci/released` compiles this file
-//! for earlier releases too.
-//! It leaves out each line with the word network, which that module explains.
+//! Each line of the input is a number to write, `read N` to check that a read sees at least N numbers, `voters` to count
+//! the voters, or `all` to print every written number with its index. `.ci/released` compiles this file for earlier releases
+//! too. For those without secrets, it leaves out each line with the word network.
 
 use quorate_tokio::{Config, Context, Files, Model, Tcp, Typed};
 mod network;
@@ -41,9 +40,6 @@ macro_rules! serve {
                         async { node.reader().read_with(|it: &Numbers| it.0.len()).await.map(print) },
                         async { node.read(()).await.map(print) },
                     ));
-                }
-                if let Some(address) = line.strip_prefix("add ") {
-                    return println!("added {}", node.add_learner(4, address).await.is_ok());
                 }
                 if line == "voters" {
                     let voters = node.status().await.map(|it| it.roster.configuration.voters.len());

@@ -45,7 +45,7 @@ class Node:
                     self.take(*line.split(" ", 1))
 
     def take(self, kind, rest):
-        if kind in ("all", "added", "voters", "said"):
+        if kind in ("all", "voters", "said"):
             return states.put(json.loads(rest))
         if kind == "read":
             seen, least = map(int, rest.split())

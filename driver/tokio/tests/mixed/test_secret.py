@@ -89,6 +89,12 @@ class Site:
             assert time.time() < end, health
             time.sleep(0.1)
 
+    def found(self):
+        end = time.time() + 60
+        while (answer := self.ask(1, "found")) != "Ok(())":
+            assert time.time() < end, answer
+        self.await_writes()
+
     def await_writes(self):
         for i, node in self.nodes.items():
             node.serves.clear()
@@ -134,9 +140,8 @@ def life(site, new):
 def roll(site, new, old):
     secret = new_secret()
     for i in (1, 2, 3):
-        site.start(i, old, 3)
-    site.await_writes()
-    assert VALUE in site.seen, "the capture misses plain traffic"
+        site.start(i, old, 3, SECRET=secret)
+    site.found()
 
     site.nodes.pop(3).kill()
     line = site.line(3, new, 3)
@@ -146,16 +151,22 @@ def roll(site, new, old):
     for i, build in (3, new), (1, new), (3, old), (2, new), (3, new):
         site.start(i, build, 3, SECRET=secret)
         site.await_writes()
-    assert "plain connections" in site.ask(1, "health")
     assert site.ask(1, "upgrade") == "Ok(())"
     check(site.nodes.values())
+    assert not site.seen, site.seen
 
     # This node has the disk of a member, and may not use it in plain text.
     site.start(3, new, 3, INSECURE=1)
     assert not site.nodes[3].serves.wait(8) and site.ask(3, "health").startswith("not ready")
     site.start(3, new, 3, SECRET=secret)
     assert site.nodes[3].serves.wait(60)
-    assert "plain" not in site.ask(3, "health")
+
+
+def insecure(site, new):
+    for i in (1, 2):
+        site.start(i, new, 2, INSECURE=1)
+    site.found()
+    assert VALUE in site.seen, "the capture misses plain traffic"
 
 
 def main(new, old):
@@ -165,6 +176,8 @@ def main(new, old):
         print(f"no value and no token in {site.captured >> 20} MiB of packets")
         site.clear()
         roll(site, new, old)
+        site.clear()
+        insecure(site, new)
 
 
 if __name__ == "__main__":
