@@ -1,12 +1,16 @@
 //! An ordered map whose clones share their memory: a copy-on-write B+tree.
 //!
-//! A leader runs scripts on a clone of its state, so every part of that state must be cheap to clone. The
-//! persistent maps of other crates need `std`, or make several allocations for each entry.
+//! Snapshots are written from a clone of the state, and a leader runs scripts on one, so a state should be cheap to
+//! clone. The persistent maps of other crates need `std`, or make several allocations for each entry.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
-use core::{fmt, mem};
+use core::marker::PhantomData;
+use core::{fmt, mem, slice};
 
+use serde::de::{MapAccess, Visitor};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use triomphe::Arc;
 
 use crate::defrag::{Pass, Walk};
@@ -40,6 +44,18 @@ fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q)
 
 fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
     entries.binary_search_by(|(other, _)| other.borrow().cmp(key))
+}
+
+/// Returns the entries of the subtrees in `levels`, which has the children that are left at each level of a descent.
+fn entries_below<K, V>(mut levels: Vec<slice::Iter<'_, Child<K, V>>>) -> impl Iterator<Item = &(K, V)> {
+    let next_leaf = move || loop {
+        match levels.last_mut()?.next().map(|(_, child)| &**child) {
+            Some(Node::Leaf(entries)) => return Some(entries),
+            Some(Node::Inner(children)) => levels.push(children.iter()),
+            None => _ = levels.pop(),
+        }
+    };
+    core::iter::from_fn(next_leaf).flatten()
 }
 
 /// Inserts `item` at position `at`. If `items` is full, splits it and returns the right part.
@@ -92,14 +108,32 @@ impl<K, V> CowMap<K, V> {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
-        let mut ahead = if self.is_empty() { Vec::new() } else { alloc::vec![&*self.root] };
-        let next_leaf = move || loop {
-            match ahead.pop()? {
-                Node::Leaf(entries) => return Some(entries),
-                Node::Inner(children) => ahead.extend(children.iter().rev().map(|(_, child)| &**child)),
-            }
+        let (root, entries) = match &*self.root {
+            Node::Leaf(entries) => (Vec::new(), &entries[..]),
+            Node::Inner(children) => (alloc::vec![children.iter()], &[][..]),
         };
-        core::iter::from_fn(next_leaf).flatten()
+        entries.iter().chain(entries_below(root))
+    }
+
+    /// Returns the entries from `start` on, in order.
+    pub(crate) fn iter_from<'a>(&'a self, start: &K) -> impl Iterator<Item = &'a (K, V)> + use<'a, K, V>
+    where
+        K: Ord,
+    {
+        let (mut node, mut later) = (&*self.root, Vec::new());
+        loop {
+            match node {
+                Node::Leaf(entries) => {
+                    let first = entries.partition_point(|(key, _)| key < start);
+                    return entries[first..].iter().chain(entries_below(later));
+                }
+                Node::Inner(children) => {
+                    let at = child_of(children, start);
+                    later.push(children[at + 1..].iter());
+                    node = &children[at].1;
+                }
+            }
+        }
     }
 
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -315,6 +349,40 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for CowMap<K, V> {
     }
 }
 
+impl<K: Serialize, V: Serialize> Serialize for CowMap<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(self.len))?;
+        for (key, value) in self.iter() {
+            map.serialize_entry(key, value)?;
+        }
+        map.end()
+    }
+}
+
+impl<'de, K: Deserialize<'de> + Ord + Clone, V: Deserialize<'de> + Clone> Deserialize<'de> for CowMap<K, V> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(MapVisitor(PhantomData))
+    }
+}
+
+struct MapVisitor<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K: Deserialize<'de> + Ord + Clone, V: Deserialize<'de> + Clone> Visitor<'de> for MapVisitor<K, V> {
+    type Value = CowMap<K, V>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self::Value, A::Error> {
+        let mut map = CowMap::default();
+        while let Some((key, value)) = entries.next_entry()? {
+            map.insert(key, value);
+        }
+        Ok(map)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -343,6 +411,10 @@ mod tests {
                 assert_eq!(map.remove(&key), model.remove(&key));
             }
             assert_eq!((map.len(), map.first().map(|it| &it.0)), (model.len(), model.keys().next()));
+            if turn % 101 == 0 {
+                let expected = model.range(key..).map(|(key, value)| (*key, *value));
+                assert!(map.iter_from(&key).copied().take(100).eq(expected.take(100)));
+            }
             if turn % 3_001 == 0 {
                 clones.push((map.clone(), model.clone()));
             }

@@ -171,6 +171,8 @@ impl Service {
             let name = &argument.name;
             if argument.is_borrowed() {
                 quote!(#name: #calls::support::ToOwned::to_owned(#name))
+            } else if argument.is_converted() {
+                quote!(#name: ::core::convert::Into::into(#name))
             } else {
                 quote!(#name)
             }

@@ -71,6 +71,11 @@ impl Argument {
     pub(crate) const fn is_borrowed(&self) -> bool {
         matches!(self.given, Type::Reference(_))
     }
+
+    /// Returns whether the argument is an `impl Into<T>`, whose field has the type `T`.
+    pub(crate) const fn is_converted(&self) -> bool {
+        matches!(self.given, Type::ImplTrait(_))
+    }
 }
 
 pub(crate) fn refuse<T>(tokens: impl ToTokens, message: impl std::fmt::Display) -> Result<T> {
@@ -290,6 +295,16 @@ impl Service {
                 };
                 (parse_quote!(&#target), owned)
             }
+            Type::ImplTrait(it) => {
+                let Some(target) = target_of_into(it) else {
+                    return refuse(
+                        it,
+                        "this value is sent between processes, so name its type, or take `impl Into<T>`",
+                    );
+                };
+                let owned = self.value_type(target, OWN_IT)?;
+                (parse_quote!(impl ::core::convert::Into<#owned>), owned)
+            }
             other => self.value_type(other, OWN_IT).map(|it| (it.clone(), it))?,
         };
         let serde = input.attrs.iter().filter(|it| it.path().is_ident("serde")).cloned().collect();
@@ -372,6 +387,14 @@ pub(crate) fn ungrouped(written: &Type) -> &Type {
 
 pub(crate) fn last_name(written: &Type) -> Option<&Ident> {
     if let Type::Path(it) = ungrouped(written) { it.path.segments.last().map(|it| &it.ident) } else { None }
+}
+
+/// Returns `T` if `written` is `impl Into<T>`.
+fn target_of_into(written: &syn::TypeImplTrait) -> Option<&Type> {
+    let [syn::TypeParamBound::Trait(bound)] = Vec::from_iter(&written.bounds)[..] else { return None };
+    let name = bound.path.segments.last().filter(|it| it.ident == "Into")?;
+    let syn::PathArguments::AngleBracketed(arguments) = &name.arguments else { return None };
+    if let Some(syn::GenericArgument::Type(target)) = arguments.args.first() { Some(target) } else { None }
 }
 
 /// Returns whether `written` is a reference to one of SQLite's transactions, such as `&Write<'_>`.

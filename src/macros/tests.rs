@@ -47,7 +47,7 @@ fn each_mistake_gets_one_error_with_advice() {
         ),
         (
             quote!(
-                fn put(&mut self, value: impl Into<u8>) {}
+                fn put(&mut self, value: impl AsRef<str>) {}
             ),
             "name its type",
         ),

@@ -1,7 +1,8 @@
 //! Writes CBOR values as text, so that a failure can show commands and states without a `Debug` bound.
 //!
 //! The notation is close to JSON: `Command::Order { amount: 4711 }` becomes `{Order: {amount: 4711}}`. Strings are
-//! written as in Rust, bytes as `x"00ff"`, and a tagged value as `2(value)`. A scenario reads the text back.
+//! written as in Rust, and a tagged value as `2(value)`. Bytes are `b"text"` if they are a printable text, and otherwise
+//! `x"00ff"`. A scenario reads the text back.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -63,6 +64,9 @@ impl Display for Text<'_> {
             Value::Bool(it) => write!(f, "{it}"),
             Value::Tag(tag, it) => write!(f, "{tag}({})", Text(it)),
             Value::Bytes(bytes) => {
+                if let Some(text) = str::from_utf8(bytes).ok().filter(|it| !it.contains(char::is_control)) {
+                    return write!(f, "b{text:?}");
+                }
                 f.write_str("x\"")?;
                 bytes.iter().try_for_each(|it| write!(f, "{it:02x}"))?;
                 f.write_str("\"")

@@ -66,4 +66,9 @@ const fn is_worthwhile(total: u64, skeleton: u64) -> bool {
     total >= LONG && skeleton <= total / 16
 }
 
+#[cfg(test)]
+pub(super) fn is_saved_in_parts<M: crate::Model>(model: &M) -> bool {
+    estimate::Survey::total(model).is_some()
+}
+
 type Name = &'static str;

@@ -148,6 +148,8 @@ impl<'a> Parser<'a> {
                 .map(Value::Map)
         } else if self.eat("\"") {
             self.string().map(Value::Text)
+        } else if self.eat("b\"") {
+            self.string().map(|text| Value::Bytes(text.into_bytes()))
         } else if self.eat("x\"") {
             let hex = self.string()?;
             let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
