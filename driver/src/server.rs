@@ -37,8 +37,9 @@ use crate::peer::PeerLimits;
 use crate::settings::Settings;
 use crate::timed::Timed;
 use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
+use quorate::internal::address::names_loopback;
 use quorate_files::Files;
-use quorate_tls::internal::exposure::{explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::exposure::{explain_tmpfs, is_loopback};
 use quorate_tls::internal::port;
 
 /// The handles through which other threads call a running node and reload its TLS settings.

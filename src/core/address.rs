@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 use core::fmt::Display;
+use core::net::IpAddr;
 
 /// Splits `address` at its last colon, and removes the brackets of an IPv6 host. Redis's redirects have such hosts without
 /// brackets, so those are split too.
@@ -14,6 +15,14 @@ pub fn split(address: &str) -> Option<(&str, &str)> {
 /// Returns the host of `address`, which is all of it if it has no port.
 pub fn host(address: &str) -> &str {
     split(address).map_or(address, |(host, _)| host)
+}
+
+/// Returns whether the `host:port` in `address` is this machine's loopback. A name is not resolved, because that blocks,
+/// and its answer can change. So the only such name is `localhost`.
+pub fn names_loopback(address: &str) -> bool {
+    let host = host(address);
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
 /// Returns `host:port`, with brackets around an IPv6 host.

@@ -42,7 +42,8 @@ impl Nodes {
         let machine = |id: u64| {
             let config = Config::new(NodeId(id), founders.clone(), DiskId(id.into()), id).named("bench");
             let (config, mut actions) = (Config { segment_bytes: 8 << 20, ..config }, Actions::new());
-            let node = Node::new(config, Now::new(0, 0), &mut actions).expect("the defaults work");
+            let mut node = Node::new(config, Now::new(0, 0), &mut actions).expect("the defaults work");
+            node.set_options(quorate::node::Options::default().may_found(true));
             Machine { node, disk: Disk::new(), events: Vec::new(), actions, wake: Micros::MAX }
         };
         let mut nodes = Self { machines: (1..=3).map(machine).collect(), now: 0, asked: 0, answered: 0 };

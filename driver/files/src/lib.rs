@@ -26,7 +26,7 @@
 //! // A real driver passes a waker that wakes its event loop. This one polls every millisecond.
 //! let mut lanes = Lanes::start(&Files::open(directory.path())?, Waker::noop())?;
 //!
-//! let founders = [(NodeId(1), Addresses { peer: "a:1".into(), client: "a:2".into() })];
+//! let founders = [(NodeId(1), Addresses { peer: "localhost:7200".into(), client: String::new() })];
 //! let mut config = Config::new(NodeId(1), founders.into(), DiskId(7), 42).named("example");
 //! config.segment_bytes = 1 << 20;
 //! let (started, mut actions, mut events) = (Instant::now(), Actions::new(), Vec::new());

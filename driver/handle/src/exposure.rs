@@ -3,8 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quorate_core::internal::address::names_loopback;
 use quorate_core::node;
-use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback, names_loopback};
+use quorate_tls::internal::exposure::{check_plain_text, explain_tmpfs, is_loopback};
 use quorate_tls::internal::port::hidden_by_name;
 
 use crate::Storage;

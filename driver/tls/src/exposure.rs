@@ -3,22 +3,12 @@
 //! A node whose ports are all on loopback is a test or a demo, and needs nothing. Any other node needs a credential and a
 //! disk, and founds a cluster only when it is asked to. A proxy in front of a loopback port escapes this rule.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
-
-use quorate_core::internal::address::host;
 
 /// Returns whether only this machine can reach a port that is bound to `address`.
 pub fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
-}
-
-/// Returns whether the `host:port` in `address` is this machine's loopback. A name is not resolved, because that blocks,
-/// and its answer can change. So the only such name is `localhost`.
-pub fn names_loopback(address: &str) -> bool {
-    let host = host(address);
-    host.eq_ignore_ascii_case("localhost")
-        || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
 /// Fails if other machines can reach `address`, unless the port `is_allowed`: it has TLS, or the user has waived that.

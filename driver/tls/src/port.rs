@@ -3,10 +3,10 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 
-use quorate_core::internal::address::host;
+use quorate_core::internal::address::{host, names_loopback};
 use socket2::{Domain, Socket, Type};
 
-use crate::exposure::{is_loopback, names_loopback};
+use crate::exposure::is_loopback;
 
 /// The listen backlog to request. The operating system may cap it at a lower value.
 ///

@@ -86,7 +86,7 @@ impl<'a, S: StateMachine> Gauges<'a, S> {
             None => {
                 self.0.belonging.founding().is_joining()
                     || self.0.situation.options.repairs_itself
-                    || !self.0.situation.options.may_found
+                    || !self.0.situation.options.founds_unasked(&self.0.situation.config)
             }
         }
     }

@@ -181,7 +181,7 @@ pub use status::{Counters, Phase, Roster, Status};
 /// use quorate_core::replica::{Outcome, Request, testing::Tape};
 /// use quorate_core::{storage::testing::MemoryDisk, time::Now};
 ///
-/// let founders = [(NodeId(1), Addresses { peer: "a:1".into(), client: "a:2".into() })];
+/// let founders = [(NodeId(1), Addresses { peer: "localhost:7200".into(), client: String::new() })];
 /// let (mut now, mut actions, mut disk) = (Now::new(0, 0), Actions::new(), MemoryDisk::default());
 /// let config = Config::new(NodeId(1), founders.into(), DiskId(7 << 100), 42).named("example");
 /// let mut node = Node::<Tape>::new(config, now, &mut actions)?;

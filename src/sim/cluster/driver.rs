@@ -47,7 +47,9 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Gives a new node its options.
     pub(super) fn set_up(&self, node: &mut Node<S>) {
-        let mut options = self.options.iter().fold(self.preset.clone(), |options, change| change(options));
+        // Only the scenarios that turn this off have an operator who founds the cluster.
+        let preset = self.preset.clone().may_found(true);
+        let mut options = self.options.iter().fold(preset, |options, change| change(options));
         if self.entry_cost.is_some() {
             options = options.entry_cost(self.entry_cost);
         }

@@ -9,10 +9,10 @@ use std::{env, thread};
 
 use lexopt::Parser;
 use quorate_core::bytes::Bytes;
+use quorate_core::internal::address::names_loopback;
 use quorate_core::internal::{Conversation, address};
 use quorate_core::remote::{Order, OrderError, Report};
 use quorate_core::typed::decode;
-use quorate_tls::internal::exposure::names_loopback;
 use quorate_tls::internal::stream::Stream;
 use quorate_tls::internal::wire::Tls;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::address::names_loopback;
 use quorate_core::internal::methods::*;
 use quorate_core::remote;
 use quorate_files::internal::clock::micros;
-use quorate_tls::internal::exposure::names_loopback;
 
 use crate::connection::Security;
 use crate::exposure::Exposure;

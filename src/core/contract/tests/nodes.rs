@@ -14,7 +14,8 @@ fn drive(habit: &str) -> Result<(), Violation> {
         query();
         None
     });
-    let (mut now, mut config) = (Now::new(0, 0), Config::new(1, [(1, "a:1")], 7 << 100).named("shop"));
+    let (mut now, mut config) =
+        (Now::new(0, 0), Config::new(1, [(1, "localhost:1")], 7 << 100).named("shop"));
     config.node.segment_bytes = 4096;
     let mut node = Embedded::<Tape>::new(config, supervisor, now).unwrap();
     let mut monitor = Monitor::new().watch_disk().timeout(3_000_000);

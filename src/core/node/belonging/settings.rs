@@ -40,16 +40,19 @@ impl Settings {
             founders: config.founders.clone(),
             name: config.name.clone(),
             wish,
-            may_found: options.may_found,
+            may_found: options.founds_unasked(config),
             repairs: options.repairs_itself,
             advice: options.advice,
         }
     }
 
-    /// Returns the settings of node `id` of the cluster "shop", with the default options.
+    /// Returns the settings of node `id` of the cluster "shop", which may found that cluster.
     #[cfg(test)]
     pub(super) fn of(id: NodeId, founders: BTreeMap<NodeId, Addresses>) -> Self {
-        Self::new(&Config::new(id, founders, crate::raft::DiskId(0), 0).named("shop"), &Options::default())
+        Self::new(
+            &Config::new(id, founders, crate::raft::DiskId(0), 0).named("shop"),
+            &Options::default().may_found(true),
+        )
     }
 
     /// Returns a hash of the name and of the listed peers.

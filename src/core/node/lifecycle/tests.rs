@@ -19,7 +19,7 @@ use crate::storage::{DiskError, FileName, Identity, LoadError};
 fn founder_that_may_not_found_says_why_it_waits() {
     for may_found in [true, false] {
         let mut lone = Lone::starting(3, MemoryDisk::default());
-        lone.node.situation.options.may_found = may_found;
+        lone.node.situation.options.may_found = Some(may_found);
         let output = lone.settle();
         assert_eq!(output.count_notes("run 'quorate init' once"), usize::from(!may_found));
         assert_eq!(output.count_notes("waiting for node 2, 3"), 1);

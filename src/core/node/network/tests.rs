@@ -258,7 +258,7 @@ fn refusal_of_an_empty_stranger_is_not_logged() {
 #[test]
 fn accepted_peer_lets_a_node_repeat_its_warnings_unless_it_waits_for_its_repair() {
     let repairing: Setup = |node| {
-        node.situation.options.may_found = false;
+        node.situation.options.may_found = Some(false);
         node.situation.options.repairs_itself = true;
     };
     for (setup, warnings, missing) in [(plain as Setup, 2, 1), (repairing, 1, 0)] {

@@ -9,8 +9,10 @@ mod tests;
 
 pub(super) use advice::Advice;
 
+use super::Config;
 #[cfg(doc)]
 use super::Node;
+use crate::address::names_loopback;
 use crate::time::Micros;
 
 const DAY: Micros = 24 * 3_600_000_000;
@@ -40,7 +42,7 @@ const HEAVY_WORK: u64 = 6_000_000;
 /// | [`max_tracked_keys`](Self::max_tracked_keys) | no limit | no limit | a million |
 /// | advice in messages names | commands | methods of `Handle` | commands |
 ///
-/// In all three, a node [may found](Self::may_found) a cluster, and the other options are off.
+/// In all three, a node [may found](Self::may_found) a cluster only on loopback, and the other options are off.
 ///
 /// ```
 /// use quorate_core::node::Options;
@@ -59,7 +61,8 @@ pub struct Options {
     pub(super) closes_silent_links: bool,
     pub(super) scrub_interval: Option<Micros>,
     pub(super) repairs_itself: bool,
-    pub(super) may_found: bool,
+    /// `None` leaves it to the addresses of the founders.
+    pub(super) may_found: Option<bool>,
     pub(super) keeps_segments: bool,
     pub(super) max_tracked_keys: usize,
     pub(super) prefers_snapshots: bool,
@@ -78,7 +81,7 @@ impl Default for Options {
             closes_silent_links: false,
             scrub_interval: None,
             repairs_itself: false,
-            may_found: true,
+            may_found: None,
             keeps_segments: false,
             max_tracked_keys: usize::MAX,
             prefers_snapshots: false,
@@ -185,10 +188,17 @@ impl Options {
     /// Sets whether one of [the founders](crate::node::Config::founders) [founds](Node::found) a cluster unasked, if all of
     /// them have empty directories. Otherwise it waits for that call, or until a cluster adds or repairs it.
     ///
-    /// **Only a driver knows where its ports are, so it must turn this off beyond one machine,** as all of Quorate's drivers
-    /// do. Nodes that start without their volumes would otherwise serve an empty cluster.
+    /// By default, a founder does that only if the addresses of all founders are on loopback. **Turn this on only in a
+    /// simulation.** On real machines, nodes that start without their volumes would serve an empty cluster. Turn it off if
+    /// other machines can reach a node on loopback, for example through a port for clients.
     pub const fn may_found(self, may_found: bool) -> Self {
-        Self { may_found, ..self }
+        Self { may_found: Some(may_found), ..self }
+    }
+
+    /// Returns whether a node with these options and this `config` founds a cluster unasked.
+    pub(super) fn founds_unasked(&self, config: &Config) -> bool {
+        let is_on_loopback = || config.founders.values().all(|it| names_loopback(&it.peer));
+        self.may_found.unwrap_or_else(is_on_loopback)
     }
 
     /// Sets whether old log segments are deleted instead of being reused. Their contents are then never

@@ -38,7 +38,7 @@ fn each_setter_changes_the_option_of_its_name_and_no_other() {
 #[test]
 fn all_options_are_replaced_only_before_the_directory_has_been_read() {
     for (mut node, expected) in
-        [(unstarted(), Options::server()), (Rig::empty(3, plain).node, Options::default())]
+        [(unstarted(), Options::server()), (Rig::empty(3, plain).node, Options::default().may_found(true))]
     {
         assert_eq!(node.set_options(Options::server()), expected == Options::server());
         assert_eq!(*node.options(), expected);

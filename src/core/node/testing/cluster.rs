@@ -456,6 +456,8 @@ impl<S: StateMachine> Cluster<S> {
         let (now, node) = (self.clock(), self.machine(id).config.clone());
         let mut config = embedded::Config::of_node(node.clone(), u128::from(self.starts) << 64);
         (config.node, config.options) = (node, self.options.clone().prefer_snapshots(true));
+        // The addresses of these nodes stand for other machines, but no test has an operator who founds its cluster.
+        config.options.may_found.get_or_insert(true);
         let embedded = Embedded::created_by(&mut self.start, config, self.supervisor, now)
             .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
         let (machine, (links, batches, jobs, tasks, applied)) = (self.machine_mut(id), Default::default());

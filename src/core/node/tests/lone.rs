@@ -161,7 +161,8 @@ impl Lone {
         Self::created(node, actions, MemoryDisk::default())
     }
 
-    fn created(node: Node<Tape>, actions: Actions<Tape>, disk: MemoryDisk) -> Self {
+    fn created(mut node: Node<Tape>, actions: Actions<Tape>, disk: MemoryDisk) -> Self {
+        node.situation.options.may_found = Some(true);
         let mut lone = Self { node, disk, peer: NodeId(0), link: 0, jobs: Vec::new(), batches: Vec::new() };
         lone.perform(actions);
         lone

@@ -32,7 +32,7 @@ pub(in crate::node) fn repairing(node: &mut Node<Tape>) {
 }
 
 pub(in crate::node) fn never_founding(node: &mut Node<Tape>) {
-    node.situation.options.may_found = false;
+    node.situation.options.may_found = Some(false);
 }
 
 pub(in crate::node) fn addresses(id: u64) -> Addresses {
@@ -124,6 +124,7 @@ impl Rig {
     pub(in crate::node) fn start(config: Config, disk: MemoryDisk, setup: Setup) -> Self {
         let mut out = Actions::new();
         let mut node = Node::new(config, Now::new(1_000_000, 1_700_000_000_000), &mut out).unwrap();
+        node.situation.options.may_found = Some(true);
         setup(&mut node);
         let mut rig = Self {
             node,
@@ -141,7 +142,7 @@ impl Rig {
             number: 0,
         };
         rig.perform(out);
-        if !rig.node.situation.options.may_found {
+        if rig.node.situation.options.may_found == Some(false) {
             // Such a node stands for one that a cluster has called.
             rig.with(|node| node.tell_belonging(Belonging::give_up_founding));
             rig.step(Event::Wake);

@@ -196,7 +196,9 @@ impl World {
         // These tests count snapshots by bytes of log, and turn tasks and chunks on where they handle them. They
         // look at the halts that self-repair would prevent.
         let options = crate::node::Options::server().entry_cost(None).heavy_work(None).self_repair(false);
-        node.set_options(options.chunked_replies(machine.takes_chunks).prefer_snapshots(true));
+        node.set_options(
+            options.chunked_replies(machine.takes_chunks).prefer_snapshots(true).may_found(true),
+        );
         machine.node = Some(node);
         self.perform(id, out);
     }

@@ -59,7 +59,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Turns [`Options::may_found`](crate::node::Options::may_found) off, also after the start.
     pub(in crate::node) fn await_founding_call(&mut self) {
-        self.situation.options.may_found = false;
+        self.situation.options.may_found = Some(false);
         self.belonging.await_founding_call();
     }
 

@@ -7,10 +7,10 @@ use crate::raft::{LogId, Version};
 
 const SECOND: Micros = 1_000_000;
 
-/// Returns the settings of a node beyond loopback.
+/// Returns the settings of a node beyond loopback, with the default options.
 fn unasked(id: u64, size: u64) -> Config {
     let mut config = repairing(id, size);
-    config.options = config.options.may_found(false);
+    config.options = node::Options::embedded();
     config
 }
 
@@ -33,6 +33,18 @@ fn cluster_of(hosts: &Hosts, id: u64) -> Option<u128> {
 fn assert_health(hosts: &Hosts, id: u64, text: &str) {
     let health = hosts[id].health().to_string();
     assert!(health.contains(text), "{health}");
+}
+
+#[test]
+fn only_a_node_on_loopback_founds_unasked_by_default() {
+    for (address, founds) in
+        [("localhost:1", true), ("[::1]:1", true), ("db1:1", false), ("10.0.0.1:1", false)]
+    {
+        let mut hosts = Hosts::none();
+        hosts.start(Config::new(1, [(1, address)], random()).named("shop"), MemoryDisk::default());
+        hosts.run_for(10 * SECOND);
+        assert_eq!(cluster_of(&hosts, 1).is_some(), founds, "{address}");
+    }
 }
 
 #[test]

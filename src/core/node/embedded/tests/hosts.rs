@@ -60,7 +60,7 @@ impl<S: StateMachine> IndexMut<u64> for Hosts<S> {
 pub(super) fn founder(id: u64, size: u64) -> Config {
     let mut config =
         Config::new(id, (1..=size).chain([id]).map(|id| (id, address(id))), random()).named("shop");
-    config.options = config.options.self_repair(false);
+    config.options = config.options.self_repair(false).may_found(true);
     config.node.raft.election_timeout = if id == 1 { 300_000 } else { 900_000 };
     config
 }
