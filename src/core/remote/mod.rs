@@ -9,8 +9,8 @@
 //!           (clerk)             (Access)
 //! ```
 //!
-//! Both are pure machines. `quorate-mio` and `quorate-tokio` run them, as `Client` and `serve`. For a runtime of your
-//! own, they take the bytes of sockets as an [embedded node](crate::node::embedded) does, through [`Endpoint`].
+//! Both are pure machines. `quorate-mio` and `quorate-tokio` run them, as `Client` and `serve`. So does the module
+//! `runtime` of `quorate`. They take the bytes of sockets as an [embedded node](crate::node::embedded) does, through [`Endpoint`].
 //!
 //! # Why a write runs once
 //!

@@ -3,6 +3,8 @@
 use alloc::format;
 use alloc::vec::Vec;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::Cluster;
 use super::checker::Played;
 use super::moves::{Move, UNIT};
@@ -10,12 +12,28 @@ use super::observation::{CAUSES, Observer};
 use crate::clerk::Call;
 use crate::node::Node;
 use crate::replica::{Context, Replica, StateMachine};
+use crate::rng::Rng;
 use crate::typed::{self, TypedMachine};
+
+/// The bytes of moves that a run on a cluster needs for a few elections, restarts and snapshots.
+pub(super) const CLUSTER_INPUT: usize = 256;
+
+/// Continues a fuzzer's `input` to at least `len` bytes, with random bytes that the input seeds.
+///
+/// libFuzzer begins with inputs of four bytes, and lengthens them only after thousands of runs. A run on a cluster takes
+/// milliseconds, so minutes would pass with four moves in each.
+pub(super) fn lengthen(input: &[u8], len: usize) -> Vec<u8> {
+    let mut rng = Rng::new(xxh3_64(input));
+    let mut bytes = input.to_vec();
+    bytes.resize_with(len.max(input.len()), || rng.next_u64() as u8);
+    bytes
+}
 
 impl<S: StateMachine> Cluster<S> {
     /// Runs one fuzz input. Each byte of `moves` begins one of `calls`, lets the cluster run, or injects a
     /// fault. The faults are lost and delayed messages, partitions, crashes with torn writes, stalled disks,
-    /// snapshots and leadership transfers.
+    /// snapshots and leadership transfers. An input of fewer than 256 bytes is continued with random bytes that it
+    /// seeds, so a fuzzer's first inputs already make long runs.
     ///
     /// After the last byte, all faults are lifted. Every pending call must then complete, the cluster must
     /// accept each write and read in `calls` once more, and all nodes must catch up and give the same answers
@@ -32,7 +50,7 @@ impl<S: StateMachine> Cluster<S> {
 
     fn play_with(&mut self, moves: &[u8], calls: &[Call], mut observer: Observer) {
         let ids = self.remaining();
-        let mut moves = moves.iter().copied();
+        let mut moves = lengthen(moves, CLUSTER_INPUT).into_iter();
         while let Some(byte) = moves.next() {
             let argument = usize::from(byte >> 4);
             let node = ids[argument % ids.len()];
@@ -130,8 +148,8 @@ impl<S: TypedMachine> Cluster<S> {
     ///
     /// ```text
     /// fuzz_target!(|moves: &[u8]| {
-    ///     let commands = [Put("k".into(), "a".into()), Append("k".into(), "b".into())];
-    ///     Cluster::<Typed<Store>>::of(3).play(moves, &commands, &["k".into()]);
+    ///     let append = KvCommand::Append { key: "k".into(), tail: "a".into() };
+    ///     Cluster::<Typed<Kv>>::of(3).play(moves, &[append], &[KvQuery::Get { key: "k".into() }]);
     /// });
     /// ```
     ///

@@ -11,8 +11,8 @@
 //! * **Faults.** Begin a call, then [`lose`](Cluster::lose) or [`delay`](Cluster::delay) a message,
 //!   [`crash`](Cluster::crash) or [`isolate`](Cluster::isolate) a node, and [`finish`](Cluster::finish) the
 //!   call. [`play`](Cluster::play) lets a fuzzer choose the faults.
-//! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver) and [`sync`](Cluster::sync) step
-//!   one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
+//! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver), [`receive`](Cluster::receive) and
+//!   [`sync`](Cluster::sync) step one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
 //!
 //! Nodes can also [join by themselves](Cluster::join_through) and [`leave`](Cluster::leave). So that single steps stay
 //! easy to follow, nodes run tasks and check their [`health`](Cluster::health) only after
@@ -66,7 +66,7 @@
 //! | `moves`, `fuzz` | the faults of a run; turns a fuzzer's bytes into calls and faults |
 //! | `scenario/` | searches for a run that breaks the user's state, and shrinks it |
 //! | `conformance` | checks a state on disk against its contract, without a cluster |
-//! | `tests` | tests of the test cluster itself |
+//! | `tests`, `transition_tests` | tests of the test cluster itself |
 
 mod calls;
 mod checker;
@@ -85,6 +85,8 @@ mod recorded;
 mod scenario;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod transition_tests;
 
 pub use calls::Ticket;
 pub use cluster::Cluster;

@@ -84,6 +84,11 @@ impl Network {
         self.ends.contains_key(&(node, link))
     }
 
+    /// Returns the newest link to `peer` whose end at `node` is open.
+    pub(super) fn link_between(&self, node: NodeId, peer: NodeId) -> Option<LinkId> {
+        self.ends.iter().rev().find_map(|(&(owner, link), &to)| (owner == node && to == peer).then_some(link))
+    }
+
     pub(super) fn push(&mut self, from: Party, to: Party, message: Message, route: Route) {
         self.flights.push(Flight { from, to, message, route, not_before: 0 });
     }

@@ -9,6 +9,7 @@ mod coordination;
 mod database;
 #[path = "../effort/mod.rs"]
 mod effort;
+mod fuzzing;
 mod gallery;
 mod long;
 mod reports;

@@ -5,15 +5,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
+use bytes::Bytes;
+
 use super::{Cluster, Input, Machine, PATIENCE, Process};
 use crate::clerk::{Call, CallError};
+use crate::codec::peer::PeerMessage;
 use crate::node::Event;
 use crate::node::testing::calls::CallId;
 use crate::node::testing::network::Route;
 use crate::node::testing::observation::save;
 use crate::node::testing::{Effect, Flight, Message, Party, Recorded};
-use crate::raft::NodeId;
-use crate::replica::{Refused, StateMachine};
+use crate::raft::{self, Entry, EntryKind, LogId, NodeId, Packed};
+use crate::replica::{Refused, StateMachine, envelope};
 use crate::time::Micros;
 
 /// The simulated time that one message delivery or one fsync takes, in microseconds.
@@ -53,6 +56,39 @@ impl<S: StateMachine> Cluster<S> {
             |earlier: &mut Flight| flight.stream().is_some() && earlier.stream() == flight.stream();
         let earlier: Vec<_> = self.network.flights.extract_if(..position, on_stream).collect();
         earlier.into_iter().chain([flight]).flat_map(|flight| self.arrive(flight)).collect()
+    }
+
+    /// Hands the node `to` a Raft `message` of the test's own, as if the node `from` had sent it.
+    ///
+    /// The message overtakes those in flight, and passes through a partition. The node `from` knows nothing of it, but gets
+    /// the answer if you deliver that. The [checks](Self#panics) go on, so they panic if the message makes the cluster
+    /// unsafe. [`entry`](Self::entry) makes the entries of an `Append`.
+    ///
+    /// # Panics
+    ///
+    /// If `to` has no connection to `from`, for example because one of them is down.
+    #[track_caller]
+    pub fn receive(&mut self, from: NodeId, to: NodeId, message: raft::Message) -> Vec<Effect> {
+        let Some(link) = self.network.link_between(to, from) else {
+            panic!(
+                "node {to} has no connection to node {from}: start both, and run the cluster until they connect"
+            )
+        };
+        let frame = PeerMessage::Raft(message).seal_chunks(Packed::of);
+        self.feed(to, Input::Frame(link, frame.0.concat().into()))
+    }
+
+    /// Returns a log entry at the position `id` that runs `command`, for a message of the test's own. For a typed state,
+    /// encode the command with [`encode_checked`](crate::typed::encode_checked).
+    ///
+    /// The entry has the newest time in any running node's log, and counts as one call of the command.
+    pub fn entry(&mut self, id: LogId, command: impl Into<Bytes>) -> Entry {
+        let command = command.into();
+        self.checker.note_write(&command);
+        let logs = self.running().filter_map(|node| Some(node.replica()?.raft()));
+        let stamps = logs.filter_map(|raft| raft.stamp_of(raft.last_id()));
+        let stamp = stamps.max_by_key(|it| (it.unix_ms, it.cluster_ms)).unwrap_or_default();
+        Entry { id, kind: EntryKind::Command, stamp, data: envelope::of_write(&command) }
     }
 
     fn arrive(&mut self, flight: Flight) -> Vec<Effect> {

@@ -108,8 +108,8 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// # Solo runs
 ///
 /// Most bugs need no fault. So a state in memory also gets *solo* runs, which have the same checks but no nodes, and
-/// whose only moves are writes and jumps of the time. Each seed makes four of them, mostly with up to 63 moves, and 63 in 64
-/// inputs of a fuzzer are solo runs. Upgrades and databases always run on a cluster.
+/// whose only moves are writes and jumps of the time. Each seed makes four of them, mostly with up to 63 moves, and most
+/// inputs of a [fuzzer](Self::fuzz) are solo runs. Upgrades and databases always run on a cluster.
 ///
 /// Every eighth seed also makes a *long* solo run, of 250 to 10,000 moves. Most long runs leave out some kinds of
 /// commands, so that a map can grow although one command clears it. A long run compares every reply with that of a
@@ -270,6 +270,9 @@ impl<S> Scenario<S> {
 
     /// Makes the run that a fuzzer's `bytes` stand for. Their meaning may change with the scenario and between
     /// releases, so keep a failure as its script.
+    ///
+    /// A short input is continued with random bytes that it seeds. Half of the inputs of up to four bytes run on a cluster,
+    /// and one in 64 of the others. So a fuzzer meets elections, restarts and snapshots from its first inputs.
     ///
     /// # Panics
     ///

@@ -19,6 +19,7 @@ use super::run::Run;
 use super::script::Line;
 use super::shrinker::{Stage, shrink};
 use super::solo::{self, Solo};
+use crate::node::testing::fuzz::{CLUSTER_INPUT, lengthen};
 use crate::node::testing::history::Records;
 use crate::raft::NodeId;
 
@@ -43,6 +44,13 @@ const SOLOS: u64 = 4;
 /// One in this many inputs of a fuzzer runs on a cluster. A hash chooses them, because the fuzzer would otherwise keep
 /// to those inputs, which cover more code.
 const CLUSTER_SHARE: u64 = 64;
+
+/// The same for the inputs of fewer than `SHORT_INPUT` bytes, with which a fuzzer begins.
+const CLUSTER_SHARE_OF_SHORT: u64 = 2;
+const SHORT_INPUT: usize = 5;
+
+/// The bytes to which the input of a solo run is lengthened.
+const SOLO_INPUT: usize = 32;
 
 pub(super) type AtEnd = Box<dyn Fn(&dyn State, &Records<'_>, &RefCell<Clock>)>;
 
@@ -185,9 +193,12 @@ impl Search {
     }
 
     pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {
-        let (hash, chooser) = (xxh3_64(bytes), Chooser::of_bytes(bytes));
-        let is_solo = self.can_run_solo() && !hash.is_multiple_of(CLUSTER_SHARE);
-        let has_stopwatch = !is_solo && (hash / CLUSTER_SHARE).is_multiple_of(2);
+        let hash = xxh3_64(bytes);
+        let share = if bytes.len() < SHORT_INPUT { CLUSTER_SHARE_OF_SHORT } else { CLUSTER_SHARE };
+        let is_solo = self.can_run_solo() && !hash.is_multiple_of(share);
+        let has_stopwatch = !is_solo && (hash / share).is_multiple_of(2);
+        let bytes = lengthen(bytes, if is_solo { SOLO_INPUT } else { CLUSTER_INPUT });
+        let chooser = Chooser::of_bytes(&bytes);
         let stage = if is_solo { Stage::Solo } else { Stage::Cluster };
         self.explore(if has_stopwatch { chooser.with_stopwatch() } else { chooser }, stage, &Progress::new())
     }
