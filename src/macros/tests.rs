@@ -195,7 +195,8 @@ fn each_mistake_in_the_calls_of_a_database_gets_one_error_with_advice() {
 fn taken_names_are_the_methods_of_handles_and_clients() {
     let files = ["mod", "life", "members", "state", "reader"].map(|it| format!("handle/src/handle/{it}.rs"));
     let others =
-        ["handle/src/remote/client.rs", "mio/src/handle.rs", "mio/src/remote/client.rs"].map(String::from);
+        ["handle/src/remote/client.rs", "handle/src/blocking/handle.rs", "handle/src/blocking/client.rs"]
+            .map(String::from);
     let mut found = BTreeSet::from(["clone".to_owned()]);
     for file in files.into_iter().chain(others) {
         let text = fs::read_to_string(format!("{}/../../driver/{file}", env!("CARGO_MANIFEST_DIR")))

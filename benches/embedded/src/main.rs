@@ -34,7 +34,7 @@ mod shapes;
 mod tally;
 mod watchers;
 
-use quorate_mio::Mio;
+use quorate_mio::Threads as Mio;
 use quorate_tokio::Tokio;
 use tokio::runtime::Runtime;
 

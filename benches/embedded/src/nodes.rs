@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use quorate_handle::driver::Driver;
 use quorate_handle::{Client, Handle};
-use quorate_mio::{Access, ClientConfig, Config, Files, Mio, Model, Typed};
+use quorate_mio::{Access, ClientConfig, Config, Files, Model, Threads as Mio, Typed};
 use quorate_tokio::Tokio;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;

@@ -62,7 +62,7 @@ mod with_quorate;
 
 use std::process::ExitCode;
 
-use quorate_mio::Mio;
+use quorate_mio::Threads as Mio;
 use quorate_tokio::Tokio;
 
 use crate::measure::measure;

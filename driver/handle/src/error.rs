@@ -56,7 +56,7 @@ pub enum Failure {
     /// The state machine or the node has panicked. Contains the panic message, followed by the index of the log entry
     /// if `apply` or `expire` has panicked.
     Panicked(String),
-    /// The tokio runtime was shut down while the node was running.
+    /// The tokio runtime was shut down while the node was running, or a runtime of your own has dropped the node's host.
     Cancelled,
 }
 

@@ -10,12 +10,16 @@ use quorate_tls::internal::port::hidden_by_name;
 
 use crate::Storage;
 
+/// The advice that a build without TLS needs first.
+const WITH_FEATURE: &str =
+    if cfg!(feature = "tls") { "" } else { "a build with Quorate's feature `tls` and " };
+
 /// What a driver knows about a port.
 #[derive(Debug, Clone, Copy)]
 pub enum Exposure {
     /// The port exists only within this process.
     None,
-    /// A TCP port.
+    /// A port with an IP address.
     Tcp {
         /// The address that the port is bound to.
         address: SocketAddr,
@@ -75,8 +79,10 @@ impl Permit {
         match port {
             Exposure::None => Ok(true),
             Exposure::Tcp { address, has_tls } => {
-                let cure = "every node the same Config::secret, or Config::tls, or Config::insecure";
-                check_plain_text(address, has_tls || self.is_insecure, "nodes", cure)?;
+                let cure = format!(
+                    "every node {WITH_FEATURE}the same Config::secret, or Config::tls, or Config::insecure"
+                );
+                check_plain_text(address, has_tls || self.is_insecure, "nodes", &cure)?;
                 let members = node.founders.values().map(|it| &it.peer[..]);
                 let cure = format!("Config::listen_at with 0.0.0.0:{}", address.port());
                 if let Some(own) = node.founders.get(&node.raft.id)
@@ -102,8 +108,15 @@ impl Permit {
                 address.port()
             );
         }
-        let cure = "that port a certificate with Tcp::with_tls, or the node Config::insecure";
-        check_plain_text(address, has_tls || self.is_insecure || !takes_tokens, "clients with tokens", cure)?;
+        let cure = format!(
+            "that port {WITH_FEATURE}a certificate by its method with_tls, or the node Config::insecure"
+        );
+        check_plain_text(
+            address,
+            has_tls || self.is_insecure || !takes_tokens,
+            "clients with tokens",
+            &cure,
+        )?;
         self.check_disk(is_loopback(address)).map(|is_local| !is_local)
     }
 

@@ -2,9 +2,15 @@
 
 pub use quorate_tls::internal::port;
 
+pub use crate::blocking::handle::forbid_blocking_calls;
 pub use crate::exposure::Exposure;
 pub use crate::leading::while_leading;
+pub use crate::open_streams::OpenStreams;
 pub use crate::remote::{ClientHost, DoorHost};
+
+pub mod blocking {
+    pub use crate::blocking::*;
+}
 
 pub mod connection {
     pub use crate::connection::*;

@@ -37,61 +37,26 @@
 //!
 //! # The source
 //!
-//! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the logic of the
-//! handle. Here, `event_loop` is the node's thread, and `remote/` has those of doors and clients. They wait in a `poller`,
-//! and `sockets` and `tcp` have their connections. `handle`, `reader`, `query_watch` and `leading` make calls block.
+//! The [embedded node](quorate_core::node::embedded) makes all decisions, and `quorate-handle` has the
+//! handles. Here, `event_loop` is the node's thread, and `remote` has those of doors and clients. They wait in a `poller`,
+//! and `sockets` and `tcp` have their connections.
 #![forbid(unsafe_code)]
 
 #[cfg(doc)]
 #[cfg(doctest)]
 mod docs;
 mod event_loop;
-mod handle;
-mod leading;
 mod poller;
-mod query_watch;
-mod reader;
 mod remote;
 mod sockets;
 mod tcp;
 
 pub use event_loop::{spawn, spawn_on_disk, start, start_on_disk};
-pub use handle::{AsyncHandle, Handle, Mio, Node, Watch};
-pub use leading::{Leadership, while_leading};
-pub use query_watch::{Follower, QueryWatch};
 /// The sans-IO library that this crate drives, re-exported for access to its other types.
 pub use quorate_core;
-#[doc(no_inline)]
-pub use quorate_core::clerk::{Call, CallError};
-#[doc(no_inline)]
-pub use quorate_core::node::Status;
-#[doc(no_inline)]
-pub use quorate_core::node::embedded::{Freshness, Health};
-#[doc(no_inline)]
-pub use quorate_core::raft::{Change, LogIndex, NodeId, Role, RoleChange, Term};
 #[doc(inline)]
-pub use quorate_core::remote::Access;
-#[doc(no_inline)]
-pub use quorate_core::replica::{
-    Durable, Export, Import, Outcome, Refused, SessionError, SessionId, StateError, StateMachine,
-};
-#[doc(no_inline)]
-pub use quorate_core::typed::calls::{Interface, Keyed, UntilKnown, Watching};
-#[doc(no_inline)]
-pub use quorate_core::typed::{Cursor, Database, Feed, OnDisk, Page};
-#[doc(no_inline)]
-pub use quorate_core::{Context, Model, Typed};
-#[doc(no_inline)]
-pub use quorate_files::{Files, FromDirectory};
-#[cfg(feature = "tls")]
-pub use quorate_handle::Tls;
-pub use quorate_handle::{
-    Applied, ClientConfig, Config, Failure, FollowError, Follower as AsyncFollower, History, HistoryError,
-    Loss, MemoryDisk, Panicked, QueryWatch as AsyncQueryWatch, Recovery, RecoveryReport, Retention,
-    StartError, Storage, Until, Watch as AsyncWatch, WatchError, found_from, recover, restore,
-};
+pub use quorate_handle::internal::blocking::*;
 #[doc(inline)]
 pub use quorate_macros::calls_in_mio as calls;
-pub use reader::{AsyncDatabaseReader, AsyncModelReader, DatabaseReader, ModelReader};
-pub use remote::{AsyncClient, Client, connect, serve};
+pub use remote::{connect, serve};
 pub use tcp::Tcp;

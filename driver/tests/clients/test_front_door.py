@@ -124,7 +124,7 @@ def without_cargo(code, examples, programs):
         (r"cargo test-\w+", "true"),
         (r"cargo install --locked --path driver$", f"{installed('ln')} -s {binary} {programs}/quorate"),
         (r"cargo run( --release)? -- ", f"{binary} "),
-        (r"cargo run -p quorate-mio --example (\w+)", rf"{examples}/\1"),
+        (r"cargo run -p quorate-examples --example (\w+)", rf"{examples}/\1"),
     ]:
         code = re.sub(f"^{pattern}", replacement, code, flags=re.M)
     return code

@@ -46,7 +46,7 @@ pub fn serve<S: TypedMachine>(
     port.admit_clients();
     let waker = Arc::new(TaskWaker::default());
     let door = DoorHost::new(node, access, port.exposure(), Arc::clone(&waker).into())?;
-    let mut links = Links::new(port, Security::Plain, DoorHost::<S>::LACKS_TLS, Arc::clone(&waker).into());
+    let mut links = Links::new(port, Security::Plain, DoorHost::LACKS_TLS, Arc::clone(&waker).into());
     links.listen();
     tokio::spawn(run(door, links, waker).instrument(tracing::info_span!("quorate", node = node.id().0)));
     Ok(())

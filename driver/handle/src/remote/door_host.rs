@@ -1,7 +1,6 @@
 //! Joins a door to its node. The door has a thread or a task of its own, so that neither the program's `Access` nor the
 //! decoding of what clients send can delay the node.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::Waker;
 use std::{fmt, io};
@@ -21,10 +20,9 @@ use crate::exposure::Exposure;
 use crate::shared::Shared;
 
 /// A door with the channels to its node. Dropping it lets `Handle::shutdown` return.
-pub struct DoorHost<S: TypedMachine> {
+pub struct DoorHost {
     door: Door,
     node: Arc<Shared>,
-    state: PhantomData<fn() -> S>,
     number: u32,
     orders: Orders,
     // These three are empty between turns, and are kept for their allocations.
@@ -33,15 +31,15 @@ pub struct DoorHost<S: TypedMachine> {
     calls: Vec<(u64, Call)>,
 }
 
-impl<S: TypedMachine> fmt::Debug for DoorHost<S> {
+impl fmt::Debug for DoorHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.door.fmt(f)
     }
 }
 
-impl<S: TypedMachine> DoorHost<S> {
+impl DoorHost {
     /// `waker` is woken whenever a turn is needed. Fails if the node may not have `port`.
-    pub fn new<D: Driver>(
+    pub fn new<S: TypedMachine, D: Driver>(
         handle: &Handle<S, D>,
         access: Access<S::Command, S::Query>,
         port: Exposure,
@@ -62,11 +60,11 @@ impl<S: TypedMachine> DoorHost<S> {
         node.board.post(|it| it.doors += 1);
         let orders = Orders::new(handle, waker.clone());
         let (number, (answers, actions, calls)) = (node.doors.add(waker), Default::default());
-        Ok(Self { state: PhantomData, door, node, number, orders, answers, actions, calls })
+        Ok(Self { door, node, number, orders, answers, actions, calls })
     }
 }
 
-impl<S: TypedMachine> Guest for DoorHost<S> {
+impl Guest for DoorHost {
     type Machine = Door;
 
     const NAME: &str = "quorate-door";
@@ -119,7 +117,7 @@ impl<S: TypedMachine> Guest for DoorHost<S> {
     }
 }
 
-impl<S: TypedMachine> Drop for DoorHost<S> {
+impl Drop for DoorHost {
     fn drop(&mut self) {
         self.node.board.post(|it| it.doors -= 1);
     }

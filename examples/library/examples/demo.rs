@@ -1,9 +1,8 @@
 //! A key-value store in three processes, and a client in a fourth. The leader gets a `kill -9` while the client writes
-//! through it, and no write is lost or doubled. Run it with `cargo run -p quorate-mio --example demo`.
+//! through it, and no write is lost or doubled. Run it with `cargo run -p quorate-examples --example demo`.
 //!
 //! `store.rs` is the same store as a program that you start yourself.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
@@ -11,24 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Sender, channel};
 use std::{env, thread};
 
-use quorate_mio::{Access, Client, ClientConfig, Config, Tcp, calls, connect, serve, start};
-use serde::{Deserialize, Serialize};
-
-#[derive(Default, Clone, Serialize, Deserialize)]
-struct Store(BTreeMap<String, String>);
-
-#[calls]
-impl Store {
-    fn append(&mut self, key: &str, tail: &str) -> usize {
-        let value = self.0.entry(key.into()).or_default();
-        value.push_str(tail);
-        value.len()
-    }
-
-    fn get(&self, key: &str) -> Option<String> {
-        self.0.get(key).cloned()
-    }
-}
+use quorate::mio::{Access, Client, ClientConfig, Config, Tcp, connect, serve, start};
+use quorate::{Kv, KvCalls};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -47,7 +30,7 @@ fn main() -> Result<()> {
 
 /// Runs a member until its input ends. Answers each line of that input with the id of the leader.
 fn run_member(id: u64, directory: &str, door: &str, peers: &[String]) -> Result<()> {
-    let node = start::<Store>(Config::cluster("demo", id, (1..).zip(peers)), directory)?;
+    let node = start::<Kv>(Config::cluster("demo", id, (1..).zip(peers)), directory)?;
     serve(&node, Tcp::bind(door)?, Access::anyone())?;
     for _ in io::stdin().lines() {
         // A read waits until there is a leader.
@@ -69,9 +52,9 @@ fn run_demo() -> Result<()> {
     // The client begins at the leader, so that the kill takes both.
     let leader = members[0].find_leader()?;
     let order = [leader, (leader + 1) % 3, (leader + 2) % 3];
-    let client = connect::<Store>(ClientConfig::new("demo", order.map(|at| &doors[at])))?;
-    client.append("greeting", "hello")?;
-    println!("\nThe client appends to a key, and gets {:?}.", client.get("greeting")?.unwrap_or_default());
+    let client = connect::<Kv>(ClientConfig::new("demo", order.map(|at| &doors[at])))?;
+    client.put("greeting", "hello")?;
+    println!("\nThe client puts a value, and gets {:?}.", client.get("greeting")?.unwrap_or_default());
 
     append_while_killing(&client, &mut members[leader])?;
     println!("Node {} leads now, and all appends are acknowledged.\n", members[order[1]].find_leader()? + 1);
@@ -137,7 +120,7 @@ impl Drop for Member {
 }
 
 /// Lets several threads append, and kills the `leader` when they have done a quarter of their work.
-fn append_while_killing(client: &Client<Store>, leader: &mut Member) -> Result<()> {
+fn append_while_killing(client: &Client<Kv>, leader: &mut Member) -> Result<()> {
     println!("{THREADS} threads append the numbers from 0 to {} to another key.", APPENDS - 1);
     let (progress, acknowledgements) = channel();
     let mut threads = Vec::new();
@@ -159,9 +142,9 @@ fn append_while_killing(client: &Client<Store>, leader: &mut Member) -> Result<(
 }
 
 /// The program needs no retries. The client sends a write again to the next node, which runs it only if it has not run.
-fn append(client: &Client<Store>, first: usize, progress: &Sender<()>) -> Result<()> {
+fn append(client: &Client<Kv>, first: usize, progress: &Sender<()>) -> Result<()> {
     for number in first..first + APPENDS_PER_THREAD {
-        client.append("numbers", &format!("{number} "))?;
+        client.append("numbers", format!("{number} "))??;
         progress.send(())?;
     }
     Ok(())
@@ -169,9 +152,9 @@ fn append(client: &Client<Store>, first: usize, progress: &Sender<()>) -> Result
 
 /// Checks that the node at `door` has each number exactly once. A node answers reads from its own copy of the state.
 fn count_appends(at: usize, door: &str) -> Result<()> {
-    let client = connect::<Store>(ClientConfig::new("demo", [door]))?;
+    let client = connect::<Kv>(ClientConfig::new("demo", [door]))?;
     let mut counts = [0; APPENDS];
-    for number in client.get("numbers")?.unwrap_or_default().split_whitespace() {
+    for number in client.get("numbers")?.unwrap_or_default().to_str()?.split_whitespace() {
         counts[number.parse::<usize>()?] += 1;
     }
     let total: usize = counts.iter().sum();

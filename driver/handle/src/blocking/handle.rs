@@ -9,27 +9,28 @@ use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crate::driver::{Driver, Work};
+use crate::host::Started;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Writer, picked};
 use quorate_core::node::Status;
 use quorate_core::raft::{Change, LogIndex, NodeId, RoleChange};
 use quorate_core::replica::{Outcome, SessionId, StateMachine};
 use quorate_core::typed::{Typed, TypedMachine};
-use quorate_handle::driver::{Driver, Work};
 
-use crate::{Applied, AsyncWatch, Failure, Freshness, Health, Interface, WatchError};
+use super::{Applied, AsyncWatch, Failure, Freshness, Health, Interface, WatchError};
 
-/// A handle to a node of the model `M`, as [`start`](crate::start) returns it.
+/// A handle to a node of the model `M`, as `start` returns it.
 pub type Node<M> = Handle<Typed<M>>;
 
-/// A handle whose calls are futures. Any executor can await them, because the node has its own thread and timers.
-pub type AsyncHandle<S> = quorate_handle::Handle<S, Mio>;
+/// A handle whose calls are futures. Any executor can await them, because they need no timer and no socket.
+pub type AsyncHandle<S> = crate::Handle<S, Threads>;
 
-/// Marks the [`AsyncHandle`] of a node that runs on mio.
+/// Marks the [`AsyncHandle`] of a node whose slow code runs on plain threads: a node on mio, or on a runtime of your own.
 #[derive(Debug)]
-pub struct Mio(pub(crate) ());
+pub struct Threads(());
 
-impl Driver for Mio {
+impl Driver for Threads {
     type Role = RoleChange;
 
     fn role(&self, current: RoleChange) -> RoleChange {
@@ -48,12 +49,13 @@ thread_local! {
     static SERVES_A_NODE: Cell<bool> = const { Cell::new(false) };
 }
 
+/// Makes each blocking call on this thread panic, because the thread serves a node.
 #[inline]
-pub(crate) fn forbid_blocking_calls() {
+pub fn forbid_blocking_calls() {
     SERVES_A_NODE.set(true);
 }
 
-/// Runs `read`, which the node's writes may be waiting for.
+/// Runs a read or a step, which the node's writes may be waiting for.
 #[inline]
 pub(crate) fn without_blocking_calls<T>(read: impl FnOnce() -> T) -> T {
     struct Allow;
@@ -78,6 +80,10 @@ pub(crate) fn wait<T>(call: impl Future<Output = T>) -> T {
 /// Like `wait`, but drops `call` after `timeout`.
 pub(crate) fn wait_at_most<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
     check_thread();
+    block_at_most(timeout, call)
+}
+
+pub(super) fn block_at_most<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
     let (began, (bell, rung)) = (Instant::now(), channel());
     let (waker, mut call) = (Waker::from(Arc::new(Bell(bell))), pin!(call));
     let mut is_late = false;
@@ -102,12 +108,12 @@ pub(crate) fn check_thread() {
 /// stops when its last handle is dropped.
 ///
 /// Calls from many threads share their log writes. In async code, use [`as_async`](Self::as_async). The
-/// [async handle](quorate_handle::Handle) also documents the limits and the errors of each call.
+/// [async handle](crate::Handle) also documents the limits and the errors of each call.
 ///
 /// # Panics
 ///
 /// A call panics if it is made from within a node's `apply`, `query` or `inspect`, or within a read of a
-/// [`ModelReader`](crate::ModelReader).
+/// [`ModelReader`](super::ModelReader).
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct Handle<S: StateMachine>(AsyncHandle<S>);
 
@@ -129,11 +135,18 @@ impl<S: StateMachine> From<AsyncHandle<S>> for Handle<S> {
     }
 }
 
+impl Started {
+    /// Returns the first handle of the node, whose state must have the type `S`.
+    pub fn into_blocking_handle<S: StateMachine>(self) -> Handle<S> {
+        Handle(self.into_handle(Threads(())))
+    }
+}
+
 /// Defines blocking methods. Their generic parameters stand in square brackets.
 macro_rules! blocking {
     ($($(#[$doc:meta])* fn $name:ident$([$($generic:tt)*])?($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
         $(#[$doc])*
-        #[doc = concat!("See [the details and errors](quorate_handle::Handle::", stringify!($name), ").")]
+        #[doc = concat!("See [the details and errors](crate::Handle::", stringify!($name), ").")]
         pub fn $name$(<$($generic)*>)?(&self, $($argument: $type),*) -> $result {
             wait(self.0.$name($($argument),*))
         }
@@ -194,13 +207,13 @@ impl<S: StateMachine> Handle<S> {
     }
 
     /// Returns this node's role, its term and the leader that it knows. See [the
-    /// details](quorate_handle::Handle::role).
+    /// details](crate::Handle::role).
     pub fn role(&self) -> RoleChange {
         self.0.role()
     }
 
     /// Calls `look` with a state that has every acknowledged write, and returns all later changes too. See [the details
-    /// and errors](quorate_handle::Handle::watch).
+    /// and errors](crate::Handle::watch).
     pub fn watch<T: Send + 'static>(
         &self,
         look: impl FnOnce(&S) -> T + Send + 'static,

@@ -1,4 +1,4 @@
-"""Runs three nodes of the manual's own driver, kills one, and starts it again: test_own_driver.py PROGRAM"""
+"""Runs three nodes of the manual's own runtime, kills one, and starts it again: test_own_runtime.py PROGRAM"""
 
 import os
 import subprocess
@@ -9,9 +9,7 @@ from pathlib import Path
 from mixed.test_kills import free_addresses
 
 root = Path(__file__).parents[3]
-source = (root / "driver/mio/examples/own_driver.rs").read_text().split("\n\n", 1)[1]
-# The example belongs to a crate on which `quorate` depends, so it imports the same items from the core.
-source = source.replace("quorate_core::", "quorate::")
+source = (root / "examples/library/examples/own_runtime.rs").read_text().split("\n\n", 1)[1]
 assert source in (root / "src/docs/library/runtime.md").read_text(), "the manual shows another program"
 
 with tempfile.TemporaryDirectory() as directory:
@@ -27,9 +25,9 @@ with tempfile.TemporaryDirectory() as directory:
         for _ in range(10):
             print("line", file=node.stdin, flush=True)
             reply = node.stdout.readline().strip()
-            if "Refused" not in reply and "TimedOut" not in reply:
+            if reply.startswith("the notes"):
                 break
-        assert reply == f'line: Ok(Reply(b"{position}"))', reply
+        assert reply == f"the notes have {4 * position} bytes", reply
 
     nodes = [start(number) for number in (1, 2, 3)]
     try:

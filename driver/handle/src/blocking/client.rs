@@ -1,21 +1,22 @@
 //! The blocking form of a remote client.
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use quorate_core::internal::calls::{Caller, Manner, Pick, Unwrapped, Watcher, Writer, picked};
 
-use crate::handle::wait;
-use crate::query_watch::QueryWatch;
-use crate::{CallError, Interface};
+use super::handle::{block_at_most, wait};
+use super::query_watch::QueryWatch;
+use super::{CallError, Interface};
 
-/// A [`Client`] whose calls are futures. Any executor can await them, because the client has its own thread and timers.
-pub type AsyncClient<I> = quorate_handle::Client<I>;
+/// A [`Client`] whose calls are futures. Any executor can await them, because they need no timer and no socket.
+pub type AsyncClient<I> = crate::Client<I>;
 
-/// A client of a cluster, whose calls block their thread. [`connect`](crate::connect) returns it. Clones are cheap, and
+/// A client of a cluster, whose calls block their thread. `connect` returns it. Clones are cheap, and
 /// share their connection and their session.
 ///
-/// Dropping the last clone [closes](Self::close) the client, and waits for that. The [async client](quorate_handle::Client)
+/// Dropping the last clone [closes](Self::close) the client, and waits for that. The [async client](crate::Client)
 /// documents the limits and the errors of each call.
 pub struct Client<I: Interface>(Arc<Closer<I>>);
 
@@ -25,7 +26,8 @@ struct Closer<I: Interface>(AsyncClient<I>);
 impl<I: Interface> Drop for Closer<I> {
     fn drop(&mut self) {
         if AsyncClient::is_last(&self.0) {
-            pollster::block_on(self.0.close());
+            // A close takes at most a second, unless this is the thread that must step the client's host.
+            block_at_most(Duration::from_secs(2), self.0.close());
         }
     }
 }
@@ -54,18 +56,18 @@ impl<I: Interface> Client<I> {
         &self.0.0
     }
 
-    /// Runs a command exactly once, and returns its reply. See [the details and errors](quorate_handle::Client::write).
+    /// Runs a command exactly once, and returns its reply. See [the details and errors](crate::Client::write).
     pub fn write(&self, command: I::Command) -> Result<I::Reply, CallError> {
         wait(self.as_async().write(command))
     }
 
     /// Like `write`, but goes on waiting where that would report an unknown outcome. See [the details and
-    /// errors](quorate_handle::Client::write_until_known).
+    /// errors](crate::Client::write_until_known).
     pub fn write_until_known(&self, command: I::Command) -> Result<I::Reply, CallError> {
         wait(self.as_async().write_until_known(command))
     }
 
-    /// Runs a linearizable query. See [the details and errors](quorate_handle::Client::read).
+    /// Runs a linearizable query. See [the details and errors](crate::Client::read).
     pub fn read(&self, query: I::Query) -> Result<I::Reply, CallError> {
         wait(self.as_async().read(query))
     }
@@ -75,7 +77,7 @@ impl<I: Interface> Client<I> {
         QueryWatch(self.as_async().watch(query))
     }
 
-    /// Replaces the addresses of `client`. See [the details and errors](quorate_handle::Client::set_addresses).
+    /// Replaces the addresses of `client`. See [the details and errors](crate::Client::set_addresses).
     pub fn set_addresses(
         client: &Self,
         addresses: impl IntoIterator<Item = impl ToString>,
@@ -83,7 +85,7 @@ impl<I: Interface> Client<I> {
         AsyncClient::set_addresses(client.as_async(), addresses)
     }
 
-    /// Replaces the token of `client`. See [the details and errors](quorate_handle::Client::set_token).
+    /// Replaces the token of `client`. See [the details and errors](crate::Client::set_token).
     pub fn set_token(client: &Self, token: impl Into<String>) -> io::Result<()> {
         AsyncClient::set_token(client.as_async(), token)
     }

@@ -1,6 +1,4 @@
-//! The threads of doors and of remote clients. `client.rs` makes a client's calls block.
-
-mod client;
+//! The threads of doors and of remote clients.
 
 use std::{io, thread};
 
@@ -9,10 +7,9 @@ use quorate_files::Clock;
 use quorate_handle::driver::{Guest, STACK_BYTES, Sockets as _};
 use quorate_handle::internal::{ClientHost, DoorHost};
 
-pub use self::client::{AsyncClient, Client};
 use crate::poller::{self, Poller};
 use crate::sockets::Sockets;
-use crate::{Access, ClientConfig, Handle, Interface, Tcp};
+use crate::{Access, AsyncClient, Client, ClientConfig, Handle, Interface, Tcp};
 
 /// Lets `node` take the calls of remote [clients](connect) at the port `tcp`, as far as `access` allows them.
 ///
@@ -31,8 +28,7 @@ pub fn serve<S: TypedMachine>(
 ) -> io::Result<()> {
     let poller = Poller::new()?;
     let door = DoorHost::new(node.as_async(), access, tcp.exposure()?, poller.waker())?;
-    let mut sockets =
-        poller.sockets(tcp.security.clone().for_door(), DoorHost::<S>::LACKS_TLS)?.with_port(tcp)?;
+    let mut sockets = poller.sockets(tcp.security.clone().for_door(), DoorHost::LACKS_TLS)?.with_port(tcp)?;
     sockets.listen();
     run(door, poller, sockets, tracing::info_span!("quorate", node = node.id().0))
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use quorate_core::internal::calls::{Pick, Watcher};
 use quorate_core::typed::TypedMachine;
 
-use crate::handle::{Handle, wait, wait_at_most};
-use crate::{CallError, Cursor, FollowError, Interface, Page};
+use super::handle::{Handle, wait, wait_at_most};
+use super::{CallError, Cursor, FollowError, Interface, Page};
 
-/// Follows the reply to a query, for a thread that blocks. The [async watch](quorate_handle::QueryWatch) has the details.
+/// Follows the reply to a query, for a thread that blocks. The [async watch](crate::QueryWatch) has the details.
 #[derive(Debug)]
 #[must_use = "a watch does nothing until `changed` is called"]
-pub struct QueryWatch<T>(pub(crate) quorate_handle::QueryWatch<T>);
+pub struct QueryWatch<T>(pub(crate) crate::QueryWatch<T>);
 
 impl<T> QueryWatch<T> {
     /// Passes each reply through `convert`.
@@ -51,16 +51,16 @@ impl<M: Interface, S: TypedMachine<Command = M::Command, Query = M::Query, Reply
     }
 }
 
-/// Returns each change of a state's [`Feed`](crate::Feed) once and in order, to a thread that blocks. The [async
-/// follower](quorate_handle::Follower) has the details.
+/// Returns each change of a state's [`Feed`](super::Feed) once and in order, to a thread that blocks. The [async
+/// follower](crate::Follower) has the details.
 #[derive(Debug)]
 #[must_use = "a follower does nothing until `recv` is called"]
-pub struct Follower<'a, T>(quorate_handle::Follower<'a, T>);
+pub struct Follower<'a, T>(crate::Follower<'a, T>);
 
 impl<'a, T> Follower<'a, T> {
     /// Follows from `start` on. `watch` must return a watch of the page after the cursor that it gets.
     pub fn new(start: Cursor, mut watch: impl FnMut(Cursor) -> QueryWatch<Page<T>> + Send + 'a) -> Self {
-        Self(quorate_handle::Follower::new(start, move |after| watch(after).0))
+        Self(crate::Follower::new(start, move |after| watch(after).0))
     }
 
     /// Returns the cursor from which another follower would get exactly the changes that this follower has not returned.

@@ -10,11 +10,11 @@ use quorate_core::internal::Lender;
 use quorate_core::typed::OnDisk;
 use quorate_core::{Model, Typed};
 
-use crate::handle::{check_thread, wait, without_blocking_calls};
-use crate::{Freshness, Handle, Mio};
+use super::handle::{check_thread, wait, without_blocking_calls};
+use super::{Freshness, Handle, Threads};
 
 /// A [`ModelReader`] whose reads are futures. Any executor can await them.
-pub type AsyncModelReader<M> = quorate_handle::ModelReader<M, Mio>;
+pub type AsyncModelReader<M> = crate::ModelReader<M, Threads>;
 
 impl<M: Model + Sync> Handle<Typed<M>> {
     /// Returns a handle whose reads run on the caller's thread, without encoding. Keep it, and clone it as needed.
@@ -24,10 +24,10 @@ impl<M: Model + Sync> Handle<Typed<M>> {
 }
 
 /// Reads a node's model on the caller's thread, by a closure or a query. The node applies no write while a read runs, so
-/// keep reads short. The [async reader](quorate_handle::ModelReader) documents the errors of each call.
+/// keep reads short. The [async reader](crate::ModelReader) documents the errors of each call.
 ///
 /// ```
-/// # use quorate_mio::{CallError, Context, Freshness, Handle, Model, Typed};
+/// # use quorate_handle::runtime::{CallError, Context, Freshness, Handle, Model, Typed};
 /// # #[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
 /// # struct Shop { prices: std::collections::BTreeMap<String, u32> }
 /// # impl Model for Shop {
@@ -97,7 +97,7 @@ impl<M: Model + Sync> ModelReader<M> {
 }
 
 /// A [`DatabaseReader`] whose reads are futures. Any executor can await them.
-pub type AsyncDatabaseReader<B> = quorate_handle::DatabaseReader<B, Mio>;
+pub type AsyncDatabaseReader<B> = crate::DatabaseReader<B, Threads>;
 
 /// Methods for `quorate-sqlite`, whose connection is a `rusqlite::Connection`.
 impl<B: Lender> Handle<OnDisk<B>> {
@@ -122,7 +122,7 @@ impl<B: Lender> Handle<OnDisk<B>> {
 }
 
 /// Reads a node's SQLite database on the caller's thread, while writes go on. The [async
-/// reader](quorate_handle::DatabaseReader) documents the errors of each call.
+/// reader](crate::DatabaseReader) documents the errors of each call.
 #[must_use = "the node stops when its last handle is dropped"]
 pub struct DatabaseReader<B: Lender>(AsyncDatabaseReader<B>);
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::raft::{RoleChange, Term};
 use quorate_core::replica::StateMachine;
 
-use crate::handle::{Handle, wait, wait_at_most};
+use super::handle::{Handle, wait, wait_at_most};
 
 /// One term in which a node leads. A thread cannot be cancelled, so its work must ask whether the term [lasts](Self::lasts).
 #[derive(Debug)]
@@ -34,12 +34,12 @@ impl<S: StateMachine> Leadership<'_, S> {
 /// After an error, which is logged, `work` is called again a second later. After `Ok`, it is called again only in a later term.
 ///
 /// A leader that is cut off or paused learns late that it has been replaced, so the work of two terms can overlap. Pass the term
-/// in your commands, which compare it with [`Context::term`](crate::Context::term), and to other systems as a fencing token.
+/// in your commands, which compare it with [`Context::term`](super::Context::term), and to other systems as a fencing token.
 pub fn while_leading<S: StateMachine, E: Display>(
     node: &Handle<S>,
     mut work: impl FnMut(&Leadership<'_, S>) -> Result<(), E>,
 ) {
-    wait(quorate_handle::internal::while_leading(
+    wait(crate::leading::while_leading(
         node.as_async(),
         |role| ready(work(&Leadership { node, role })),
         |role, time| ready(Leadership { node, role }.lasts(time)),
