@@ -39,8 +39,8 @@ impl de::Error for Error {
     }
 }
 
-/// Returns the value that fills `bytes`, or `None` if ciborium must decide. A string of more than `max_len` bytes is
-/// declined, because ciborium treats those that exceed its buffer differently.
+/// Returns the value that fills `bytes`, or `None` if ciborium must decide. A borrowed string of more than `max_len`
+/// bytes is declined, because ciborium treats those that exceed its buffer differently.
 #[inline(always)]
 pub(in crate::typed) fn parse<T: DeserializeOwned>(bytes: &[u8], max_len: usize) -> Option<T> {
     run(Quick { rest: bytes, max_len, names: &[], depth: 0, has_declined: false, is_tagged: false })
@@ -116,6 +116,13 @@ impl<'a> Quick<'a> {
     #[inline]
     fn string(&mut self, major: u8) -> Option<&'a [u8]> {
         let len = usize::try_from(self.head(major)?).ok().filter(|len| *len <= self.max_len)?;
+        self.rest.split_off(..len)
+    }
+
+    /// Like `string`, for a visitor that gets its own copy. Ciborium reads such a string without its buffer, at any length.
+    #[inline]
+    fn owned_string(&mut self, major: u8) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.head(major)?).ok()?;
         self.rest.split_off(..len)
     }
 
@@ -199,9 +206,9 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 => visit_i64(Quick::signed);
         deserialize_str => visit_str(Quick::text);
         deserialize_identifier => visit_str(Quick::name);
-        deserialize_string => visit_string(|it| it.text().map(str::to_owned));
+        deserialize_string => visit_string(|it| str::from_utf8(it.owned_string(TEXT)?).ok().map(str::to_owned));
         deserialize_bytes => visit_bytes(|it| it.string(BYTES));
-        deserialize_byte_buf => visit_byte_buf(|it| it.string(BYTES).map(<[u8]>::to_vec));
+        deserialize_byte_buf => visit_byte_buf(|it| it.owned_string(BYTES).map(<[u8]>::to_vec));
         deserialize_f32 deserialize_f64 => visit_f64(Quick::rare);
         deserialize_u128 => visit_u128(Quick::rare);
         deserialize_i128 => visit_i128(Quick::rare);
