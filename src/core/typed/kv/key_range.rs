@@ -1,13 +1,14 @@
 //! A range of keys that can be sent between processes.
 
+use core::ops::Bound::{self, Excluded, Included, Unbounded};
 use core::ops::{Range, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive};
 
 use serde::{Deserialize, Serialize};
 
 use super::ByteString;
 
-/// The keys that [`Kv::range`](super::Kv::range) reads. Any of Rust's ranges converts into this type, such as `"a".."n"`,
-/// `"a"..` or `..`. A range that ends before it starts is empty.
+/// The keys that [`Kv::range`](super::Kv::range) reads. A range such as `"a".."n"`, `..="n"` or `..` converts into this
+/// type, and so does a pair of `Bound`s. A range that ends before it starts is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRange {
     start: ByteString,
@@ -60,34 +61,50 @@ fn successor(key: impl Into<ByteString>) -> ByteString {
     next
 }
 
+impl<K: Into<ByteString>> From<(Bound<K>, Bound<K>)> for KeyRange {
+    fn from((start, end): (Bound<K>, Bound<K>)) -> Self {
+        let start = match start {
+            Included(key) => key.into(),
+            Excluded(key) => successor(key),
+            Unbounded => ByteString::default(),
+        };
+        let end = match end {
+            Included(key) => Some(successor(key)),
+            Excluded(key) => Some(key.into()),
+            Unbounded => None,
+        };
+        Self { start, end }
+    }
+}
+
 impl<K: Into<ByteString>> From<Range<K>> for KeyRange {
     fn from(range: Range<K>) -> Self {
-        Self { start: range.start.into(), end: Some(range.end.into()) }
+        (Included(range.start), Excluded(range.end)).into()
     }
 }
 
 impl<K: Into<ByteString>> From<RangeInclusive<K>> for KeyRange {
     fn from(range: RangeInclusive<K>) -> Self {
         let (first, last) = range.into_inner();
-        Self { start: first.into(), end: Some(successor(last)) }
+        (Included(first), Included(last)).into()
     }
 }
 
 impl<K: Into<ByteString>> From<RangeFrom<K>> for KeyRange {
     fn from(range: RangeFrom<K>) -> Self {
-        Self { start: range.start.into(), end: None }
+        (Included(range.start), Unbounded).into()
     }
 }
 
 impl<K: Into<ByteString>> From<RangeTo<K>> for KeyRange {
     fn from(range: RangeTo<K>) -> Self {
-        Self { start: ByteString::default(), end: Some(range.end.into()) }
+        (Unbounded, Excluded(range.end)).into()
     }
 }
 
 impl<K: Into<ByteString>> From<RangeToInclusive<K>> for KeyRange {
     fn from(range: RangeToInclusive<K>) -> Self {
-        Self { start: ByteString::default(), end: Some(successor(range.end)) }
+        (Unbounded, Included(range.end)).into()
     }
 }
 

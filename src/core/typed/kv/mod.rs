@@ -123,7 +123,7 @@ impl Kv {
     /// Returns the first entries whose keys are in `keys`, such as `"a".."n"`, `..` or a [prefix](KeyRange::prefix).
     ///
     /// The page has at most `limit` entries, and at most 1 MiB unless its only entry is larger. Each page is a read of its
-    /// own, so writes can come between two pages.
+    /// own, so writes can come between two pages. With a `limit` of 0, the page is empty and its `rest` has all the keys.
     pub fn range(&self, keys: impl Into<KeyRange>, limit: usize) -> RangePage {
         let keys = keys.into();
         let mut page = RangePage { entries: Vec::new(), rest: None };
@@ -179,13 +179,13 @@ pub struct RangePage {
 pub struct TooLong;
 
 impl TooLong {
-    /// The length in bytes up to which `append` lets a value grow: 16 MiB, like the default limit of a command.
-    pub const LIMIT: usize = 16 << 20;
+    /// The length in bytes up to which `append` lets a value grow: 8 MiB. Such a value still fits into a command.
+    pub const LIMIT: usize = 8 << 20;
 }
 
 impl fmt::Display for TooLong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("nothing was appended, because the value would exceed 16 MiB; continue under another key")
+        f.write_str("nothing was appended, because the value would exceed 8 MiB; continue under another key")
     }
 }
 

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use super::*;
 use crate::node::testing::{Cluster, Scenario};
@@ -82,6 +83,7 @@ fn each_kind_of_range_has_exactly_its_keys() {
         check((&a..&b).into(), &|key| a <= *key && *key < b);
         check((&a..=&b).into(), &|key| a <= *key && *key <= b);
         check((&a..).into(), &|key| *key >= a);
+        check((Bound::Excluded(&a), Bound::Unbounded).into(), &|key| *key > a);
         check((..&b).into(), &|key| *key < b);
         check((..=&b).into(), &|key| *key <= b);
         check(KeyRange::prefix(&a), &|key| key.starts_with(&a));
