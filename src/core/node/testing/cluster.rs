@@ -495,7 +495,7 @@ impl<S: StateMachine> Cluster<S> {
     /// flight on it.
     #[track_caller]
     pub fn lose(&mut self, position: usize) {
-        let flight = self.network.flights.remove(position);
+        let flight = self.network.take(position);
         if let (Message::Peer(_) | Message::Hangup, Route::Link(link, _)) = (flight.message, flight.route) {
             let owners = self.network.reset(link);
             self.notices.extend(owners.into_iter().map(|id| (id, Input::Closed(link))));

@@ -89,6 +89,16 @@ impl Network {
         self.ends.iter().rev().find_map(|(&(owner, link), &to)| (owner == node && to == peer).then_some(link))
     }
 
+    #[track_caller]
+    pub(super) fn take(&mut self, position: usize) -> Flight {
+        let count = self.flights.len();
+        assert!(
+            position < count,
+            "there is no message at position {position}, because {count} are in flight"
+        );
+        self.flights.remove(position)
+    }
+
     pub(super) fn push(&mut self, from: Party, to: Party, message: Message, route: Route) {
         self.flights.push(Flight { from, to, message, route, not_before: 0 });
     }

@@ -42,7 +42,7 @@ impl Flawed {
 
 /// Returns whether `target` fails for one of a fuzzer's first inputs.
 fn fails_early(target: impl Fn(&[u8])) -> bool {
-    (0..24u32).any(|number| catch_unwind(AssertUnwindSafe(|| target(&number.to_le_bytes()))).is_err())
+    (0..500u32).any(|number| catch_unwind(AssertUnwindSafe(|| target(&number.to_le_bytes()))).is_err())
 }
 
 #[test]

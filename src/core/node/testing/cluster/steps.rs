@@ -51,7 +51,7 @@ impl<S: StateMachine> Cluster<S> {
     /// messages on the same connection arrive before it, and their actions are returned too.
     #[track_caller]
     pub fn deliver(&mut self, position: usize) -> Vec<Effect> {
-        let flight = self.network.flights.remove(position);
+        let flight = self.network.take(position);
         let on_stream =
             |earlier: &mut Flight| flight.stream().is_some() && earlier.stream() == flight.stream();
         let earlier: Vec<_> = self.network.flights.extract_if(..position, on_stream).collect();
@@ -66,7 +66,8 @@ impl<S: StateMachine> Cluster<S> {
     ///
     /// # Panics
     ///
-    /// If `to` has no connection to `from`, for example because one of them is down.
+    /// If `to` has no connection to `from`, for example because one of them is down, or if the entries of an
+    /// `Append` do not follow its `previous` without a gap.
     #[track_caller]
     pub fn receive(&mut self, from: NodeId, to: NodeId, message: raft::Message) -> Vec<Effect> {
         let Some(link) = self.network.link_between(to, from) else {
@@ -74,6 +75,16 @@ impl<S: StateMachine> Cluster<S> {
                 "node {to} has no connection to node {from}: start both, and run the cluster until they connect"
             )
         };
+        // A frame has only the first index, so the node would silently renumber the entries.
+        if let raft::Message::Append { previous, entries, .. } = &message {
+            for (entry, index) in entries.iter().zip(previous.index + 1..) {
+                assert!(
+                    entry.id.index == index,
+                    "the entry {:?} of this append must have the index {index}",
+                    entry.id
+                );
+            }
+        }
         let frame = PeerMessage::Raft(message).seal_chunks(Packed::of);
         self.feed(to, Input::Frame(link, frame.0.concat().into()))
     }

@@ -271,8 +271,8 @@ impl<S> Scenario<S> {
     /// Makes the run that a fuzzer's `bytes` stand for. Their meaning may change with the scenario and between
     /// releases, so keep a failure as its script.
     ///
-    /// A short input is continued with random bytes that it seeds. Half of the inputs of up to four bytes run on a cluster,
-    /// and one in 64 of the others. So a fuzzer meets elections, restarts and snapshots from its first inputs.
+    /// A short input is continued with random bytes that it seeds. The empty input and one in 32 of the others run on a
+    /// cluster, which takes most of the time. So a fuzzer meets elections, restarts and snapshots from its first inputs.
     ///
     /// # Panics
     ///

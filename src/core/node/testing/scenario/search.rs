@@ -43,11 +43,7 @@ const SOLOS: u64 = 4;
 
 /// One in this many inputs of a fuzzer runs on a cluster. A hash chooses them, because the fuzzer would otherwise keep
 /// to those inputs, which cover more code.
-const CLUSTER_SHARE: u64 = 64;
-
-/// The same for the inputs of fewer than `SHORT_INPUT` bytes, with which a fuzzer begins.
-const CLUSTER_SHARE_OF_SHORT: u64 = 2;
-const SHORT_INPUT: usize = 5;
+const CLUSTER_SHARE: u64 = 32;
 
 /// The bytes to which the input of a solo run is lengthened.
 const SOLO_INPUT: usize = 32;
@@ -193,10 +189,10 @@ impl Search {
     }
 
     pub(super) fn fuzz(&self, bytes: &[u8]) -> Option<Failure> {
-        let hash = xxh3_64(bytes);
-        let share = if bytes.len() < SHORT_INPUT { CLUSTER_SHARE_OF_SHORT } else { CLUSTER_SHARE };
-        let is_solo = self.can_run_solo() && !hash.is_multiple_of(share);
-        let has_stopwatch = !is_solo && (hash / share).is_multiple_of(2);
+        // The empty input is a fuzzer's first.
+        let hash = if bytes.is_empty() { CLUSTER_SHARE } else { xxh3_64(bytes) };
+        let is_solo = self.can_run_solo() && !hash.is_multiple_of(CLUSTER_SHARE);
+        let has_stopwatch = !is_solo && (hash / CLUSTER_SHARE).is_multiple_of(2);
         let bytes = lengthen(bytes, if is_solo { SOLO_INPUT } else { CLUSTER_INPUT });
         let chooser = Chooser::of_bytes(&bytes);
         let stage = if is_solo { Stage::Solo } else { Stage::Cluster };
