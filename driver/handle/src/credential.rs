@@ -9,6 +9,7 @@ use crate::connection::Security;
 pub(crate) struct Credential {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<crate::Tls>,
+    #[cfg(feature = "tls")]
     pub(crate) secret: Option<Vec<u8>>,
     #[cfg(feature = "tls")]
     pub(crate) former_secret: Option<Vec<u8>>,

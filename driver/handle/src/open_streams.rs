@@ -102,13 +102,6 @@ impl<S: Read + Write> OpenStreams<S> {
         }
     }
 
-    pub(crate) fn note_all_ready(&mut self) {
-        for (&link, stream) in &mut self.open {
-            stream.may_write = true;
-            self.agenda.note_ready(link);
-        }
-    }
-
     /// Notes that the machine's output for `link` has grown.
     pub fn note_output(&mut self, link: LinkId) {
         self.agenda.note_output(link);
@@ -126,6 +119,8 @@ impl<S: Read + Write> OpenStreams<S> {
         self.agenda.write(|link| {
             if let Some(stream) = self.open.get_mut(&link).filter(|it| it.may_write) {
                 stream.may_write = streams::write(machine, link, |slices| stream.connection.write(slices));
+                // An error of the stream shows again at its next read or write.
+                let _ = stream.connection.socket().flush();
             }
         });
     }

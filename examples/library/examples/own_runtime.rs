@@ -2,7 +2,6 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::channel;
-use std::task::Waker;
 use std::time::Duration;
 use std::{env, io, thread};
 
@@ -17,8 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     listener.set_nonblocking(true)?;
 
     let config = Config::cluster("notes", id, (1..).zip(&peers));
-    let (port, waker) = (listener.local_addr()?, Waker::noop().clone());
-    let (host, node) = start::<Kv, _>(config, format!("data/{id}"), port, waker)?;
+    let (host, node) = start::<Kv, _>(config, format!("data/{id}"), listener.local_addr()?)?;
     thread::spawn(|| run(host, listener));
 
     for line in io::stdin().lines() {
@@ -43,7 +41,7 @@ fn run(mut host: Host<TcpStream>, listener: TcpListener) {
             });
         }
 
-        // 2. Wait. A real runtime also wakes up for its sockets and the host's waker.
+        // 2. Wait. These sockets cannot wake the host, so this loop polls in place of `host.wait()`.
         thread::sleep(host.timeout().min(Duration::from_millis(1)));
 
         // 3. Pass the new streams on.

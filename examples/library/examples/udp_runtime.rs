@@ -1,8 +1,9 @@
 //! A runtime of std threads and blocking UDP sockets. Three nodes take appends while their datagrams get lost:
 //! `udp_runtime [LOST_OF_1000]`.
 //!
-//! A host needs streams, so this runtime numbers its datagrams, and fails a stream at a gap. The nodes then open another
-//! stream, and repeat what was lost. On a network that loses more than a datagram in a hundred, resend the datagram instead.
+//! A host needs streams, so this runtime numbers its datagrams. A window keeps a long message from flooding the receiver's
+//! socket. A gap fails the stream, and the nodes then open another and send the whole message again. That suits short
+//! messages on a network that loses little. Otherwise resend the lost datagram, or take QUIC.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -10,8 +11,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::task::Wake;
+use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 use std::{env, thread};
 
@@ -23,26 +23,19 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// The kinds of datagrams. Each has its kind, the id of its stream, and its number within the stream.
 const OPEN: u8 = 0;
 const DATA: u8 = 1;
-const RESET: u8 = 2;
+const ACK: u8 = 2;
+const RESET: u8 = 3;
 const HEADER: usize = 17;
 const MAX_DATA: usize = 1400;
-
-/// A datagram with its sender, or `None` for a wake-up.
-type Input = Option<(SocketAddr, Vec<u8>)>;
-
-struct Bell(Sender<Input>);
-
-impl Wake for Bell {
-    fn wake(self: Arc<Self>) {
-        let _ = self.0.send(None);
-    }
-}
+/// The most datagrams of a stream that await their acknowledgement.
+const WINDOW: u64 = 32;
 
 struct Stream {
     socket: Arc<LossySocket>,
     peer: SocketAddr,
     id: u64,
     sent: u64,
+    acknowledged: u64,
     received: u64,
     unread: VecDeque<u8>,
     is_broken: bool,
@@ -55,15 +48,16 @@ impl Stream {
             peer,
             id,
             sent: 0,
+            acknowledged: 0,
             received: 0,
             unread: VecDeque::new(),
             is_broken: false,
         }
     }
 
-    fn send(&self, kind: u8, data: &[u8]) {
-        self.socket
-            .send(&[&[kind][..], &self.id.to_le_bytes(), &self.sent.to_le_bytes(), data].concat(), self.peer);
+    fn send(&self, kind: u8, number: u64, data: &[u8]) {
+        let datagram = [&[kind][..], &self.id.to_le_bytes(), &number.to_le_bytes(), data].concat();
+        self.socket.send(&datagram, self.peer);
     }
 }
 
@@ -79,8 +73,11 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.sent >= self.acknowledged.saturating_add(WINDOW) {
+            return Err(ErrorKind::WouldBlock.into());
+        }
         let len = bytes.len().min(MAX_DATA);
-        self.send(DATA, &bytes[..len]);
+        self.send(DATA, self.sent, &bytes[..len]);
         self.sent += 1;
         Ok(len)
     }
@@ -92,33 +89,33 @@ impl Write for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.send(RESET, &[]);
+        self.send(RESET, 0, &[]);
     }
 }
 
 fn start(config: Config, directory: &Path, socket: Arc<LossySocket>) -> Result<Node<Kv>> {
-    let (inbox, inputs) = channel();
-    let waker = Arc::new(Bell(inbox.clone())).into();
-    let (host, node) = quorate::runtime::start(config, directory, socket.udp.local_addr()?, waker)?;
-    let reader = socket.udp.try_clone()?;
+    let (host, node) = quorate::runtime::start(config, directory, socket.udp.local_addr()?)?;
+    let ((inbox, datagrams), reader, waker) = (channel(), socket.udp.try_clone()?, host.waker());
     thread::spawn(move || {
         let mut buffer = [0; HEADER + MAX_DATA];
         while let Ok((len, from)) = reader.recv_from(&mut buffer)
-            && inbox.send(Some((from, buffer[..len].into()))).is_ok()
-        {}
+            && inbox.send((from, buffer[..len].into())).is_ok()
+        {
+            waker.wake_by_ref();
+        }
     });
-    thread::spawn(move || run(host, &socket, &inputs));
+    thread::spawn(move || run(host, &socket, &datagrams));
     Ok(node)
 }
 
-fn run(mut host: Host<Stream>, socket: &Arc<LossySocket>, inputs: &Receiver<Input>) {
+fn run(mut host: Host<Stream>, socket: &Arc<LossySocket>, datagrams: &Receiver<(SocketAddr, Vec<u8>)>) {
     while let Some(dials) = host.step() {
         for dial in dials {
             let stream = dial.address().parse().map(|peer| Stream::new(socket, peer, random()));
-            host.connected(dial, stream.inspect(|it| it.send(OPEN, &[])).map_err(io::Error::other));
+            host.connected(dial, stream.inspect(|it| it.send(OPEN, 0, &[])).map_err(io::Error::other));
         }
-        let first = inputs.recv_timeout(host.timeout());
-        for (peer, datagram) in first.into_iter().chain(inputs.try_iter().take(1024)).flatten() {
+        host.wait();
+        for (peer, datagram) in datagrams.try_iter() {
             receive(&mut host, socket, peer, &datagram);
         }
     }
@@ -137,12 +134,16 @@ fn receive(
     let stream = host.streams().find(|it| it.peer == peer && it.id == id);
     match (kind, stream) {
         (OPEN, None) => host.accept(Stream::new(socket, peer, id)),
-        (DATA, None) => Stream::new(socket, peer, id).send(RESET, &[]),
+        (DATA, None) => Stream::new(socket, peer, id).send(RESET, 0, &[]),
         (DATA, Some(stream)) if number == stream.received => {
             stream.received += 1;
             stream.unread.extend(data);
+            if stream.received % (WINDOW / 4) == 0 {
+                stream.send(ACK, stream.received, &[]);
+            }
         }
         (DATA, Some(stream)) => stream.is_broken |= number > stream.received,
+        (ACK, Some(stream)) => stream.acknowledged = stream.acknowledged.max(number),
         (RESET, Some(stream)) => stream.is_broken = true,
         _ => {}
     }
@@ -168,8 +169,8 @@ impl LossySocket {
     }
 }
 
-/// Makes `count` appends at three nodes in turn, and checks that each has run once and in order.
-fn append_in_turn(count: usize, lost_of_1000: u64) -> Result<()> {
+/// Makes `count` appends of at least `width` bytes at three nodes in turn, and checks that each has run once and in order.
+fn append_in_turn(count: usize, width: usize, lost_of_1000: u64) -> Result<()> {
     let data = tempfile::tempdir()?;
     let (mut sockets, mut peers, mut nodes) = (Vec::new(), Vec::new(), Vec::new());
     for id in 1..=3 {
@@ -186,22 +187,27 @@ fn append_in_turn(count: usize, lost_of_1000: u64) -> Result<()> {
 
     let (began, mut expected) = (Instant::now(), String::new());
     for number in 0..count {
-        let tail = format!("{number},");
+        let tail = format!("{number}{}", ",".repeat(width));
         expected.push_str(&tail);
         nodes[number % 3].append("numbers", tail)??;
     }
     println!("{count} appends took {:.2?}", began.elapsed());
     for node in &nodes {
-        assert_eq!(node.get("numbers")?, Some((&expected).into()));
+        assert!(node.get("numbers")? == Some((&expected).into()));
     }
     Ok(nodes.iter().try_for_each(Node::shutdown)?)
 }
 
 fn main() -> Result<()> {
-    append_in_turn(300, env::args().nth(1).map_or(Ok(10), |it| it.parse())?)
+    append_in_turn(300, 1, env::args().nth(1).map_or(Ok(10), |it| it.parse())?)
 }
 
 #[test]
 fn appends_run_once_and_in_order_although_datagrams_get_lost() -> Result<()> {
-    append_in_turn(60, 5)
+    append_in_turn(60, 1, 5)
+}
+
+#[test]
+fn long_values_do_not_flood_a_socket() -> Result<()> {
+    append_in_turn(2, 1_000_000, 0)
 }

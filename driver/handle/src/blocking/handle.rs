@@ -83,7 +83,7 @@ pub(crate) fn wait_at_most<T>(timeout: Duration, call: impl Future<Output = T>) 
     block_at_most(timeout, call)
 }
 
-pub(super) fn block_at_most<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
+pub(crate) fn block_at_most<T>(timeout: Duration, call: impl Future<Output = T>) -> Option<T> {
     let (began, (bell, rung)) = (Instant::now(), channel());
     let (waker, mut call) = (Waker::from(Arc::new(Bell(bell))), pin!(call));
     let mut is_late = false;

@@ -31,7 +31,6 @@ pub use quorate_core::{Context, Model, Typed};
 pub use quorate_files::{Files, FromDirectory};
 
 pub use self::client::{AsyncClient, Client};
-pub(crate) use self::handle::without_blocking_calls;
 pub use self::handle::{AsyncHandle, Handle, Node, Threads, Watch};
 pub use self::leading::{Leadership, while_leading};
 pub use self::query_watch::{Follower, QueryWatch};

@@ -10,14 +10,19 @@
 //! For a runtime without threads, a simulated clock or storage of your own, drive an
 //! [embedded node](quorate_core::node::embedded) yourself. [`Lanes`], [`Clock`] and [`SUPERVISOR`] are the parts that such a
 //! driver can still use.
+//!
+//! In the source, `host.rs` steps the machine, `bell.rs` wakes the runtime, `watchdog.rs` warns if no step comes, and
+//! `port.rs` says who can reach a port.
 
+mod bell;
 mod host;
 mod port;
+mod watchdog;
 
 use std::fmt::Display;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::task::Waker;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::internal::{Blueprint, Erased};
@@ -25,6 +30,7 @@ use quorate_core::typed::TypedMachine;
 #[doc(inline)]
 pub use quorate_files::{Clock, Lanes, SUPERVISOR};
 
+use self::bell::Bell;
 use self::host::Machine;
 pub use self::host::{Dial, Host};
 pub use self::port::Port;
@@ -33,13 +39,13 @@ pub use crate::blocking::*;
 use crate::connection::NODE_LACKS_TLS;
 use crate::driver::Guest;
 use crate::host::{Clocks, Site, open_directory, open_files};
+use crate::open_streams::OpenStreams;
 use crate::remote::{ClientHost, DoorHost};
 
 /// Creates a node of the model `M`, with its files in `directory`. Returns its host, which you must run, and its handle.
 ///
-/// `port` says where your runtime accepts the streams of the other nodes. `waker` is woken whenever the host needs a
-/// [step](Host::step). The node runs until it is [shut down](Handle::shutdown), until its last handle is dropped, or until
-/// it [fails](Handle::ended).
+/// `port` says where your runtime accepts the streams of the other nodes. The node runs until it is
+/// [shut down](Handle::shutdown), until its last handle is dropped, or until it [fails](Handle::ended).
 ///
 /// # Errors
 ///
@@ -49,9 +55,8 @@ pub fn start<M: Model, S: Read + Write>(
     config: Config,
     directory: impl AsRef<Path>,
     port: impl Into<Port>,
-    waker: Waker,
 ) -> Result<(Host<S>, Node<M>), StartError> {
-    start_with(config, open_files(directory.as_ref())?, port, waker)
+    start_with(config, open_files(directory.as_ref())?, port)
 }
 
 /// Like [`start`], but for a database `B` such as `Sqlite<YourApp>`. The log is kept in the folder `log` of `directory`, and
@@ -64,11 +69,10 @@ pub fn start_on_disk<B: FromDirectory, S: Read + Write>(
     config: Config,
     directory: impl AsRef<Path>,
     port: impl Into<Port>,
-    waker: Waker,
 ) -> Result<(Host<S>, Handle<OnDisk<B>>), StartError> {
     let (state, files) = open_directory::<B>(directory.as_ref())?;
     let database = state.directory().map(PathBuf::from);
-    start_node(config, (files.into(), database), port.into(), Blueprint::erased_on_disk(state), waker)
+    start_node(config, (files.into(), database), port.into(), Blueprint::erased_on_disk(state))
 }
 
 /// Like [`start`], but for any state machine `M` in memory, and for any `storage`, such as a [`MemoryDisk`].
@@ -80,9 +84,8 @@ pub fn start_with<M: StateMachine, S: Read + Write>(
     config: Config,
     storage: impl Into<Storage>,
     port: impl Into<Port>,
-    waker: Waker,
 ) -> Result<(Host<S>, Handle<M>), StartError> {
-    start_node(config, (storage.into(), None), port.into(), Blueprint::erased::<M>(), waker)
+    start_node(config, (storage.into(), None), port.into(), Blueprint::erased::<M>())
 }
 
 fn start_node<M: StateMachine, S: Read + Write>(
@@ -90,15 +93,16 @@ fn start_node<M: StateMachine, S: Read + Write>(
     (storage, database): (Storage, Option<PathBuf>),
     port: Port,
     state: Blueprint<Erased>,
-    waker: Waker,
 ) -> Result<(Host<S>, Handle<M>), StartError> {
     let (security, port) = config.secure_port(port.exposure(), port.security)?;
-    let clocks = Clocks::start(config.wall_clock);
+    let (clocks, bell) = (Clocks::start(config.wall_clock), Arc::<Bell>::default());
     let site = Site { storage, database, port };
     let (node, started) =
-        crate::host::Host::start::<Threads>(config, site, state, (SUPERVISOR, clocks.now()), waker)?;
+        crate::host::Host::start::<Threads>(config, site, state, (SUPERVISOR, clocks.now()), bell.waker())?;
     let span = tracing::info_span!("quorate", node = started.id().0);
-    let host = Host::new(Machine::Node(Box::new(node)), clocks, (security, NODE_LACKS_TLS), span);
+    let streams = OpenStreams::new(security, NODE_LACKS_TLS);
+    let host =
+        Host::new(Machine::Node(Box::new(node)), streams, clocks, bell, span).map_err(StartError::System)?;
     Ok((host, started.into_blocking_handle()))
 }
 
@@ -115,12 +119,12 @@ pub fn serve<M: TypedMachine, S: Read + Write>(
     node: &Handle<M>,
     port: impl Into<Port>,
     access: Access<M::Command, M::Query>,
-    waker: Waker,
 ) -> io::Result<Host<S>> {
-    let port = port.into();
-    let door = DoorHost::new(node.as_async(), access, port.exposure(), waker)?;
-    let (security, span) = (port.security.for_door(), tracing::info_span!("quorate", node = node.id().0));
-    Ok(Host::new(Machine::Door(Box::new(door)), Clocks::system(), (security, DoorHost::LACKS_TLS), span))
+    let (port, bell) = (port.into(), Arc::<Bell>::default());
+    let door = DoorHost::new(node.as_async(), access, port.exposure(), bell.waker())?;
+    let streams = OpenStreams::new(port.security.for_door(), DoorHost::LACKS_TLS);
+    let span = tracing::info_span!("quorate", node = node.id().0);
+    Host::new(Machine::Door(Box::new(door)), streams, Clocks::system(), bell, span)
 }
 
 /// Creates a client of a cluster whose nodes [`serve`] clients. `I` is the cluster's model, or another [`Interface`].
@@ -131,14 +135,18 @@ pub fn serve<M: TypedMachine, S: Read + Write>(
 /// # Errors
 ///
 /// A setting is invalid, or a token would cross a network in plain text.
-pub fn connect<I: Interface, S: Read + Write>(
-    config: ClientConfig,
-    waker: Waker,
-) -> io::Result<(Host<S>, Client<I>)> {
-    let machine = ClientHost::new::<I>(config, None, waker)?;
-    let (client, security) = (AsyncClient::of(&machine), (machine.security(), ClientHost::LACKS_TLS));
-    let host =
-        Host::new(Machine::Client(Box::new(machine)), Clocks::system(), security, tracing::Span::current());
+pub fn connect<I: Interface, S: Read + Write>(config: ClientConfig) -> io::Result<(Host<S>, Client<I>)> {
+    let bell = Arc::<Bell>::default();
+    let machine = ClientHost::new::<I>(config, None, bell.waker())?;
+    let client = AsyncClient::of(&machine);
+    let streams = OpenStreams::new(machine.security(), ClientHost::LACKS_TLS);
+    let host = Host::new(
+        Machine::Client(Box::new(machine)),
+        streams,
+        Clocks::system(),
+        bell,
+        tracing::Span::current(),
+    )?;
     Ok((host, client.into()))
 }
 

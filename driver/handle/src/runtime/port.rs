@@ -19,7 +19,9 @@ pub struct Port {
 }
 
 impl Port {
-    /// Returns a port that only this machine can reach, such as a Unix socket or a channel.
+    /// Returns a port that only this machine can reach, such as a Unix socket or a channel, and which so needs no credential.
+    ///
+    /// Unless the addresses of all its peers are on loopback, a node with files still needs a disk and a call of `found`.
     pub const fn local() -> Self {
         Self { address: None, security: Security::Plain }
     }
@@ -35,7 +37,8 @@ impl Port {
     pub(super) fn exposure(&self) -> Exposure {
         match self.address {
             Some(address) => Exposure::Tcp { address, has_tls: !self.security.is_plain() },
-            None => Exposure::None,
+            // A sidecar or a thread of the program may carry the streams further.
+            None => Exposure::Unknown,
         }
     }
 }

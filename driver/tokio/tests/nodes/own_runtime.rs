@@ -3,8 +3,11 @@
 use std::io::{self, BufWriter, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::channel;
-use std::task::Waker;
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +15,8 @@ use quorate_core::{ByteString, KeyRange, Kv, KvCalls};
 use quorate_handle::runtime::{
     self, Access, CallError, ClientConfig, Config, Failure, Host, MemoryDisk, Node, Port, Typed, Watching,
 };
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::tls::{Authority, port};
 
@@ -61,10 +66,6 @@ fn run(mut host: Host<Buffered>, listener: Option<&TcpListener>) -> thread::Join
     })
 }
 
-fn waker() -> Waker {
-    Waker::noop().clone()
-}
-
 fn address(port: &TcpListener) -> SocketAddr {
     port.local_addr().unwrap()
 }
@@ -76,7 +77,7 @@ fn config(id: u64, ports: &[TcpListener]) -> Config {
 }
 
 fn create(config: Config, port: impl Into<Port>) -> Result<(Host<Buffered>, Node<Kv>), runtime::StartError> {
-    runtime::start_with::<Typed<Kv>, _>(config, MemoryDisk::default(), port, waker())
+    runtime::start_with::<Typed<Kv>, _>(config, MemoryDisk::default(), port)
 }
 
 fn start(config: Config, port: &TcpListener) -> Node<Kv> {
@@ -104,12 +105,10 @@ fn door_and_client_run_on_the_same_loop_as_their_node() {
     let (ports, door, authority) = ([port()], port(), Authority::new());
     let node = start(config(1, &ports), &ports[0]);
     let with_tls = Port::from(address(&door)).with_tls(authority.tls());
-    let door_thread =
-        run(runtime::serve(&node, with_tls, Access::token("token"), waker()).unwrap(), Some(&door));
+    let door_thread = run(runtime::serve(&node, with_tls, Access::token("token")).unwrap(), Some(&door));
     let settings =
         ClientConfig::new("shop", [address(&door)]).token("token").call_timeout(Duration::from_secs(60));
-    let (host, client) =
-        runtime::connect::<Kv, _>(settings.trusting_pem(authority.pem()).unwrap(), waker()).unwrap();
+    let (host, client) = runtime::connect::<Kv, _>(settings.trusting_pem(authority.pem()).unwrap()).unwrap();
     let client_thread = run(host, None);
 
     let mut users = Watching(&client).range(KeyRange::prefix("user/"), 10);
@@ -157,9 +156,84 @@ fn node_beyond_loopback_needs_a_credential_and_a_call_of_found() {
     while node.found().is_err() {}
     while node.put("k", "v").is_err() {}
 
-    let refusal =
-        runtime::serve::<_, Buffered>(&node, anywhere, Access::token("token"), waker()).unwrap_err();
+    let refusal = runtime::serve::<_, Buffered>(&node, anywhere, Access::token("token")).unwrap_err();
     assert!(refusal.to_string().contains("clients with tokens may speak plain text"), "{refusal}");
+}
+
+#[test]
+fn local_port_does_not_make_the_peers_local() {
+    let (directory, mut config) =
+        (tempfile::tempdir().unwrap(), Config::cluster("shop", 1, [(1, "db1:7200")]).may_lose_data());
+    config.self_repair = false;
+    let (host, node) = runtime::start::<Kv, _>(config, directory.path(), Port::local()).unwrap();
+    run(host, None);
+    let health = || node.health().unwrap();
+    while !health().to_string().contains("found") {
+        assert!(!health().is_ready());
+    }
+    node.shutdown().unwrap();
+}
+
+/// An async stream as the manual makes it, which also counts its reads.
+struct Polled(tokio::net::TcpStream, Waker, Arc<AtomicU64>);
+
+fn without_waiting<T>(poll: Poll<io::Result<T>>) -> io::Result<T> {
+    if let Poll::Ready(result) = poll { result } else { Err(io::ErrorKind::WouldBlock.into()) }
+}
+
+impl Read for Polled {
+    fn read(&mut self, space: &mut [u8]) -> io::Result<usize> {
+        self.2.fetch_add(1, Relaxed);
+        let mut space = ReadBuf::new(space);
+        without_waiting(Pin::new(&mut self.0).poll_read(&mut Context::from_waker(&self.1), &mut space))?;
+        Ok(space.filled().len())
+    }
+}
+
+impl Write for Polled {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        without_waiting(Pin::new(&mut self.0).poll_write(&mut Context::from_waker(&self.1), bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn door_on_an_executor_reads_only_the_streams_that_are_ready() {
+    let (ports, door) = ([port()], port());
+    let node = start(config(1, &ports), &ports[0]);
+    let mut host = runtime::serve(&node, address(&door), Access::anyone()).unwrap();
+    let settings = ClientConfig::new("shop", [address(&door)]).call_timeout(Duration::from_secs(60));
+    door.set_nonblocking(true).unwrap();
+    let (door, (counters, reads)) = (tokio::net::TcpListener::from_std(door).unwrap(), channel());
+    tokio::spawn(async move {
+        while host.step().is_some() {
+            // Only the wakers can end a long wait.
+            host.wait_async(|time| {
+                tokio::time::sleep(if time.as_millis() < 100 { time } else { Duration::from_secs(3600) })
+            })
+            .await;
+            while let Poll::Ready(Ok((stream, _))) = door.poll_accept(&mut Context::from_waker(&host.waker()))
+            {
+                let count = Arc::new(AtomicU64::new(0));
+                let _ = counters.send(Arc::clone(&count));
+                stream.set_nodelay(true).unwrap();
+                host.accept_with_waker(|waker| Polled(stream, waker, count));
+            }
+        }
+    });
+
+    let [idle, busy] = [(); 2].map(|()| quorate_tokio::connect::<Kv>(settings.clone()).unwrap());
+    idle.put("long", vec![0; 900 << 10]).await.unwrap();
+    assert_eq!(idle.get("long").await.unwrap().unwrap().len(), 900 << 10);
+    let reads_of_idle = reads.recv().unwrap();
+    let before = reads_of_idle.load(Relaxed);
+    for _ in 0..100 {
+        busy.append("k", "a").await.unwrap().unwrap();
+    }
+    assert!(reads_of_idle.load(Relaxed) - before < 100);
 }
 
 #[test]
@@ -167,8 +241,7 @@ fn dropping_a_host_ends_its_node_and_frees_the_directory() {
     let (directory, ports) = (tempfile::tempdir().unwrap(), [port()]);
     for _ in 0..2 {
         let (host, node) =
-            runtime::start::<Kv, Buffered>(config(1, &ports), directory.path(), Port::local(), waker())
-                .unwrap();
+            runtime::start::<Kv, Buffered>(config(1, &ports), directory.path(), Port::local()).unwrap();
         drop(host);
         assert_eq!(node.shutdown(), Err(Failure::Cancelled));
         assert_eq!(node.get("k"), Err(CallError::Refused(runtime::Refused::Stopping)));
