@@ -168,7 +168,7 @@ fn local_port_does_not_make_the_peers_local() {
     let (host, node) = runtime::start::<Kv, _>(config, directory.path(), Port::local()).unwrap();
     run(host, None);
     let health = || node.health().unwrap();
-    while !health().to_string().contains("found") {
+    while !health().to_string().contains("Handle::found") {
         assert!(!health().is_ready());
     }
     node.shutdown().unwrap();
