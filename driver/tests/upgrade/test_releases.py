@@ -31,7 +31,7 @@ class Released(Nodes):
         self.choose(version)
 
     def choose(self, version):
-        """Later starts use a release, or with `None` this build. Unless `is_named`, only those that need it get a name."""
+        """Later starts use a release, or with `None` this build. Unless `is_named`, old releases get no name."""
         self.binary = RELEASES[version] if version else BINARY
         self.name = self.own_name if self.is_named or not version or version >= NAMES else None
 
