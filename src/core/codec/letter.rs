@@ -55,7 +55,7 @@ pub(crate) enum Content {
 }
 
 /// What a node says about its state in a comparison.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) fingerprint: Fingerprint,
     /// Whether the node's replay has given other results than before.

@@ -73,7 +73,7 @@ impl Outline {
 }
 
 /// A hash of a whole state, on which all processes and builds agree (`typed/builds/fingerprint.rs`).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     /// Ignores the order within all collections.
     pub(crate) content: u64,

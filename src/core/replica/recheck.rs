@@ -80,7 +80,7 @@ impl Recheck {
 
     /// Returns the index at which the replay must be fingerprinted.
     pub(crate) fn awaited_state(&self) -> Option<LogIndex> {
-        self.results.state.filter(|_| self.is_state_unchecked).map(|(index, _)| index)
+        self.results.state.as_ref().filter(|_| self.is_state_unchecked).map(|(index, _)| *index)
     }
 
     /// Returns whether the replay has repeated all stored results.
@@ -109,7 +109,8 @@ impl Recheck {
 
     /// Takes the fingerprint of the state at `index`.
     pub(crate) fn add_state(&mut self, index: LogIndex, fingerprint: Fingerprint) {
-        if let Some((_, before)) = self.results.state.filter(|_| self.awaited_state() == Some(index)) {
+        if let Some((_, before)) = self.results.state.as_ref().filter(|_| self.awaited_state() == Some(index))
+        {
             self.is_state_unchecked = false;
             if !before.agrees_with(&fingerprint) && !planted!("replay-is-not-checked") {
                 self.results.changed = Some(Range { after: self.start, last: index });

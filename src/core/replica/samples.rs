@@ -36,7 +36,7 @@ impl View for Fingerprint {
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {
-        Some(*self)
+        Some(self.clone())
     }
 }
 
@@ -139,7 +139,7 @@ impl<S: StateMachine> Replica<S> {
         self.samples.is_busy = false;
         // A database replays nothing that it has committed.
         if self.on_disk.is_none() {
-            self.recheck.add_state(sample.index, sample.fingerprint.unwrap_or_default());
+            self.recheck.add_state(sample.index, sample.fingerprint.clone().unwrap_or_default());
             self.follow_doubt();
         }
     }

@@ -60,8 +60,8 @@ impl States {
         self.claims.values_mut().for_each(|claims| _ = claims.remove(&peer));
     }
 
-    pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<Fingerprint> {
-        Some(self.claims.get(&index)?.get(&node)?.fingerprint)
+    pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<&Fingerprint> {
+        Some(&self.claims.get(&index)?.get(&node)?.fingerprint)
     }
 
     /// Asks for a comparison soon, in which the leader takes part.
@@ -136,7 +136,7 @@ impl Divergence {
         index: LogIndex,
         cx: &mut Context<'_, S>,
     ) {
-        if let Some(&claim) = self.states.claims.get(&index).and_then(|it| it.get(&cx.node.id())) {
+        if let Some(claim) = self.states.claims.get(&index).and_then(|it| it.get(&cx.node.id())).cloned() {
             self.announce_claim(index, claim, cx);
         } else if self.has_fingerprints(cx.node)
             && self.states.retry_at <= cx.node.now.mono
@@ -151,7 +151,9 @@ impl Divergence {
     /// otherwise keep an old warning about each other.
     pub(in crate::node) fn repeat_fingerprint<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let mut claims = self.states.claims.iter().rev();
-        if let Some((index, claim)) = claims.find_map(|(at, all)| Some((*at, *all.get(&cx.node.id())?))) {
+        if let Some((index, claim)) =
+            claims.find_map(|(at, all)| Some((*at, all.get(&cx.node.id())?.clone())))
+        {
             self.announce_claim(index, claim, cx);
         }
     }
@@ -168,7 +170,7 @@ impl Divergence {
             self.states.retry_at = cx.node.now.mono.saturating_add(LONGEST_REST);
             return;
         }
-        let (fingerprint, states) = (sample.fingerprint.unwrap_or_default(), &mut self.states);
+        let (fingerprint, states) = (sample.fingerprint.clone().unwrap_or_default(), &mut self.states);
         states.hashed_at = cx.node.now.mono;
         states.compared_at = cx.node.now.mono;
         states.cost = sample.pause.max(fingerprint.work) / 1_000;
@@ -182,7 +184,7 @@ impl Divergence {
     fn announce_claim<S: StateMachine>(&mut self, index: LogIndex, claim: Claim, cx: &mut Context<'_, S>) {
         let has_changed = cx.replica().is_some_and(|it| it.recheck.changed().is_some());
         let is_doubted = self.trust.doubted_at().is_some();
-        let Claim { fingerprint, was_repaired, .. } = claim;
+        let Claim { fingerprint, was_repaired, .. } = claim.clone();
         self.tell_all(Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired }, cx);
         self.fingerprint_claimed(cx.node.id(), index, Claim { has_changed, is_doubted, ..claim }, cx);
     }
@@ -197,7 +199,7 @@ impl Divergence {
     ) {
         let (own, leads, states) = (cx.node.id(), cx.node.leads(), &mut self.states);
         let claims = states.claims.entry(index).or_default();
-        let is_new = claims.insert(node, claim).is_none();
+        let is_new = claims.insert(node, claim.clone()).is_none();
         let claims = claims.clone();
         if states.claims.len() > POSITIONS {
             states.claims.pop_first();

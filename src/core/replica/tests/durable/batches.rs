@@ -267,7 +267,7 @@ fn batch_ends_at_the_index_of_a_sample_unless_another_sample_is_open() {
     node.run_batch();
     let mut sample = node.take_sample().unwrap();
     sample.run();
-    assert_eq!((sample.index, sample.fingerprint), (4, Some(Fingerprint::of_content(2, 0))));
+    assert_eq!((sample.index, sample.fingerprint.clone()), (4, Some(Fingerprint::of_content(2, 0))));
     node.ask_for_sample(5);
     node.run_batch();
     assert_eq!((node.applied().index, node.take_sample().is_none()), (6, true));
