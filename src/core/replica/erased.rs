@@ -4,6 +4,7 @@
 //! A node of an [`Erased`] state is compiled once, with its driver. Each call of the state then costs one indirect jump.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::fmt;
@@ -12,7 +13,7 @@ use core::marker::PhantomData;
 use super::durable::Handed;
 use super::{
     Answer, Context, Durable, Fingerprint, Hooks, Recipient, RestoreError, Restorer, StateError, StateKind,
-    StateMachine, View,
+    StateMachine, Supervisor, View,
 };
 use crate::raft::Version;
 use crate::time::Millis;
@@ -89,6 +90,15 @@ impl Blueprint<Erased> {
     /// Returns the blueprint for the erased `database`.
     pub fn erased_on_disk<S: StateMachine + Durable>(database: S) -> Self {
         Self { database: Some(Handed::erased::<S>(Erased::new(database))), ..Self::erased::<S>() }
+    }
+
+    /// Lets a driver refuse a state before its node starts, which would then halt.
+    ///
+    /// # Errors
+    ///
+    /// The state's types show that a snapshot would not give it back.
+    pub fn check(&self, supervisor: Supervisor) -> Result<(), String> {
+        self.kind.program.map_or(Ok(()), |it| (it.check_state)(Some(supervisor)))
     }
 }
 

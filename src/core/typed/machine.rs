@@ -5,10 +5,11 @@ use alloc::vec::Vec;
 use core::cell::OnceCell;
 use core::marker::PhantomData;
 
+use super::skipped::check_state;
 use super::snapshot::Rules;
 use super::{
     Decoded, Model, SNAPSHOT_FORMAT, Typed, TypedRestorer, TypedView, builds, cbor, parts, read_query,
-    refuse_skipped_fields, write_reply,
+    write_reply,
 };
 use crate::raft::{CLUSTER_VERSION, Version};
 use crate::replica::{Answer, Context, Hooks, Program, Recipient, StateKind, StateMachine, View};
@@ -23,12 +24,9 @@ impl<M: Model> StateMachine for Typed<M> {
         writes_every_reply: true,
         outage_level: || M::AFTER_OUTAGE.map(|_| M::OUTAGE_LEVEL),
         program: Some(Program {
-            check_state: |supervisor| match M::AFTER_LOAD {
-                Some(_) => Ok(()),
-                None => refuse_skipped_fields::<M>(
-                    "`Model::AFTER_LOAD`, or under #[calls] in `fn after_load(&mut self)`",
-                    supervisor,
-                ),
+            check_state: |supervisor| {
+                let hook = "`Model::AFTER_LOAD`, or under #[calls] in `fn after_load(&mut self)`";
+                check_state::<M>(M::AFTER_LOAD.is_some(), hook, supervisor)
             },
             ..builds::program::<M::Command, M>()
         }),
@@ -66,7 +64,7 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn view(&self) -> TypedView<M> {
-        TypedView(parts::Writer::new(self))
+        TypedView(parts::Writer::new(self, M::AFTER_LOAD.is_some()))
     }
 
     fn restorer() -> TypedRestorer<M> {

@@ -94,9 +94,12 @@ impl<A: App> StateMachine for AppState<A> {
     const LEVEL: u64 = Table::<A>::LEVEL;
     const KIND: StateKind<Self> = StateKind {
         program: Some(Program {
-            check_state: |supervisor| match A::AFTER_LOAD {
-                Some(_) => Ok(()),
-                None => quorate_core::internal::refuse_skipped_fields::<A>("`App::AFTER_LOAD`", supervisor),
+            check_state: |supervisor| {
+                quorate_core::internal::check_state::<A>(
+                    A::AFTER_LOAD.is_some(),
+                    "`App::AFTER_LOAD`",
+                    supervisor,
+                )
             },
             outline: outline::<A>,
             check: |command, _| demands::<A>(command).map(drop),

@@ -2,12 +2,14 @@
 //! disk at the first node. None may stop the cluster, split it, or go unnoticed.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::replica::{Refused, StateMachine};
 use quorate_tokio::{
     CallError, Config, Context, Files, Handle, History, Loss, Model, Recovery, Typed, memory, recover, spawn,
 };
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -111,6 +113,64 @@ async fn fill<const BUILD: u8>(node: &Of<BUILD>) {
         node.write((0, Some("x".repeat(1000)))).await.unwrap().unwrap();
     }
     sleep(A_WHILE).await;
+}
+
+/// Keeps each command.
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct List<T>(Vec<T>);
+
+impl<T: Default + Clone + Serialize + DeserializeOwned + Send + From<u8> + 'static> Model for List<T> {
+    type Command = u8;
+    type Query = ();
+    type Reply = ();
+
+    fn apply(&mut self, _: Context, number: u8) {
+        self.0.push(number.into());
+    }
+
+    fn query(&self, _: Context, (): ()) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn shared_lock_is_refused_at_the_start_and_skipped_field_at_the_latest_by_the_snapshot() {
+    #[derive(Default, Clone, Serialize, Deserialize)]
+    struct Counter(Arc<Mutex<u8>>);
+
+    /// No sample can be made of a field with an adapter.
+    #[derive(Default, Clone, Serialize, Deserialize)]
+    struct User {
+        #[serde(with = "serde_bytes")]
+        id: Vec<u8>,
+        #[serde(skip_serializing)]
+        hash: Option<u8>,
+    }
+
+    impl From<u8> for Counter {
+        fn from(number: u8) -> Self {
+            Self(Arc::new(number.into()))
+        }
+    }
+
+    impl From<u8> for User {
+        fn from(number: u8) -> Self {
+            Self { id: vec![number], hash: Some(number) }
+        }
+    }
+
+    let site = Site::default();
+    let refused =
+        spawn::<Typed<List<Counter>>>(config(2, [(2, 2)]), site.disks[1].clone(), site.network.bind(2));
+    assert!(refused.is_err_and(|why| why.to_string().contains("`Mutex` behind an `Arc`")));
+
+    let node = site.start::<Typed<List<User>>>(1, 1);
+    node.write(7).await.unwrap();
+    assert!(node.snapshot().await.is_err());
+    let health = node.health().await.unwrap().to_string();
+    assert!(health.contains("`User` has `skip_serializing` on its field `hash`"), "{health}");
+    node.write(8).await.unwrap();
+    node.shutdown().await.unwrap();
+    let node = site.start::<Typed<List<User>>>(1, 1);
+    assert_eq!(node.inspect(|it| it.0.iter().map(|it| it.hash).collect()).await, Ok(vec![Some(7), Some(8)]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -52,7 +52,6 @@ pub(super) mod types;
 
 pub(super) use self::estimate::is_costly_to_clone;
 pub(super) use self::load::load;
-pub(super) use self::probe::is_derived_struct;
 pub(super) use self::save::Writer;
 
 /// The length of an encoding, in bytes, from which a state is handled in parts.

@@ -30,11 +30,6 @@ pub(super) fn find<M: DeserializeOwned>(path: &[&str]) -> Option<(Form, Name)> {
     M::deserialize(Probe { path, declared: root, expected: root }).err()?.0
 }
 
-/// Returns whether only derived code builds the struct at `path`, and the structs around it.
-pub(in crate::typed) fn is_derived_struct<M: DeserializeOwned>(path: &[&str]) -> bool {
-    matches!(find::<M>(path), Some((Form::Struct, _)))
-}
-
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the value was only probed")

@@ -21,6 +21,7 @@ use crate::replica::{Fingerprint, StateError, View};
 use crate::typed::problem::Problem;
 use crate::typed::quick::append_head;
 use crate::typed::shape::{self, Shape};
+use crate::typed::skipped::Search;
 use crate::typed::snapshot::{self, Rules};
 use crate::typed::watch::Parsed;
 use crate::typed::{SNAPSHOT_FORMAT, builds, cbor, fields};
@@ -30,6 +31,7 @@ const MERGED: &str = "two keys would come back as one; check what their `Deseria
 /// Produces the same bytes as a [`snapshot::Writer`] of the format's number and the model.
 pub(in crate::typed) struct Writer<M> {
     stage: Stage<M>,
+    search: Search,
 }
 
 enum Stage<M> {
@@ -40,11 +42,12 @@ enum Stage<M> {
 }
 
 impl<M: Clone + Serialize + DeserializeOwned> Writer<M> {
-    /// Takes the smaller copy of `model`: its clone or its encoding.
-    pub(in crate::typed) fn new(model: &M) -> Self {
+    /// Takes the smaller copy of `model`: its clone or its encoding. `has_hook` says whether it rebuilds its skipped fields.
+    pub(in crate::typed) fn new(model: &M, has_hook: bool) -> Self {
         let encoded =
             costly_clone(model).and_then(|cloned| InParts::encoded(model, cloned.saturating_mul(2)));
-        Self { stage: encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts) }
+        let stage = encoded.map_or_else(|| Stage::Cloned(Some(model.clone())), Stage::InParts);
+        Self { stage, search: Search::new::<M>(has_hook, None) }
     }
 }
 
@@ -56,10 +59,13 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
                     let Some(model) = model.take() else { return false };
                     match Survey::total(&model).and_then(|_| InParts::of_clone(&model)) {
                         Some(parts) => Stage::InParts(Box::new(InParts { model: Some(model), ..parts })),
-                        None => Stage::Whole(snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict)),
+                        None => Stage::Whole(match self.search.walk(&model).finish() {
+                            Ok(()) => snapshot::Writer::new((SNAPSHOT_FORMAT, model), Rules::Strict),
+                            Err(problem) => snapshot::Writer::failed(&problem),
+                        }),
                     }
                 }
-                Stage::InParts(parts) => match parts.read(target, out) {
+                Stage::InParts(parts) => match parts.read(target, out, &mut self.search) {
                     Ok(is_more) => return is_more,
                     Err(problem) => Stage::Whole(snapshot::Writer::failed(&problem.without_data())),
                 },
@@ -279,7 +285,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
             batches
                 .iter()
                 .filter(|it| it.shape.nulls_in_some > 0)
-                .try_for_each(|it| parts.check(it, 0))
+                .try_for_each(|it| parts.check(it, 0).map(drop))
                 .ok()?;
             parts.batches.extend(batches);
         }
@@ -294,9 +300,9 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
         if has_null_in_some { Self::encoded(model, u64::MAX).map(|it| *it) } else { Self::planned(model) }
     }
 
-    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> Result<bool, Problem> {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>, search: &mut Search) -> Result<bool, Problem> {
         while self.offset == self.ready.len() {
-            let Some(bytes) = self.next_bytes()? else { return Ok(false) };
+            let Some(bytes) = self.next_bytes(search)? else { return Ok(false) };
             self.checksum.update(&bytes);
             self.len += bytes.len() as u64;
             (self.ready, self.offset) = (bytes, 0);
@@ -312,9 +318,12 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
     }
 
     /// Returns the next batch, or the skeleton up to the content of the next hole.
-    fn next_bytes(&mut self) -> Result<Option<Vec<u8>>, Problem> {
+    fn next_bytes(&mut self, search: &mut Search) -> Result<Option<Vec<u8>>, Problem> {
         let Plan { skeleton, holes, .. } = &self.plan;
         let Some((path, len)) = holes.get(self.hole) else {
+            if self.hole == holes.len() {
+                search.finish()?;
+            }
             self.model = None;
             self.hole += 1;
             return Ok((self.hole == holes.len() + 1).then(|| skeleton.before(holes.len()).into()));
@@ -341,20 +350,20 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
         let batch = self.batches.pop_front().filter(|it| position + it.marks.len() as u64 <= *len);
         let batch = batch
             .ok_or_else(|| in_hole(Problem::new("a collection has changed while it was saved"), path))?;
-        self.check(&batch, position)?;
+        search.walk(&self.check(&batch, position)?);
         self.position = Some(position + batch.marks.len() as u64);
         Ok(Some(batch.bytes))
     }
 
-    /// Checks that `batch` comes back as it is. It begins at the position `first` of the current hole.
-    fn check(&mut self, batch: &Batch, first: u64) -> Result<(), Problem> {
+    /// Checks that `batch` comes back as it is, and returns its part. It begins at the position `first` of the current hole.
+    fn check(&mut self, batch: &Batch, first: u64) -> Result<M, Problem> {
         let (skeleton, path) = (&self.plan.skeleton, &self.plan.holes[self.hole].0);
         let is_map = skeleton.holes[self.hole].major == fields::MAP;
         let part = skeleton.part(self.hole, batch.marks.len() as u64, &batch.bytes);
         let Parsed { value, has_guessed, .. } = cbor::read_exactly::<(u32, M)>(&part)
             .map_err(|problem| problem.unwrapped().shifted(path.len(), if is_map { 0 } else { first }))?;
         if !batch.shape.can_be_lost(has_guessed) {
-            return Ok(());
+            return Ok(value.1);
         }
         let decoded = Encoder::new(path, 0, skeleton.batch_len(), u64::MAX).run(&value.1)?;
         let shape = decoded.iter().fold(Shape::default(), |all, it| all.with(&it.shape));
@@ -362,7 +371,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
             if self.plan.has_keys[self.hole] {
                 self.keys.extend(decoded.iter().flat_map(|it| it.keys(is_map)).map(xxh3_128));
             }
-            return Ok(());
+            return Ok(value.1);
         }
         let why =
             if shape.nulls_in_some < batch.shape.nulls_in_some { shape::LOST_SOME } else { shape::CHANGED };

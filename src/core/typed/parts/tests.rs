@@ -39,7 +39,7 @@ fn drain(mut view: impl View, target: usize) -> Result<Vec<u8>, String> {
 }
 
 fn save<M: State>(model: &M) -> Result<Vec<u8>, String> {
-    drain(Writer::new(model), 50_000)
+    drain(Writer::new(model, false), 50_000)
 }
 
 /// Saves `model` as the released builds do.
@@ -131,7 +131,7 @@ fn saving_and_loading_hold_no_second_copy_of_the_values() {
 #[test]
 fn cheap_clone_is_encoded_later_and_only_as_far_as_it_is_read() {
     let model = store(Arc::new(Vec::from_iter((0..4 * MANY).map(|it| Counted::from(text(it))))));
-    let mut view = Writer::new(&model);
+    let mut view = Writer::new(&model, false);
     assert!(COUNTS.get()[2] < 50, "only samples are looked at");
     let mut bytes = Vec::new();
     while bytes.len() < 1_000 && view.read(1_000, &mut bytes) {}
@@ -159,7 +159,7 @@ fn encoding_is_given_up_if_the_later_values_are_far_larger() {
     let large: Arc<str> = text(0).repeat(10).into();
     let model = both(|it| (text(it), (it > 100).then(|| Arc::clone(&large)))).0;
     assert!(is_costly_to_clone(&model));
-    assert!(Writer::new(&model).fingerprint().is_some(), "only a clone has one");
+    assert!(Writer::new(&model, false).fingerprint().is_some(), "only a clone has one");
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn parts_give_the_bytes_of_the_whole_state() {
 fn chunks_may_have_any_length() {
     let model = both(text).0;
     for target in [0, 7, usize::MAX] {
-        assert_eq!(drain(Writer::new(&model), target), save_whole(&model));
+        assert_eq!(drain(Writer::new(&model, false), target), save_whole(&model));
     }
 }
 

@@ -33,7 +33,7 @@ fn is_among(name: &str, prefixes: &[Name]) -> bool {
 }
 
 /// Returns the name of the type to which `name` points, or `name` itself if it is no `Box` or `Arc`.
-pub(in crate::typed) fn pointee(name: &str) -> &str {
+pub(super) fn pointee(name: &str) -> &str {
     [SHARED_POINTER, BOX].iter().find_map(|it| name.strip_prefix(it)?.strip_suffix('>')).unwrap_or(name)
 }
 
@@ -65,4 +65,58 @@ pub(in crate::typed) fn is_derived(visitor: &str) -> bool {
 /// Returns whether `name` is the wrapper that serde derives for `#[serde(with)]`.
 pub(in crate::typed) fn is_adapter(name: &str) -> bool {
     has(name, "::__SerializeWith") || has(name, "::__DeserializeWith")
+}
+
+/// The types that a shared reference can change: locks, cells, atomics and concurrent maps.
+const CELLS: [Name; 9] = [
+    "core::cell::",
+    "core::sync::atomic::",
+    "std::sync::",
+    "lock_api::",
+    "spin::",
+    "portable_atomic::",
+    "crossbeam_utils::atomic::",
+    "arc_swap::",
+    "dashmap::",
+];
+
+/// Returns whether `name` consists only of types of the standard library, none of which is a lock or a cell.
+pub(in crate::typed) fn is_plain(name: &str) -> bool {
+    let mut paths = name.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
+    paths.all(|it| {
+        !it.contains(':') || (is_among(it, &["core::", "alloc::", "std::"]) && !is_among(it, &CELLS))
+    })
+}
+
+/// A type without the references, pointers and locks around it, which serde does not show.
+#[derive(Clone, Copy)]
+pub(in crate::typed) struct Content {
+    pub(in crate::typed) name: Name,
+    /// Whether the content is behind an `Arc`.
+    pub(in crate::typed) is_shared: bool,
+    /// The first lock or cell that is behind an `Arc`.
+    pub(in crate::typed) shared_cell: Option<Name>,
+}
+
+/// Returns the content of the type `name`, which is itself behind an `Arc` if it `is_shared`.
+pub(in crate::typed) fn content(name: Name, is_shared: bool) -> Content {
+    let mut content = Content { name, is_shared, shared_cell: None };
+    loop {
+        content.name = content.name.trim_start_matches('&');
+        let name = content.name;
+        let is_pointer = is_among(name, &[SHARED_POINTER, "triomphe::arc::Arc<"]);
+        let is_cell = is_among(name, &CELLS);
+        if is_cell && content.is_shared {
+            content.shared_cell.get_or_insert(name);
+        }
+        content.is_shared |= is_pointer;
+        // The first argument of a lock of `parking_lot` is its raw lock.
+        let opening = if name.starts_with("lock_api::") { ", " } else { "<" };
+        match name.strip_suffix('>').and_then(|it| it.split_once(opening)) {
+            Some((_, inner)) if is_pointer || is_cell || is_among(name, &[BOX, "core::cmp::Reverse<"]) => {
+                content.name = inner;
+            }
+            _ => return content,
+        }
+    }
 }

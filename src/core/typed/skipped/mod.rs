@@ -1,343 +1,294 @@
-//! Finds a struct of the state with a field that is never serialized, and that a snapshot would therefore lose.
+//! Finds the parts of a state that a snapshot would not give back as they were.
 //!
-//! Serde shows a field with `#[serde(skip)]` to neither a serializer nor a deserializer. But a serializer sees where in
-//! memory the other fields are. Padding is always shorter than a struct's alignment, so a longer gap is a field.
+//! # The problem
 //!
-//! A serializer sees only the structs of the default value. `layout.rs` searches the types within collections, options,
-//! enums and pointers. Neither raises a false alarm, and so both miss a field that fits into padding.
+//! Serde leaves a field with `skip`, `skip_serializing` or `skip_deserializing` out without a trace, so a restart would
+//! empty it. And a clone of the state shares whatever is behind an `Arc`. If that is a lock or a cell, later commands change
+//! the clone from which a snapshot is written, and a restart applies those commands twice.
+//!
+//! # The method
+//!
+//! A *place* is a path through the state's types, such as the values of the map `users`. Each place must meet three rules:
+//!
+//! 1. Its type is no lock or cell behind an `Arc`.
+//! 2. The fields that its derived `Deserialize` reads account for its size. A field that fits into padding is missed.
+//! 3. Its `Serialize` writes each of those fields in at least one value.
+//!
+//! The last two rules apply only if the state has no hook that rebuilds its fields, and only to places that derived code and
+//! well-known containers lead to. Any other code of the user may rebuild a field too.
+//!
+//! At its start, a node finds the places from the types, and makes up a small value for each. Some types need real data, such
+//! as a struct with a `Uuid`. So each snapshot applies the same rules to the places of the values that it saves.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `mod.rs` | the rules |
+//! | `places.rs` | finds the places of a value, and the fields that are written there |
+//! | `probe.rs` | asks a type's `Deserialize` what it reads at a place |
+//! | `sample.rs` | makes up a value that has a given place |
 
-mod layout;
+mod places;
+mod probe;
+mod sample;
+#[cfg(test)]
+mod tests;
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::alloc::Layout;
 use core::any::type_name;
-use core::fmt::Error;
-use core::ops::Range;
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::ser::{self, Serialize};
 
-use super::parts::is_derived_struct;
+use self::places::Places;
+use self::probe::{Field, Form, Kind, Prober};
+use self::sample::Sample;
+use super::parts::types;
+use super::problem::Problem;
 use crate::replica::Supervisor;
 
 type Name = &'static str;
 
-/// Fails if `M` has a skipped field, which no code of the user can rebuild while it is deserialized. `hook` says how to
-/// declare the hook that rebuilds such fields. Only the default value is searched unless the `supervisor` catches panics.
-pub fn refuse_skipped_fields<M: Default + Serialize + DeserializeOwned>(
+/// One step of the path to a place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Field(Name),
+    Variant(Name),
+    /// A position in a tuple. The keys of a map have 0 and its values 1, and the content of any other container has 0.
+    Position(usize),
+}
+
+/// A breach of one of the three rules, with the name of the type.
+#[derive(Debug)]
+enum Flaw {
+    SharedCell(Name),
+    Unread(Name),
+    Unwritten(Name, Step),
+}
+
+/// A flaw with the path to its place.
+type Found = (Flaw, Vec<Step>);
+
+impl Flaw {
+    fn describe(&self) -> String {
+        let short = |name: Name| name.split('<').next().and_then(|it| it.rsplit("::").next()).unwrap_or(name);
+        match *self {
+            Self::SharedCell(name) => format!("the state has the type `{}` behind an `Arc`", short(name)),
+            Self::Unread(name) => {
+                format!("the type `{}` has a field with #[serde(skip)] or `skip_deserializing`", short(name))
+            }
+            Self::Unwritten(name, Step::Field(field) | Step::Variant(field)) => {
+                format!("the type `{}` has `skip_serializing` on its field `{field}`", short(name))
+            }
+            Self::Unwritten(name, Step::Position(_)) => {
+                format!("the type `{}` has a field with `skip_serializing`", short(name))
+            }
+        }
+    }
+}
+
+fn located(why: String, path: &[Step]) -> Problem {
+    path.iter().rfold(Problem::new(why), |problem, step| match step {
+        Step::Field(name) | Step::Variant(name) => problem.in_field(name),
+        Step::Position(_) => problem.in_element("…"),
+    })
+}
+
+/// Fails if the types of `M` show that a snapshot would not give the state back. `has_hook` says whether the state rebuilds its
+/// skipped fields, and `hook` how to declare that. Only the default value is searched unless the `supervisor` catches panics.
+pub fn check_state<M: Default + Serialize + DeserializeOwned>(
+    has_hook: bool,
     hook: &str,
     supervisor: Option<Supervisor>,
 ) -> Result<(), String> {
-    let mut search = Search::default();
-    search.value(&M::default());
-    let seen = search.found.iter().find(|(path, _)| is_derived_struct::<M>(path)).map(|(_, name)| *name);
-    let Some(name) = seen.or_else(|| layout::find::<M>(supervisor.filter(Supervisor::catches)?)) else {
+    let mut search = Search::new::<M>(has_hook, supervisor.filter(Supervisor::catches));
+    search.prober.guard(&mut || search.places.walk(&M::default()));
+    let Err((flaw, path)) = search.explore(type_name::<M>()).and_then(|()| search.judge_places()) else {
         return Ok(());
     };
-    Err(format!(
-        "the type `{name}` has a field with #[serde(skip)], which a restart would empty; nothing was changed. Remove that \
-         attribute, or rebuild the field in {hook}. If the field may be lost, leave that function empty"
-    ))
+    let what = located(flaw.describe(), &path);
+    Err(match flaw {
+        Flaw::SharedCell(_) => format!(
+            "{what}. A snapshot would share that value with later commands, and a restart would apply them twice; nothing \
+             was changed. Keep the plain value in the state, such as `T` in place of `Arc<Mutex<T>>`, or change an `Arc<T>` \
+             with `Arc::make_mut`. Both have the same encoding, so the stored data still opens"
+        ),
+        Flaw::Unread(_) | Flaw::Unwritten(..) => format!(
+            "{what}. A restart would empty that field; nothing was changed. Replace that attribute with \
+             #[serde(default)], or rebuild the field in {hook}. If the field may be lost, leave that function empty"
+        ),
+    })
 }
 
-#[derive(Default)]
-struct Search {
-    /// The fields that lead to the current value.
-    path: Vec<Name>,
-    /// The path and the type of each struct with a gap.
-    found: Vec<(Vec<Name>, Name)>,
+/// A search of one state, which may be shown in several parts.
+pub(super) struct Search {
+    has_hook: bool,
+    places: Places,
+    prober: Prober,
+    /// Makes up a state that has the given path, and adds its places. Returns whether that was possible.
+    walk_sample: fn(&[Step], &mut Places) -> bool,
 }
 
 impl Search {
-    fn value<T: Serialize + ?Sized>(&mut self, value: &T) {
-        let (whole, alignment) = (place(value), align_of_val(value));
-        // A value that cannot be serialized is reported by the first snapshot.
-        let _ = value.serialize(Walk {
-            search: self,
-            whole,
-            alignment,
-            type_name: type_name::<T>(),
-            fields: None,
-        });
-    }
-}
-
-fn place<T: ?Sized>(value: &T) -> Range<usize> {
-    let start = core::ptr::from_ref(value).addr();
-    start..start + size_of_val(value)
-}
-
-/// The serializer for one value.
-struct Walk<'a> {
-    search: &'a mut Search,
-    whole: Range<usize>,
-    alignment: usize,
-    type_name: Name,
-    /// The places of the fields so far, or `None` if the value cannot be judged.
-    fields: Option<Vec<Range<usize>>>,
-}
-
-impl ser::SerializeStruct for Walk<'_> {
-    type Ok = ();
-    type Error = Error;
-
-    fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result<(), Error> {
-        let field = place(value);
-        // With `serialize_with`, the serializer gets a wrapper that lies elsewhere.
-        self.fields.take_if(|_| field.start < self.whole.start || field.end > self.whole.end);
-        if let Some(fields) = &mut self.fields {
-            fields.push(field);
+    pub(super) fn new<M: Serialize + DeserializeOwned>(
+        has_hook: bool,
+        supervisor: Option<Supervisor>,
+    ) -> Self {
+        Self {
+            has_hook,
+            places: Places::new(type_name::<M>()),
+            prober: Prober::new::<M>(supervisor),
+            walk_sample: |path, places| {
+                M::deserialize(Sample::along(path, type_name::<M>())).map(|state| places.walk(&state)).is_ok()
+            },
         }
-        self.search.path.push(name);
-        self.search.value(value);
-        self.search.path.pop();
+    }
+
+    /// Adds the places of `state`, which must have the type of this search.
+    pub(super) fn walk<M: Serialize>(&mut self, state: &M) -> &mut Self {
+        self.places.walk(state);
+        self
+    }
+
+    /// Fails if a snapshot of the values so far would not give them back.
+    pub(super) fn finish(&mut self) -> Result<(), Problem> {
+        self.judge_places().map_err(|(flaw, path)| {
+            let advice = match flaw {
+                Flaw::SharedCell(_) => "keep the plain value, which has the same encoding",
+                Flaw::Unread(_) | Flaw::Unwritten(..) => {
+                    "replace that with #[serde(default)], or rebuild the field in `after_load`"
+                }
+            };
+            located(format!("{}; {advice}", flaw.describe()), &path)
+        })
+    }
+
+    /// Finds the places from the types, applies the first two rules, and adds a sample for the third.
+    fn explore(&mut self, root: Name) -> Result<(), Found> {
+        // A hand-written `Deserialize` of any type gets an error from its first call, and may unwrap it.
+        if !self.prober.catches() {
+            return Ok(());
+        }
+        let (mut open, mut seen) = (Vec::from([(Vec::new(), root, false)]), BTreeSet::new());
+        while let Some((path, name, is_shared)) = open.pop() {
+            let content = types::content(name, is_shared);
+            if let Some(cell) = content.shared_cell {
+                return Err((Flaw::SharedCell(cell), path));
+            }
+            let Some(form) = self.prober.form(&path) else { continue };
+            if form.kind != Kind::Variant && !seen.insert((form.name, content.is_shared)) {
+                continue;
+            }
+            if !self.has_hook && form.kind != Kind::Container {
+                self.check_size(&path, &form, false)?;
+                self.add_sample(&path);
+            }
+            for step in form.steps {
+                let path = [&path[..], &[step]].concat();
+                let name = match step {
+                    Step::Variant(_) => Some(form.name),
+                    Step::Field(_) | Step::Position(_) => self.prober.field(&path).map(|it| it.type_name),
+                };
+                if let Some(name) = name.filter(|it| !types::is_plain(it)) {
+                    open.push((path, name, content.is_shared));
+                }
+            }
+        }
         Ok(())
     }
 
-    fn skip_field(&mut self, _: Name) -> Result<(), Error> {
-        self.fields = None;
-        Ok(())
+    /// Returns whether a sample with this `path` could be made.
+    fn add_sample(&mut self, path: &[Step]) -> bool {
+        let Self { prober, places, walk_sample, .. } = self;
+        // A sample gives a struct its fields in their order.
+        let by_position = |(at, step): (usize, &Step)| match step {
+            Step::Field(_) => Some(Step::Position(prober.field(&path[..=at])?.position)),
+            Step::Variant(_) | Step::Position(_) => Some(*step),
+        };
+        let mut is_made = false;
+        if let Some(path) = path.iter().enumerate().map(by_position).collect::<Option<Vec<_>>>() {
+            prober.guard(&mut || is_made = walk_sample(&path, places));
+        }
+        is_made
     }
 
-    fn end(self) -> Result<(), Error> {
-        let Some(mut places) = self.fields else { return Ok(()) };
-        places.extend([self.whole.start..self.whole.start, self.whole.end..self.whole.end]);
-        places.sort_by_key(|it| (it.start, it.end));
-        if places.windows(2).any(|pair| pair[1].start >= pair[0].end + self.alignment) {
-            self.search.found.push((self.search.path.clone(), self.type_name));
+    /// Applies the rules to the places of the values that were walked.
+    fn judge_places(&mut self) -> Result<(), Found> {
+        for place in 0..self.places.len() {
+            if let Some(cell) = self.places[place].content.shared_cell {
+                return Err((Flaw::SharedCell(cell), self.places.path(place)));
+            }
+            if self.has_hook || !self.places[place].has_fields {
+                continue;
+            }
+            let (path, name) = (self.places.path(place), self.places[place].content.name);
+            let Some(form) = self.prober.form(&path).filter(|it| it.name == name) else { continue };
+            self.check_size(&path, &form, self.places[place].is_reordered)?;
+            if matches!(form.kind, Kind::Struct(_) | Kind::Variant) {
+                self.check_written(place, &path, &form)?;
+            }
         }
         Ok(())
     }
-}
 
-/// Takes the members of any other container. An error would be quicker, but a user's `Serialize` may unwrap it.
-struct Ignored;
-
-macro_rules! ignored {
-    ($($trait:ident { $($method:ident($($name:ty)?))* })*) => {$(
-        impl ser::$trait for Ignored {
-            type Ok = ();
-            type Error = Error;
-
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? _: &T) -> Result<(), Error> { Ok(()) })*
-
-            fn end(self) -> Result<(), Error> {
-                Ok(())
+    /// Returns the fields that `form` reads, each with its name and its aliases.
+    fn fields(&self, path: &[Step], form: &Form) -> Option<Vec<(Field, Vec<Step>)>> {
+        let mut fields = Vec::<(Field, Vec<Step>)>::new();
+        for &step in &form.steps {
+            let field = self.prober.field(&[path, &[step]].concat())?;
+            match fields.iter_mut().find(|it| it.0.position == field.position) {
+                Some((_, names)) => names.push(step),
+                None => fields.push((field, [step].into())),
             }
         }
-    )*};
-}
-
-ignored! {
-    SerializeSeq { serialize_element() } SerializeTuple { serialize_element() } SerializeTupleStruct { serialize_field() }
-    SerializeTupleVariant { serialize_field() } SerializeMap { serialize_key() serialize_value() }
-    SerializeStructVariant { serialize_field(Name) }
-}
-
-macro_rules! unseen {
-    ($result:ty = $value:expr; $($method:ident($($type:ty),*))*) => {
-        $(fn $method(self, $(_: $type),*) -> Result<$result, Error> { Ok($value) })*
-    };
-}
-
-impl ser::Serializer for Walk<'_> {
-    type Ok = ();
-    type Error = Error;
-    type SerializeSeq = Ignored;
-    type SerializeTuple = Ignored;
-    type SerializeTupleStruct = Ignored;
-    type SerializeTupleVariant = Ignored;
-    type SerializeMap = Ignored;
-    type SerializeStruct = Self;
-    type SerializeStructVariant = Ignored;
-
-    unseen! { () = ();
-        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8]) serialize_f32(f32)
-        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128) serialize_f64(f64)
-        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128) serialize_none()
-        serialize_unit() serialize_unit_struct(Name) serialize_unit_variant(Name, u32, Name)
+        Some(fields)
     }
 
-    unseen! { Ignored = Ignored;
-        serialize_seq(Option<usize>) serialize_map(Option<usize>) serialize_tuple(usize) serialize_tuple_struct(Name, usize)
-        serialize_tuple_variant(Name, u32, Name, usize) serialize_struct_variant(Name, u32, Name, usize)
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), Error> {
+    /// Applies the second rule. Unless the fields are known to be reordered, the type may have the padding of `repr(C)`.
+    fn check_size(&self, path: &[Step], form: &Form, is_reordered: bool) -> Result<(), Found> {
+        let end_of_fields = |path: &[Step], form: &Form, start: usize, is_packed: bool| {
+            let append = |end: usize, field: Layout| {
+                field.size() + if is_packed { end } else { end.next_multiple_of(field.align()) }
+            };
+            Some(self.fields(path, form)?.iter().map(|it| it.0.layout).fold(start, append))
+        };
+        let (whole, needed) = match form.kind {
+            Kind::Struct(whole) => (whole, end_of_fields(path, form, 0, is_reordered)),
+            // An enum has the size of its largest variant, after a tag that is at most as long as its alignment.
+            Kind::Enum(whole) => {
+                let widen = |most: usize, variant: &Step| {
+                    let path = [path, &[*variant]].concat();
+                    Some(most.max(end_of_fields(&path, &self.prober.form(&path)?, whole.align(), false)?))
+                };
+                (whole, form.steps.iter().try_fold(whole.align(), widen))
+            }
+            Kind::Variant | Kind::Container => return Ok(()),
+        };
+        if needed.is_some_and(|it| it.next_multiple_of(whole.align()) < whole.size()) {
+            return Err((Flaw::Unread(form.name), path.into()));
+        }
         Ok(())
     }
 
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(
-        self,
-        _: Name,
-        _: u32,
-        _: Name,
-        _: &T,
-    ) -> Result<(), Error> {
+    /// Applies the third rule.
+    fn check_written(&mut self, place: usize, path: &[Step], form: &Form) -> Result<(), Found> {
+        for (field, names) in self.fields(path, form).unwrap_or_default() {
+            let is_written = |places: &Places| names.iter().any(|it| places[place].has(*it));
+            // A field that only passes over old data has nothing to lose.
+            let is_empty = field.layout.size() == 0 || field.type_name.contains("::IgnoredAny");
+            if is_empty || is_written(&self.places) {
+                continue;
+            }
+            // A hand-written `Serialize` may leave out a field with its default, so two other values get a chance. In a
+            // tuple, `skip_serializing_if` does that silently too, and only a sample can tell it from `skip_serializing`.
+            let is_sampled = self.add_sample(path) & self.add_sample(&[path, &names[..1]].concat());
+            if !is_written(&self.places) && (is_sampled || matches!(names[0], Step::Field(_))) {
+                return Err((Flaw::Unwritten(form.name, names[0]), path.into()));
+            }
+        }
         Ok(())
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Result<(), Error> {
-        self.search.value(value);
-        Ok(())
-    }
-
-    fn serialize_struct(self, name: Name, _: usize) -> Result<Self, Error> {
-        // A wrapper such as `Mutex` passes on its content, which has another name.
-        let own = self.type_name.split('<').next().and_then(|path| path.rsplit("::").next());
-        Ok(Self { fields: (own == Some(name)).then(Vec::new), ..self })
-    }
-
-    fn is_human_readable(&self) -> bool {
-        false
-    }
-}
-
-#[cfg(test)]
-#[allow(dead_code, reason = "the skipped fields are never read")]
-mod tests {
-    use alloc::collections::BTreeMap;
-    use core::marker::PhantomData;
-
-    use serde::{Deserialize, Serialize};
-
-    use super::*;
-
-    /// Returns whether the first of the given types is refused.
-    macro_rules! is_refused {
-        ($($item:item)*) => {{
-            $(#[derive(Default, Serialize, Deserialize)] $item)*
-            refuse_skipped_fields::<State>("", None).is_err()
-        }};
-    }
-
-    #[test]
-    fn skipped_field_is_found_in_the_state_and_in_the_structs_within() {
-        assert!(is_refused!(
-            struct State {
-                a: Vec<String>,
-                #[serde(skip)]
-                b: BTreeMap<String, usize>,
-            }
-        ));
-        assert!(is_refused!(
-            struct State {
-                a: String,
-                #[serde(skip)]
-                b: bool,
-            }
-        ));
-        assert!(is_refused!(
-            struct State {
-                #[serde(skip)]
-                b: u8,
-            }
-        ));
-        assert!(is_refused!(
-            struct State(Inner);
-            struct Inner {
-                a: u8,
-                #[serde(skip)]
-                b: Vec<u8>,
-            }
-        ));
-        assert!(is_refused!(
-            struct State {
-                a: u8,
-                b: Inner,
-            }
-            struct Inner {
-                a: u8,
-                #[serde(skip)]
-                b: u64,
-            }
-        ));
-    }
-
-    #[test]
-    fn padding_and_other_attributes_raise_no_alarm() {
-        assert!(!is_refused!(
-            struct State {
-                a: u8,
-                b: String,
-                c: u32,
-                d: core::time::Duration,
-                e: Range<u16>,
-            }
-        ));
-        assert!(!is_refused!(
-            #[repr(C)]
-            struct State {
-                a: u8,
-                b: u64,
-                c: u8,
-            }
-        ));
-        assert!(!is_refused!(
-            #[repr(align(64))]
-            struct State {
-                a: u8,
-            }
-        ));
-        assert!(!is_refused!(
-            struct State {
-                a: u8,
-                #[serde(with = "serde_bytes")]
-                b: Vec<u8>,
-            }
-        ));
-        assert!(!is_refused!(
-            struct State {
-                a: u8,
-                #[serde(default, skip_serializing_if = "Vec::is_empty")]
-                b: Vec<u8>,
-            }
-        ));
-        assert!(!is_refused!(
-            struct State {
-                a: u8,
-                #[serde(flatten)]
-                b: BTreeMap<String, u8>,
-            }
-        ));
-        assert!(!is_refused!(
-            struct State {
-                a: u8,
-                #[serde(skip)]
-                b: PhantomData<u64>,
-            }
-        ));
-        assert!(!is_refused!(
-            struct State {
-                a: core::cell::RefCell<Inner>,
-            }
-            struct Inner {
-                a: u64,
-            }
-        ));
-    }
-
-    #[test]
-    fn field_that_a_conversion_rebuilds_is_accepted() {
-        #[derive(Default, Serialize, Deserialize)]
-        #[serde(from = "Stored")]
-        struct State {
-            names: Vec<String>,
-            #[serde(skip)]
-            count: usize,
-        }
-
-        #[derive(Deserialize)]
-        struct Stored {
-            names: Vec<String>,
-        }
-
-        impl From<Stored> for State {
-            fn from(Stored { names }: Stored) -> Self {
-                Self { count: names.len(), names }
-            }
-        }
-        assert_eq!(refuse_skipped_fields::<State>("", None), Ok(()));
     }
 }
