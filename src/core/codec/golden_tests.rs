@@ -178,7 +178,7 @@ fn application_with_terms(wish: Wish) -> Application {
 
 fn letters_of_members() -> impl Iterator<Item = Content> {
     let wishes = [Wish::Nothing, Wish::Learner, Wish::Voter];
-    let fingerprint = Fingerprint { content: u64::MAX, order: 2, lists: 3, work: 4 };
+    let fingerprint = Fingerprint { content: u64::MAX, order: 2, lists: 3, work: 4, fields: Vec::new() };
     wishes.map(application_with_terms).map(Content::Application).into_iter().chain([
         Content::Decision {
             decision: Decision::Settled,
@@ -249,7 +249,7 @@ fn applications_handshakes_and_comparisons_keep_their_bytes() {
 
 #[test]
 fn messages_of_cluster_version_11_keep_their_bytes() {
-    let fingerprint = Fingerprint { content: 1, order: 2, lists: 3, work: 4 };
+    let fingerprint = Fingerprint { content: 1, order: 2, lists: 3, work: 4, fields: Vec::new() };
     let letters = [
         Content::Amended(LogId::new(2, 9)),
         Content::Fingerprint {

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Request, SessionId};
+use super::{Program, Request, SessionId};
 
 /// The first of the reserved ids. The 16 bits above them are for the [owner](super::Owner::claim).
 const RESERVED: SessionId = 0xfffe << 32;
@@ -56,6 +56,21 @@ impl Key {
         let hash = u128::from(ack) << 64 | u128::from(seq);
         Self::is_marked(session).then(|| Self { hash, seconds: (session as u32).min(WEEK) })
     }
+}
+
+/// Gives a keyed command the bytes that release 0.2.0 would have written, which has no marks of unused fields. A caller of that
+/// release may have used the key first.
+#[cold]
+pub(crate) fn without_marks_if_keyed(mut request: Request, program: Option<Program>) -> Request {
+    if let (Request::Once { session, command, .. }, Some(program)) = (request.bare_mut(), program)
+        && Key::is_marked(*session)
+    {
+        (program.each_form)(&command.clone(), &mut |with_all_fields| {
+            *command = Bytes::copy_from_slice(with_all_fields);
+            true
+        });
+    }
+    request
 }
 
 #[cfg(test)]

@@ -27,9 +27,16 @@ pub struct Program {
     pub name: fn(&[u8]) -> Option<&[u8]>,
     /// Returns a hash of a command without its data, much faster than `demands`.
     pub skeleton: fn(&[u8]) -> Option<u64>,
+    /// Passes on the forms that a command may have had in other builds, which lack some of its unused fields, until the function
+    /// returns `true`. No form has marks. The first has all fields, and the second, if there is any, has no unused field.
+    pub each_form: EachForm,
+    /// Returns whether this build can read a reply, which another build may have written.
+    pub can_read_reply: fn(&[u8]) -> bool,
     /// Appends the reply to a command or a query that has panicked with the given message.
     pub reply_to_panic: fn(&str, &mut Vec<u8>),
 }
+
+pub(super) type EachForm = fn(&[u8], &mut dyn FnMut(&[u8]) -> bool);
 
 /// What a build must know to read one command.
 #[derive(Debug, Default)]
@@ -69,32 +76,6 @@ impl Outline {
             !ours.is_empty() && !theirs.is_empty() && !ours.iter().any(|name| theirs.contains(name))
         };
         (0..2).find(is_apart).map(|at| ["command", "field of the state"][at])
-    }
-}
-
-/// A hash of a whole state, on which all processes and builds agree (`typed/builds/fingerprint.rs`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fingerprint {
-    /// Ignores the order within all collections.
-    pub(crate) content: u64,
-    /// Also covers the order within the collections that are known to be lists.
-    pub(crate) order: u64,
-    /// The number of those lists.
-    pub(crate) lists: u64,
-    /// An estimate of the nanoseconds that the hashing takes.
-    pub(crate) work: u64,
-}
-
-impl Fingerprint {
-    /// Returns the fingerprint of a state whose hash is `content`, and has taken about `work` nanoseconds.
-    pub const fn of_content(content: u64, work: u64) -> Self {
-        Self { content, order: 0, lists: 0, work }
-    }
-
-    /// Returns whether the two states are equal. A build that has replaced a `Vec` by a `LinkedList` knows fewer lists, and
-    /// is then compared by content alone.
-    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
-        self.content == other.content && (self.order == other.order || self.lists != other.lists)
     }
 }
 

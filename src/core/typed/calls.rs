@@ -100,8 +100,8 @@ impl<M: Interface, C: Writer<M> + Unwrapped> Writer<M> for UntilKnown<C> {
 /// An error describes only its own call, because another call with the key may have run. Repeating a call with its key is
 /// always safe, and is the way to learn an [unknown outcome](CallError::Undetermined).
 ///
-/// * [`SessionError::KeyReused`]: the key was used for another command. Commands are compared by their encodings, so keep a
-///   `HashMap` and the time of the attempt out of them.
+/// * [`SessionError::KeyReused`]: the key was used for another command. Commands are compared by their encodings, apart
+///   from fields that have their defaults. So keep a `HashMap` and the time of the attempt out of them.
 /// * [`SessionError::KeysFull`]: each key counts 384 bytes and its reply, and all keys may count 256 MiB. The last quarter of
 ///   that is for users with less than a hundredth. So one user has room for about 500,000 keys.
 #[derive(Debug, Clone, Copy)]

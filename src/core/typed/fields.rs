@@ -14,6 +14,7 @@ use core::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::problem::Problem;
+use super::unused::marks::marked_name;
 
 // The major types of CBOR (RFC 8949, section 3.1).
 pub(super) const UNSIGNED: u8 = 0;
@@ -25,10 +26,10 @@ pub(super) const MAP: u8 = 5;
 pub(super) const TAG: u8 = 6;
 
 /// The byte that ends an item of indefinite length.
-const BREAK: u8 = 0xff;
+pub(super) const BREAK: u8 = 0xff;
 
 /// A limit on recursion, which is above the depth of any value that ciborium decodes.
-const MAX_DEPTH: usize = 600;
+pub(super) const MAX_DEPTH: usize = 600;
 
 /// An encoded byte string that is not UTF-8, and that no real value contains.
 pub(super) const MARKER: &[u8] = b"\x50\xffquorate\xfe\x00probe\xfd";
@@ -144,6 +145,11 @@ pub(super) fn locate(problem: Problem, bytes: &[u8], end: usize, depth: usize, n
 }
 
 impl Member {
+    /// Returns whether this is a field that a reader may skip.
+    fn is_unused(&self, bytes: &[u8]) -> bool {
+        marked_name(&bytes[self.key.clone()]).is_some()
+    }
+
     /// Gives `problem` the path to this member of `bytes`.
     pub(super) fn locate(&self, problem: Problem, bytes: &[u8]) -> Problem {
         locate(problem, bytes, self.key.end, self.depth, 1)
@@ -161,14 +167,14 @@ struct Field {
     kind: u64,
 }
 
-/// Calls `visit` for each field within the encoded `item`, and returns a hash of that item.
+/// Calls `visit` for each field within the encoded `item` that is not marked as unused, and returns a hash of that item.
 fn each_field(
     bytes: &[u8],
     item: Range<usize>,
     (path, depth): (u64, usize),
     visit: &mut dyn FnMut(Field),
 ) -> u64 {
-    let members = || members(bytes, item.start, depth);
+    let members = || members(bytes, item.start, depth).filter(|it| !it.is_unused(bytes));
     let keys = members().take_while(|it| !it.key.is_empty()).map(|it| xxh3_64(&bytes[it.key]));
     let keys = keys.fold(0, u64::wrapping_add);
     let hash = |(position, entry): (u64, Member)| {
@@ -327,7 +333,9 @@ fn each_text(bytes: &[u8], member: Member, visit: &mut dyn FnMut(Member, u64)) {
         let hash = xxh3_64(&bytes[member.key.end..member.end]);
         return visit(member, hash);
     }
-    members(bytes, member.key.end, member.depth).for_each(|it| each_text(bytes, it, visit));
+    for inner in members(bytes, member.key.end, member.depth).filter(|it| !it.is_unused(bytes)) {
+        each_text(bytes, inner, visit);
+    }
 }
 
 impl Member {

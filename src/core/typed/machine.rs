@@ -28,6 +28,7 @@ impl<M: Model> StateMachine for Typed<M> {
                 let hook = "`Model::AFTER_LOAD`, or under #[calls] in `fn after_load(&mut self)`";
                 check_state::<M>(M::AFTER_LOAD.is_some(), hook, supervisor)
             },
+            can_read_reply: super::can_read_reply::<M::Reply>,
             ..builds::program::<M::Command, M>()
         }),
         ..StateKind::PLAIN
@@ -129,7 +130,7 @@ impl<M: Model> Hooks for Typed<M> {
     fn view_to_compare(&self) -> Option<Box<dyn View>> {
         Some({
             if self.is_slow_to_compare() {
-                Box::new(builds::fingerprint_of_pair::<_, M>(&SNAPSHOT_FORMAT, self))
+                Box::new(builds::fingerprint_of_pair::<M>(SNAPSHOT_FORMAT, self))
             } else {
                 Box::new(self.view())
             }

@@ -12,7 +12,8 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::problem::Problem;
-use super::quick::{self, Written};
+use super::quick::Written;
+use super::unused::Defaults;
 use super::{builds, cbor, shape};
 use crate::replica::{Fingerprint, RestoreError, StateError, View};
 
@@ -100,26 +101,31 @@ impl<T: Serialize + DeserializeOwned> Writer<T> {
     }
 
     fn encode(&mut self, value: T) -> Result<(), Problem> {
-        let is_plain = quick::append(&value, &mut self.bytes) == Written::Plainly;
+        // A lenient reader skips every unknown field, so it needs no marks.
+        let marks = self.rules != Rules::Lenient;
+        let is_plain = cbor::append(&value, marks, &mut self.bytes) == Written::Plainly;
         if is_plain && !self.is_checked {
             return Ok(());
         }
         self.bytes.clear();
         if !is_plain {
             let shape = shape::of(&value)?;
-            if cbor::write_tagged(&value, &shape, self.rules.reader(), &mut self.bytes) {
+            if cbor::write_tagged(&value, marks, &shape, self.rules.reader(), &mut self.bytes) {
                 return Ok(());
             }
             if !self.is_checked && shape.nulls_in_some == 0 {
-                return cbor::write(&value, &mut self.bytes);
+                return Defaults::with(&value, |defaults| {
+                    self.bytes.clear();
+                    cbor::write(&value, marks.then_some(defaults), &mut self.bytes)
+                });
             }
         }
         if self.rules == Rules::Lenient {
-            cbor::write(&value, &mut self.bytes)?;
+            cbor::write(&value, None, &mut self.bytes)?;
             drop(value);
             return cbor::read_leniently::<T>(&self.bytes).map(drop);
         }
-        cbor::write_verified::<T>(value, self.rules.reader(), &mut self.bytes)
+        cbor::write_verified::<T>(value, marks, self.rules.reader(), &mut self.bytes)
     }
 }
 

@@ -106,6 +106,8 @@ impl<A: App> StateMachine for AppState<A> {
             demands: |command, _| demands::<A>(command),
             name: |command| Words::first(command).map(|(name, _)| name),
             skeleton: |command| Words::first(command).map(|(name, _)| xxh3_64(name)),
+            each_form: |command, take| _ = take(command),
+            can_read_reply: |_| true,
             reply_to_panic: |message, out| {
                 let message = message.escape_debug();
                 write::error(

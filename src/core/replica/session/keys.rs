@@ -4,6 +4,9 @@
 //! A key is stored in the form of a session with one reply, so snapshots, backups and databases need no other record for it.
 //! Its id is above those of all sessions. Its nonce has the owner, the key and the command, each as a hash of 16 bytes.
 //!
+//! A release may add a field to a command, so from cluster version 12 on, the lower half of the command's hash leaves the unused
+//! fields out. The upper half has all fields. A repetition must match either half, in any of its forms.
+//!
 //! No key is dropped before its time, because its command could then run twice. At the budget, new keys are refused instead.
 
 use alloc::sync::Arc;
@@ -14,6 +17,7 @@ use super::{Admission, EXPIRED_PER_ENTRY, KeptReply, Limits, Session, Sessions};
 use crate::budget::KEY_BYTES;
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
+use crate::replica::program::EachForm;
 use crate::replica::{Key, SessionError, SessionId};
 use crate::time::Millis;
 
@@ -25,6 +29,46 @@ const OVERHEAD: u64 = 384;
 
 /// The owner and the hash of a key.
 type Name = (u128, u128);
+
+/// The lower half of a command's hash.
+const LOWER: u128 = u64::MAX as u128;
+
+/// A keyed command, with the function that gives its forms.
+#[derive(Clone, Copy)]
+pub(in crate::replica) struct KeyedCommand<'a>(
+    pub(in crate::replica) &'a [u8],
+    pub(in crate::replica) Option<EachForm>,
+);
+
+impl KeyedCommand<'_> {
+    fn each_hash(self, mut is_last: impl FnMut(u128) -> bool) {
+        match self {
+            Self(bytes, Some(each_form)) => each_form(bytes, &mut |form| is_last(xxh3_128(form))),
+            Self(bytes, None) => _ = is_last(xxh3_128(bytes)),
+        }
+    }
+
+    fn hash(self) -> u128 {
+        let (mut with_all, mut without_unused) = (None, 0);
+        self.each_hash(|hash| {
+            without_unused = hash;
+            let is_second = with_all.is_some();
+            with_all.get_or_insert(hash);
+            is_second
+        });
+        with_all.unwrap_or(0) & !LOWER | without_unused & LOWER
+    }
+
+    fn matches(self, stored: u128) -> bool {
+        // A void leaves a long command out, so nobody knows which command has panicked under that key.
+        let mut is_same = stored == xxh3_128(&[]);
+        self.each_hash(|hash| {
+            is_same |= (hash ^ stored) & LOWER == 0 || (hash ^ stored) & !LOWER == 0;
+            is_same
+        });
+        is_same
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Keys {
@@ -86,10 +130,9 @@ impl Keys {
     }
 
     /// Returns the answer to `command` if its key has been used before.
-    fn recall(&self, name: Name, command: &[u8]) -> Option<Admission> {
+    fn recall(&self, name: Name, command: KeyedCommand<'_>) -> Option<Admission> {
         let record = self.records.get(self.by_name.get(&name)?)?;
-        // A void leaves a long command out, so nobody knows which command has panicked under that key.
-        Some(if [command, &[]].map(xxh3_128).contains(&parse(record)?.1) {
+        Some(if command.matches(parse(record)?.1) {
             Admission::Ran(record.replies.first()?.1.to_bytes())
         } else {
             Admission::Refused(SessionError::KeyReused)
@@ -103,7 +146,7 @@ impl Sessions {
     pub(in crate::replica) fn submit_keyed<'a>(
         &mut self,
         (owner, key): (u128, Key),
-        command: &[u8],
+        command: KeyedCommand<'_>,
         (index, now): (LogIndex, Millis),
         run: impl FnOnce() -> &'a [u8],
     ) -> Admission {
@@ -115,7 +158,7 @@ impl Sessions {
         let reply = run();
         let record = Session {
             limits: Limits { window: 1, reply_bytes: 0, ttl_ms: 1_000 * Millis::from(key.seconds) },
-            nonce: [owner, key.hash, xxh3_128(command)].map(u128::to_le_bytes).as_flattened().into(),
+            nonce: [owner, key.hash, command.hash()].map(u128::to_le_bytes).as_flattened().into(),
             floor: 0,
             used_ms: now,
             replies: [(0, KeptReply::new(reply))].into(),
@@ -151,7 +194,7 @@ mod tests {
     fn call(sessions: &mut Sessions, owner: u128, name: u64, command: &[u8], at: u64) -> Admission {
         sessions.expire(at);
         let key = Key::new(&name.to_le_bytes()).kept_for(Duration::from_secs(1));
-        sessions.submit_keyed((owner, key), command, (at, at), || b"reply")
+        sessions.submit_keyed((owner, key), KeyedCommand(command, None), (at, at), || b"reply")
     }
 
     #[test]
@@ -174,13 +217,14 @@ mod tests {
         let mut fill = |owner| {
             let mut call = |index: u64| {
                 let key = Key::new(&index.to_le_bytes());
-                sessions.submit_keyed((owner, key), b"a", (index, 0), || &reply)
+                sessions.submit_keyed((owner, key), KeyedCommand(b"a", None), (index, 0), || &reply)
             };
             indexes.by_ref().take_while(|index| call(*index) == Admission::Run).count()
         };
         assert_eq!([fill(ANN), fill(BOB), fill(ANN)], [192, 3, 0]);
         assert_eq!((3..40).map(fill).sum::<usize>(), 256 - 192 - 3);
-        let refusal = sessions.submit_keyed((99, Key::new(b"")), b"a", (999, 0), || panic!("it runs"));
+        let refusal = sessions
+            .submit_keyed((99, Key::new(b"")), KeyedCommand(b"a", None), (999, 0), || panic!("it runs"));
         assert_eq!(refusal, Admission::Refused(SessionError::KeysFull));
     }
 

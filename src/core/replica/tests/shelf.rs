@@ -112,6 +112,8 @@ impl StateMachine for Shelf {
             check: |_, _| Err("it is alien".into()),
             demands: |_, _| Ok(Demands::default()),
             name: |name| Some(name),
+            each_form: |command, take| _ = take(command),
+            can_read_reply: |_| true,
             reply_to_panic: crate::replica::write_panic,
             skeleton: |_| None,
         }),

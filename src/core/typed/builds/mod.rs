@@ -2,7 +2,7 @@
 //!
 //! | file | answers |
 //! | --- | --- |
-//! | `fingerprint.rs` | Are two states equal? |
+//! | `fingerprint.rs`, `sums.rs` | Are two states equal? |
 //! | `demands.rs` | What must a build know to read this command? |
 //! | `skeleton.rs` | Does this command look like an earlier one? |
 //! | `names.rs` | Which variants or fields does a type have? |
@@ -13,15 +13,17 @@ mod demands;
 mod fingerprint;
 mod names;
 mod skeleton;
+mod sums;
 #[cfg(test)]
 mod tests;
-mod walk;
+pub(super) mod walk;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(super) use self::fingerprint::{fingerprint, fingerprint_of_pair};
+pub(super) use self::fingerprint::{ValueHash, fingerprint, fingerprint_of_pair, hash_of_value};
 use super::cbor::decode_at;
+use super::unused::marks;
 use crate::replica::{Outline, Program, write_panic};
 
 /// Describes a program with the commands `C` and the state `M`.
@@ -33,13 +35,15 @@ pub(super) const fn program<C: Serialize + DeserializeOwned, M: DeserializeOwned
         check: |command, version| decode_at::<C>(command, version).map(drop),
         demands: |command, version| demands::of(&decode_at::<C>(command, version)?, command),
         skeleton: skeleton::of,
+        each_form: marks::each_form,
+        can_read_reply: |_| true,
         reply_to_panic: write_panic,
     }
 }
 
 /// Combines two hashes, in an order that matters.
 #[inline]
-fn mix(first: u64, second: u64) -> u64 {
+pub(super) fn mix(first: u64, second: u64) -> u64 {
     let mut hash = (first.rotate_left(23) ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ hash >> 32).wrapping_add(second).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ hash >> 29

@@ -1,4 +1,4 @@
-//! Hashes the structure of encoded CBOR: its maps with their keys, its lists, and the kind of each other value.
+//! Hashes the structure of encoded CBOR: its maps with their keys and marks, its lists, and the kind of each other value.
 //!
 //! A leader does this for every command, and decodes only those whose skeleton it has not seen.
 
@@ -26,7 +26,8 @@ fn item(rest: &mut &[u8], is_key: bool, depth: u8) -> Option<u64> {
         UNSIGNED | NEGATIVE => Some(8 * u64::from(major) + width(argument)),
         BYTES | TEXT => {
             let content = rest.split_off(..usize::try_from(argument).ok()?)?;
-            Some(if is_key { xxh3_64(content) } else { 16 + u64::from(major) })
+            // A key's first byte tells whether it has the mark of an unused field.
+            Some(if is_key { xxh3_64(content) ^ u64::from(first) } else { 16 + u64::from(major) })
         }
         LIST | MAP if depth < MAX_DEPTH => container(rest, major, argument, depth + 1),
         LIST | MAP | TAG => None,

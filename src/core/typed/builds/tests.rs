@@ -13,7 +13,15 @@ use crate::typed::{decode_checked, encode_checked};
 const NEWEST: Version = Version::new(crate::raft::CLUSTER_VERSION, 0);
 
 fn agree(one: impl Serialize, other: impl Serialize) -> bool {
-    fingerprint(&one).agrees_with(&fingerprint(&other))
+    /// A state whose defaults cannot be learned.
+    #[derive(Serialize)]
+    struct Opaque<T>(T);
+    impl<'de, T> Deserialize<'de> for Opaque<T> {
+        fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
+            Err(serde::de::Error::custom("it is only written"))
+        }
+    }
+    fingerprint(&Opaque(one)).agrees_with(&fingerprint(&Opaque(other)))
 }
 
 #[test]
@@ -193,13 +201,13 @@ fn fingerprint_stays_as_nodes_have_stored_it() {
 
 #[test]
 fn fingerprint_of_every_kind_of_value_stays_as_in_release_0_1_9() {
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct Cents(u64);
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     enum Shape {
         Line(i8, i8),
     }
-    #[derive(Serialize)]
+    #[derive(Serialize, Deserialize)]
     struct State {
         numbers: (u128, i128, f32, f64, Cents),
         texts: (char, std::ffi::CString),
@@ -298,7 +306,7 @@ fn catch_all_variant_hides_a_new_variant_only_in_older_logs() {
 #[test]
 fn order_does_not_count_in_a_field_that_is_made_for_serialization() {
     mod wire {
-        #[derive(serde::Serialize)]
+        #[derive(serde::Serialize, serde::Deserialize)]
         pub(super) struct Tags {
             pub(super) all: alloc::vec::Vec<u8>,
         }
@@ -306,6 +314,7 @@ fn order_does_not_count_in_a_field_that_is_made_for_serialization() {
     /// Stands for a hash set, whose order differs between processes.
     #[derive(Clone, Serialize)]
     #[serde(into = "wire::Tags")]
+    #[derive(Deserialize)]
     struct Tags([u8; 2]);
     impl From<Tags> for wire::Tags {
         fn from(tags: Tags) -> Self {

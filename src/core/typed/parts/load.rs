@@ -28,7 +28,7 @@ pub(in crate::typed) fn load<M: Default + Serialize + DeserializeOwned>(
         let may_have_hole = paths_of(&M::default());
         let find = |path: &[&str]| Some(may_have_hole(path).then(|| probe::find::<M>(path))??.0);
         Layout::of(body, &find)
-            .is_some_and(|layout| layout.parts().all(|part| read(&part).is_ok_and(|it| !it.is_tagged)))
+            .is_some_and(|layout| layout.parts().all(|part| read(&part).is_ok_and(|it| !it.is_extended)))
     };
     // After a failed check, the whole state has the last word, and gives the exact place.
     let decoded = if is_checked {

@@ -16,7 +16,7 @@
 //! ```
 //!
 //! A *part* is the skeleton with one *batch* of elements in one hole. It is a small value of the model's own type, so it
-//! gets all the checks of `cbor.rs`. Parts exist only for those checks: the file has the plain encoding of the whole state,
+//! gets all the checks of `cbor.rs`. Parts exist only for those checks: the file has the encoding of the whole state,
 //! as every release reads and writes it.
 //!
 //! * **To save,** the node takes whichever copy is smaller. That is the clone of a persistent map, which is then encoded
@@ -52,6 +52,7 @@ pub(super) mod types;
 
 pub(super) use self::estimate::is_costly_to_clone;
 pub(super) use self::load::load;
+pub(super) use self::probe::is_hole;
 pub(super) use self::save::Writer;
 
 /// The length of an encoding, in bytes, from which a state is handled in parts.

@@ -30,6 +30,11 @@ pub(super) fn find<M: DeserializeOwned>(path: &[&str]) -> Option<(Form, Name)> {
     M::deserialize(Probe { path, declared: root, expected: root }).err()?.0
 }
 
+/// Returns whether the value at `path` is a collection that no code of the user sees while it is decoded.
+pub(in crate::typed) fn is_hole<M: DeserializeOwned>(path: &[&str]) -> bool {
+    matches!(find::<M>(path), Some((Form::Collection, _)))
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the value was only probed")

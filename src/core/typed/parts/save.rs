@@ -23,6 +23,7 @@ use crate::typed::quick::append_head;
 use crate::typed::shape::{self, Shape};
 use crate::typed::skipped::Search;
 use crate::typed::snapshot::{self, Rules};
+use crate::typed::unused::{Defaults, marks};
 use crate::typed::watch::Parsed;
 use crate::typed::{SNAPSHOT_FORMAT, builds, cbor, fields};
 
@@ -80,7 +81,7 @@ impl<M: Serialize + DeserializeOwned + Send + 'static> View for Writer<M> {
 
     fn fingerprint(&self) -> Option<Fingerprint> {
         let Stage::Cloned(Some(model)) = &self.stage else { return None };
-        Some(builds::fingerprint_of_pair(&SNAPSHOT_FORMAT, model))
+        Some(builds::fingerprint_of_pair(SNAPSHOT_FORMAT, model))
     }
 }
 
@@ -99,9 +100,12 @@ struct Plan {
 
 impl Plan {
     fn of<M: Serialize + DeserializeOwned>(model: &M) -> Option<Self> {
-        let (skeleton, shape) = (Skeleton::new(), Some(Shape::default()));
-        let mut plan = Self { skeleton, holes: Vec::new(), has_keys: Vec::new(), shape, skipped: Vec::new() };
-        split(model, &mut plan).map(|()| plan)
+        Defaults::with(model, |defaults| {
+            let (skeleton, shape) = (Skeleton::new(), Some(Shape::default()));
+            let mut plan =
+                Self { skeleton, holes: Vec::new(), has_keys: Vec::new(), shape, skipped: Vec::new() };
+            split(model, &mut Planner { plan: &mut plan, defaults }).map(|()| plan)
+        })
     }
 
     /// Returns `Some` if the skeleton of `model` comes back as it is, and if each hole can be checked in its parts.
@@ -123,35 +127,46 @@ impl Plan {
     /// `skip_serializing_if` may leave out a whole struct because another of its collections is empty.
     fn shows<M: Serialize + DeserializeOwned>(&self, number: usize, model: &M) -> Option<bool> {
         let path = &self.holes[number].0;
-        let first = Encoder::new(path, 0, 1, 1).run(model).ok()?.pop_front()?;
+        let first = Encoder::run(model, path, 0, 1, 1).ok()?.pop_front()?;
         let part = cbor::read_exactly::<(u32, M)>(&self.skeleton.part(number, 1, &first.bytes)).ok()?;
         Some(Self::of(&part.value.1)?.holes.iter().any(|it| it.0 == *path))
     }
 }
 
-impl Sink for Plan {
+struct Planner<'a> {
+    plan: &'a mut Plan,
+    defaults: &'a Defaults,
+}
+
+impl Sink for Planner<'_> {
     fn structure(&mut self, len: usize) {
-        append_head(fields::MAP, len as u64, &mut self.skeleton.bytes);
+        append_head(fields::MAP, len as u64, &mut self.plan.skeleton.bytes);
     }
 
-    fn field(&mut self, name: Name) {
-        append_head(fields::TEXT, name.len() as u64, &mut self.skeleton.bytes);
-        self.skeleton.bytes.extend_from_slice(name.as_bytes());
+    fn field(&mut self, name: Name, is_unused: &dyn Fn(&Defaults) -> bool) {
+        let out = &mut self.plan.skeleton.bytes;
+        let start = out.len();
+        append_head(fields::TEXT, name.len() as u64, out);
+        out.extend_from_slice(name.as_bytes());
+        if is_unused(self.defaults) {
+            marks::mark(out, start);
+        }
     }
 
     fn skipped_field(&mut self, parent: &[Name], name: Name) {
-        self.skipped.push([parent, &[name]].concat());
+        self.plan.skipped.push([parent, &[name]].concat());
     }
 
     fn other(&mut self, value: &dyn Item) {
-        let shapes = self.shape.take().zip(value.write(&mut self.skeleton.bytes).ok());
-        self.shape = shapes.map(|(all, own)| all.with(&own));
+        let shapes =
+            self.plan.shape.take().zip(value.write(self.defaults, &mut self.plan.skeleton.bytes).ok());
+        self.plan.shape = shapes.map(|(all, own)| all.with(&own));
     }
 
     fn collection(&mut self, collection: Collection<'_>) -> bool {
-        self.skeleton.add_hole(collection.major);
-        self.holes.push((collection.path.into(), collection.len));
-        self.has_keys.push(collection.major == fields::MAP || types::is_set(collection.type_name));
+        self.plan.skeleton.add_hole(collection.major);
+        self.plan.holes.push((collection.path.into(), collection.len));
+        self.plan.has_keys.push(collection.major == fields::MAP || types::is_set(collection.type_name));
         false
     }
 }
@@ -177,6 +192,7 @@ struct Batch {
 /// Encodes elements of the hole at `path`.
 struct Encoder<'a> {
     path: &'a [Name],
+    defaults: &'a Defaults,
     /// The position of the next element, and of the first that is wanted.
     position: u64,
     first: u64,
@@ -187,14 +203,21 @@ struct Encoder<'a> {
     problem: Option<Problem>,
 }
 
-impl<'a> Encoder<'a> {
-    fn new(path: &'a [Name], first: u64, batch_len: usize, budget: u64) -> Self {
-        Self { path, position: 0, first, batch_len, budget, batches: VecDeque::new(), problem: None }
-    }
-
-    fn run<M: Serialize + DeserializeOwned>(mut self, model: &M) -> Result<VecDeque<Batch>, Problem> {
-        split(model, &mut self);
-        self.problem.map_or(Ok(self.batches), Err)
+impl Encoder<'_> {
+    fn run<M: Serialize + DeserializeOwned>(
+        model: &M,
+        path: &[Name],
+        first: u64,
+        batch_len: usize,
+        budget: u64,
+    ) -> Result<VecDeque<Batch>, Problem> {
+        Defaults::with(model, |defaults| {
+            let batches = VecDeque::new();
+            let mut encoder =
+                Encoder { path, defaults, position: 0, first, batch_len, budget, batches, problem: None };
+            split(model, &mut encoder);
+            encoder.problem.map_or(Ok(encoder.batches), Err)
+        })
     }
 
     fn add(&mut self, key: Option<&dyn Item>, value: &dyn Item) -> Result<(), Problem> {
@@ -208,11 +231,13 @@ impl<'a> Encoder<'a> {
         }
         let batch = self.batches.back_mut().expect("it has just been added");
         let start = batch.bytes.len();
-        let key_shape =
-            key.map(|it| it.write(&mut batch.bytes)).transpose().map_err(|it| it.in_element("a key"))?;
+        let key_shape = key
+            .map(|it| it.write(self.defaults, &mut batch.bytes))
+            .transpose()
+            .map_err(|it| it.in_element("a key"))?;
         let key = start..batch.bytes.len();
         let shape = value
-            .write(&mut batch.bytes)
+            .write(self.defaults, &mut batch.bytes)
             .map_err(|problem| in_member(problem, &batch.bytes[key.clone()], self.position))?
             .with(&key_shape.unwrap_or_default());
         batch.marks.push((xxh3_64(&batch.bytes[key]) ^ shape.hash()) as u16);
@@ -277,7 +302,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
     fn encoded(model: &M, mut budget: u64) -> Option<Box<Self>> {
         let mut parts = Box::new(Self::planned(model)?);
         for (hole, (path, len)) in parts.plan.holes.clone().iter().enumerate() {
-            let batches = Encoder::new(path, 0, parts.plan.skeleton.batch_len(), budget).run(model).ok()?;
+            let batches = Encoder::run(model, path, 0, parts.plan.skeleton.batch_len(), budget).ok()?;
             budget = budget.checked_sub(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
             (batches.iter().map(|it| it.marks.len() as u64).sum::<u64>() == *len).then_some(())?;
             // Only a whole state has the tagged form, and the choice must be made before the first byte leaves.
@@ -344,8 +369,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
             return Ok(Some(Vec::new()));
         }
         if let Some(model) = self.model.as_ref().filter(|_| self.batches.is_empty()) {
-            self.batches =
-                Encoder::new(path, position, skeleton.batch_len(), LONG.max(self.len / 8)).run(model)?;
+            self.batches = Encoder::run(model, path, position, skeleton.batch_len(), LONG.max(self.len / 8))?;
         }
         let batch = self.batches.pop_front().filter(|it| position + it.marks.len() as u64 <= *len);
         let batch = batch
@@ -365,7 +389,7 @@ impl<M: Serialize + DeserializeOwned> InParts<M> {
         if !batch.shape.can_be_lost(has_guessed) {
             return Ok(value.1);
         }
-        let decoded = Encoder::new(path, 0, skeleton.batch_len(), u64::MAX).run(&value.1)?;
+        let decoded = Encoder::run(&value.1, path, 0, skeleton.batch_len(), u64::MAX)?;
         let shape = decoded.iter().fold(Shape::default(), |all, it| all.with(&it.shape));
         if batch.shape.survives_as(&shape, has_guessed) {
             if self.plan.has_keys[self.hole] {

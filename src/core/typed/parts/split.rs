@@ -15,12 +15,14 @@ use core::panic::Location;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::ser::{self, Serializer};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::estimate::{self, Size};
 use super::probe::{self, Form};
 use super::{Name, types};
 use crate::typed::problem::Problem;
 use crate::typed::shape::{self, Shape};
+use crate::typed::unused::{Defaults, Owner};
 use crate::typed::{cbor, fields};
 
 /// A value that is not taken apart.
@@ -28,7 +30,7 @@ pub(super) trait Item {
     fn size(&self) -> Size;
 
     /// Appends the encoding to `out`, and returns the shape.
-    fn write(&self, out: &mut Vec<u8>) -> Result<Shape, Problem>;
+    fn write(&self, defaults: &Defaults, out: &mut Vec<u8>) -> Result<Shape, Problem>;
 }
 
 impl<T: Serialize> Item for T {
@@ -36,9 +38,9 @@ impl<T: Serialize> Item for T {
         estimate::size_of(self)
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<Shape, Problem> {
+    fn write(&self, defaults: &Defaults, out: &mut Vec<u8>) -> Result<Shape, Problem> {
         let shape = shape::of(self)?;
-        cbor::write(self, out).map(|()| shape)
+        cbor::write(self, Some(defaults), out).map(|()| shape)
     }
 }
 
@@ -54,8 +56,8 @@ pub(super) trait Sink {
     /// A struct with `len` fields begins.
     fn structure(&mut self, _len: usize) {}
 
-    /// Names the next value.
-    fn field(&mut self, _name: Name) {}
+    /// Names the next value, and gives a way to tell whether it is unused.
+    fn field(&mut self, _name: Name, _is_unused: &dyn Fn(&Defaults) -> bool) {}
 
     fn skipped_field(&mut self, _parent: &[Name], _name: Name) {}
 
@@ -132,8 +134,14 @@ impl<'a> Walk<'a> {
             self.has_met_hole = Some(true);
         } else if !self.has_failed && !types::is_adapter(type_name::<T>()) {
             let memory = start..start + size_of_val(value);
-            let result =
-                value.serialize(At { walk: self, form, type_name: type_name::<T>(), memory, begun_at: None });
+            let result = value.serialize(At {
+                walk: self,
+                form,
+                type_name: type_name::<T>(),
+                memory,
+                begun_at: None,
+                owner: Owner::default(),
+            });
             self.has_failed |= result.is_err() && !core::mem::take(&mut self.has_left_hole);
         }
     }
@@ -163,6 +171,7 @@ struct At<'w, 'a> {
     memory: Range<usize>,
     /// The code that has begun the struct.
     begun_at: Option<&'static Location<'static>>,
+    owner: Owner,
 }
 
 impl At<'_, '_> {
@@ -230,7 +239,8 @@ impl Serializer for At<'_, '_> {
     }
 
     #[track_caller]
-    fn serialize_struct(mut self, _: Name, len: usize) -> Result<Self, Self::Error> {
+    fn serialize_struct(mut self, name: Name, len: usize) -> Result<Self, Self::Error> {
+        self.owner = Owner::of_struct(self.type_name, name);
         self.begun_at = Some(Location::caller());
         self.walk.sink.structure(len);
         self.walk.has_failed |= self.form != Form::Struct;
@@ -270,7 +280,8 @@ impl ser::SerializeStruct for At<'_, '_> {
         if self.walk.has_failed {
             return Ok(());
         }
-        self.walk.sink.field(name);
+        let member = self.owner.next(xxh3_64(name.as_bytes()), value);
+        self.walk.sink.field(name, &|defaults| defaults.is_unused(member, value));
         self.walk.path.push(name);
         // A struct without content, such as a marker, has no address of its own.
         if size_of_val(value) == 0 {

@@ -52,7 +52,7 @@ fn assert_round_trip<M: State + Default + PartialEq>(model: &M) {
     let bytes = save(model).expect("it is saved");
     assert!(bytes.len() as u64 > LONG && Ok(&bytes) == save_whole(model).as_ref(), "the bytes differ");
     assert!(load::<M>(bytes, Rules::Strict).is_ok_and(|(format, loaded)| format == 1 && loaded == *model));
-    assert_eq!(fingerprint_of_pair(&1u32, model), fingerprint(&(1u32, model.clone())));
+    assert_eq!(fingerprint_of_pair(1, model), fingerprint(&(1u32, model.clone())));
 }
 
 std::thread_local! {
@@ -131,6 +131,9 @@ fn saving_and_loading_hold_no_second_copy_of_the_values() {
 #[test]
 fn cheap_clone_is_encoded_later_and_only_as_far_as_it_is_read() {
     let model = store(Arc::new(Vec::from_iter((0..4 * MANY).map(|it| Counted::from(text(it))))));
+    // The first use of a type in a process takes one more walk, which learns its defaults.
+    fingerprint_of_pair(1, &model);
+    COUNTS.set([COUNTS.get()[0], COUNTS.get()[1], 0]);
     let mut view = Writer::new(&model, false);
     assert!(COUNTS.get()[2] < 50, "only samples are looked at");
     let mut bytes = Vec::new();

@@ -5,15 +5,16 @@
 //! `driver/tokio/tests/values` and the fuzz target `cbor` compare the two.
 //!
 //! CBOR has the same null for `None` and `Some(None)`. A state with such a value is therefore written in the *tagged* form,
-//! which has [`SOME`] before each `Some` whose content begins with a null or with that tag. Ciborium cannot read that form, so
-//! it does not decline long strings, or lists and maps of an unknown length.
+//! which has [`SOME`] before each `Some` whose content begins with a null or with that tag. Ciborium can neither read that form nor
+//! see the marks of unused fields (`unused/`). The *extended* reader does both, so it does not decline long strings, or lists and
+//! maps of an unknown length.
 //!
 //! The other CBOR crates cannot serve here, because they write other bytes for floats or for `()`.
 
 mod read;
 mod write;
 
-pub(super) use self::read::{parse, parse_tagged};
+pub(super) use self::read::{may_be_tagged, parse, parse_extended};
 pub(super) use self::write::{Written, append, append_head, append_tagged};
 
 type Name = &'static str;

@@ -2,6 +2,8 @@
 
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::convert::Infallible;
 use core::fmt;
 
@@ -14,6 +16,11 @@ use super::{
     ARRAY, BREAK, BYTES, FALSE, INDEFINITE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, SOME, TAG, TEXT,
     TRUE, UNDEFINED,
 };
+use crate::typed::fields::end_of;
+use crate::typed::unused::marks::marked_name;
+
+/// The most names of skipped fields that are noted.
+const MAX_SKIPPED: usize = 64;
 
 /// Ciborium's error, because a type may keep the text of an error in its value. The box keeps results small.
 struct Error(Box<ciborium::de::Error<Infallible>>);
@@ -43,20 +50,21 @@ impl de::Error for Error {
 /// bytes is declined, because ciborium treats those that exceed its buffer differently.
 #[inline(always)]
 pub(in crate::typed) fn parse<T: DeserializeOwned>(bytes: &[u8], max_len: usize) -> Option<T> {
-    run(Quick { rest: bytes, max_len, names: &[], depth: 0, has_declined: false, is_tagged: false })
+    run(Quick { rest: bytes, max_len, names: &[], depth: 0, has_declined: false, skipped: None })
 }
 
-/// Like [`parse`], but for the tagged form. Returns `None` if `bytes` have no tag.
-pub(in crate::typed) fn parse_tagged<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    bytes.windows(SOME.len()).find(|it| it[0] == SOME[0] && *it == SOME)?;
-    run(Quick {
-        rest: bytes,
-        max_len: usize::MAX,
-        names: &[],
-        depth: 0,
-        has_declined: false,
-        is_tagged: true,
-    })
+pub(in crate::typed) fn may_be_tagged(bytes: &[u8]) -> bool {
+    bytes.windows(SOME.len()).any(|it| it[0] == SOME[0] && it == SOME)
+}
+
+/// Like [`parse`], but also reads what ciborium cannot: the tagged form, and unknown fields that are marked as unused. The
+/// type does not see those fields. Also returns their names, even after a failure.
+pub(in crate::typed) fn parse_extended<T: DeserializeOwned>(bytes: &[u8]) -> (Option<T>, Vec<Vec<u8>>) {
+    let names = RefCell::default();
+    let skipped = Some(&names);
+    let value =
+        run(Quick { rest: bytes, max_len: usize::MAX, names: &[], depth: 0, has_declined: false, skipped });
+    (value, names.into_inner())
 }
 
 #[inline(always)]
@@ -72,10 +80,28 @@ struct Quick<'a> {
     depth: u8,
     /// An error would not be enough, because a type may swallow it.
     has_declined: bool,
-    is_tagged: bool,
+    /// The names of the fields that were skipped. Only [`parse_extended`] has this list.
+    skipped: Option<&'a RefCell<Vec<Vec<u8>>>>,
 }
 
 impl<'a> Quick<'a> {
+    #[inline]
+    const fn is_extended(&self) -> bool {
+        self.skipped.is_some()
+    }
+
+    /// Passes over the next entry if it is marked as unused, and is none of the `known` fields.
+    #[cold]
+    fn skip_unused(&mut self, known: &[Name]) -> Option<()> {
+        let name = marked_name(self.rest).filter(|name| known.iter().all(|it| it.as_bytes() != *name))?;
+        self.rest = &self.rest[end_of(self.rest, end_of(self.rest, 0, 0)?, 0)?..];
+        let mut skipped = self.skipped?.borrow_mut();
+        if skipped.len() < MAX_SKIPPED && skipped.iter().all(|it| it != name) {
+            skipped.push(name.into());
+        }
+        Some(())
+    }
+
     #[inline]
     fn or_decline<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Result<T, Error> {
         read(self).ok_or_else(|| {
@@ -157,9 +183,9 @@ impl<'a> Quick<'a> {
         major: u8,
         visit: impl FnOnce(Items<'_, 'a>) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let is_unbounded = self.is_tagged && self.skip(major << 5 | INDEFINITE);
+        let is_unbounded = self.is_extended() && self.skip(major << 5 | INDEFINITE);
         let open = |it: &mut Self| if is_unbounded { Some(0) } else { it.head(major) };
-        self.within(open, |Items(quick, len, _)| visit(Items(quick, len, is_unbounded)))
+        self.within(open, |items| visit(Items { is_unbounded, ..items }))
     }
 
     /// Reads the head of a container with `open`, and lets `visit` read the items. A length above the remaining bytes is
@@ -173,7 +199,7 @@ impl<'a> Quick<'a> {
         let len = self
             .or_decline(|it| open(it).filter(|len| it.depth < MAX_DEPTH && *len <= it.rest.len() as u64))?;
         self.depth += 1;
-        let result = visit(Items(self, len as usize, false));
+        let result = visit(Items { quick: self, left: len as usize, is_unbounded: false, fields: None });
         self.depth -= 1;
         result
     }
@@ -231,7 +257,7 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
             (Some(MAP), _) => self.deserialize_map(visitor),
             (_, [FALSE | TRUE, ..]) => self.deserialize_bool(visitor),
             (_, [NULL | UNDEFINED, ..]) => self.deserialize_option(visitor),
-            (_, rest) if self.is_tagged && rest.starts_with(SOME) => self.deserialize_option(visitor),
+            (_, rest) if self.is_extended() && rest.starts_with(SOME) => self.deserialize_option(visitor),
             (_, [0xf9..=0xfb, ..]) => self.deserialize_f64(visitor),
             _ => self.deserialize_u64(visitor),
         }
@@ -250,12 +276,12 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
         if self.skip(NULL) || self.skip(UNDEFINED) {
             return visitor.visit_none();
         }
-        if self.is_tagged
+        if self.is_extended()
             && let Some(content) = self.rest.strip_prefix(SOME)
         {
             self.rest = content;
             // Each tag counts as a level, so that a run of tags cannot overflow the stack.
-            return self.within(|_| Some(0), |items| visitor.visit_some(items.0));
+            return self.within(|_| Some(0), |items| visitor.visit_some(items.quick));
         }
         visitor.visit_some(self)
     }
@@ -283,7 +309,8 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.names = fields;
-        self.deserialize_map(visitor)
+        let fields = self.is_extended().then_some(fields);
+        self.collection(MAP, |items| visitor.visit_map(Items { fields, ..items }))
     }
 
     /// A variant is its name, or a map from its name to its content.
@@ -306,25 +333,32 @@ impl<'de> Deserializer<'de> for &mut Quick<'_> {
     }
 }
 
-/// A container, the number of its items or pairs that are left, and whether it goes on until a break instead.
-struct Items<'q, 'a>(&'q mut Quick<'a>, usize, bool);
+/// The content of a container.
+struct Items<'q, 'a> {
+    quick: &'q mut Quick<'a>,
+    /// The number of items or pairs that are left, unless the container goes on until a break.
+    left: usize,
+    is_unbounded: bool,
+    /// The fields of a struct whose other fields are skipped if they are unused.
+    fields: Option<&'static [Name]>,
+}
 
 impl<'de> SeqAccess<'de> for Items<'_, '_> {
     type Error = Error;
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        if let Some(left) = self.1.checked_sub(1) {
-            self.1 = left;
-        } else if !self.2 || self.0.has_declined || self.0.skip(BREAK) {
-            self.2 = false;
+        if let Some(left) = self.left.checked_sub(1) {
+            self.left = left;
+        } else if !self.is_unbounded || self.quick.has_declined || self.quick.skip(BREAK) {
+            self.is_unbounded = false;
             return Ok(None);
         }
-        seed.deserialize(&mut *self.0).map(Some)
+        seed.deserialize(&mut *self.quick).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.1)
+        Some(self.left)
     }
 }
 
@@ -333,16 +367,22 @@ impl<'de> MapAccess<'de> for Items<'_, '_> {
 
     #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        while let Some(fields) = self.fields
+            && (self.left > 0 || self.is_unbounded)
+            && self.quick.skip_unused(fields).is_some()
+        {
+            self.left = self.left.saturating_sub(1);
+        }
         self.next_element_seed(seed)
     }
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(&mut *self.0)
+        seed.deserialize(&mut *self.quick)
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.1)
+        Some(self.left)
     }
 }
 
@@ -352,7 +392,7 @@ impl<'de> EnumAccess<'de> for Items<'_, '_> {
 
     #[inline]
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Error> {
-        Ok((seed.deserialize(&mut *self.0)?, self))
+        Ok((seed.deserialize(&mut *self.quick)?, self))
     }
 }
 
@@ -365,14 +405,14 @@ impl<'de> VariantAccess<'de> for Items<'_, '_> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
-        seed.deserialize(self.0)
+        seed.deserialize(self.quick)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
-        self.0.deserialize_seq(visitor)
+        self.quick.deserialize_seq(visitor)
     }
 
     fn struct_variant<V: Visitor<'de>>(self, fields: &'static [Name], visitor: V) -> Result<V::Value, Error> {
-        self.0.deserialize_struct("", fields, visitor)
+        self.quick.deserialize_struct("", fields, visitor)
     }
 }

@@ -1,34 +1,45 @@
-//! Writes the same bytes as ciborium. It also notices whether the value's shape must be compared after a round trip
-//! (`shape.rs`), so that the usual value is walked only once.
+//! Writes the same bytes as ciborium, apart from the marks of unused fields. It also notices whether the value's shape must be
+//! compared after a round trip (`shape.rs`), so that the usual value is walked only once.
 
 use alloc::vec::Vec;
+use core::any::type_name;
 use core::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     ARRAY, BREAK, BYTES, FALSE, INDEFINITE, MAP, MAX_DEPTH, NEGATIVE, NULL, Name, POSITIVE, SOME, TAG, TEXT,
     TRUE,
 };
+use crate::typed::unused::{Defaults, Owner, marks};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::typed) enum Written {
     Plainly,
-    /// The value has a skipped field or a null within a `Some`, so it may come back as another value.
+    /// The value has a skipped field, a null within a `Some` or a collection of unknown length, so it may come back as another value.
     Ambiguously,
     /// Nothing was written, and ciborium must do it.
     Declined,
 }
 
-/// Appends `value` to `out`.
+/// Appends `value` to `out`. With `defaults`, its unused fields are marked.
 #[inline]
-pub(in crate::typed) fn append<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Written {
-    Quick::new(out).write(value)
+pub(in crate::typed) fn append<T: Serialize>(
+    value: &T,
+    defaults: Option<&Defaults>,
+    out: &mut Vec<u8>,
+) -> Written {
+    Quick { defaults, ..Quick::new(out) }.write(value)
 }
 
-/// Appends `value` to `out` in the tagged form.
-pub(in crate::typed) fn append_tagged<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Written {
-    Quick { is_tagged: true, ..Quick::new(out) }.write(value)
+/// Like [`append`], in the tagged form.
+pub(in crate::typed) fn append_tagged<T: Serialize>(
+    value: &T,
+    defaults: Option<&Defaults>,
+    out: &mut Vec<u8>,
+) -> Written {
+    Quick { defaults, is_tagged: true, ..Quick::new(out) }.write(value)
 }
 
 /// Appends the head of an item of the type `major` to `out`.
@@ -47,17 +58,23 @@ struct Quick<'a> {
     is_tagged: bool,
     /// A bit for each depth at which a container of an unknown length is open.
     unbounded: u64,
+    defaults: Option<&'a Defaults>,
+    /// The type of the current value, and the struct that was opened last. Both serve only the marks.
+    type_name: Name,
+    owner: Owner,
 }
 
 impl<'a> Quick<'a> {
     #[inline]
-    const fn new(out: &'a mut Vec<u8>) -> Self {
-        Self { out, depth: 0, written: Written::Plainly, is_tagged: false, unbounded: 0 }
+    fn new(out: &'a mut Vec<u8>) -> Self {
+        let (written, owner) = (Written::Plainly, Owner::default());
+        Self { out, depth: 0, written, is_tagged: false, unbounded: 0, defaults: None, type_name: "", owner }
     }
 
     #[inline]
     fn write<T: Serialize>(mut self, value: &T) -> Written {
         let start = self.out.len();
+        self.type_name = type_name::<T>();
         let written = value.serialize(&mut self).map_or(Written::Declined, |()| self.written);
         if written == Written::Declined {
             self.out.truncate(start);
@@ -114,12 +131,47 @@ impl<'a> Quick<'a> {
         match len {
             Some(len) => self.head(major, len as u64)?,
             None => {
-                self.require(self.is_tagged && self.depth < MAX_DEPTH)?;
+                self.require(self.depth < MAX_DEPTH)?;
+                self.note_ambiguity()?;
                 self.unbounded |= 1 << self.depth;
                 self.put(&[major << 5 | INDEFINITE])?;
             }
         }
         Ok(self)
+    }
+
+    #[inline]
+    fn open_struct(&mut self, name: Name, len: usize) -> Result<&mut Self> {
+        if self.defaults.is_some() {
+            self.owner = Owner::of_struct(self.type_name, name);
+        }
+        self.open(MAP, Some(len))
+    }
+
+    #[inline]
+    fn open_map(&mut self, len: Option<usize>) -> Result<&mut Self> {
+        self.owner = Owner::of_map(self.type_name, len);
+        self.open(MAP, len)
+    }
+
+    /// Writes the value of a field or an entry, whose key begins at the offset `key`. `name` gives the hash of a field's name.
+    #[inline]
+    fn member<T: Serialize + ?Sized>(
+        &mut self,
+        key: usize,
+        name: impl FnOnce(&Owner) -> Option<u64>,
+        value: &T,
+    ) -> Result {
+        let mut owner = self.owner;
+        if let Some(defaults) = self.defaults
+            && let Some(name) = name(&owner)
+            && defaults.is_unused(owner.next(name, value), value)
+        {
+            marks::mark(self.out, key);
+        }
+        let result = self.inner(value);
+        self.owner = owner;
+        result
     }
 
     #[inline]
@@ -141,6 +193,7 @@ impl<'a> Quick<'a> {
     fn inner<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
         self.require(self.depth < MAX_DEPTH)?;
         self.depth += 1;
+        self.type_name = type_name::<T>();
         let result = value.serialize(&mut *self);
         self.depth -= 1;
         result
@@ -184,13 +237,13 @@ impl Serializer for &mut Quick<'_> {
         serialize_bytes(v: &[u8]) -> () = it.string(BYTES, v);
         serialize_none() | serialize_unit() | serialize_unit_struct(_: Name) -> () = it.put(&[NULL]);
         serialize_seq(len: Option<usize>) -> Self = it.open(ARRAY, len);
-        serialize_map(len: Option<usize>) -> Self = it.open(MAP, len);
+        serialize_map(len: Option<usize>) -> Self = it.open_map(len);
         serialize_tuple(len: usize) | serialize_tuple_struct(_: Name, len: usize) -> Self = it.open(ARRAY, Some(len));
-        serialize_struct(_: Name, len: usize) -> Self = it.open(MAP, Some(len));
+        serialize_struct(name: Name, len: usize) -> Self = it.open_struct(name, len);
         serialize_tuple_variant(name: Name, _: u32, variant: Name, len: usize) -> Self =
             it.variant(name, variant)?.open(ARRAY, Some(len));
         serialize_struct_variant(name: Name, _: u32, variant: Name, len: usize) -> Self =
-            it.variant(name, variant)?.open(MAP, Some(len));
+            it.variant(name, variant)?.open_struct(variant, len);
     }
 
     #[inline]
@@ -226,35 +279,57 @@ impl Serializer for &mut Quick<'_> {
 }
 
 macro_rules! containers {
-    ($($trait:ident: $($method:ident($($name:ident)?))+ $(+ $skip:ident)?;)*) => {$(
+    (@ $trait:ident { $($method:item)* }) => {
         impl ser::$trait for &mut Quick<'_> {
             type Ok = ();
             type Error = fmt::Error;
 
-            $(#[inline]
-            fn $method<T: Serialize + ?Sized>(&mut self, $($name: Name,)? value: &T) -> Result {
-                $(self.serialize_str($name)?;)?
-                self.inner(value)
-            })+
-
-            $(fn $skip(&mut self, _: Name) -> Result {
-                self.note_ambiguity()
-            })?
+            $(#[inline] $method)*
 
             #[inline]
             fn end(self) -> Result {
                 self.close()
             }
         }
-    )*};
+    };
+    ($($($trait:ident)|+: $methods:tt)*) => { $($(containers!(@ $trait $methods);)+)* };
 }
 
 containers! {
-    SerializeSeq: serialize_element();
-    SerializeTuple: serialize_element();
-    SerializeTupleStruct: serialize_field();
-    SerializeTupleVariant: serialize_field();
-    SerializeMap: serialize_key() serialize_value();
-    SerializeStruct: serialize_field(name) + skip_field;
-    SerializeStructVariant: serialize_field(name) + skip_field;
+    SerializeSeq | SerializeTuple: {
+        fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+            self.inner(value)
+        }
+    }
+    SerializeTupleStruct | SerializeTupleVariant: {
+        fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+            self.inner(value)
+        }
+    }
+    SerializeStruct | SerializeStructVariant: {
+        fn serialize_field<T: Serialize + ?Sized>(&mut self, name: Name, value: &T) -> Result {
+            let key = self.out.len();
+            self.serialize_str(name)?;
+            self.member(key, |_| Some(xxh3_64(name.as_bytes())), value)
+        }
+
+        fn skip_field(&mut self, _: Name) -> Result {
+            self.note_ambiguity()
+        }
+    }
+    SerializeMap: {
+        fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result {
+            self.member(0, |_| None, key)
+        }
+
+        fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+            self.member(0, |_| None, value)
+        }
+
+        fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(&mut self, key: &K, value: &V) -> Result {
+            let start = self.out.len();
+            self.serialize_key(key)?;
+            self.member(start, |owner| owner.name_in_key(key), value)
+        }
+    }
 }

@@ -26,6 +26,8 @@ const PROGRAM: Program = Program {
         Ok(Demands { all: vec![variant(command)], follow_from_skeleton: true, sample_len: command.len() })
     },
     name: |_| None,
+    each_form: |command, take| _ = take(command),
+    can_read_reply: |_| true,
     reply_to_panic: crate::replica::write_panic,
     skeleton: |command| Some(variant(command)).filter(|it| *it > 0),
 };

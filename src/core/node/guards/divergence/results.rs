@@ -29,7 +29,7 @@ impl Content {
     fn of(file: Bytes, identity: &Identity) -> Self {
         ReadResults(file)
             .newest(identity)
-            .and_then(|(_, it)| ciborium::from_reader(it).ok())
+            .and_then(|(_, it)| ciborium::from_reader(&*it).ok())
             .unwrap_or_default()
     }
 }
@@ -83,7 +83,7 @@ impl Divergence {
         let found = mem::take(&mut stored.found);
         let (generation, bytes) = node.identity.and_then(|it| found.newest(&it)).unwrap_or_default();
         stored.generation = generation;
-        let content: Content = ciborium::from_reader(bytes).unwrap_or_default();
+        let content: Content = ciborium::from_reader(&*bytes).unwrap_or_default();
         self.recall(&content.differences);
         self.trust.recall(content.doubted_at);
         let results = content.results.clone();
