@@ -195,6 +195,7 @@ fn letters_of_members() -> impl Iterator<Item = Content> {
             has_changed: true,
             is_doubted: false,
             was_repaired: false,
+            is_unanswered: false,
         },
         Content::Aligned(4096),
     ])
@@ -258,6 +259,7 @@ fn messages_of_cluster_version_11_keep_their_bytes() {
             has_changed: false,
             is_doubted: true,
             was_repaired: true,
+            is_unanswered: false,
         },
     ];
     let outcomes = [

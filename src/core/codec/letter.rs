@@ -47,6 +47,9 @@ pub(crate) enum Content {
         is_doubted: bool,
         #[serde(default, skip_serializing_if = "Not::not")]
         was_repaired: bool,
+        /// The opposite of [`Claim::has_answered`], so that a node of release 0.2.0 counts as having answered.
+        #[serde(default, skip_serializing_if = "Not::not")]
+        is_unanswered: bool,
     },
     /// All members have taken the leader's state, so the differences up to this index are gone.
     Aligned(LogIndex),
@@ -62,13 +65,29 @@ pub(crate) struct Claim {
     pub(crate) has_changed: bool,
     /// Whether an earlier comparison has found the state wrong.
     pub(crate) is_doubted: bool,
-    /// Whether a leader has replaced a wrong state of this process.
+    /// Whether a leader has replaced a wrong state of this process. A peer also claims this if it has answered.
     pub(crate) was_repaired: bool,
+    /// Whether the node may have answered a write from its state since a majority last had that state.
+    pub(crate) has_answered: bool,
 }
 
 impl Claim {
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         self.fingerprint.agrees_with(&other.fingerprint)
+    }
+
+    /// Returns whether the node gives no replies from its state.
+    pub(crate) const fn is_withheld(&self) -> bool {
+        self.is_doubted || self.has_changed
+    }
+
+    /// Returns the letter that makes this claim for `index`.
+    pub(crate) fn into_letter(self, index: LogIndex) -> Content {
+        let Self { fingerprint, has_changed, is_doubted, was_repaired, has_answered } = self;
+        // A leader of release 0.2.0 knows nothing of answers, but spares a node that has had its repair.
+        let was_repaired = was_repaired || has_answered;
+        let is_unanswered = !has_answered;
+        Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired, is_unanswered }
     }
 }
 

@@ -518,16 +518,16 @@ impl<S: StateMachine> Node<S> {
         deadline: Micros,
         then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
     ) {
-        self.visit(deadline, self.backup_visit(then));
+        self.visit(deadline, Visit::Freeze(self.freeze_for_backup(then)));
     }
 
-    fn backup_visit(
+    fn freeze_for_backup(
         &self,
         then: impl FnOnce(Result<(Backup, LogId, u128), Refused>) + Send + 'static,
-    ) -> Visit<S> {
+    ) -> replica::Freeze<S> {
         let cluster = self.situation.identity.and_then(|it| it.cluster).ok_or(Refused::NoLeader);
         let guard = self.files.backup_guard(&self.situation);
-        Visit::Freeze(Box::new(move |frozen| {
+        Box::new(move |frozen| {
             then(frozen.and_then(|(point, digest, frozen)| {
                 let backup = match frozen {
                     Frozen::View(view) => Backup::new(cluster?, &point, view),
@@ -535,7 +535,7 @@ impl<S: StateMachine> Node<S> {
                 };
                 Ok((backup, point.last, digest))
             }));
-        }))
+        })
     }
 
     fn visit(&mut self, deadline: Micros, visit: Visit<S>) {

@@ -127,7 +127,7 @@ impl<S: StateMachine> Node<S> {
     /// Runs the periodic work of the guards of a user's program.
     pub(super) fn housekeep_builds(&mut self) {
         self.readers.housekeep();
-        self.divergence.housekeep_results(&mut lend!(self));
+        self.divergence.store_results(&mut lend!(self));
         self.divergence.ask_for_fingerprints(&mut lend!(self));
     }
 

@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::apply::{Effect, Machine};
+use super::apply::Machine;
 use super::envelope::Envelope;
 use super::hooks::view_to_compare;
-use super::reply_hashes::hash_of;
 use super::snapshot::{ReplicaView, Restored};
 use super::{Context, Journaled, Recheck, StateKind, StateMachine};
 use crate::raft::{
@@ -42,10 +41,10 @@ pub(crate) struct Replayed<S: StateMachine> {
 }
 
 impl<S: StateMachine> Replayed<S> {
-    /// Applies the next entry, and compares its result with that from before the restart.
+    /// Applies the next entry, and compares the state with that from before the restart.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<(), Fault> {
-        let effect = self.replay.apply_one(entry)?;
-        self.replay.compare(entry, &effect, &mut self.recheck);
+        self.replay.apply_one(entry)?;
+        self.replay.compare(entry.id.index, &mut self.recheck);
         Ok(())
     }
 }
@@ -80,34 +79,30 @@ impl<S: StateMachine> Replay<S> {
     /// Fails if there is a gap before an entry, if the cluster's first entry is invalid, or if an entry
     /// requires a newer build.
     pub fn apply(&mut self, entries: &Entries) -> Result<(), Fault> {
-        entries.iter().try_for_each(|entry| self.apply_one(entry).map(drop))
+        entries.iter().try_for_each(|entry| self.apply_one(entry))
     }
 
-    fn apply_one(&mut self, entry: &Entry) -> Result<Effect, Fault> {
+    fn apply_one(&mut self, entry: &Entry) -> Result<(), Fault> {
         self.replies.clear();
-        let effect = self.machine.apply(entry, &mut self.replies)?;
+        self.machine.apply(entry, &mut self.replies)?;
         // No client is waiting during a replay, so garbage can be freed right here instead of in the background.
         drop(self.machine.state.take_garbage());
-        Ok(effect)
+        Ok(())
     }
 
     /// Applies the next entry. If it `is_watched`, returns the changes that a watcher would get.
     pub fn apply_entry(&mut self, entry: &Entry, is_watched: bool) -> Result<Vec<Journaled>, Fault> {
         self.machine.journal = is_watched.then(Vec::new);
-        let effect = self.apply_one(entry)?;
+        self.apply_one(entry)?;
         if let Some(mut recheck) = self.recheck.take() {
-            self.compare(entry, &effect, &mut recheck);
+            self.compare(entry.id.index, &mut recheck);
             self.recheck = Some(recheck);
         }
         Ok(self.machine.journal.take().unwrap_or_default())
     }
 
-    /// Passes the results of `entry`, which has just been applied, to `recheck`.
-    fn compare(&self, entry: &Entry, effect: &Effect, recheck: &mut Recheck) {
-        let index = entry.id.index;
-        if self.machine.kind().writes_every_reply {
-            recheck.add_reply(index, hash_of(self.machine.kind(), entry, effect, &self.replies));
-        }
+    /// Passes the state to `recheck`, if that awaits the entry at `index`, which has just been applied.
+    fn compare(&self, index: LogIndex, recheck: &mut Recheck) {
         if recheck.awaited_state() == Some(index) {
             recheck.add_state(index, view_to_compare(self.state()).fingerprint().unwrap_or_default());
         }

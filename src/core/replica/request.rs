@@ -368,7 +368,8 @@ pub enum Refused {
     TooManyBlocked,
     /// The state of this node differs from the cluster's, or its replay has given other results. Use another node.
     Doubted,
-    /// The states of the nodes keep differing, so the cluster takes no writes. Reads are still served.
+    /// The states of the nodes differ, and no vote may decide between them, so the cluster takes no writes. The nodes with
+    /// the leader's state still serve reads, and the leader's health says what to do.
     Split,
 }
 
@@ -395,9 +396,8 @@ impl core::fmt::Display for Refused {
             Self::TooManyBlocked => "too many commands are blocked, or they wait for too many keys",
             Self::Doubted => "the state of this node may be wrong, as its health explains; use another node",
             Self::Split => {
-                "the states of the nodes differ again after a repair, so the program is not deterministic. The usual \
-                 causes are the order of a HashMap or HashSet, a clock, and random numbers. Correct the program, and \
-                 restart the nodes"
+                "the states of the nodes differ, and no vote may decide between them, so the cluster takes no writes. The \
+                 health of the leader says which nodes differ, and what to do"
             }
         })
     }

@@ -141,7 +141,7 @@ impl<S: StateMachine> Replica<S> {
             Purpose::Visit => self.is_state_behind() || self.raft.is_on_trial(self.raft.agreed()),
             Purpose::Export => false,
         };
-        let trouble = if self.is_doubted() {
+        let trouble = if self.is_too_doubted_to_lead() {
             Some(DiskTrouble::StateDoubted)
         } else {
             self.is_state_lost().then_some(DiskTrouble::StateLost)
@@ -153,6 +153,10 @@ impl<S: StateMachine> Replica<S> {
             is_database: self.on_disk.is_some(),
             trouble,
         });
+        if self.is_doubted() {
+            // An operator's leave to lead ends by the time alone.
+            self.stalls.review();
+        }
         self.raft.set_state_health(health);
         self.raft.set_state_working(is_working);
     }

@@ -32,20 +32,22 @@ pub(crate) enum Frozen<S: StateMachine> {
 pub(crate) enum Visit<S: StateMachine> {
     Look(Kind, Look<S>),
     Freeze(Freeze<S>),
+    /// Like `Freeze`, but also admitted to a doubted state.
+    Rescue(Freeze<S>),
 }
 
 impl<S: StateMachine> Visit<S> {
     const fn kind(&self) -> Kind {
         match self {
             Self::Look(kind, _) => *kind,
-            Self::Freeze(_) => Kind::VIEW,
+            Self::Freeze(_) | Self::Rescue(_) => Kind::VIEW,
         }
     }
 
     pub(crate) fn refuse(self, why: Refused) {
         match self {
             Self::Look(_, look) => look(Err(why)),
-            Self::Freeze(freeze) => freeze(Err(why)),
+            Self::Freeze(freeze) | Self::Rescue(freeze) => freeze(Err(why)),
         }
     }
 }
@@ -91,7 +93,7 @@ impl<S: StateMachine> fmt::Debug for Visits<S> {
 impl<S: StateMachine> Replica<S> {
     /// Queues `visit`. It is refused at once if it would wait for half of its time, and else at its `deadline`.
     pub(crate) fn visit(&mut self, deadline: Micros, visit: Visit<S>) {
-        if self.is_doubted() {
+        if self.is_doubted() && !matches!(visit, Visit::Rescue(_)) {
             return visit.refuse(Refused::Doubted);
         }
         let Visits { waiting, look_cost } = &mut self.visits;
@@ -134,7 +136,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn take_visit(&mut self) -> Option<PreparedVisit<S>> {
         let freeze = match self.visits.waiting.pop_front()?.1 {
             Visit::Look(_, look) => return Some(Box::new(|it| look(Ok((&it.state, it.applied.index))))),
-            Visit::Freeze(freeze) => freeze,
+            Visit::Freeze(freeze) | Visit::Rescue(freeze) => freeze,
         };
         let Some(point) = self.applied_point() else {
             freeze(Err(Refused::NoLeader));

@@ -251,8 +251,8 @@ fn refusal(refused: Refused) -> &'static str {
             "CLUSTERDOWN the state of this node may be wrong; nothing was done, so use another node"
         }
         Refused::Split => {
-            "ERR the states of the nodes keep differing, so the service is not deterministic; nothing was done. The \
-             usual causes are the order of a HashMap, a clock, and random numbers"
+            "ERR the states of the nodes differ, so the cluster takes no writes; nothing was done. The warnings of the \
+             leader say which nodes differ, and what to do"
         }
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",

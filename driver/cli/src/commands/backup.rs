@@ -23,7 +23,7 @@ that was acknowledged before the command began. FILE is private to its owner, an
 it was read back. It then replaces a file of that name. FILE may be - for standard output. 'quorate verify
 FILE' also loads the state in it.
 
-  --stale                  take what a node has, even without a majority; the last writes may be missing
+  --stale                  take what a node has, even without a majority or if it is doubted; it may be old or wrong
 
 Exit codes: 0 done; 2 a flag or the file cannot be used; 3 not done.
 ";

@@ -56,6 +56,7 @@ const TRANSFER_HELP: &str = "\
 usage: quorate transfer [ID] [FLAGS]
 
 Transfers leadership to node ID, or to the most suitable node. Writes wait for some milliseconds.
+A node whose state is doubted needs its door in --connect, and hands the leadership back after seconds.
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -77,7 +78,8 @@ usage: quorate align ID --yes [FLAGS]
 
 Replaces the state of every other member by that of node ID, after the nodes have warned that their states
 differ. Whatever only the other states have is lost, so first save each with 'quorate backup --stale'.
-Node ID must lead, and its door must be in --connect. All members must run, with one build.
+Node ID becomes the leader, and its door must be in --connect.
+All members must run, with one build.
 
   --yes                    confirm that the other states are lost
 
@@ -189,7 +191,8 @@ pub(super) fn transfer(parser: Parser) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("transfer", TRANSFER_HELP, parser, &[])?;
     let to =
         if arguments.operands.is_empty() { None } else { Some(node_id(&arguments.exactly(["one ID"])?[0])?) };
-    let node = doors.choose(|it| knows_leader(it).map(|()| it.not_ready.is_none()))?;
+    // A doubted node takes the leadership only if it gets the order itself.
+    let node = doors.choose(|it| knows_leader(it).map(|()| (Some(it.id) == to, it.not_ready.is_none())))?;
     let done = to.map_or("another node leads".into(), |id| format!("node {id} leads"));
     give(node, &Order::Transfer(to), &arguments, &done, &done)
 }
@@ -215,7 +218,9 @@ pub(super) fn align(parser: Parser) -> Result<(), Failure> {
     let (doors, arguments) = Doors::parse("align", ALIGN_HELP, parser, &["yes"])?;
     let id = node_id(&arguments.exactly(["the ID of the node whose state counts"])?[0])?;
     confirm(&arguments)?;
-    let node = doors.choose(|it| if it.id == id { Ok(()) } else { Err(format!("it is node {}", it.id)) })?;
+    let mut node =
+        doors.choose(|it| if it.id == id { Ok(()) } else { Err(format!("it is node {}", it.id)) })?;
+    node.order(&Order::Transfer(Some(id)))?;
     let done = format!("all members have the state of node {id}");
     give(node, &Order::Align, &arguments, &done, &done)
 }

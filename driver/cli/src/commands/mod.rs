@@ -37,7 +37,7 @@ Through the doors of running nodes:
   member    list, add, promote, move or remove a node
   transfer  make another node the leader
   upgrade   enable the commands of a new build after all nodes have it
-  align     replace the states of all nodes by that of the leader
+  align     replace the states of all nodes by that of one node
   backup    save a backup
 
 On files:

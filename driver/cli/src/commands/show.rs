@@ -14,7 +14,8 @@ use crate::shell::{named, printable, say};
 const ADVICE: &[(&str, &str)] = &[
     ("call Handle::upgrade", "run 'quorate upgrade --yes'"),
     ("call Handle::found", "run 'quorate init'"),
-    ("call Handle::align_states at the leader", "run 'quorate align' for the leader"),
+    ("each node's state with backup_local", "each node's state with 'quorate backup --stale'"),
+    ("call transfer_leadership and align_states at the node", "run 'quorate align' for the node"),
     ("call align_states again", "run this command again"),
     ("call Handle::change_members with MemberChange::Readdress", "run 'quorate member move'"),
     ("call Handle::add_learner(", "run 'quorate member add' for ("),

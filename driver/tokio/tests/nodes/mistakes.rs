@@ -236,6 +236,7 @@ async fn build_that_cannot_load_a_snapshot_names_the_field_and_changes_nothing()
 async fn odd_node_is_repaired_once<const RIGHT: u8, const BUILD: u8>() {
     let site = Site::default();
     let (nodes, odd): ([Of<RIGHT>; 2], Of<BUILD>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
+    nodes[0].transfer_leadership(Some(nodes[0].id())).await.unwrap();
     nodes[0].write((0, Some("x".into()))).await.unwrap().unwrap();
     sleep(2 * A_WHILE).await;
     assert_eq!(odd.inspect(|it| it.total).await, Ok(1));
@@ -246,7 +247,8 @@ async fn odd_node_is_repaired_once<const RIGHT: u8, const BUILD: u8>() {
     let doubted = Err(CallError::Refused(Refused::Doubted));
     assert_eq!(odd.inspect(|it| it.total).await, doubted);
     assert_eq!(odd.write((0, Some("x".into()))).await.map(|_| 0), doubted);
-    assert!(odd.backup_local(Vec::new()).await.is_err() && odd.snapshot().await.is_err());
+    assert!(odd.backup(Vec::new()).await.is_err() && odd.snapshot().await.is_err());
+    assert!(odd.backup_local(Vec::new()).await.is_ok());
     assert!(!odd.health().await.unwrap().is_ready());
 
     odd.shutdown().await.unwrap();
@@ -262,6 +264,28 @@ async fn odd_node_is_repaired_once<const RIGHT: u8, const BUILD: u8>() {
 async fn node_with_another_state_is_repaired_once_and_then_refuses_until_its_restart() {
     odd_node_is_repaired_once::<PLAIN, ODD>().await;
     odd_node_is_repaired_once::<WITH_DIGEST, ODD_WITH_DIGEST>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn operator_saves_each_state_of_a_split_cluster_and_aligns_it_to_a_doubted_node() {
+    let site = Site::default();
+    let (odd, right): ([Of<ODD>; 2], Of<PLAIN>) = ([1, 2].map(|id| site.start(id, 3)), site.start(3, 3));
+    right.transfer_leadership(Some(right.id())).await.unwrap();
+    right.write((0, Some("x".into()))).await.unwrap().unwrap();
+    sleep(2 * A_WHILE).await;
+    assert_eq!(right.write((0, Some("x".into()))).await, Err(CallError::Refused(Refused::Split)));
+    assert_eq!(right.inspect(|it| it.total).await, Ok(1));
+    let warnings = right.warnings().await.unwrap().concat();
+    assert!(warnings.contains("one state at nodes 1, 2, and another at node 3"), "{warnings}");
+
+    right.backup_local(Vec::new()).await.unwrap();
+    odd[1].backup_local(Vec::new()).await.unwrap();
+    odd[1].transfer_leadership(Some(odd[1].id())).await.unwrap();
+    odd[1].align_states().await.unwrap();
+    sleep(2 * A_WHILE).await;
+    assert_eq!(right.inspect(|it| it.total).await, odd[1].inspect(|it| it.total).await);
+    assert_ne!(right.inspect(|it| it.total).await, Ok(1));
+    assert_eq!(right.warnings().await.unwrap(), [""; 0]);
 }
 
 #[tokio::test]
@@ -320,10 +344,13 @@ async fn recovery_refuses_a_build_that_changes_acknowledged_results() {
     assert_eq!(node.write((0, Some("x".into()))).await, Ok(Ok(1)));
     let results = || std::fs::read(old.join("results")).unwrap_or_default();
     let are_stored = async {
-        // The node stores its results about once a second, as CBOR. Only a range of replies has the field `after`.
-        while !results().windows(5).any(|it| it == b"after") {
-            node.write((0, Some("x".into()))).await.unwrap().unwrap();
-            sleep(Duration::from_millis(20)).await;
+        // The node stores a fingerprint about once a second. The first two changes of the file may have older causes.
+        for _ in 0..3 {
+            let before = results();
+            while results() == before {
+                node.write((0, Some("x".into()))).await.unwrap().unwrap();
+                sleep(Duration::from_millis(20)).await;
+            }
         }
     };
     tokio::time::timeout(100 * A_WHILE, are_stored).await.unwrap();
@@ -337,14 +364,16 @@ async fn recovery_refuses_a_build_that_changes_acknowledged_results() {
 async fn recovery_heeds_the_warning_of_a_node_that_no_log_can_bring_up_to_date() {
     let (root, network) = (tempfile::tempdir().unwrap(), memory::Network::default());
     let path = |id: u64| root.path().join(id.to_string());
-    let (settings, files) = (|id| config(id, [(1, 1), (2, 2)]), |id| Files::open(&path(id)).unwrap());
+    let (settings, files) =
+        (|id| config(id, (1..=3).map(|id| (id, id))), |id| Files::open(&path(id)).unwrap());
     let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
-    let odd: Of<ODD> = spawn(settings(2), files(2), network.bind(2)).unwrap();
+    let [odd, other]: [Of<ODD>; 2] =
+        [2, 3].map(|id| spawn(settings(id), files(id), network.bind(id)).unwrap());
     odd.transfer_leadership(Some(odd.id())).await.unwrap();
-    odd.write((0, Some("x".into()))).await.unwrap().unwrap();
     let warning = async {
-        while !right.warnings().await.unwrap().concat().contains("in its state") {
-            sleep(Duration::from_millis(20)).await;
+        while !right.health().await.unwrap().to_string().contains("repaired once already") {
+            odd.write((0, Some("x".into()))).await.unwrap().unwrap();
+            sleep(Duration::from_millis(200)).await;
         }
     };
     tokio::time::timeout(100 * A_WHILE, warning).await.unwrap();
@@ -353,11 +382,10 @@ async fn recovery_heeds_the_warning_of_a_node_that_no_log_can_bring_up_to_date()
     for file in std::fs::read_dir(path(1)).unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
     }
-    let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
     while path(2).join("segment-0000000000000001").exists() {
         odd.write((0, Some("x".repeat(1000)))).await.unwrap().unwrap();
     }
-    assert_eq!((odd.shutdown().await, right.shutdown().await), (Ok(()), Ok(())));
+    assert_eq!((odd.shutdown().await, other.shutdown().await), (Ok(()), Ok(())));
 
     let error = Recovery::<Typed<Profiles>>::read([copy.path(), &path(2)]).unwrap_err().to_string();
     assert!(error.contains("the nodes' states differ"), "{error}");

@@ -1,9 +1,11 @@
-//! The call that gives the leader's state to all other members (`guards/divergence/overwriting.rs`).
+//! The calls that make a node the leader, and give its state to all other members (`guards/divergence/overwriting.rs`).
 
 use alloc::vec::Vec;
 
 use super::{Action, Embedded, Stage, refusal};
 use crate::clerk::CallError;
+use crate::codec::letter::Order;
+use crate::raft::NodeId;
 use crate::replica::{Outcome, Refused, StateMachine};
 
 impl<S: StateMachine, T> Embedded<S, T> {
@@ -19,6 +21,17 @@ impl<S: StateMachine, T> Embedded<S, T> {
             self.node.divergence.order_alignment(&mut lend!(self.node));
             self.is_stirred = true;
         }
+    }
+
+    /// Starts a transfer of the leadership. A doubted node accepts only a transfer that was asked of the node itself,
+    /// because a leader that stops or has a failing disk must not choose it.
+    pub(super) fn transfer_leadership(&mut self, tag: T, to: Option<NodeId>) {
+        if to == Some(self.node.situation.id())
+            && let Some(member) = &mut self.node.member
+        {
+            member.replica.welcome_leadership();
+        }
+        self.begin_order(tag, Order::Transfer(to));
     }
 
     /// Ends the call once the node has a result. Runs before and after the node's step.

@@ -31,7 +31,15 @@ impl<S: StateMachine, T> Embedded<S, T> {
 
     /// Like [`inspect`](Self::inspect), but calls `then` with a backup, whose bytes can be read on any thread.
     pub fn backup(&mut self, then: impl FnOnce(Result<Backup, Refused>) + Send + 'static) {
-        self.visits.push(self.node.backup_visit(|taken| then(taken.map(|(backup, ..)| backup))));
+        let freeze = self.node.freeze_for_backup(|taken| then(taken.map(|(backup, ..)| backup)));
+        self.visits.push(Visit::Freeze(freeze));
+    }
+
+    /// Like [`backup`](Self::backup), but also takes a state that is [doubted](Refused::Doubted). An operator saves each
+    /// node's state in this way before an [alignment](Self::align_states).
+    pub fn backup_even_if_doubted(&mut self, then: impl FnOnce(Result<Backup, Refused>) + Send + 'static) {
+        let freeze = self.node.freeze_for_backup(|taken| then(taken.map(|(backup, ..)| backup)));
+        self.visits.push(Visit::Rescue(freeze));
     }
 
     /// Hands the new visits to the node.

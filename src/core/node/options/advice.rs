@@ -54,7 +54,8 @@ impl Advice {
     pub(in crate::node) fn aligning(self) -> &'static str {
         self.choose(
             "replace the nodes whose data is wrong",
-            "call Handle::align_states at the leader, which overwrites the other states with its own",
+            "save each node's state with backup_local, and call transfer_leadership and align_states at the node whose \
+             state counts, which overwrites the other states with its own",
         )
     }
 

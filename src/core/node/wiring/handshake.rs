@@ -218,7 +218,7 @@ impl<S: StateMachine> Node<S> {
             self.requests.await_orphans(peer, &mut lend!(self));
         }
         self.watch.forget(peer);
-        self.divergence.peer_connected(peer, is_unknown || has_restarted);
+        self.divergence.peer_connected(is_unknown || has_restarted);
         if (is_unknown || has_restarted) && !planted!("restarted-voter-is-not-asked") {
             self.readers.forget();
         }

@@ -6,7 +6,7 @@ use alloc::format;
 use bytes::Bytes;
 
 use crate::codec::frame::FrameError;
-use crate::codec::letter::{Content, Letter, Receipt};
+use crate::codec::letter::{Claim, Content, Letter, Receipt};
 use crate::codec::peer::PeerMessage;
 use crate::gather::gather;
 use crate::node::belonging::Belonging;
@@ -107,9 +107,16 @@ impl<S: StateMachine> Node<S> {
             Content::CallMe(_) => {}
             Content::Readable { id, problem } => self.readers.take_answer(peer, id, problem),
             Content::Compare(index) => self.divergence.fingerprint_at(index, &mut lend!(self)),
-            Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired } => {
-                let claim =
-                    crate::codec::letter::Claim { fingerprint, has_changed, is_doubted, was_repaired };
+            Content::Fingerprint {
+                index,
+                fingerprint,
+                has_changed,
+                is_doubted,
+                was_repaired,
+                is_unanswered,
+            } => {
+                let has_answered = !is_unanswered;
+                let claim = Claim { fingerprint, has_changed, is_doubted, was_repaired, has_answered };
                 self.divergence.fingerprint_claimed(peer, index, claim, &mut lend!(self));
             }
             Content::Aligned(index) => self.divergence.forget_differences(index, &mut lend!(self)),

@@ -111,7 +111,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(supervisor) = self.situation.supervisor {
             replica.supervise(supervisor);
         }
-        replica.set_differing(self.divergence.is_wrong());
+        self.divergence.resume(&mut replica, (vote.term, last), &self.situation);
         replica.session_base = crate::replica::session_base(self.situation.name_process());
         replica.raft_mut().campaign_if_alone();
         if let Some(runner) = self.startup.take_runner() {

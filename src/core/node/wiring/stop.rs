@@ -51,7 +51,7 @@ impl<S: StateMachine> Node<S> {
         // Send and store the latest acknowledged state, so that a later rollback is detected. The directory of
         // a stopped node is often copied or restored next.
         self.promises.publish_promises(&mut lend!(self));
-        self.divergence.store_results(&mut lend!(self));
+        self.divergence.store_last_results(&mut lend!(self));
         if let Some(member) = &mut self.member {
             if self.situation.program.is_some() {
                 member.replica.save_at_stop();

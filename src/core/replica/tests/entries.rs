@@ -157,14 +157,11 @@ fn replayed(results: Results, second: &str) -> Recheck {
 }
 
 #[test]
-fn replay_at_a_start_is_compared_with_the_stored_replies_and_the_stored_fingerprint() {
-    let (mut of_replies, mut of_state) = (replayed(Results::default(), "push"), Recheck::default());
-    of_replies.end_range(0, 2);
-    of_state.add_state(2, Fingerprint::of_content(2, 0));
-    for stored in [of_replies.results(), of_state.results()] {
-        assert!(replayed(stored.clone(), "push").has_passed());
-        assert_eq!(replayed(stored.clone(), "pop").changed(), Some(Range { after: 0, last: 2 }));
-    }
+fn replay_at_a_start_is_compared_with_the_stored_fingerprint() {
+    let mut before = Recheck::default();
+    before.add_state(2, Fingerprint::of_content(2, 0));
+    assert!(replayed(before.results().clone(), "push").has_passed());
+    assert_eq!(replayed(before.results().clone(), "pop").changed(), Some(Range { after: 0, last: 2 }));
 }
 
 /// Returns the index and the fingerprint of the next sample, and finishes that sample.
@@ -427,18 +424,12 @@ fn follower_halts_before_it_stores_a_feature_level_that_its_state_lacks() {
 }
 
 #[test]
-fn replay_repeats_the_hashes_that_a_running_program_has_taken_of_its_replies() {
+fn replay_frees_its_garbage_and_only_commands_have_compared_replies() {
     let mut node = Solo::<Shelf>::follower(config(1));
-    node.choose_reply_hashing(1);
     node.follow(&["push", "shed"]);
-    node.recheck.end_range(0, 4);
-    let recheck = Recheck::new(node.recheck.results().clone(), Range { after: 0, last: 4 });
-    assert!(!recheck.has_passed());
-
     let (replay, configuration) = (Replay::<Shelf>::new(None, None).unwrap(), Configuration::default());
-    let mut replayed = Replayed { replay, configuration, bytes: 0, recheck };
+    let mut replayed = Replayed { replay, configuration, bytes: 0, recheck: Recheck::default() };
     node.raft.entries(1, 4).for_each(|it| replayed.apply(it).unwrap());
-    assert!(replayed.recheck.has_passed());
     assert!(replayed.replay.machine.state.take_garbage().is_none(), "a replay frees its garbage at once");
     assert_eq!(
         Vec::from_iter(node.raft.entries(2, 3).map(|it| is_compared(&Shelf::KIND, it))),

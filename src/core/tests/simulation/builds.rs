@@ -15,20 +15,20 @@ use crate::random::seeds;
 use crate::world::{Ask, Input, World};
 
 impl World {
-    fn write_some(&mut self, host: usize, count: usize) {
+    pub fn write_some(&mut self, host: usize, count: usize) {
         (0..count).for_each(|_| _ = self.call(host, Op::Write(0)));
         self.finish_calls();
         self.run_for(3 * SECOND);
     }
 
-    fn fees(&mut self) -> [u64; 3] {
+    pub fn fees(&mut self) -> [u64; 3] {
         self.run_until(|it| {
             (0..3).all(|host| it.hosts[host].process.is_some() && it.node(host).fees().is_some())
         });
         [0, 1, 2].map(|host| self.node(host).fees().expect("the node is idle"))
     }
 
-    fn try_call(&mut self, host: usize, op: Op) -> Result<(), CallError> {
+    pub fn try_call(&mut self, host: usize, op: Op) -> Result<(), CallError> {
         let call = self.call(host, op);
         // A write of unknown outcome may repeat for as long as the cluster refuses writes.
         self.run_until(|it| {
@@ -37,26 +37,26 @@ impl World {
         self.calls.all[call].result.clone().expect("it has ended").map(drop)
     }
 
-    fn await_readiness(&mut self) {
+    pub fn await_readiness(&mut self) {
         self.run_until(|it| (0..3).all(|host| it.is_ready(host)));
     }
 
-    fn installed(&self) -> u64 {
+    pub fn installed(&self) -> u64 {
         self.processes().map(|it| it.status().counters.snapshots_installed).sum()
     }
 
-    fn warns(&self, host: usize, text: &str) -> bool {
+    pub fn warns(&self, host: usize, text: &str) -> bool {
         self.node(host).health().to_string().contains(text)
     }
 
-    fn crash_into(&mut self, host: usize, build: Build) {
+    pub fn crash_into(&mut self, host: usize, build: Build) {
         self.crash(host);
         self.hosts[host].settings.build = build;
         self.start(host);
     }
 
     /// Replaces the build after a crash, a stop, or a stop that is cut short. Then runs under all faults.
-    fn deploy_at_random(&mut self, host: usize, build: Build) {
+    pub fn deploy_at_random(&mut self, host: usize, build: Build) {
         self.hosts[host].tell(Input::Stop);
         let patience = self.rng.below(5 * SECOND) >> (6 * self.rng.below(3));
         self.run_at_most(patience, |it| it.hosts[host].process.is_none());
@@ -80,7 +80,7 @@ impl World {
 }
 
 /// Returns a world in which the last of the three hosts charges fees, and has had its one repair.
-fn repaired() -> (World, [usize; 3]) {
+pub fn repaired() -> (World, [usize; 3]) {
     let (mut world, hosts @ [leader, _, odd]) = ready(100);
     world.may_differ = true;
     deploy(&mut world, odd, Build::WrongModel);
@@ -150,9 +150,11 @@ fn wrong_node_is_repaired_once_and_then_answers_nothing_until_it_restarts() {
         assert!(world.warns(odd, "not ready: its state differs") && !world.node(other).health().can_stop());
         assert_eq!(world.installed(), 1);
 
-        // The doubted node still stores entries for the majority.
+        // The doubted node still stores entries for the majority, but the leader's state has no majority any more.
         world.crash(other);
         assert_eq!(world.try_call(leader, Op::Write(0)), Ok(()));
+        world.run_for(3 * SECOND);
+        assert_eq!(world.try_call(leader, Op::Write(0)), Err(CallError::Refused(Refused::Split)));
         world.crash(leader);
         world.crash_into(odd, Build::WrongModel);
         world.run_for(SECOND);
@@ -164,19 +166,6 @@ fn wrong_node_is_repaired_once_and_then_answers_nothing_until_it_restarts() {
         world.judge();
         assert_eq!(world.fees(), [0; 3]);
     });
-}
-
-#[test]
-fn leader_that_a_majority_contradicts_hands_over_and_is_repaired() {
-    let (mut world, [_, other, odd]) = ready(100);
-    world.may_differ = true;
-    deploy(&mut world, odd, Build::WrongModel);
-    world.await_readiness();
-    let transfer = Request::Transfer(Some(world.node(odd).status().id));
-    world.finish_order(odd, Ask::Call(Call::Other(transfer))).expect("it leads");
-    world.write_some(other, 1);
-    world.run_for(5 * SECOND);
-    assert_eq!((world.fees(), world.leads(odd)), ([0; 3], false));
 }
 
 #[test]
@@ -208,12 +197,10 @@ fn program_that_is_not_deterministic_gets_no_writes_and_one_state_for_reads() {
         let mut world = ready(100).0;
         world.may_differ = true;
         (0..3).for_each(|host| deploy(&mut world, host, Build::RandomModel));
-        assert_eq!(write_until_split(&mut world), 4);
-        let fees = world.fees();
-        assert_eq!(fees, [fees[0]; 3]);
+        assert_eq!(write_until_split(&mut world), 0);
         for host in 0..3 {
-            assert_eq!(world.try_call(host, Op::Read(0)), Ok(()));
-            assert!(world.warns(host, "the order of a HashMap") && world.node(host).health().is_ready());
+            assert_eq!(world.try_call(host, Op::Read(0)).is_ok(), world.leads(host));
+            assert!(world.warns(host, "the order of a HashMap"));
         }
         (0..3).for_each(|host| deploy(&mut world, host, Build::Model));
         world.judge();
@@ -329,25 +316,6 @@ fn correct_change_raises_no_warning_under_random_faults() {
             }
         }
         world.judge();
-    }
-}
-
-#[test]
-fn cluster_with_a_wrong_node_ends_equal_by_itself_under_random_faults() {
-    for seed in seeds(3) {
-        let mut world = World::random(seed);
-        world.may_differ = true;
-        world.add_cluster(3, Build::Model);
-        world.form();
-        let odd = world.any_host();
-        for build in [Build::WrongModel, Build::Model].repeat(3) {
-            world.deploy_at_random(odd, build);
-        }
-        world.heal();
-        world.run_for(45 * SECOND);
-        world.judge();
-        let fees = world.fees();
-        assert_eq!(fees, [fees[0]; 3]);
     }
 }
 

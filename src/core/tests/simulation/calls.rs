@@ -161,7 +161,8 @@ impl World {
             }
             return assert!(self.calls.orders[at].replace(result).is_none(), "order {at} ends twice");
         }
-        let (record, result) = (&mut self.calls.all[id], result.and_then(decode_reply));
+        let result = result.and_then(decode_reply).map(|reply| self.note_answer(reply));
+        let record = &mut self.calls.all[id];
         assert!(record.result.replace(result.clone()).is_none(), "call {id} ends twice");
         (record.took, self.calls.open) = (self.now - record.began, self.calls.open - 1);
         // A process may stand still for two seconds before it sees the call, and its clock may be slow.

@@ -35,8 +35,10 @@
 //! | `neighbours.rs` | named clusters that move, grow and lose disks on shared addresses |
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 //! | `builds.rs` | second builds that change a command, or add one without a feature level |
+//! | `answers.rs` | changed commands at one, two or all nodes, and the answers that no vote may undo |
 //! | `panics.rs` | commands that panic |
 
+mod answers;
 mod batches;
 mod builds;
 mod calls;

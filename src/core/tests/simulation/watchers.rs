@@ -11,7 +11,7 @@ use quorate_core::typed::{decode, encode_checked};
 
 use crate::calls::Op;
 use crate::cases::{check, is_done, ready};
-use crate::program::{Command, NextCommand, Query, Writes};
+use crate::program::{Command, NextCommand, Query, Writes, without_run};
 use crate::world::{Ask, Host, Input, World};
 use crate::{MS, SECOND};
 
@@ -47,7 +47,8 @@ impl Watcher {
                 let (Command::Quick(id) | Command::Costly(id, _) | Command::Risky(id, _)) =
                     decode::<NextCommand>(command).expect("a command").into();
                 assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
-                assert_eq!(decode(reply).ok(), Some((copy.len(), false)), "a watcher has missed a write");
+                let reply = decode(reply).ok().map(without_run);
+                assert_eq!(reply, Some((copy.len(), false)), "a watcher has missed a write");
             }
         }
         true

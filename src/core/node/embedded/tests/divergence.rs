@@ -51,7 +51,7 @@ fn only_an_agreement_that_is_no_older_ends_a_difference() {
     let node = &mut Sums::founded(2)[1].node;
     for (index, is_ended) in [(100, true), (101, true), (99, false)] {
         compare(node, 100, false);
-        assert!(differences(node).starts_with("differs from node 2 in its state at index 100"));
+        assert!(differences(node).contains("differs from node 2 in its state at index 100"));
         compare(node, index, true);
         assert_eq!(node.divergence.lasting().is_empty(), is_ended, "{index}");
     }
@@ -87,18 +87,21 @@ fn leader_announces_an_alignment_and_forgets_what_it_has_not_hashed_since() {
 }
 
 #[test]
-fn replies_count_only_for_entries_after_an_alignment() {
-    let (mut hosts, index) = written();
-    hosts[1].node.divergence.give_up_fingerprints();
-    let node = &mut hosts[1].node;
-    node.divergence.forget_differences(index - 1, &mut lend!(node));
-    contradict_reply(node, index);
-    assert!(differences(node).starts_with("differs from node 2 in its replies"));
-    assert_eq!(node.divergence.lasting(), []);
-    claim(node, 1, index, 1);
-    node.divergence.forget_differences(index, &mut lend!(node));
-    contradict_reply(node, index);
-    assert_eq!(differences(node), "");
+fn other_replies_without_fingerprints_are_only_logged_and_only_for_entries_after_an_alignment() {
+    for (has_database, is_aligned) in [(false, false), (true, false), (false, true)] {
+        let (mut hosts, index) = written();
+        let node = &mut hosts[1].node;
+        if has_database {
+            node.pretend_database(None);
+        } else {
+            node.divergence.give_up_fingerprints();
+        }
+        node.divergence.forget_differences(index - u64::from(!is_aligned), &mut lend!(node));
+        node.take_actions();
+        contradict_reply(node, index);
+        assert_eq!(jobs_and_warnings(&node.take_actions()).1, usize::from(!is_aligned));
+        assert_eq!((differences(node), node.out.counters.disagreements), (String::new(), 0));
+    }
 }
 
 #[test]
@@ -110,16 +113,6 @@ fn other_replies_start_a_comparison_of_states_and_stop_nothing() {
         (letters(node.take_actions()), differences(node)),
         (vec![Content::Compare(index)], String::new())
     );
-}
-
-#[test]
-fn other_replies_of_a_database_without_fingerprints_outlast_a_restart() {
-    let (mut hosts, index) = written();
-    let node = &mut hosts[1].node;
-    node.pretend_database(None);
-    contradict_reply(node, index);
-    assert_eq!(node.divergence.lasting(), [(NodeId(2), index)]);
-    assert!(differences(node).starts_with("differs from node 2 in its replies"));
 }
 
 #[test]
@@ -174,7 +167,7 @@ fn leader_rests_between_two_comparisons_in_proportion_to_their_cost() {
         }
         sample.fingerprint = cost.map(|it| Fingerprint::of_content(1, it * 1_000));
         node.divergence.sample_hashed(&sample, &mut lend!(node));
-        node.divergence.peer_connected(NodeId(2), has_restarted);
+        node.divergence.peer_connected(has_restarted);
         for (time, expected) in [(rest - 1, vec![]), (1, vec![Content::Compare(index)])] {
             node.take_actions();
             node.situation.now.mono += time;
@@ -198,16 +191,6 @@ fn node_without_fingerprints_takes_no_sample_and_names_its_digest() {
     assert!(!node.out.is_replica_due);
     node.divergence.digest_claimed(NodeId(2), index, 7, &mut lend!(node));
     assert!(differences(node).starts_with("differs from node 2 in the digest"));
-}
-
-#[test]
-fn housekeeping_adds_the_latest_replies_to_the_results_for_a_replay() {
-    let (mut hosts, _) = written();
-    let results = |node: &SumNode| node.replica().unwrap().recheck.results().clone();
-    let node = &mut hosts[1].node;
-    let before = results(node);
-    node.housekeep_builds();
-    assert_ne!(results(node), before);
 }
 
 /// Runs the housekeeping of the comparisons, and returns the claims that it sends.
@@ -252,7 +235,13 @@ fn claims_about_the_next_entry_are_answered_as_soon_as_it_is_applied() {
     node.divergence.digest_claimed(NodeId(2), index + 1, 7, &mut lend!(node));
     assert_eq!(hosts[1].node.out.counters.disagreements, 0);
     assert!(hosts.call(1, write(&Command::Add(1))).is_ok());
-    assert_eq!(hosts[1].node.out.counters.disagreements, 2);
+    assert_eq!(hosts[1].node.out.counters.disagreements, 1);
+    contradict_reply(&mut hosts[1].node, index + 1);
+    assert_eq!(
+        jobs_and_warnings(&hosts[1].node.take_actions()).1,
+        0,
+        "the node has logged the replies already"
+    );
 }
 
 #[test]
@@ -297,6 +286,7 @@ fn only_the_leader_asks_for_fingerprints_and_only_while_it_lacks_any() {
         has_changed: false,
         is_doubted: false,
         was_repaired: false,
+        is_unanswered: true,
     };
     assert_eq!(ask(node), [Content::Compare(index), own.clone()]);
     node.take_actions();
@@ -438,14 +428,13 @@ fn results_get_ever_newer_generations_even_after_a_restart() {
 }
 
 #[test]
-fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_replies() {
+fn new_link_repeats_the_claims() {
     let (mut hosts, index) = written();
     hosts[1].node.divergence.give_up_fingerprints();
     let facts = hosts[2].node.facts().unwrap();
     let node = &mut hosts[1].node;
     claim(node, 1, index, 1);
     housekeep(node);
-    contradict_reply(node, index);
     for boots in [0, 1] {
         let mut incarnation = node.network.links.incarnation(NodeId(2)).unwrap();
         node.take_actions();
@@ -456,7 +445,6 @@ fn new_link_repeats_the_claims_and_only_a_new_process_ends_a_difference_in_repli
             [.., PeerMessage::Digest { .. }, PeerMessage::Letter(_)]
         ));
         assert!(matches!(housekeep(node)[..], [PeerMessage::Replies { .. }]));
-        assert_eq!(differences(node).is_empty(), boots == 1);
     }
 }
 
@@ -504,6 +492,6 @@ fn answer_to_an_announced_range_of_replies_is_compared() {
     };
     for hash_of_peer in [hash, !hash] {
         node.divergence.replies_claimed(NodeId(2), (after, last), hash_of_peer, &mut lend!(node));
-        assert_eq!(differences(node).is_empty(), hash_of_peer == hash);
+        assert_eq!(jobs_and_warnings(&node.take_actions()).1, usize::from(hash_of_peer != hash));
     }
 }

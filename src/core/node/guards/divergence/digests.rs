@@ -11,7 +11,7 @@ use alloc::collections::VecDeque;
 
 use super::{Claims, Divergence, Kind};
 use crate::codec::peer::PeerMessage;
-use crate::node::context::{Context, Scene};
+use crate::node::context::Context;
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
 use crate::storage::FileName;
@@ -151,19 +151,9 @@ impl Divergence {
         let Some(theirs) = self.digests.of_majority(index, &cx.network.roster().configuration.voters) else {
             return;
         };
-        if theirs != digest && digest != blank && (theirs != blank || self.is_zero_a_digest(cx.scene())) {
+        if theirs != digest && digest != blank && theirs != blank {
             cx.out.condemn(FileName::Diverged { index });
         }
-    }
-
-    /// Returns whether the blank claims of a majority are real digests that happen to be 0, as for an empty state.
-    ///
-    /// Two conditions must hold. This process has founded the cluster, so no upgrade can have added its digest. And
-    /// the replies of this node differ from those of the majority too.
-    fn is_zero_a_digest<S: StateMachine>(&self, scene: Scene<'_, S>) -> bool {
-        let voters = &scene.network.roster().configuration.voters;
-        let differs = |id: &&NodeId| self.differences.contains_key(&(Kind::Replies, **id));
-        scene.node.has_founded && 2 * voters.iter().filter(differs).count() > voters.len()
     }
 }
 
@@ -239,28 +229,24 @@ mod tests {
         node
     }
 
-    /// Returns whether the node halts if so many peers claim `digest`, and so many have other replies.
-    fn halts(digest: u128, claims: u64, other_replies: u64, has_founded: bool) -> bool {
+    /// Returns whether the node halts if so many peers claim `digest`.
+    fn halts(digest: u128, claims: u64) -> bool {
         let mut node = node();
-        node.situation.has_founded = has_founded;
         for id in 2..2 + claims {
             node.divergence.digests.claims.record(10, NodeId(id), digest);
         }
-        node.divergence
-            .differences
-            .extend((2..2 + other_replies).map(|id| ((Kind::Replies, NodeId(id)), 10)));
         node.divergence.compare_digests(sample(10), &mut lend!(node));
         node.out.verdict() == Some(FileName::Diverged { index: 10 })
     }
 
     #[test]
     fn half_of_the_voters_halt_no_node() {
-        assert_eq!([2, 3].map(|claims| halts(8, claims, 0, false)), [false, true]);
+        assert_eq!([2, 3].map(|claims| halts(8, claims)), [false, true]);
     }
 
     #[test]
-    fn blank_claims_halt_only_a_founder_whose_replies_differ_from_a_majority_too() {
-        assert_eq!([halts(0, 3, 3, true), halts(0, 3, 2, true), halts(0, 3, 3, false)], [true, false, false]);
+    fn blank_claims_halt_no_node() {
+        assert!(!halts(0, 3));
     }
 
     #[test]

@@ -7,12 +7,13 @@
 //! | hash | if it differs from a peer's | if it differs from that of a majority |
 //! | --- | --- | --- |
 //! | the digest of the whole state (`digests.rs`) | a warning, and a comparison of states | if there can be no such comparison, the node halts for good (`verdict.rs`) |
-//! | the replies to a range of entries (`replies.rs`) | a comparison of states, or a warning if there can be none | the same |
-//! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the node's state is doubted |
+//! | the replies to a range of entries (`replies.rs`) | a comparison of states, or a line in the log if there can be none | the same |
+//! | the fingerprint of a user's state (`states.rs`) | a warning, which is stored | the node's state is doubted, or the writes stop |
 //!
-//! `trust.rs` decides which states are doubted, `doubts.rs` acts on that, and `overwriting.rs` repairs them.
-//! `results.rs` keeps the evidence across restarts.
+//! `comparison.rs` and `trust.rs` decide which states are doubted and whether writes stop, `doubts.rs` acts on that, and
+//! `overwriting.rs` repairs states. `results.rs` keeps the evidence across restarts.
 
+mod comparison;
 mod digests;
 mod doubts;
 mod overwriting;
@@ -27,7 +28,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::codec::letter::Content;
-use crate::node::context::{Context, Scene, Situation};
+use crate::node::context::{Context, Scene};
 use crate::node::options::Advice;
 use crate::raft::{LogIndex, MAX_MEMBERS, NodeId};
 use crate::replica::StateMachine;
@@ -72,7 +73,6 @@ impl<P: Ord + Copy> Claims<P> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Digest,
-    Replies,
     State,
 }
 
@@ -97,23 +97,19 @@ pub(in crate::node) struct Divergence {
 }
 
 impl Divergence {
-    /// Starts to compare all recent replies again, because `peer` has connected and may have replayed its log.
+    /// Starts to compare all recent replies again, because a peer has connected and may have replayed its log.
     ///
-    /// If the peer `is_new_process`, it may run another build, so an earlier difference in its replies is forgotten
-    /// until it shows again. Replies that agree later prove nothing, so only an alignment ends that warning too.
-    pub(in crate::node) fn peer_connected(&mut self, peer: NodeId, is_new_process: bool) {
+    /// If the peer `is_new_process`, it may run another build, so the states are compared soon.
+    pub(in crate::node) fn peer_connected(&mut self, is_new_process: bool) {
         self.replies = replies::Ranges::default();
-        if is_new_process {
-            self.differences.remove(&(Kind::Replies, peer));
-            self.states.is_urgent = true;
-            self.trust.note_restart();
-        }
+        self.states.is_urgent |= is_new_process;
     }
 
     /// Forgets the digests of `peer`, which has disconnected. A node that has halted must not help to halt another.
     pub(in crate::node) fn peer_lost(&mut self, peer: NodeId) {
         self.digests.forget(peer);
         self.states.forget(peer);
+        self.trust.note_lost(peer);
     }
 
     /// Makes the node behave like a database that has given up its fingerprints.
@@ -122,15 +118,10 @@ impl Divergence {
         self.states.retry_at = crate::time::Micros::MAX;
     }
 
-    /// Returns whether this node's state was found to be wrong.
-    pub(in crate::node) const fn is_wrong(&self) -> bool {
-        self.trust.doubted_at().is_some()
-    }
-
-    /// Returns whether the cluster takes no writes, because no state has a majority.
+    /// Returns whether the cluster takes no writes, because states differ and no vote may decide between them.
     #[inline]
     pub(in crate::node) const fn is_split(&self) -> bool {
-        self.trust.is_split()
+        self.trust.split().is_some()
     }
 
     /// Returns the differences that a restart must not forget.
@@ -159,10 +150,6 @@ fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String
             "differs from node {peer} in the digest of its state at index {index}: unless an upgrade is adding the \
              digest, the state machine is not deterministic; fix it, and replace the nodes whose data is wrong"
         ),
-        Kind::Replies => format!(
-            "differs from node {peer} in its replies up to index {index}: unless a new build has reworded a reply, \
-             it has changed a command, or the state machine is not deterministic; fix that, then {aligning}"
-        ),
     }
 }
 
@@ -170,6 +157,9 @@ impl Divergence {
     /// Samples and announces the hashes that are due, if this step has applied entries.
     #[inline]
     pub(in crate::node) fn compare_after_step<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        if cx.node.program.is_some() {
+            self.follow_answers(cx);
+        }
         let Some(member) = &mut cx.member else { return };
         let index = member.replica.context().index;
         if index == self.digests.last_index() || member.replica.is_state_lost() {
@@ -181,7 +171,6 @@ impl Divergence {
         let Some(member) = &mut cx.member else { return };
         let (digest, blank) = (member.replica.digest(), member.replica.blank_digest());
         member.replica.choose_reply_hashing(digest);
-        // The replies go first, because a verdict on a digest can depend on them.
         if member.replica.reply_hashes().is_some() {
             self.announce_replies(None, cx);
         }
@@ -261,14 +250,8 @@ impl Divergence {
         self.differences.insert((kind, peer), index);
         cx.out.counters.disagreements += 1;
         if known.is_none() {
-            cx.out.warn(format!("this node {}", self.describe_difference(kind, peer, index, cx.node)));
+            cx.out.warn(format!("this node {}", describe(kind, peer, index, cx.node.options.advice)));
         }
-    }
-
-    fn describe_difference(&self, kind: Kind, peer: NodeId, index: LogIndex, node: &Situation) -> String {
-        // Most databases show their state only in their replies.
-        let kind = if kind == Kind::State && !self.has_fingerprints(node) { Kind::Replies } else { kind };
-        describe(kind, peer, index, node.options.advice)
     }
 
     /// Describes each difference from a peer or from this node's own past, as the rest of a sentence that begins with this node.
@@ -279,9 +262,11 @@ impl Divergence {
         let peers = self
             .differences
             .iter()
-            .map(|(&(kind, peer), &index)| self.describe_difference(kind, peer, index, scene.node));
-        Vec::from_iter(self.changed_replay(scene).into_iter().chain(self.describe_split()).chain(peers))
-            .into_iter()
+            .map(|(&(kind, peer), &index)| describe(kind, peer, index, scene.node.options.advice));
+        Vec::from_iter(
+            self.changed_replay(scene).into_iter().chain(self.describe_split(scene.node)).chain(peers),
+        )
+        .into_iter()
     }
 }
 

@@ -58,8 +58,8 @@ pub(super) struct Overwriting {
 #[derive(Debug)]
 struct Attempt {
     term: Term,
-    /// The nodes to repair. `None` if an operator has ordered to overwrite all.
-    only: Option<Vec<NodeId>>,
+    /// The node to repair. `None` if an operator has ordered to overwrite all.
+    only: Option<NodeId>,
     done: Vec<NodeId>,
     turn: Option<Turn>,
     commit: Watched,
@@ -69,7 +69,7 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn new(only: Option<Vec<NodeId>>, term: Term, counters: &Counters) -> Self {
+    fn new(only: Option<NodeId>, term: Term, counters: &Counters) -> Self {
         let fresh = Watched(u64::MAX, 0);
         Self {
             term,
@@ -101,20 +101,18 @@ impl Divergence {
         result.take().or_else(|| attempt.is_none().then(|| Err("this node has given up its state".into())))
     }
 
-    /// Starts to overwrite the nodes that the last comparison has found wrong. Runs once a second.
+    /// Starts to overwrite a node that the last comparison has found wrong. Runs once a second.
     pub(super) fn begin_repairs<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let Overwriting { attempt, result, rests_until } = &self.overwriting;
         let is_free = attempt.is_none() && result.is_none() && *rests_until <= cx.node.now.mono;
-        let outliers = self.trust.outliers().iter().copied();
-        let outliers = Vec::from_iter(outliers.filter(|it| cx.links.link_of(*it).is_some()));
-        if is_free && cx.node.leads() && !outliers.is_empty() && !planted!("differing-state-is-not-repaired")
+        if let Some(peer) = self.trust.outlier(cx.node.term)
+            && is_free
+            && cx.node.leads()
+            && !planted!("differing-state-is-not-repaired")
         {
-            for peer in &outliers {
-                cx.out.warn(format!(
-                    "this leader overwrites the state of node {peer}, which differs from its own"
-                ));
-            }
-            self.overwriting.attempt = Some(Attempt::new(Some(outliers), cx.node.term, &cx.out.counters));
+            cx.out
+                .warn(format!("this leader overwrites the state of node {peer}, which differs from its own"));
+            self.overwriting.attempt = Some(Attempt::new(Some(peer), cx.node.term, &cx.out.counters));
         }
     }
 
@@ -135,8 +133,8 @@ impl Divergence {
                 self.announce_alignment(cx);
             }
             Ok(true) => {
-                self.end_repairs(&attempt.done, cx.scene());
-                cx.out.note("the nodes that differed have the state of this leader".into());
+                self.end_repairs(cx.scene());
+                cx.out.note("the node that differed has the state of this leader".into());
             }
             Err(why) => {
                 self.overwriting.attempt = Some(attempt);
@@ -154,22 +152,22 @@ impl Divergence {
         why: &str,
         cx: &mut Context<'_, S>,
     ) {
-        let Some(Attempt { only, turn, done, .. }) = self.overwriting.attempt.take() else {
+        let Some(Attempt { only, turn, .. }) = self.overwriting.attempt.take() else {
             return;
         };
         if let Some(member) = &mut cx.member {
             member.replica.raft_mut().overwrite(None);
         }
-        self.end_repairs(&done, cx.scene());
+        self.end_repairs(cx.scene());
         let effect =
             if turn.is_none() { "no state was changed" } else { "only some nodes may have the new state" };
         self.overwriting.result = only.is_none().then(|| Err(format!("{effect}: {why}")));
     }
 
-    /// Lets the states be compared again, after the nodes `done` have got this leader's state.
-    fn end_repairs<S: StateMachine>(&mut self, done: &[NodeId], scene: Scene<'_, S>) {
+    /// Lets the states be compared again, after other nodes may have got this leader's state.
+    fn end_repairs<S: StateMachine>(&mut self, scene: Scene<'_, S>) {
         let applied = scene.replica().map_or(0, |it| it.applied().index);
-        self.trust.note_overwritten(done, applied);
+        self.trust.note_overwritten(applied);
         self.states.suspect();
     }
 
@@ -191,7 +189,7 @@ impl Divergence {
         } else if attempt.only.is_some() && cx.scene().is_doubted() {
             return Err(format!("the state of node {own} is doubted itself"));
         }
-        let is_meant = |id: &NodeId| *id != own && attempt.only.as_ref().is_none_or(|it| it.contains(id));
+        let is_meant = |id: &NodeId| *id != own && attempt.only.is_none_or(|it| it == *id);
         let followers = Vec::from_iter(members.members.keys().copied().filter(is_meant));
         for &peer in &followers {
             if cx.links.link_of(peer).is_none() {
@@ -212,7 +210,7 @@ impl Divergence {
         cx: &mut Context<'_, S>,
     ) -> Result<bool, String> {
         let followers = self.followers_of(attempt, cx)?;
-        if attempt.only.is_none() && cx.scene().is_doubted() {
+        if attempt.only.is_none() && attempt.turn.is_none() {
             self.accept_own_state(cx);
         }
         let longest_stall = cx.node.config.raft.election_timeout.saturating_mul(STALL_TIMEOUTS);

@@ -1,12 +1,15 @@
 //! Compares the replies that nodes have given to the same entries.
 //!
+//! Other replies are never a difference, because a new build may reword a reply, and a `HashSet` has another order at
+//! each node. They only start a comparison of the states. If the states have no fingerprints, the node logs a line.
+//!
 //! The leader chooses the ranges of entries, and the others answer. A node that has restarted or joined has replayed
 //! older entries too. So each node announces a range of its own for the entries that no answer has covered.
 
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::{Claims, Divergence, Kind};
+use super::{Claims, Divergence};
 use crate::codec::peer::PeerMessage;
 use crate::node::context::Context;
 use crate::raft::{LogIndex, NodeId};
@@ -81,24 +84,19 @@ impl Divergence {
     }
 
     fn compare_replies<S: StateMachine>(&mut self, range: Range, cx: &mut Context<'_, S>) {
-        // A database without a digest shows its state in its replies, and keeps that state through a restart.
-        let is_lasting = cx.node.program.is_some()
-            && cx.node.has_database
-            && cx.replica().is_some_and(|it| it.digest() == it.blank_digest());
-        let (kind, (last, after)) = (if is_lasting { Kind::State } else { Kind::Replies }, range);
+        let (_, after) = range;
         for (peer, agrees) in self.replies.claims.compare(range, cx.node.id()) {
             if agrees || after < self.aligned {
                 continue;
             }
-            if !self.can_compare_states(cx.node) {
-                self.note_difference(kind, peer, last, cx);
-                continue;
-            }
-            // A new build may have reworded a reply, so only the states count.
-            self.suspect_states(cx);
-            let text =
-                format!("this node has other replies than node {peer}, so the nodes compare their states");
-            cx.out.warn_once(text);
+            let consequence = if self.can_compare_states(cx.node) {
+                self.suspect_states(cx);
+                "so the nodes compare their states"
+            } else {
+                "and cannot compare their states: unless a new build has reworded a reply, it has changed a command, or \
+                 the state machine is not deterministic"
+            };
+            cx.out.warn_once(format!("this node has other replies than node {peer}, {consequence}"));
         }
     }
 }

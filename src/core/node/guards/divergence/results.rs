@@ -1,5 +1,5 @@
-//! Keeps the evidence about builds across restarts: the results that a replay must repeat (`replica/recheck.rs`), and
-//! the peers whose states differ.
+//! Keeps the evidence about builds across restarts: the state that a replay must repeat (`replica/recheck.rs`), the
+//! peers whose states differ, and the conclusions of `trust.rs`.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,19 +10,24 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Divergence;
+use super::trust::{Record, Split, Trust};
 use crate::node::context::{Context, Scene, Situation};
 use crate::node::files::job::Work;
-use crate::raft::{LogIndex, NodeId};
-use crate::replica::{Range, Recheck, Replay, Results, StateMachine};
+use crate::raft::{LogIndex, NodeId, Term};
+use crate::replica::{Range, Recheck, Replay, Replica, Results, StateMachine};
 use crate::storage::{DiskError, Identity, ReadResults, WriteResults};
 
 /// The content of the file `results`, as CBOR.
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Content {
     results: Results,
     differences: Vec<(NodeId, LogIndex)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     doubted_at: Option<LogIndex>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    split: Option<Split>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unanswered_until: Option<Term>,
 }
 
 impl Content {
@@ -77,15 +82,13 @@ impl Divergence {
         self.stored.is_writing
     }
 
-    /// Takes over what the last process has stored, and returns the check for a replay of the entries `log`.
+    /// Reads what the last process has stored, and returns the check for a replay of the entries `log`.
     pub(in crate::node) fn begin_recheck(&mut self, log: Range, node: &Situation) -> Recheck {
         let stored = &mut self.stored;
         let found = mem::take(&mut stored.found);
         let (generation, bytes) = node.identity.and_then(|it| found.newest(&it)).unwrap_or_default();
         stored.generation = generation;
         let content: Content = ciborium::from_reader(&*bytes).unwrap_or_default();
-        self.recall(&content.differences);
-        self.trust.recall(content.doubted_at);
         let results = content.results.clone();
         self.stored.content = Some(content);
         // The results are those of another database, if an operator has replaced that by an empty one.
@@ -93,14 +96,21 @@ impl Divergence {
         Recheck::new(if is_replaced { Results::default() } else { results }, log)
     }
 
-    /// Runs once a second.
-    pub(in crate::node) fn housekeep_results<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
-        if let Some(replica) = cx.member.as_mut().map(|it| &mut it.replica) {
-            let (saved, applied) =
-                (replica.status().snapshot.map_or(0, |it| it.last.index), replica.applied().index);
-            replica.recheck.end_range(saved, applied);
+    /// Takes over the conclusions of the last process for a new `replica`, whose Raft has stored a term and a last index.
+    pub(in crate::node) fn resume<S: StateMachine>(
+        &mut self,
+        replica: &mut Replica<S>,
+        (term, last): (Term, LogIndex),
+        node: &Situation,
+    ) {
+        let Content { differences, doubted_at, split, unanswered_until, .. } =
+            self.stored.content.clone().unwrap_or_default();
+        // Release 0.2.0 has also stored the other replies of a database without fingerprints, which no comparison would end.
+        if self.has_fingerprints(node) {
+            self.recall(&differences);
         }
-        self.store_results(cx);
+        self.trust = Trust::recalled(Record { doubted_at, split, unanswered_until }, term, last);
+        self.tell_replica(replica);
     }
 
     /// Writes the file if its content has changed, and logs a replay that has differed.
@@ -109,11 +119,9 @@ impl Divergence {
         else {
             return;
         };
-        let content = Content {
-            results: replica.recheck.results().clone(),
-            differences: self.lasting(),
-            doubted_at: self.trust.doubted_at(),
-        };
+        let Record { doubted_at, split, unanswered_until } = self.trust.record();
+        let results = replica.recheck.results().clone();
+        let content = Content { results, differences: self.lasting(), doubted_at, split, unanswered_until };
         let warning = self.changed_replay(cx.scene());
         let stored = &mut self.stored;
         if let Some(text) = warning.filter(|_| !mem::replace(&mut stored.has_warned, true)) {
@@ -130,6 +138,13 @@ impl Divergence {
         stored.is_writing = true;
         let write = WriteResults::new(&identity, stored.generation.saturating_add(1), bytes.into());
         cx.out.start(Work::WriteResults(write));
+    }
+
+    /// Writes the file for a clean stop, once all requests have ended.
+    pub(in crate::node) fn store_last_results<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
+        self.trust.note_answer(cx.replica().map_or(0, Replica::last_answered));
+        self.trust.note_closed_term(cx.node.term);
+        self.store_results(cx);
     }
 
     /// Handles the end of a write. After a failure, the next housekeeping writes the same half again.

@@ -12,12 +12,12 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::trust::Comparison;
+use super::comparison::Comparison;
 use super::{Divergence, Kind, POSITIONS};
 use crate::codec::letter::{Claim, Content, Letter};
 use crate::codec::peer::PeerMessage;
 use crate::node::context::{Context, Situation};
-use crate::raft::{LogIndex, NodeId, is_majority};
+use crate::raft::{LogIndex, NodeId};
 use crate::replica::{Fingerprint, Sample, StateMachine};
 use crate::time::Micros;
 
@@ -58,6 +58,11 @@ pub(super) struct States {
 impl States {
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.claims.values_mut().for_each(|claims| _ = claims.remove(&peer));
+    }
+
+    /// Forgets the claims of `node` about the states before `index`.
+    pub(super) fn forget_before(&mut self, node: NodeId, index: LogIndex) {
+        self.claims.range_mut(..index).for_each(|(_, claims)| _ = claims.remove(&node));
     }
 
     pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<&Fingerprint> {
@@ -107,10 +112,11 @@ impl Divergence {
             && !planted!("states-are-not-compared");
         let Some(replica) = cx.replica().filter(|it| may_ask && !it.has_copy()) else { return };
         let (index, own, now) = (replica.status().last.index, cx.node.id(), cx.node.now.mono);
-        let is_quick = replica.is_quick_to_compare() || replica.is_doubted();
+        let is_quick = replica.is_quick_to_compare() || replica.is_doubted() || self.is_split();
         let takes_part = self.states.needs_leader(index, now) || is_quick;
         let states = &self.states;
-        let rest = states.cost.saturating_mul(if states.is_urgent { SHORT_REST } else { REST });
+        let rest =
+            states.cost.saturating_mul(if states.is_urgent || self.is_split() { SHORT_REST } else { REST });
         // The cost of a database is an estimate, which no stall raises. It can be an hour.
         let longest = if cx.node.has_database { Micros::MAX } else { LONGEST_REST };
         let has_rested = now - states.compared_at >= rest.min(longest);
@@ -136,8 +142,8 @@ impl Divergence {
         index: LogIndex,
         cx: &mut Context<'_, S>,
     ) {
-        if let Some(claim) = self.states.claims.get(&index).and_then(|it| it.get(&cx.node.id())).cloned() {
-            self.announce_claim(index, claim, cx);
+        if let Some(fingerprint) = self.states.claim(index, cx.node.id()).cloned() {
+            self.announce_claim(index, fingerprint, cx);
         } else if self.has_fingerprints(cx.node)
             && self.states.retry_at <= cx.node.now.mono
             && let Some(member) = &mut cx.member
@@ -154,7 +160,7 @@ impl Divergence {
         if let Some((index, claim)) =
             claims.find_map(|(at, all)| Some((*at, all.get(&cx.node.id())?.clone())))
         {
-            self.announce_claim(index, claim, cx);
+            self.announce_claim(index, claim.fingerprint, cx);
         }
     }
 
@@ -175,18 +181,25 @@ impl Divergence {
         states.compared_at = cx.node.now.mono;
         states.cost = sample.pause.max(fingerprint.work) / 1_000;
         states.is_suspect = false;
-        let trust = &self.trust;
-        // A repair says nothing about a view that was taken before it.
-        let was_repaired = trust.was_repaired() && sample.index >= self.replaced_at;
-        self.announce_claim(sample.index, Claim { fingerprint, was_repaired, ..Claim::default() }, cx);
+        // A view from before a repair says nothing about the state that the node has now.
+        if sample.index >= self.replaced_at {
+            self.announce_claim(sample.index, fingerprint, cx);
+        }
     }
 
-    fn announce_claim<S: StateMachine>(&mut self, index: LogIndex, claim: Claim, cx: &mut Context<'_, S>) {
-        let has_changed = cx.replica().is_some_and(|it| it.recheck.changed().is_some());
-        let is_doubted = self.trust.doubted_at().is_some();
-        let Claim { fingerprint, was_repaired, .. } = claim.clone();
-        self.tell_all(Content::Fingerprint { index, fingerprint, has_changed, is_doubted, was_repaired }, cx);
-        self.fingerprint_claimed(cx.node.id(), index, Claim { has_changed, is_doubted, ..claim }, cx);
+    fn own_claim<S: StateMachine>(&self, fingerprint: Fingerprint, cx: &Context<'_, S>) -> Claim {
+        self.trust.claim(fingerprint, cx.replica().is_some_and(|it| it.recheck.changed().is_some()))
+    }
+
+    fn announce_claim<S: StateMachine>(
+        &mut self,
+        index: LogIndex,
+        fingerprint: Fingerprint,
+        cx: &mut Context<'_, S>,
+    ) {
+        let claim = self.own_claim(fingerprint, cx);
+        self.tell_all(claim.clone().into_letter(index), cx);
+        self.fingerprint_claimed(cx.node.id(), index, claim, cx);
     }
 
     /// Records the `claim` of `node`, which may be this node, and compares this node's state at `index` with all others.
@@ -208,36 +221,46 @@ impl Divergence {
             if leads && is_new {
                 states.compared_at = cx.node.now.mono;
                 states.cost = states.cost.max(claim.fingerprint.work / 1_000);
-                if claim.has_changed || claim.is_doubted || claims.values().any(|it| !it.agrees_with(&claim))
-                {
+                if claim.is_withheld() || claims.values().any(|it| !it.agrees_with(&claim)) {
                     states.suspect();
                 }
             }
             return;
         };
-        let mut witnesses = Vec::new();
-        for (&peer, theirs) in &claims {
-            self.note_comparison(Kind::State, peer, index, theirs.agrees_with(ours), cx);
-            if theirs.agrees_with(ours) && !theirs.has_changed && peer != own {
-                witnesses.push(peer);
-            }
+        // The node may have answered a write since its claim. It must not give up its state by that outdated claim.
+        if self.own_claim(ours.fingerprint.clone(), cx) == *ours {
+            self.judge_claims(index, &claims, ours, cx);
         }
-        // Whatever the replay has changed is gone, or was only the wording of a reply.
+        if self.own_claim(ours.fingerprint.clone(), cx) != *ours {
+            self.announce_claim(index, ours.fingerprint.clone(), cx);
+        }
+    }
+
+    /// Draws the conclusions from the `claims` about `index`, of which `ours` is this node's.
+    fn judge_claims<S: StateMachine>(
+        &mut self,
+        index: LogIndex,
+        claims: &BTreeMap<NodeId, Claim>,
+        ours: &Claim,
+        cx: &mut Context<'_, S>,
+    ) {
+        for (&peer, theirs) in claims {
+            self.note_comparison(Kind::State, peer, index, theirs.agrees_with(ours), cx);
+        }
         let members = &cx.network.roster().configuration;
-        let is_leader_witness =
-            cx.node.leader.is_some_and(|it| witnesses.contains(&it) && !claims[&it].is_doubted);
+        let peers = cx.links.open().map(|(id, _)| id);
+        let pending = &Vec::from_iter(peers.filter(|id| members.is_voter(*id) && !claims.contains_key(id)));
+        let (own, leader, term) = (cx.node.id(), cx.node.leader, cx.node.term);
+        let comparison = Comparison { index, claims, members, own, leader, term, pending };
+        // The replay has corrected this node's state, or whatever it has changed is gone.
         if let Some(member) = &mut cx.member
             && member.replica.recheck.changed().is_some_and(|it| it.last <= index)
-            && (is_leader_witness || is_majority(members, |it| witnesses.contains(&it)))
+            && comparison.reference().is_some_and(|it| it.agrees_with(ours))
         {
             member.replica.accept_state();
         }
         // Below the floor, a node of the previous release neither repairs a doubted state nor ends a doubt.
         if !cx.floor.is_below() {
-            let is_complete =
-                cx.links.open().all(|(id, _)| claims.contains_key(&id) || !members.is_voter(id));
-            let comparison =
-                Comparison { index, claims: &claims, members, own, leader: cx.node.leader, is_complete };
             self.trust.judge(&comparison);
         }
         self.follow_trust(cx);

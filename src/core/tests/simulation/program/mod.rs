@@ -5,7 +5,7 @@ pub mod coordinator;
 mod database;
 mod model;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
@@ -43,6 +43,11 @@ pub trait State: StateMachine {
 
     fn fees(&self) -> u64 {
         0
+    }
+
+    /// Returns the fees after each write that has run while [`RUNS`] was kept.
+    fn fees_by_write(&self) -> BTreeMap<usize, u64> {
+        BTreeMap::new()
     }
 
     fn share(&mut self) -> SharedState {
@@ -133,6 +138,26 @@ impl Query {
     }
 }
 
+/// One run of a write at a host, and the fees that the state has had afterwards.
+#[derive(Debug, Clone, Copy)]
+pub struct Run {
+    pub host: usize,
+    pub write: usize,
+    pub fees: u64,
+}
+
+/// A reply names its [`Run`] in the bits of its count from this bit on. The runs are numbered from 1.
+const RUN_SHIFT: u32 = 32;
+
+/// Returns the run that a reply names, if any.
+pub fn run_of((count, _): Reply) -> Option<Run> {
+    RUNS.with_borrow(|all| all.as_ref()?.get((count >> RUN_SHIFT).checked_sub(1)?).copied())
+}
+
+pub const fn without_run((count, is_found): Reply) -> Reply {
+    (count % (1 << RUN_SHIFT), is_found)
+}
+
 /// The context of the last command of a state.
 #[derive(Default, Clone, Copy, Serialize, Deserialize)]
 struct Progress {
@@ -164,6 +189,9 @@ std::thread_local! {
     pub static EXPIRES: Cell<bool> = const { Cell::new(false) };
     /// The build whose code runs. A type for each build would compile the whole node again.
     pub static RUNNING: Cell<Build> = const { Cell::new(Build::Model) };
+    pub static RUNNING_HOST: Cell<usize> = const { Cell::new(0) };
+    /// All runs of writes, if the replies of the model shall name them.
+    pub static RUNS: RefCell<Option<Vec<Run>>> = const { RefCell::new(None) };
     /// Whether all builds have lost their bugs.
     pub static IS_FIXED: Cell<bool> = const { Cell::new(false) };
     /// The number of hash sets so far.
@@ -181,6 +209,7 @@ pub fn reset() {
     EXPIRES.set(false);
     IS_FIXED.set(false);
     SETS.set(0);
+    RUNS.set(None);
 }
 
 pub fn spend(time: Micros) {

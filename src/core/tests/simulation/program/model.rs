@@ -1,7 +1,7 @@
 //! The program as a `Model`. Like most models, it has no digest.
 #![allow(clippy::disallowed_types, reason = "users keep hash tables in their states")]
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, DefaultHasher, Hasher};
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Build, CLONE_COST, Command, EXPIRES, Progress, Query, RUNNING, Reply, SETS, SharedState, State, Writes,
-    panic_as_asked, spend,
+    Build, CLONE_COST, Command, EXPIRES, Progress, Query, RUN_SHIFT, RUNNING, RUNNING_HOST, RUNS, Reply, Run,
+    SETS, SharedState, State, Writes, panic_as_asked, spend,
 };
 
 /// Gives each hash set its own order, which is the same in each run of a seed.
@@ -42,6 +42,7 @@ pub struct Ledger<C, const LEVEL: u64> {
     writes: Writes,
     progress: Progress,
     fees: u64,
+    fees_by_write: BTreeMap<usize, u64>,
     last_digits: HashSet<usize, Salt>,
     #[serde(skip)]
     commands: PhantomData<fn(C)>,
@@ -55,6 +56,7 @@ impl<C, const LEVEL: u64> Default for Ledger<C, LEVEL> {
             writes: Writes::new(),
             progress: Progress::default(),
             fees: 0,
+            fees_by_write: BTreeMap::new(),
             last_digits: HashSet::default(),
             commands: PhantomData,
         }
@@ -64,7 +66,12 @@ impl<C, const LEVEL: u64> Default for Ledger<C, LEVEL> {
 impl<C, const LEVEL: u64> Clone for Ledger<C, LEVEL> {
     fn clone(&self) -> Self {
         spend(CLONE_COST.get());
-        Self { writes: self.writes.clone(), last_digits: self.last_digits.clone(), ..*self }
+        Self {
+            writes: self.writes.clone(),
+            fees_by_write: self.fees_by_write.clone(),
+            last_digits: self.last_digits.clone(),
+            ..*self
+        }
     }
 }
 
@@ -94,7 +101,13 @@ where
         if panics {
             panic_as_asked();
         }
-        (self.writes.len(), false)
+        let run = RUNS.with_borrow_mut(|runs| {
+            let Some(runs) = runs else { return 0 };
+            self.fees_by_write.insert(id, self.fees);
+            runs.push(Run { host: RUNNING_HOST.get(), write: id, fees: self.fees });
+            runs.len()
+        });
+        (self.writes.len() | run << RUN_SHIFT, false)
     }
 
     fn query(&self, _: Context, query: Query) -> Reply {
@@ -120,6 +133,10 @@ where
 
     fn fees(&self) -> u64 {
         self.fees
+    }
+
+    fn fees_by_write(&self) -> BTreeMap<usize, u64> {
+        self.fees_by_write.clone()
     }
 
     fn share(&mut self) -> SharedState {

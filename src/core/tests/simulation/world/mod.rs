@@ -36,6 +36,7 @@ use self::network::Network;
 use self::process::Output;
 pub use self::process::{Ask, Input, Process};
 pub use self::remote::{DENIED, FIRST_CLIENT, Remote};
+use crate::answers::Answers;
 use crate::calls::Calls;
 use crate::program::{self, Build};
 use crate::{MS, SECOND};
@@ -46,6 +47,7 @@ pub struct World {
     pub hosts: Vec<Host>,
     pub network: Network,
     pub calls: Calls,
+    pub answers: Answers,
     pub remote: Remote,
     /// Whether snapshots come after 4 KiB of log, so that a short run installs some, and needs new segments.
     pub has_small_files: bool,
@@ -74,6 +76,7 @@ impl World {
             hosts: Vec::new(),
             network: Network::new(),
             calls: Calls::default(),
+            answers: Answers::default(),
             remote: Remote::default(),
             has_small_files: false,
             may_differ: false,
@@ -279,6 +282,7 @@ impl World {
                 times = self.hosts.iter().map(Host::next_times).collect();
             } else if let Some(host) = times.iter().position(|it| it[0].min(it[1]) <= self.now) {
                 program::RUNNING.set(self.hosts[host].settings.build);
+                program::RUNNING_HOST.set(host);
                 if times[host][0] <= self.now {
                     let Host { process, drive, clock, .. } = &mut self.hosts[host];
                     let (process, reading) = (process.as_mut().expect("the node runs"), clock.read(self.now));
@@ -306,6 +310,7 @@ impl World {
         for output in outputs {
             self.perform(host, output, is_ending);
         }
+        self.check_overwrites();
     }
 
     fn check_safety(&mut self, host: usize) {
@@ -338,6 +343,12 @@ impl World {
                 let alarms = ["differs from", "other results", "other replies", "takes no writes"];
                 let is_alarm = alarms.iter().any(|it| text.contains(it));
                 assert!(self.may_differ || !is_alarm, "false alarm: {text}");
+                let is_meant = |it: &Host| {
+                    text.contains(&format!("leader overwrites the state of node {},", it.settings.id))
+                };
+                if is_alarm && let Some(other) = self.hosts.iter().position(is_meant) {
+                    self.answers.overwrites.push([host, other]);
+                }
             }
             Output::Ended(Ok(())) => self.kill(host),
             Output::Ended(Err(fault)) => self.halt(host, fault),

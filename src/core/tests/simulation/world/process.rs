@@ -1,6 +1,8 @@
 //! One running program: an embedded node and its driver's threads. The trait `Process` hides the types of the
 //! state, so that the hosts of one world can run different builds.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::contract::Monitor;
@@ -93,6 +95,7 @@ pub trait Process {
     /// Returns the state, unless there is none or another thread has it.
     fn writes(&self) -> Option<Writes>;
     fn fees(&self) -> Option<u64>;
+    fn fees_by_write(&self) -> Option<BTreeMap<usize, u64>>;
 }
 
 pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dyn Process> {
@@ -275,5 +278,9 @@ impl<S: State> Process for Running<S> {
 
     fn fees(&self) -> Option<u64> {
         self.machine.node().replica().filter(|it| !it.is_state_lent()).map(|it| it.state().fees())
+    }
+
+    fn fees_by_write(&self) -> Option<BTreeMap<usize, u64>> {
+        self.machine.node().replica().filter(|it| !it.is_state_lent()).map(|it| it.state().fees_by_write())
     }
 }
