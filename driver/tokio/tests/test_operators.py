@@ -199,6 +199,10 @@ def coordinate(cluster, foreign_backup):
     refusal = cluster.run("restore", foreign_backup, "--into", "new", "--id", 1, "--peer", cluster.peers[0], code=2)
     assert "has another kind of state than this program" in refusal and not (cluster.root / "new").exists()
 
+    survivor = cluster.processes[leader % 3 + 1]
+    survivor.terminate()
+    assert survivor.wait(timeout=PATIENCE) == 0, "SIGTERM must shut the node down"
+
 
 def main():
     old_program, new_program, example, server = (Path(it).resolve() for it in sys.argv[1:])

@@ -1,4 +1,4 @@
-"""Runs three nodes of the manual's own runtime, kills one, and starts it again: test_own_runtime.py PROGRAM"""
+"""Runs three nodes of the manual's own runtime, kills one and stops another, and starts them again: test_own_runtime.py PROGRAM"""
 
 import os
 import subprocess
@@ -38,6 +38,15 @@ with tempfile.TemporaryDirectory() as directory:
         write(nodes[1], 4)
         nodes[0] = start(1)
         write(nodes[0], 5)
+
+        def snapshots():
+            return list(Path(directory, "data/1").glob("snapshot-*"))
+
+        assert not snapshots()
+        nodes[0].terminate()
+        assert nodes[0].wait(timeout=60) == 0 and snapshots(), "SIGTERM must shut the node down"
+        nodes[0] = start(1)
+        write(nodes[0], 6)
     finally:
         for node in nodes:
             node.kill()

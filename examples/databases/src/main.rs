@@ -169,8 +169,18 @@ async fn serve(
         served = axum::serve(listener, routes) => served?,
         ended = node.ended() => ended?,
         signal = tokio::signal::ctrl_c() => signal?,
+        signal = terminated() => signal?,
     }
     Ok(node.shutdown().await?)
+}
+
+/// Waits for SIGTERM, with which systemd and Kubernetes stop a program.
+async fn terminated() -> std::io::Result<()> {
+    #[cfg(unix)]
+    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?.recv().await;
+    #[cfg(not(unix))]
+    std::future::pending::<()>().await;
+    Ok(())
 }
 
 async fn run(arguments: &[&str]) -> Result<(), StateError> {

@@ -3,7 +3,7 @@
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::Duration;
-use std::{env, io, thread};
+use std::{env, io, process, thread};
 
 use quorate::runtime::{Config, Host, start};
 use quorate::{Kv, KvCalls};
@@ -18,6 +18,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = Config::cluster("notes", id, (1..).zip(&peers));
     let (host, node) = start::<Kv, _>(config, format!("data/{id}"), listener.local_addr()?)?;
     thread::spawn(|| run(host, listener));
+    let handle = node.clone();
+    ctrlc::set_handler(move || process::exit(handle.shutdown().is_err().into()))?;
 
     for line in io::stdin().lines() {
         match node.append("notes", line?) {

@@ -25,6 +25,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             let id: u64 = id.parse()?;
             let node = start::<Kv>(Config::cluster("store", id, PEERS), format!("data/{id}"))?;
             serve(&node, Tcp::bind(DOORS[id as usize - 1])?, Access::token(&token))?;
+            let handle = node.clone();
+            ctrlc::set_handler(move || _ = handle.shutdown())?;
             node.ended()?;
         }
         ["put", key, value] => client()?.put(key, value)?,
