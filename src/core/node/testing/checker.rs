@@ -57,7 +57,11 @@ pub(super) struct Checker {
     pub(super) is_typed: bool,
     pub(super) played: Vec<Played>,
     leaders: BTreeMap<Term, NodeId>,
+    /// The build of the program at each node. A node without an entry has build 0.
+    pub(super) builds: BTreeMap<NodeId, usize>,
     runs: BTreeMap<LogIndex, Execution>,
+    /// The first reply of each build at each log index, with its node. Two builds may word a reply differently.
+    replies: BTreeMap<(LogIndex, usize), (NodeId, Bytes)>,
     tallies: BTreeMap<Bytes, Tally>,
     /// The (session, sequence number) pairs of the `Request::Once` requests that the test has built itself.
     /// Each pair counts as one call, however often it is resent.
@@ -151,8 +155,12 @@ impl Checker {
 
     /// Checks the execution of a command at log index `index`. The first node to apply an index defines its
     /// command, which counts against the number of calls. Every later node must apply the same command there
-    /// and give the same reply.
+    /// and give the same reply as the other nodes of its build.
     fn check_run(&mut self, index: LogIndex, run: Execution) {
+        let build = self.builds.get(&run.node).copied().unwrap_or(0);
+        if let Some(reply) = &run.reply {
+            self.replies.entry((index, build)).or_insert_with(|| (run.node, reply.clone()));
+        }
         let Some(first) = self.runs.get_mut(&index) else {
             let tally = self.tallies.entry(run.command.clone()).or_default();
             tally.runs.push(index);
@@ -171,8 +179,8 @@ impl Checker {
                  {second}"
             ));
         }
-        if let Some((expected, reply)) =
-            first.reply.as_ref().zip(run.reply.as_ref()).filter(|it| it.0 != it.1)
+        if let Some((one, expected)) = self.replies.get(&(index, build))
+            && let Some(reply) = run.reply.as_ref().filter(|it| *it != expected)
         {
             let [command, expected, reply] = [&run.command, expected, reply].map(|it| self.show(it));
             self.fail(format!(
@@ -195,7 +203,9 @@ impl Checker {
     pub(super) fn check_write(&mut self, command: &Bytes, reply: &Bytes, floor: LogIndex) {
         let tally = self.tallies.entry(command.clone()).or_default();
         // If several executions match, claim the earliest, which leaves the most candidates for other callers.
-        let fits = |index: &&LogIndex| self.runs[index].reply.as_ref() == Some(reply);
+        let fits = |&&index: &&LogIndex| {
+            self.replies.range((index, 0)..=(index, usize::MAX)).any(|(_, (_, given))| given == reply)
+        };
         let Some(&index) = tally.unclaimed.range(floor + 1..).find(fits) else {
             let [command, reply] = [command, reply].map(|it| self.show(it));
             self.fail(format!(

@@ -512,7 +512,7 @@ impl<S: StateMachine> Cluster<S> {
 }
 
 /// Returns the commands that a real node would send to bring `database` up to date at this feature `level`.
-pub(super) fn migrations_of(database: &impl Durable, level: u64) -> Vec<bytes::Bytes> {
+fn migrations_of(database: &impl Durable, level: u64) -> Vec<bytes::Bytes> {
     let shared = database.shared_database();
     let Some(setup) = shared.as_ref().and_then(|it| it.setup()) else { return Vec::new() };
     setup.due(level).unwrap_or_else(|why| panic!("setup: {why}")).filter_map(|at| setup.command(at)).collect()

@@ -12,6 +12,8 @@ mod effort;
 mod fuzzing;
 mod gallery;
 mod long;
+mod migrations;
+mod releases;
 mod reports;
 mod stopwatch;
 mod upgrades;

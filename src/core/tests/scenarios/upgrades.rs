@@ -6,7 +6,7 @@ use quorate_core::node::testing::Scenario;
 use quorate_core::{Context, Typed};
 use serde::{Deserialize, Serialize};
 
-use crate::{finds, model, passes};
+use crate::{finds, model, panic_of, passes};
 
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 struct Old {
@@ -61,7 +61,7 @@ macro_rules! upgrade {
         Scenario::<Typed<New>>::new().commands([Command::Increase(2), Command::Reset]).queries([()]).upgrading_from(old)
     }};
     (variant $name:literal, level $level:literal, after adding $then:expr) => {
-        upgrade!(variant $name, level $level, field serde(default, skip_serializing_if = "Vec::is_empty"), after adding $then)
+        upgrade!(variant $name, level $level, field serde(default), after adding $then)
     };
 }
 
@@ -89,19 +89,15 @@ fn new_command_without_a_level() {
 #[test]
 fn new_field_without_a_default() {
     let scenario = upgrade!(variant "Add", level 1, field serde(), after adding |_| {});
-    finds(scenario, "upgrade", "missing field `before_reset`");
-}
-
-#[test]
-fn new_field_in_snapshots_for_old_nodes() {
-    let scenario = upgrade!(variant "Add", level 1, field serde(default), after adding |_| {});
-    finds(scenario, "upgrade", "the old build cannot load");
+    let way_out = panic_of(|| scenario.replay("write at node 1: {Add: 1}"));
+    assert!(way_out.contains("missing field `before_reset`"), "{way_out}");
+    finds(scenario, "upgrade", "`before_reset`. Give a new field #[serde(default)]");
 }
 
 #[test]
 fn old_command_with_a_new_effect() {
     let capped = upgrade!(variant "Add", level 1, after adding |it| it.total = it.total.min(100));
-    finds(capped, "upgrade", "and 100 to the command");
+    finds(capped, "upgrade", "`state.total` is");
     let recorded = upgrade!(variant "Add", level 1, after adding |it| it.before_reset = vec![0]);
     finds(recorded, "upgrade", "before_reset");
 }
@@ -182,24 +178,4 @@ fn fixed_rounding_by_the_recipe_passes_and_takes_effect() {
     let scenario = || ledger::<3>().commands([Entry::UseRules(1)]).upgrading_from(ledger::<0>());
     finds(scenario().invariant(|it, _| assert_eq!(it.cents % 100, 0)), "invariant", "UseRules");
     passes(scenario());
-}
-
-#[test]
-fn new_field_of_a_command_that_is_always_written() {
-    #[derive(Debug, Clone, Serialize, Deserialize)]
-    enum Referenced {
-        Pay {
-            cents: u64,
-            #[serde(default)]
-            reference: Option<String>,
-        },
-    }
-    model! { [] Ledger<Referenced, 0>, Referenced => (),
-        fn apply(&mut self, _: Context, Referenced::Pay { cents, .. }: Referenced) {
-            self.cents += cents / 100 * 100;
-        }
-    }
-    let new = Scenario::<Typed<Ledger<Referenced, 0>>>::new()
-        .commands([Referenced::Pay { cents: 100, reference: None }]);
-    finds(new.upgrading_from(ledger::<0>()), "upgrade", "Pay.reference");
 }

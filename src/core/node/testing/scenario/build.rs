@@ -12,7 +12,8 @@ use core::fmt::Debug;
 use bytes::Bytes;
 
 use crate::node::testing::observation::{self, Observation, Observer, drain};
-use crate::replica::{Context, Durable, Recipient, StateMachine, View};
+use crate::replica::hooks::view_to_compare;
+use crate::replica::{Context, Durable, Fingerprint, Recipient, StateMachine, View};
 use crate::rng::Rng;
 use crate::time::Millis;
 use crate::typed::{self, TypedMachine};
@@ -26,7 +27,9 @@ pub(super) trait State: Any + Send + Debug {
     fn raise(&mut self, level: u64);
     fn raise_cluster(&mut self, cluster: u16, secret: u128);
     fn deadline(&self) -> Option<Millis>;
+    fn run_digest(&self) -> u128;
     fn boxed_view(&self, saving: Saving) -> Box<dyn View>;
+    fn fingerprint(&self) -> Option<Fingerprint>;
     fn observe(&self, observer: &Observer, context: Context, saving: Saving) -> Result<Observation, String>;
 }
 
@@ -70,8 +73,16 @@ impl<S: TypedMachine + Debug> State for S {
         self.next_deadline()
     }
 
+    fn run_digest(&self) -> u128 {
+        self.digest()
+    }
+
     fn boxed_view(&self, saving: Saving) -> Box<dyn View> {
         self.view_in_test(saving == Saving::Checked)
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        view_to_compare(self).fingerprint()
     }
 
     fn observe(&self, observer: &Observer, context: Context, saving: Saving) -> Result<Observation, String> {
@@ -111,6 +122,8 @@ pub(super) struct Build {
     pub(super) load: Load,
     /// Returns the feature level of a command, or why this build cannot decode it.
     pub(super) level_of: fn(&[u8]) -> Result<u64, String>,
+    /// Encodes a command again, as a handle of this build would.
+    pub(super) encode_again: fn(&[u8]) -> Option<Bytes>,
     pub(super) check_query: fn(&[u8]) -> Result<(), String>,
     pub(super) observer: Observer,
     pub(super) storage: Option<Storage>,
@@ -127,6 +140,9 @@ impl Build {
             empty: |seed| Box::new(S::empty(seed)),
             load: |snapshot| Ok(Box::new(observation::load::<S>(snapshot)?)),
             level_of: |command| typed::decode_checked(command).map(|it| S::level(&it)),
+            encode_again: |command| {
+                typed::encode_checked(&typed::decode_checked::<S::Command>(command).ok()?).ok()
+            },
             check_query: |query| typed::decode_checked::<S::Query>(query).map(drop),
             observer: Observer::typed::<S>(),
             storage: None,

@@ -234,6 +234,7 @@ impl<'a> Chooser<'a> {
             Kind::Members => Line::Add(NodeId(ids.last()?.0 + 1)),
             Kind::Upgrade if run.is_upgraded() => return None,
             Kind::Upgrade if build == 0 => Line::Upgrade(node),
+            Kind::Upgrade if point.is_multiple_of(2) => Line::RollBack(node),
             Kind::Upgrade => Line::FinishUpgrade,
         })
     }

@@ -108,7 +108,7 @@ impl Failure {
         let (lines, results) = lines.unzip();
         let ending = run.filter(|it| it.is_ending && check != "at end").map(|run| match run.is_upgraded() {
             true => "all faults end, and the nodes catch up",
-            false => "all faults end, and the nodes are upgraded",
+            false => "all faults end, and the new build is rolled out, back and out again",
         });
         Self {
             check,

@@ -7,7 +7,7 @@
 //! | `referee/` | checks each change of a state |
 //! | `clock.rs` | lets the state's time jump |
 //! | `stopwatch.rs` | makes the state's code seem slow |
-//! | `script.rs`, `chooser.rs`, `run.rs` | the moves with their text; chooses them; makes them |
+//! | `script.rs`, `chooser.rs`, `run.rs`, `run/` | the moves with their text; chooses them; makes them |
 //! | `solo.rs`, `long.rs` | run a state without nodes; plan a long run of that kind |
 //! | `search.rs`, `shrinker.rs`, `failure.rs` | look for a failed run; shrink it; report it |
 //! | `host.rs` | catches panics, and shows progress |
@@ -91,12 +91,12 @@ use crate::typed::{self, Database, OnDisk, TypedMachine};
 /// | determinism | after each command, all nodes have equal states, as has a node that has just loaded a snapshot |
 /// | snapshot, encoding | states, commands and replies [come back](crate::typed#which-values-work) from CBOR |
 /// | deadline | `expire` acts on a deadline that is two seconds overdue, and does not set it to the current time |
-/// | upgrade | [two builds](Self::upgrading_from) read each other's commands and snapshots, and agree on the results |
+/// | upgrade | [two builds](Self::upgrading_from) read each other's commands and snapshots, and have equal states |
 /// | halt, liveness, setup | no node halts, and the cluster serves when the faults end |
 ///
 /// States are equal if their answers to the [queries](Self::queries), their deadlines and their digests are. A
 /// [`Model`](crate::Model) is also compared field by field. The order of a map, a set or a heap does not count, even
-/// that of an `IndexMap`. Replies to commands must be equal byte for byte, as real nodes expect.
+/// that of an `IndexMap`. The replies of one build to a command must be equal byte for byte.
 ///
 /// # Slow code
 ///
@@ -134,13 +134,12 @@ fn encode<T: Serialize + DeserializeOwned>(value: T) -> Bytes {
 impl<D: Database> Scenario<OnDisk<D>> {
     /// Creates a scenario for a [`Database`]. `create` returns a new, empty place for one node's database, such as a
     /// temporary directory, which is dropped when the disk is lost or the run ends. `open` is called at each start.
-    /// The migrations that `#[calls]` has embedded are the first commands of the [setup](Self::setup).
+    /// The migrations that `#[calls]` has embedded run before the [setup](Self::setup).
     ///
     /// Databases are compared by the [queries](Self::queries), which should together show all data. Queries see only
     /// committed data, so the checks follow each commit. Most commits have a single command.
     pub fn on_disk<P: 'static>(create: impl Fn() -> P + 'static, open: impl Fn(&P) -> D + 'static) -> Self {
         const PLACE: &str = "both builds must keep their databases in the same type of place";
-        let setup = super::cluster::migrations_of(&open(&create()), D::LEVEL);
         let storage = Storage {
             create: Box::new(move || Box::new(create())),
             open: Box::new(move |place| Box::new(OnDisk::from(open(place.downcast_ref().expect(PLACE))))),
@@ -149,7 +148,7 @@ impl<D: Database> Scenario<OnDisk<D>> {
                 (state as &mut dyn Any).downcast_mut::<OnDisk<D>>().expect("the build's type")
             },
         };
-        Self::new().with(|build| (build.storage, build.setup) = (Some(storage), setup))
+        Self::new().with(|build| build.storage = Some(storage))
     }
 }
 
@@ -226,8 +225,17 @@ impl<S: TypedMachine + Debug> Scenario<S> {
         self
     }
 
-    /// Begins each run with the state of `old`, and upgrades the nodes to this scenario's state one by one. Each node
-    /// uses the commands, queries and invariants of its own build. The other settings of `old` are ignored.
+    /// Tests a release. Each run begins with the state of `old`, and moves single nodes to this
+    /// scenario's state and back, between the other moves. It then rolls all nodes out, back and
+    /// out again, and raises the feature level. Each node uses the commands, queries and invariants
+    /// of its own build. The other settings of `old` are ignored.
+    ///
+    /// Until the level is raised, each build must read the commands and the snapshots of the other.
+    /// Their states are compared as real nodes compare them, so a new field does not count while it
+    /// has its default. Their deadlines must be equal too, but their replies may
+    /// differ. A node with a database sends its migrations before its first call, while the old
+    /// build still serves. The history for [`at_end`](Self::at_end) has the old build's replies
+    /// only if the new types can read them.
     ///
     /// # Panics
     ///

@@ -1,6 +1,9 @@
 //! One run of a scenario: makes the moves on a test cluster, and ends with a calm cluster of the newest build.
 
+mod rollout;
+
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::rc::Rc;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -19,9 +22,7 @@ use crate::node::testing::moves::{Move, UNIT};
 use crate::node::testing::notation::show;
 use crate::node::testing::{Cluster, Recorded};
 use crate::node::{Actions, Config, Node, Options};
-use crate::raft::{
-    CLUSTER_VERSION, Change, ConfigError, Configuration, LogIndex, MemberChange, NodeId, Version,
-};
+use crate::raft::{Change, ConfigError, Configuration, LogIndex, MemberChange, NodeId};
 use crate::replica::{Outcome, Replica, Request};
 use crate::time::{Micros, Now};
 
@@ -38,7 +39,8 @@ pub(super) struct Run {
     pub(super) lines: Vec<(Line, Option<CallId>)>,
     /// Whether the moves are over.
     pub(super) is_ending: bool,
-    is_upgraded: bool,
+    /// The builds whose migrations have run, each with the feature level at that time.
+    migrated: BTreeSet<(usize, u64)>,
     /// The end of the last move.
     moved: host::Moment,
 }
@@ -64,9 +66,8 @@ impl Run {
         let mut cluster =
             Cluster::started_by(Box::new(start), Referee::enter, 3, Options::embedded(), configure);
         cluster.checker.is_typed = true;
-        let is_upgraded = referee.builds.len() == 1;
         Self {
-            is_upgraded,
+            migrated: BTreeSet::new(),
             referee,
             cluster,
             lines: Vec::new(),
@@ -75,8 +76,9 @@ impl Run {
         }
     }
 
-    /// Runs the commands with which a build begins.
+    /// Runs the migrations and the commands with which a build begins.
     pub(super) fn set_up(&mut self, build: usize) {
+        self.migrate(self.cluster.ids().next().expect("a cluster has a node"));
         for command in self.referee.builds[build].setup.clone() {
             let leader = self.calm();
             let result = self.cluster.at(leader).call(Call::WriteUntilKnown(command.clone()));
@@ -92,8 +94,8 @@ impl Run {
         &self.referee.builds[self.referee.build_of(node)]
     }
 
-    pub(super) const fn is_upgraded(&self) -> bool {
-        self.is_upgraded
+    pub(super) fn is_upgraded(&self) -> bool {
+        !self.referee.may_roll_back.get()
     }
 
     fn replicas(&self) -> impl Iterator<Item = &Replica<Recorded<Subject>>> {
@@ -132,7 +134,11 @@ impl Run {
             Line::Skip(_) | Line::Deadline | Line::BeforeDeadline => self.jump(&line),
             Line::Add(node) if node.0 == 0 || self.cluster.has(node) => {}
             Line::Add(node) => self.add(node),
-            Line::Restart(node) | Line::Remove(node) | Line::LoseDisk(node) | Line::Upgrade(node)
+            Line::Restart(node)
+            | Line::Remove(node)
+            | Line::LoseDisk(node)
+            | Line::Upgrade(node)
+            | Line::RollBack(node)
                 if !self.cluster.has(node) => {}
             Line::Restart(node) => self.restart(node),
             Line::Remove(_) | Line::LoseDisk(_) if self.cluster.ids().count() < 3 => {}
@@ -141,7 +147,8 @@ impl Run {
                 self.remove(node);
                 self.add(node);
             }
-            Line::Upgrade(node) => self.upgrade(node),
+            Line::Upgrade(node) => self.install(node, 1),
+            Line::RollBack(node) => self.install(node, 0),
             Line::FinishUpgrade => self.finish_upgrade(),
             Line::Sleep => self.moved.sleep_until_aged(1_001),
             Line::Stopwatch(seed) => {
@@ -154,9 +161,9 @@ impl Run {
     }
 
     fn write(&mut self, node: NodeId, command: Bytes, waits: bool) {
+        let Some(command) = self.as_sent_by(node, command) else { return };
         // A driver's handle refuses a command for which the cluster has not been upgraded.
-        let level =
-            self.referee.builds[if self.is_upgraded { self.referee.builds.len() - 1 } else { 0 }].level;
+        let level = self.referee.level();
         let build = self.build_of(node);
         match (build.level_of)(&command) {
             Ok(needed) if needed > build.level => panic!(
@@ -171,10 +178,11 @@ impl Run {
     }
 
     fn call(&mut self, node: NodeId, call: Call, waits: bool) {
-        let cluster = &mut self.cluster;
-        if !cluster.has(node) || cluster.is_busy() {
+        if !self.cluster.has(node) || self.cluster.is_busy() {
             return;
         }
+        self.migrate(node);
+        let cluster = &mut self.cluster;
         // Behind a call that is stuck, this call would only wait in vain too.
         let is_stuck = |id| cluster.callers.made[id].began + WAIT <= cluster.now;
         let end =
@@ -262,8 +270,7 @@ impl Run {
 
     fn add(&mut self, id: NodeId) {
         let leader = self.calm();
-        let build = self.referee.build_of(leader);
-        self.referee.installed.borrow_mut().insert(id, build);
+        self.assign(id, self.referee.build_of(leader));
         let member = self.cluster.add_host(id);
         self.reconfigure(MemberChange::AddLearner { id, member }, |it| it.members.contains_key(&id));
         self.calm();
@@ -276,36 +283,6 @@ impl Run {
         self.referee.spares.borrow_mut().remove(&id);
         self.referee.disks.borrow_mut().remove(&id);
         self.reconfigure(MemberChange::Remove(id), |it| !it.members.contains_key(&id));
-    }
-
-    fn upgrade(&mut self, node: NodeId) {
-        if !self.is_upgraded && self.referee.build_of(node) == 0 {
-            let builds = &self.referee.builds;
-            let [old, new] = [0, 1].map(|at| builds[at].outage_level.is_some_and(|it| it <= builds[0].level));
-            assert!(
-                old == new,
-                "upgrade: only one of the builds calls after_outage before the upgrade, so their states would differ. Give \
-                 a new after_outage a level above {}, and never remove an old one.",
-                builds[0].level
-            );
-            self.referee.installed.borrow_mut().insert(node, 1);
-            self.restart(node);
-        }
-    }
-
-    fn finish_upgrade(&mut self) {
-        if self.is_upgraded {
-            return;
-        }
-        for node in self.cluster.ids() {
-            self.upgrade(node);
-            self.calm();
-        }
-        self.referee.has_old_nodes.set(false);
-        let newest = Version::new(CLUSTER_VERSION, self.referee.builds[1].level);
-        self.order(&Request::Raise(newest), |it| it.version() == newest);
-        self.is_upgraded = true;
-        self.set_up(1);
     }
 
     /// Ends the faults, the calls and the upgrade, and checks each node once more.

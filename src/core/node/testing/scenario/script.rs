@@ -32,7 +32,9 @@ pub(super) enum Line {
     Remove(NodeId),
     LoseDisk(NodeId),
     Upgrade(NodeId),
-    /// Upgrades the remaining nodes, and then the cluster's feature level.
+    /// Restarts a node with the old build, unless the upgrade is finished.
+    RollBack(NodeId),
+    /// Upgrades the remaining nodes, takes each node back and forth once more, and raises the cluster's feature level.
     FinishUpgrade,
     Sleep,
     /// Ends the nodes' lockstep, and times the state's code by a stopwatch with this seed.
@@ -55,6 +57,7 @@ impl fmt::Display for Line {
             Self::Remove(node) => write!(f, "remove node {node}"),
             Self::LoseDisk(node) => write!(f, "lose disk {node}"),
             Self::Upgrade(node) => write!(f, "upgrade node {node}"),
+            Self::RollBack(node) => write!(f, "roll back node {node}"),
             Self::FinishUpgrade => write!(f, "finish the upgrade"),
             Self::Sleep => write!(f, "sleep for a real second"),
             Self::Stopwatch(seed) => write!(f, "start the stopwatch with seed {seed}"),
@@ -87,7 +90,7 @@ impl Line {
         ([Self::Write, Self::Send, Self::Read].map(|it| it(node, value.clone())).into_iter())
             .chain([Self::Skip(number), Self::Deadline, Self::BeforeDeadline])
             .chain([Self::Restart, Self::Add, Self::Remove, Self::LoseDisk, Self::Upgrade].map(|it| it(node)))
-            .chain([Self::FinishUpgrade, Self::Sleep, Self::Stopwatch(number)])
+            .chain([Self::RollBack(node), Self::FinishUpgrade, Self::Sleep, Self::Stopwatch(number)])
             .chain(faults.map(Self::Fault))
     }
 

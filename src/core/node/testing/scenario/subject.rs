@@ -1,6 +1,7 @@
 //! The state machine that the nodes of a scenario run. It holds the user's state, and shows each change to the referee.
 
 use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use super::host::referee;
 use super::referee::{Cause, Change, Doing};
 use crate::raft::NodeId;
 use crate::replica::{
-    Context, Durable, Export, Hooks, Import, RestoreError, StateError, StateKind, StateMachine, Whole,
+    Context, Durable, Export, Fingerprint, Hooks, Import, RestoreError, SharedDatabase, StateError,
+    StateKind, StateMachine, Whole,
 };
 use crate::time::Millis;
 
@@ -27,6 +29,29 @@ impl Subject {
     pub(super) fn new(state: Box<dyn State>) -> Self {
         let (node, build) = referee().current();
         Self { node, build, state, uncommitted: None }
+    }
+
+    /// Returns the shared side of a database. The nodes do not get it, because the checks need the index of each query.
+    pub(super) fn shared_side(&self) -> Option<Arc<dyn SharedDatabase>> {
+        (referee().builds[self.build].storage.as_ref()?.durable)(&*self.state).shared_database()
+    }
+
+    /// Returns whether a real node would hold its calls back, because migrations are due at this feature `level`.
+    pub(super) fn lacks_migrations(&self, level: u64) -> bool {
+        let Some(shared) = self.shared_side() else { return false };
+        let due = shared
+            .setup()
+            .map(|it| it.due(level).unwrap_or_else(|why| panic!("setup: node {}: {why}", self.node)));
+        due.is_some_and(|it| !it.is_empty())
+    }
+
+    /// Returns the fingerprint by which real nodes would compare this state, if it has one.
+    pub(super) fn fingerprint(&self) -> Option<Fingerprint> {
+        if referee().builds[self.build].storage.is_some() {
+            self.shared_side()?.freeze()?.fingerprint()
+        } else {
+            self.state.fingerprint()
+        }
     }
 
     fn durable(&self) -> &dyn Durable {

@@ -141,7 +141,8 @@ impl Referee {
                 );
             }
         }
-        if is_first && (self.is_slow || change.context.index.is_multiple_of(EXPORT_INTERVAL)) {
+        let is_due = self.is_slow || change.context.index.is_multiple_of(EXPORT_INTERVAL);
+        if is_first && is_due && !subject.lacks_migrations(self.level()) {
             *export = Some(((storage.durable)(&*subject.state).export()?, change, found));
         }
         Ok(())

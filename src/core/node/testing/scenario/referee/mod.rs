@@ -29,7 +29,7 @@ use super::subject::Subject;
 use crate::node::testing::notation::show;
 use crate::node::testing::observation::{CAUSES, Observation, drain};
 use crate::raft::{LogIndex, NodeId};
-use crate::replica::Context;
+use crate::replica::{Context, Fingerprint};
 use crate::time::Millis;
 use crate::typed;
 
@@ -86,10 +86,10 @@ impl fmt::Display for Change {
 /// The result of a change, as the first node had it.
 struct Precedent {
     change: Change,
-    build: usize,
-    reply: Vec<u8>,
     /// For each build, the first node that was observed after the change.
     observed: [Option<(NodeId, Observation)>; 2],
+    /// In an upgrade, the fingerprints of those nodes.
+    fingerprints: [Option<Fingerprint>; 2],
 }
 
 /// The code of the user that is running, which is to blame for a panic.
@@ -124,8 +124,8 @@ pub(super) struct Referee {
     pub(super) stopwatch: RefCell<Option<Stopwatch>>,
     /// The build of each node. A node without an entry has the first build.
     pub(super) installed: RefCell<BTreeMap<NodeId, usize>>,
-    /// Whether a node runs the old build, and may get a snapshot of the new build.
-    pub(super) has_old_nodes: Cell<bool>,
+    /// Whether the upgrade is unfinished, so that the old build must read all that the new build writes.
+    pub(super) may_roll_back: Cell<bool>,
     pub(super) spares: RefCell<BTreeMap<NodeId, Spare>>,
     /// What holds the database of each node.
     pub(super) disks: RefCell<BTreeMap<NodeId, Box<dyn Any>>>,
@@ -141,7 +141,7 @@ pub(super) struct Referee {
 impl Referee {
     pub(super) fn new(builds: Vec<Rc<Build>>, is_slow: bool) -> Self {
         Self {
-            has_old_nodes: Cell::new(builds.len() > 1),
+            may_roll_back: Cell::new(builds.len() > 1),
             checked_from: Cell::new(LogIndex::MAX),
             builds,
             is_slow,
@@ -165,6 +165,11 @@ impl Referee {
 
     pub(super) fn current_build(&self) -> &Build {
         &self.builds[self.current().1]
+    }
+
+    /// Returns the cluster's feature level.
+    pub(super) fn level(&self) -> u64 {
+        self.builds[if self.may_roll_back.get() { 0 } else { self.builds.len() - 1 }].level
     }
 
     /// Returns the last change up to the log index `index`.
@@ -195,12 +200,12 @@ impl Referee {
             (1, _) => panic!("snapshot: a state cannot be loaded from its snapshot: {why}"),
             (_, 0) => panic!(
                 "upgrade: the old build cannot load a snapshot of the new build, which a leader may send it: {why}. \
-                 Give a new field #[serde(default, skip_serializing_if = \"…\")], and set it only in commands of a \
-                 higher level (#[call(level = 1)] or Model::level)."
+                 Give a new field #[serde(default)], and set it only in commands of a higher level (#[call(level = 1)] or \
+                 Model::level)."
             ),
             _ => panic!(
                 "upgrade: the new build cannot load a snapshot of the old build: {why}. Keep the names and types of \
-                 all fields, and give a new field #[serde(default, skip_serializing_if = \"…\")]."
+                 all fields, and give a new field #[serde(default)]."
             ),
         })
     }
@@ -217,7 +222,14 @@ impl Referee {
             .then(|| self.before_change(subject, &change));
         let reply =
             self.blame(Doing::Change(subject.node, change.clone()), || change.make(&mut *subject.state));
-        self.check_reply(subject, &change, &reply);
+        if let Cause::Command(command) = &change.cause {
+            check_encoding(command, &reply);
+        }
+        self.precedents.borrow_mut().entry(change.position()).or_insert_with(|| Precedent {
+            change: change.clone(),
+            observed: [None, None],
+            fingerprints: [None, None],
+        });
         if !is_checked {
             return reply;
         } else if is_on_disk {
@@ -240,26 +252,6 @@ impl Referee {
     /// Returns whether no node of the subject's build has been observed after `change`.
     fn is_first(&self, subject: &Subject, change: &Change) -> bool {
         self.precedents.borrow().get(&change.position()).is_none_or(|it| it.observed[subject.build].is_none())
-    }
-
-    /// Compares the replies of two builds. The cluster compares those of one build.
-    fn check_reply(&self, subject: &Subject, change: &Change, reply: &[u8]) {
-        if let Cause::Command(command) = &change.cause {
-            check_encoding(command, reply);
-        }
-        let mut precedents = self.precedents.borrow_mut();
-        let first = precedents.entry(change.position()).or_insert_with(|| Precedent {
-            change: change.clone(),
-            build: subject.build,
-            reply: reply.into(),
-            observed: [None, None],
-        });
-        // A database that has failed gives no reply, and its node halts with the reason.
-        if first.build != subject.build && first.reply != reply && !reply.is_empty() {
-            let [old, new] =
-                if first.build == 0 { [&first.reply, reply] } else { [reply, &first.reply] }.map(show);
-            panic!("upgrade: the old and the new build reply {old} and {new} to {change}. {UPGRADE_RULES}");
-        }
     }
 
     /// Observes a state after `change`, and checks the user's invariants.
@@ -302,10 +294,16 @@ impl Referee {
     pub(super) fn check(&self, subject: &Subject, change: &Change) -> Observation {
         let Subject { node, build, .. } = *subject;
         let saving = if self.is_first(subject, change) { Saving::Checked } else { Saving::Unchecked };
-        let found = self.observe(node, build, &*subject.state, change, saving);
+        let found = if subject.lacks_migrations(self.level()) {
+            // The queries and the invariants of a build may need its schema.
+            let (digest, deadline) = (subject.state.run_digest(), subject.state.deadline());
+            Observation { snapshot: Vec::new(), answers: Vec::new(), digest, deadline }
+        } else {
+            self.observe(node, build, &*subject.state, change, saving)
+        };
         let mut precedents = self.precedents.borrow_mut();
-        let observed = &mut precedents.get_mut(&change.position()).expect("the change was made").observed;
-        if let Some((first, expected)) = &observed[build] {
+        let precedent = precedents.get_mut(&change.position()).expect("the change was made");
+        if let Some((first, expected)) = &precedent.observed[build] {
             if let Some(difference) = self.builds[build].observer.difference(expected, &found) {
                 let other =
                     if *first == node { "a later start of it".into() } else { format!("node {node}") };
@@ -316,8 +314,8 @@ impl Referee {
                 );
             }
         } else {
-            observed[build] = Some((node, found.clone()));
-            self.check_builds(subject, change, observed);
+            precedent.observed[build] = Some((node, found.clone()));
+            self.check_builds(subject, precedent);
         }
         found
     }
