@@ -28,8 +28,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::codec::letter::Content;
-use crate::node::context::{Context, Scene};
-use crate::node::options::Advice;
+use crate::node::context::{Context, Scene, Situation};
 use crate::raft::{LogIndex, MAX_MEMBERS, NodeId};
 use crate::replica::StateMachine;
 
@@ -138,11 +137,13 @@ impl Divergence {
 }
 
 /// Describes a difference from `peer`, as the rest of a sentence that begins with a node.
-fn describe(kind: Kind, peer: NodeId, index: LogIndex, advice: Advice) -> String {
-    let aligning = advice.aligning();
+fn describe(kind: Kind, peer: NodeId, index: LogIndex, states: &states::States, node: &Situation) -> String {
+    let aligning = node.options.advice.aligning();
+    let field = states.differing_field(index, node.id(), peer).map(|it| format!(", in the field `{it}`"));
+    let field = field.unwrap_or_default();
     match kind {
         Kind::State => format!(
-            "differs from node {peer} in its state at index {index}: a new build has changed a command, or the program \
+            "differs from node {peer} in its state at index {index}{field}: a new build has changed a command, or the program \
              is not deterministic, if only in the order of a list that it serializes; run one correct build on all nodes. \
              If this warning stays, {aligning}"
         ),
@@ -250,7 +251,7 @@ impl Divergence {
         self.differences.insert((kind, peer), index);
         cx.out.counters.disagreements += 1;
         if known.is_none() {
-            cx.out.warn(format!("this node {}", describe(kind, peer, index, cx.node.options.advice)));
+            cx.out.warn(format!("this node {}", describe(kind, peer, index, &self.states, cx.node)));
         }
     }
 
@@ -262,7 +263,7 @@ impl Divergence {
         let peers = self
             .differences
             .iter()
-            .map(|(&(kind, peer), &index)| describe(kind, peer, index, scene.node.options.advice));
+            .map(|(&(kind, peer), &index)| describe(kind, peer, index, &self.states, scene.node));
         Vec::from_iter(
             self.changed_replay(scene).into_iter().chain(self.describe_split(scene.node)).chain(peers),
         )

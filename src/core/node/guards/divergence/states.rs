@@ -10,6 +10,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::comparison::Comparison;
@@ -67,6 +68,11 @@ impl States {
 
     pub(super) fn claim(&self, index: LogIndex, node: NodeId) -> Option<&Fingerprint> {
         Some(&self.claims.get(&index)?.get(&node)?.fingerprint)
+    }
+
+    /// Names a field in which the state of this node, `own`, differs from that of `peer`, while their claims are kept.
+    pub(super) fn differing_field(&self, index: LogIndex, own: NodeId, peer: NodeId) -> Option<String> {
+        self.claim(index, own)?.differing_field(self.claim(index, peer)?)
     }
 
     /// Asks for a comparison soon, in which the leader takes part.
