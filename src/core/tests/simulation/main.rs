@@ -36,6 +36,7 @@
 //! | `deployments.rs` | two clusters, addresses that change hands, and a second build |
 //! | `builds.rs` | second builds that change a command, or add one without a feature level |
 //! | `answers.rs` | changed commands at one, two or all nodes, and the answers that no vote may undo |
+//! | `releases.rs` | everyday releases, which roll out and back without a doubt or a refusal |
 //! | `panics.rs` | commands that panic |
 
 mod answers;
@@ -57,6 +58,7 @@ mod panics;
 mod program;
 mod random;
 mod readers;
+mod releases;
 mod remote;
 mod slow_links;
 mod space;

@@ -1,9 +1,11 @@
 //! A user's program, which records the order in which writes have run, and whose code takes simulated time.
 //! `model.rs` keeps that record in memory, and `database.rs` on disk. `coordinator.rs` adds leases and a feed.
+//! `releases.rs` has another program, in releases with different fields.
 
 pub mod coordinator;
 mod database;
 mod model;
+pub mod releases;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ pub enum Build {
     RandomModel,
     Database,
     Coordinator,
+    /// The release of a shop with this number.
+    Release(usize),
 }
 
 /// The position of each write that has run, counted from 1, by the write's id.

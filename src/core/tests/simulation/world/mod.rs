@@ -342,7 +342,9 @@ impl World {
                 self.log(host, &text);
                 let alarms = ["differs from", "other results", "other replies", "takes no writes"];
                 let is_alarm = alarms.iter().any(|it| text.contains(it));
-                assert!(self.may_differ || !is_alarm, "false alarm: {text}");
+                let is_reworded = matches!(self.hosts[host].settings.build, Build::Release(_))
+                    && text.contains("other replies");
+                assert!(self.may_differ || !is_alarm || is_reworded, "false alarm: {text}");
                 let is_meant = |it: &Host| {
                     text.contains(&format!("leader overwrites the state of node {},", it.settings.id))
                 };

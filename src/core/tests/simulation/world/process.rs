@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_core::clerk::{Call, CallError};
 use quorate_core::contract::Monitor;
+use quorate_core::internal::embed;
 use quorate_core::internal::methods::*;
 use quorate_core::internal::sim_parts::journal::Files;
 use quorate_core::node::embedded::Standing;
@@ -21,6 +22,7 @@ use quorate_core::typed::{OnDisk, Typed};
 use super::readers::Readers;
 use super::threads::{Drive, Threads};
 use crate::program::coordinator::Coordinator;
+use crate::program::releases::RELEASES;
 use crate::program::{Build, Command, Ledger, NextCommand, Query, SUPERVISOR, State, Table, Writes, timed};
 
 /// The time that a step takes without the user's code.
@@ -105,6 +107,7 @@ pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dy
         }
         Build::NextModel => running::<Typed<Ledger<NextCommand, 1>>>(Embedded::new(config, SUPERVISOR, now)),
         Build::Coordinator => running::<Typed<Coordinator>>(Embedded::new(config, SUPERVISOR, now)),
+        Build::Release(number) => running(embed(config, (RELEASES[number].blueprint)(), SUPERVISOR, now)),
         Build::Database => {
             running(Embedded::open(config, OnDisk::from(Table::open(database)), SUPERVISOR, now))
         }
