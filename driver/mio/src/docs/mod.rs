@@ -9,7 +9,7 @@ macro_rules! pages {
     )*};
 }
 
-pages!(kv, node, machines, clients, coordination, operating, cluster, guarantees);
+pages!(kv, node, machines, clients, coordination, operating, cluster, releases, guarantees);
 
 /// Compiles the example of `#[calls]`, which needs a driver.
 
