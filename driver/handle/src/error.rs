@@ -9,8 +9,8 @@ use quorate_files::internal::without_entry;
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting is invalid, or a snapshot [would not give the state back](quorate_core::typed#skipped-fields). The message
-    /// names the setting or the type.
+    /// A setting is invalid, or a snapshot [would not give the state
+    /// back](quorate_core::typed#skipped-fields). The message names the setting or the type.
     Config(String),
     /// The operating system has refused a thread, a descriptor or random numbers.
     System(io::Error),

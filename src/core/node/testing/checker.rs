@@ -60,7 +60,8 @@ pub(super) struct Checker {
     /// The build of the program at each node. A node without an entry has build 0.
     pub(super) builds: BTreeMap<NodeId, usize>,
     runs: BTreeMap<LogIndex, Execution>,
-    /// The first reply of each build at each log index, with its node. Two builds may word a reply differently.
+    /// The first reply of each build at each log index, with its node. Two builds may word a reply
+    /// differently.
     replies: BTreeMap<(LogIndex, usize), (NodeId, Bytes)>,
     tallies: BTreeMap<Bytes, Tally>,
     /// The (session, sequence number) pairs of the `Request::Once` requests that the test has built itself.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{finds, model, passes};
 
-/// One build of a till, with further fields in its command, its reply, its state and a struct within, and with a further effect.
+/// One build of a till, with further fields in its command, its reply, its state and a struct
+/// within, and with a further effect.
 macro_rules! till {
     ($build:ident, order { $($order:tt)* }, receipt { $($receipt:tt)* }, state { $($state:tt)* }, drawer { $($drawer:tt)* }, $effect:expr) => {
         #[allow(clippy::needless_update, reason = "only some builds have further fields")]

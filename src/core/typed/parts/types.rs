@@ -80,7 +80,8 @@ const CELLS: [Name; 9] = [
     "dashmap::",
 ];
 
-/// Returns whether `name` consists only of types of the standard library, none of which is a lock or a cell.
+/// Returns whether `name` consists only of types of the standard library, none of which is a lock
+/// or a cell.
 pub(in crate::typed) fn is_plain(name: &str) -> bool {
     let mut paths = name.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
     paths.all(|it| {

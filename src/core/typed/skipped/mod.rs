@@ -2,23 +2,28 @@
 //!
 //! # The problem
 //!
-//! Serde leaves a field with `skip`, `skip_serializing` or `skip_deserializing` out without a trace, so a restart would
-//! empty it. And a clone of the state shares whatever is behind an `Arc`. If that is a lock or a cell, later commands change
-//! the clone from which a snapshot is written, and a restart applies those commands twice.
+//! Serde leaves a field with `skip`, `skip_serializing` or `skip_deserializing` out without a
+//! trace, so a restart would empty it. And a clone of the state shares whatever is behind an `Arc`.
+//! If that is a lock or a cell, later commands change the clone from which a snapshot is written,
+//! and a restart applies those commands twice.
 //!
 //! # The method
 //!
-//! A *place* is a path through the state's types, such as the values of the map `users`. Each place must meet three rules:
+//! A *place* is a path through the state's types, such as the values of the map `users`. Each place
+//! must meet three rules:
 //!
 //! 1. Its type is no lock or cell behind an `Arc`.
-//! 2. The fields that its derived `Deserialize` reads account for its size. A field that fits into padding is missed.
+//! 2. The fields that its derived `Deserialize` reads account for its size. A field that fits into
+//!    padding is missed.
 //! 3. Its `Serialize` writes each of those fields in at least one value.
 //!
-//! The last two rules apply only if the state has no hook that rebuilds its fields, and only to places that derived code and
-//! well-known containers lead to. Any other code of the user may rebuild a field too.
+//! The last two rules apply only if the state has no hook that rebuilds its fields, and only to
+//! places that derived code and well-known containers lead to. Any other code of the user may
+//! rebuild a field too.
 //!
-//! At its start, a node finds the places from the types, and makes up a small value for each. Some types need real data, such
-//! as a struct with a `Uuid`. So each snapshot applies the same rules to the places of the values that it saves.
+//! At its start, a node finds the places from the types, and makes up a small value for each. Some
+//! types need real data, such as a struct with a `Uuid`. So each snapshot applies the same rules to
+//! the places of the values that it saves.
 //!
 //! | file | job |
 //! | --- | --- |
@@ -57,7 +62,8 @@ type Name = &'static str;
 enum Step {
     Field(Name),
     Variant(Name),
-    /// A position in a tuple. The keys of a map have 0 and its values 1, and the content of any other container has 0.
+    /// A position in a tuple. The keys of a map have 0 and its values 1, and the content of any
+    /// other container has 0.
     Position(usize),
 }
 
@@ -97,8 +103,9 @@ fn located(why: String, path: &[Step]) -> Problem {
     })
 }
 
-/// Fails if the types of `M` show that a snapshot would not give the state back. `has_hook` says whether the state rebuilds its
-/// skipped fields, and `hook` how to declare that. Only the default value is searched unless the `supervisor` catches panics.
+/// Fails if the types of `M` show that a snapshot would not give the state back. `has_hook` says
+/// whether the state rebuilds its skipped fields, and `hook` how to declare that. Only the default
+/// value is searched unless the `supervisor` catches panics.
 pub fn check_state<M: Default + Serialize + DeserializeOwned>(
     has_hook: bool,
     hook: &str,
@@ -128,7 +135,8 @@ pub(super) struct Search {
     has_hook: bool,
     places: Places,
     prober: Prober,
-    /// Makes up a state that has the given path, and adds its places. Returns whether that was possible.
+    /// Makes up a state that has the given path, and adds its places. Returns whether that was
+    /// possible.
     walk_sample: fn(&[Step], &mut Places) -> bool,
 }
 
@@ -166,9 +174,11 @@ impl Search {
         })
     }
 
-    /// Finds the places from the types, applies the first two rules, and adds a sample for the third.
+    /// Finds the places from the types, applies the first two rules, and adds a sample for the
+    /// third.
     fn explore(&mut self, root: Name) -> Result<(), Found> {
-        // A hand-written `Deserialize` of any type gets an error from its first call, and may unwrap it.
+        // A hand-written `Deserialize` of any type gets an error from its first call, and may
+        // unwrap it.
         if !self.prober.catches() {
             return Ok(());
         }
@@ -247,7 +257,8 @@ impl Search {
         Some(fields)
     }
 
-    /// Applies the second rule. Unless the fields are known to be reordered, the type may have the padding of `repr(C)`.
+    /// Applies the second rule. Unless the fields are known to be reordered, the type may have the
+    /// padding of `repr(C)`.
     fn check_size(&self, path: &[Step], form: &Form, is_reordered: bool) -> Result<(), Found> {
         let end_of_fields = |path: &[Step], form: &Form, start: usize, is_packed: bool| {
             let append = |end: usize, field: Layout| {
@@ -257,7 +268,8 @@ impl Search {
         };
         let (whole, needed) = match form.kind {
             Kind::Struct(whole) => (whole, end_of_fields(path, form, 0, is_reordered)),
-            // An enum has the size of its largest variant, after a tag that is at most as long as its alignment.
+            // An enum has the size of its largest variant, after a tag that is at most as long as
+            // its alignment.
             Kind::Enum(whole) => {
                 let widen = |most: usize, variant: &Step| {
                     let path = [path, &[*variant]].concat();
@@ -282,8 +294,9 @@ impl Search {
             if is_empty || is_written(&self.places) {
                 continue;
             }
-            // A hand-written `Serialize` may leave out a field with its default, so two other values get a chance. In a
-            // tuple, `skip_serializing_if` does that silently too, and only a sample can tell it from `skip_serializing`.
+            // A hand-written `Serialize` may leave out a field with its default, so two other
+            // values get a chance. In a tuple, `skip_serializing_if` does that silently too, and
+            // only a sample can tell it from `skip_serializing`.
             let is_sampled = self.add_sample(path) & self.add_sample(&[path, &names[..1]].concat());
             if !is_written(&self.places) && (is_sampled || matches!(names[0], Step::Field(_))) {
                 return Err((Flaw::Unwritten(form.name, names[0]), path.into()));

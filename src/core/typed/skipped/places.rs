@@ -1,7 +1,8 @@
 //! Finds the places of a value with a serializer that writes nothing.
 //!
-//! The places form a tree, in which a recursive type leads back to its first place. So their number depends on the types, and
-//! not on the amount of data. A value that has only types of the standard library is not entered.
+//! The places form a tree, in which a recursive type leads back to its first place. So their number
+//! depends on the types, and not on the amount of data. A value that has only types of the standard
+//! library is not entered.
 
 use alloc::vec::Vec;
 use core::any::type_name;
@@ -24,7 +25,8 @@ pub(super) struct Place {
     /// Whether the fields have another order in memory than in the source code.
     pub(super) is_reordered: bool,
     is_plain: bool,
-    /// Whether a field of this type lies within its struct. A tag and the wrapper for `with` lie elsewhere.
+    /// Whether a field of this type lies within its struct. A tag and the wrapper for `with` lie
+    /// elsewhere.
     is_in_place: bool,
     parent: Option<(usize, Step)>,
     /// The members, each with its declared type and its place.
@@ -44,7 +46,8 @@ impl Place {
         }
     }
 
-    /// Returns whether a value has written this member, or has left it out by `skip_serializing_if`.
+    /// Returns whether a value has written this member, or has left it out by
+    /// `skip_serializing_if`.
     pub(super) fn has(&self, step: Step) -> bool {
         self.children.iter().any(|it| it.0 == step)
     }

@@ -1,8 +1,9 @@
 //! Asks a type's `Deserialize` what it reads at a place.
 //!
-//! Each probe follows one path, and ends with an error that carries its finding. It goes on only through derived code and
-//! well-known containers, and builds no value but the earlier members of a tuple. A hand-written `Deserialize` gets an error
-//! from its first call, and a `deserialize_with` is never called.
+//! Each probe follows one path, and ends with an error that carries its finding. It goes on only
+//! through derived code and well-known containers, and builds no value but the earlier members of a
+//! tuple. A hand-written `Deserialize` gets an error from its first call, and a `deserialize_with`
+//! is never called.
 
 use alloc::vec::Vec;
 use core::alloc::Layout;
@@ -110,8 +111,8 @@ impl de::Error for Finding {
     }
 }
 
-/// Fails unless `V` builds the `declared` type itself, by derived code or as a well-known container. That rules out `from`,
-/// `try_from` and hand-written code.
+/// Fails unless `V` builds the `declared` type itself, by derived code or as a well-known
+/// container. That rules out `from`, `try_from` and hand-written code.
 pub(super) fn known<'de, V: Visitor<'de>>(declared: Name) -> Result<(), Finding> {
     check_known(declared, type_name::<V::Value>(), type_name::<V>())
 }
@@ -154,7 +155,8 @@ fn positions(len: usize) -> impl Iterator<Item = Step> {
 }
 
 impl<'a> Probe<'a> {
-    /// Takes the next step into the type that `V` builds, or reports that type if the path ends here.
+    /// Takes the next step into the type that `V` builds, or reports that type if the path ends
+    /// here.
     fn open<'de, V: Visitor<'de>>(
         self,
         kind: fn(Layout) -> Kind,
@@ -234,7 +236,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor.visit_seq(self.open::<V>(Kind::Struct, positions(len))?)
     }
 
-    /// With `flatten`, a derived struct asks for a map too. The probe ends there, because it knows no key to offer.
+    /// With `flatten`, a derived struct asks for a map too. The probe ends there, because it knows
+    /// no key to offer.
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Finding> {
         visitor.visit_map(self.open::<V>(|_| Kind::Container, positions(2))?)
     }
@@ -274,7 +277,8 @@ impl<'de> SeqAccess<'de> for Access<'_> {
         if self.step == Step::Position(self.position) {
             return self.enter(seed);
         }
-        // A tuple reads its members in their order. A type of the user may panic when its sample fails.
+        // A tuple reads its members in their order. A type of the user may panic when its sample
+        // fails.
         if !self.probe.catches && !types::is_plain(type_name::<S::Value>()) {
             return Err(Finding::Other);
         }
@@ -301,7 +305,8 @@ impl Hasher for Discriminant {
 impl<'de> MapAccess<'de> for Access<'_> {
     type Error = Finding;
 
-    /// A derived struct reads a key into an enum with one variant for each field, which a name shares with its aliases.
+    /// A derived struct reads a key into an enum with one variant for each field, which a name
+    /// shares with its aliases.
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Finding> {
         let (key, mut position) = (seed.deserialize(self.name()?)?, Discriminant(None));
         core::mem::discriminant(&key).hash(&mut position);

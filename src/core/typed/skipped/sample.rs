@@ -1,8 +1,9 @@
 //! Makes up a small value of a type, so that its `Serialize` can show which fields it writes.
 //!
-//! The options and collections on one path have one member each, and all others are empty. A number or a
-//! `bool` is 1 on that path, and 0 beside it. Like a probe, a sample gives
-//! values only to derived code and well-known types. It fails at any other type, which might not accept a made-up value.
+//! The options and collections on one path have one member each, and all others are empty. A number
+//! or a `bool` is 1 on that path, and 0 beside it. Like a probe, a sample gives values only to
+//! derived code and well-known types. It fails at any other type, which might not accept a made-up
+//! value.
 
 use core::any::type_name;
 

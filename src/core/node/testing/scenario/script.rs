@@ -34,7 +34,8 @@ pub(super) enum Line {
     Upgrade(NodeId),
     /// Restarts a node with the old build, unless the upgrade is finished.
     RollBack(NodeId),
-    /// Upgrades the remaining nodes, takes each node back and forth once more, and raises the cluster's feature level.
+    /// Upgrades the remaining nodes, takes each node back and forth once more, and raises the
+    /// cluster's feature level.
     FinishUpgrade,
     Sleep,
     /// Ends the nodes' lockstep, and times the state's code by a stopwatch with this seed.

@@ -31,12 +31,14 @@ impl Subject {
         Self { node, build, state, uncommitted: None }
     }
 
-    /// Returns the shared side of a database. The nodes do not get it, because the checks need the index of each query.
+    /// Returns the shared side of a database. The nodes do not get it, because the checks need the
+    /// index of each query.
     pub(super) fn shared_side(&self) -> Option<Arc<dyn SharedDatabase>> {
         (referee().builds[self.build].storage.as_ref()?.durable)(&*self.state).shared_database()
     }
 
-    /// Returns whether a real node would hold its calls back, because migrations are due at this feature `level`.
+    /// Returns whether a real node would hold its calls back, because migrations are due at this
+    /// feature `level`.
     pub(super) fn lacks_migrations(&self, level: u64) -> bool {
         let Some(shared) = self.shared_side() else { return false };
         let due = shared

@@ -124,7 +124,8 @@ pub(super) struct Referee {
     pub(super) stopwatch: RefCell<Option<Stopwatch>>,
     /// The build of each node. A node without an entry has the first build.
     pub(super) installed: RefCell<BTreeMap<NodeId, usize>>,
-    /// Whether the upgrade is unfinished, so that the old build must read all that the new build writes.
+    /// Whether the upgrade is unfinished, so that the old build must read all that the new build
+    /// writes.
     pub(super) may_roll_back: Cell<bool>,
     pub(super) spares: RefCell<BTreeMap<NodeId, Spare>>,
     /// What holds the database of each node.

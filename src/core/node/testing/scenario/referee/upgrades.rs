@@ -1,7 +1,9 @@
-//! Checks that the old and the new build can serve in one cluster, and that each can take over from the other.
+//! Checks that the old and the new build can serve in one cluster, and that each can take over from
+//! the other.
 //!
-//! Two builds may encode equal states differently, and may word their replies differently. So they are compared as real nodes
-//! compare them, by their fingerprints. Snapshots and answers are compared only within one build.
+//! Two builds may encode equal states differently, and may word their replies differently. So they
+//! are compared as real nodes compare them, by their fingerprints. Snapshots and answers are
+//! compared only within one build.
 
 use alloc::format;
 use alloc::string::String;
@@ -39,7 +41,8 @@ impl Referee {
         }
     }
 
-    /// Checks the first `subject` of its build that has made the change of `precedent`, against the other build.
+    /// Checks the first `subject` of its build that has made the change of `precedent`, against the
+    /// other build.
     pub(super) fn check_builds(&self, subject: &Subject, precedent: &mut Precedent) {
         if self.builds.len() == 1 {
             return;
@@ -65,7 +68,8 @@ impl Referee {
                  {UPGRADE_RULES} To change how the digest is computed, first upgrade to a build that returns 0."
             );
         }
-        // Returns how the build `to` differs from itself if it has loaded the snapshot of the build `from`.
+        // Returns how the build `to` differs from itself if it has loaded the snapshot of the build
+        // `from`.
         let takeover = |from: usize, to: usize| -> Option<String> {
             let saved = observed[from].filter(|_| self.builds[from].storage.is_none())?;
             let loaded =

@@ -16,7 +16,8 @@ impl Run {
         self.cluster.checker.builds.insert(node, build);
     }
 
-    /// Kills `node` and starts it with `build`, unless it has that build or the upgrade is finished.
+    /// Kills `node` and starts it with `build`, unless it has that build or the upgrade is
+    /// finished.
     pub(super) fn install(&mut self, node: NodeId, build: usize) {
         if self.is_upgraded() || self.referee.build_of(node) == build {
             return;
@@ -34,10 +35,11 @@ impl Run {
         self.restart(node);
     }
 
-    /// Returns `command` as the build of `node` would encode it, or `None` if that build has no such command.
+    /// Returns `command` as the build of `node` would encode it, or `None` if that build has no
+    /// such command.
     ///
-    /// A script's text lacks the marks by which another build may skip a field. They are removed first, so that a move has the
-    /// same effect as its text.
+    /// A script's text lacks the marks by which another build may skip a field. They are removed
+    /// first, so that a move has the same effect as its text.
     pub(super) fn as_sent_by(&self, node: NodeId, command: Bytes) -> Option<Bytes> {
         if self.is_upgraded() {
             return Some(command);
@@ -45,10 +47,12 @@ impl Run {
         (self.build_of(node).encode_again)(&notation::encode(&notation::decode(&command)?))
     }
 
-    /// Sends the migrations that the build of `node` has for the cluster's level, unless they have run.
+    /// Sends the migrations that the build of `node` has for the cluster's level, unless they have
+    /// run.
     ///
-    /// A real node sends them soon after its start, and holds its own calls back until then. Meanwhile it applies the
-    /// commands of other nodes. So a run sends them at the latest moment: before the node's first call.
+    /// A real node sends them soon after its start, and holds its own calls back until then.
+    /// Meanwhile it applies the commands of other nodes. So a run sends them at the latest moment:
+    /// before the node's first call.
     pub(super) fn migrate(&mut self, node: NodeId) {
         let key = (self.referee.build_of(node), self.referee.level());
         if self.build_of(node).storage.is_none() || !self.migrated.insert(key) {
@@ -74,7 +78,8 @@ impl Run {
         if self.is_upgraded() {
             return;
         }
-        // The first round replays the logs as after a crash. Later rounds save a snapshot first, as `shutdown` does.
+        // The first round replays the logs as after a crash. Later rounds save a snapshot first, as
+        // `shutdown` does.
         for (build, saves) in [(1, false), (0, true), (1, true)] {
             for node in self.cluster.ids() {
                 if saves {
