@@ -67,26 +67,20 @@ pub(in crate::typed) fn is_adapter(name: &str) -> bool {
     has(name, "::__SerializeWith") || has(name, "::__DeserializeWith")
 }
 
-/// The types that a shared reference can change: locks, cells, atomics and concurrent maps.
-const CELLS: [Name; 9] = [
-    "core::cell::",
-    "core::sync::atomic::",
-    "std::sync::",
-    "lock_api::",
-    "spin::",
-    "portable_atomic::",
-    "crossbeam_utils::atomic::",
-    "arc_swap::",
-    "dashmap::",
-];
+/// Returns whether a shared reference can change a value of this type, as it can change a lock, a
+/// cell, an atomic or a concurrent map.
+fn is_cell(name: &str) -> bool {
+    const CRATES: [Name; 6] =
+        ["lock_api::", "spin::", "portable_atomic::", "crossbeam_utils::atomic::", "arc_swap::", "dashmap::"];
+    let standard = name.strip_prefix("core::").or_else(|| name.strip_prefix("std::"));
+    standard.is_some_and(|it| is_among(it, &["cell::", "sync::"])) || is_among(name, &CRATES)
+}
 
 /// Returns whether `name` consists only of types of the standard library, none of which is a lock
 /// or a cell.
 pub(in crate::typed) fn is_plain(name: &str) -> bool {
     let mut paths = name.split(|it: char| !it.is_alphanumeric() && it != '_' && it != ':');
-    paths.all(|it| {
-        !it.contains(':') || (is_among(it, &["core::", "alloc::", "std::"]) && !is_among(it, &CELLS))
-    })
+    paths.all(|it| !it.contains(':') || (is_among(it, &["core::", "alloc::", "std::"]) && !is_cell(it)))
 }
 
 /// A type without the references, pointers and locks around it, which serde does not show.
@@ -106,7 +100,7 @@ pub(in crate::typed) fn content(name: Name, is_shared: bool) -> Content {
         content.name = content.name.trim_start_matches('&');
         let name = content.name;
         let is_pointer = is_among(name, &[SHARED_POINTER, "triomphe::arc::Arc<"]);
-        let is_cell = is_among(name, &CELLS);
+        let is_cell = is_cell(name);
         if is_cell && content.is_shared {
             content.shared_cell.get_or_insert(name);
         }
