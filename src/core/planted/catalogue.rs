@@ -474,6 +474,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("half-changed-state-is-kept", Replica, "a command that has panicked leaves its changes at the leader", "embedded"),
     bug("split-cluster-takes-writes", Node, "a program that is not deterministic goes on splitting its cluster", "embedded"),
     bug("answers-are-not-noted", Node, "a vote overwrites a state that has answered writes", "embedded"),
+    bug("only-a-leader-answers", Replica, "a vote overwrites a follower that has answered its own callers", "embedded"),
     bug("restart-forgets-the-answers", Node, "a vote overwrites a former leader that has restarted", "embedded"),
     bug("split-ends-without-the-answers", Node, "writes go on as soon as the node that has answered is down", "embedded"),
     bug("split-state-is-saved", Replica, "the right build starts from the wrong state, and the writes stay stopped", "embedded"),

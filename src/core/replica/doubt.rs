@@ -42,7 +42,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Notes that a request waits for the `effect` of the entry at `index`.
     #[inline(always)]
-    pub(super) const fn note_answer(&mut self, index: LogIndex, effect: &Effect) {
+    pub(super) fn note_answer(&mut self, index: LogIndex, effect: &Effect) {
+        if planted!("only-a-leader-answers") && self.leader != Some(self.config.raft.id) {
+            return;
+        }
         let is_from_state =
             matches!(effect, Effect::Written | Effect::Pieces(_) | Effect::Outcome(Outcome::Reply(_)));
         if is_from_state && !self.replies.are_withheld {

@@ -6,13 +6,16 @@
 use std::collections::BTreeMap;
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::planted::assert_fails;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::{Refused, Request};
 
 use crate::SECOND;
+use crate::builds::repaired;
 use crate::calls::Op;
 use crate::cases::{check, ready};
 use crate::deployments::deploy;
+use crate::effort::when_thorough;
 use crate::faults::Fault;
 use crate::program::{Build, RUNS, Reply, Run, run_of, without_run};
 use crate::random::seeds;
@@ -81,12 +84,10 @@ impl World {
             "the difference is not found{}",
             self.report()
         );
-        let serving = Vec::from_iter((0..3).filter(|host| self.try_call(*host, Op::Read(0)).is_ok()));
-        assert!(
-            serving.iter().all(|host| fees[*host] == fees[serving[0]]),
-            "two states serve{}",
-            self.report()
-        );
+        // A repair may end while a read waits, so each state is looked at right after its read.
+        let served = |host| self.try_call(host, Op::Read(0)).is_ok().then(|| self.fees()[host]);
+        let serving = Vec::from_iter((0..3).filter_map(served));
+        assert!(serving.iter().all(|it| *it == serving[0]), "two states serve{}", self.report());
         let leader = self.leader();
         let write = self.try_call(leader, Op::Write(0));
         assert!(write.is_err() || serving.len() >= 2, "a minority takes writes{}", self.report());
@@ -172,10 +173,11 @@ fn random_runs_find_the_planted_bugs() {
         "split-cluster-takes-writes",
         "answers-are-not-noted",
         "restart-forgets-the-answers",
+        "only-a-leader-answers",
     ];
-    crate::effort::when_thorough(|| {
+    when_thorough(|| {
         for bug in bugs {
-            quorate_core::internal::planted::assert_fails(bug, || (0..200).for_each(|seed| drop(run(seed))));
+            assert_fails(bug, || (0..200).for_each(|seed| drop(run(seed))));
         }
     });
 }
@@ -256,7 +258,7 @@ fn operator_aligns_a_split_cluster_to_any_node() {
 
 #[test]
 fn doubted_node_leads_only_at_its_own_request_and_briefly_and_is_then_chosen_by_an_alignment() {
-    let (mut world, [leader, _, odd]) = crate::builds::repaired();
+    let (mut world, [leader, _, odd]) = repaired();
     world.write_some(leader, 1);
     let (sender, taken) = std::sync::mpsc::channel();
     world.hosts[odd].tell(Input::Backup(Box::new(move |has_begun| sender.send(has_begun).unwrap())));

@@ -116,6 +116,22 @@ fn other_replies_start_a_comparison_of_states_and_stop_nothing() {
 }
 
 #[test]
+fn stored_difference_is_recalled_only_if_a_comparison_can_end_it() {
+    for has_fingerprints in [true, false] {
+        let node = &mut Sums::founded(2)[1].node;
+        node.divergence.recall(&[(NodeId(2), 5)]);
+        node.divergence.store_results(&mut lend!(node));
+        // The write is still in progress, so the stored content keeps the difference.
+        node.divergence.forget_differences(100, &mut lend!(node));
+        if !has_fingerprints {
+            node.pretend_database(None);
+        }
+        node.divergence.resume(&mut node.member.as_mut().unwrap().replica, (1, 5), &node.situation);
+        assert_eq!(node.divergence.lasting().len(), usize::from(has_fingerprints));
+    }
+}
+
+#[test]
 fn fingerprints_are_kept_for_eight_indexes() {
     for (newest, is_kept) in [(107, true), (108, false)] {
         let node = &mut Sums::founded(2)[1].node;

@@ -21,8 +21,8 @@
 //!
 //! A node must remember its answers after a crash, but an fsync before the first answer would slow every failover down,
 //! and fails on a full disk. So the node stores the opposite: that it has answered nothing, up to the last term in which
-//! it has followed another leader, or has stopped. Raft stores a higher term before the node can lead. A node that starts with a higher
-//! term, or without that record, therefore counts as having answered until it next agrees.
+//! it has followed another leader or has stopped. Raft stores a higher term before the node can lead. A node that starts
+//! with a higher term, or without that record, therefore counts as having answered until it next agrees.
 //!
 //! A follower's own answer has no such protection. The node withdraws its record right after that answer, and forgets
 //! the answer if it crashes before that write is on disk.
