@@ -28,7 +28,18 @@ macro_rules! pages_of_drivers {
     };
 }
 
-pages_of_drivers!(kv, node, machines, clients, coordination, operating, cluster, releases, guarantees, database);
+pages_of_drivers!(
+    kv,
+    node,
+    machines,
+    clients,
+    coordination,
+    operating,
+    cluster,
+    releases,
+    guarantees,
+    database
+);
 pages!(layers, transitions, fuzzing, runtime, io_contract, groups);
 // The server's crate tests the example of this page.
 #[cfg(all(feature = "sim", not(doctest)))]

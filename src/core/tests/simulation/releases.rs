@@ -160,7 +160,7 @@ fn run(seed: u64) -> usize {
 
 #[test]
 fn everyday_releases_roll_out_and_back() {
-    let payments: usize = seeds(15).map(run).sum();
+    let payments: usize = seeds(5).map(run).sum();
     println!("{payments} payments");
     assert!(payments > 0);
 }

@@ -69,7 +69,7 @@ impl Prober {
     pub(super) fn guard(&self, work: &mut dyn FnMut()) {
         match self.supervisor {
             Some(supervisor) => drop(supervisor.catch(work)),
-            None => work(),
+            None => crate::typed::ignore_panic(work),
         }
     }
 

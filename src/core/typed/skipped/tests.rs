@@ -309,3 +309,20 @@ fn snapshot_fails_for_what_only_real_values_show() {
     let why = save(0, Job::Count { total: Arc::default() }).unwrap_err();
     assert!(why.contains("`Mutex` behind an `Arc`; keep the plain value"), "{why}");
 }
+
+#[test]
+fn struct_whose_deserialize_unwraps_errors_is_saved() {
+    types! { struct Stored { name: String, age: Option<u8> } }
+    #[derive(Clone, Serialize)]
+    struct User {
+        name: String,
+        age: Option<u8>,
+    }
+    impl<'de> Deserialize<'de> for User {
+        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+            let Stored { name, age } = Stored::deserialize(from).unwrap();
+            Ok(Self { name, age })
+        }
+    }
+    assert_eq!(save(0, User { name: "ann".into(), age: None }), Ok(()));
+}

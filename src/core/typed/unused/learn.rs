@@ -11,7 +11,7 @@ use super::sample::Sample;
 use super::{FieldId, Member, table};
 use crate::typed::builds::ValueHash;
 use crate::typed::builds::walk::{Container, Content, Field, Leaf, RustType, Sink, walk};
-use crate::typed::{cbor, parts};
+use crate::typed::{cbor, ignore_panic, parts};
 
 const CATCHES_PANICS: bool = cfg!(all(feature = "std", panic = "unwind"));
 
@@ -57,11 +57,8 @@ impl Root {
     /// Decodes `bytes`, and returns the first value of the field `wanted`, if it has any.
     fn decode(self, bytes: &[u8], wanted: Option<FieldId>) -> Option<Option<ValueHash>> {
         let mut finder = Finder { wanted: wanted.map(Member::Field), found: None };
-        let mut read = || (self.read)(bytes, &mut finder);
-        #[cfg(feature = "std")]
-        let is_read = std::panic::catch_unwind(core::panic::AssertUnwindSafe(&mut read)).unwrap_or(false);
-        #[cfg(not(feature = "std"))]
-        let is_read = read();
+        let mut is_read = false;
+        ignore_panic(&mut || is_read = (self.read)(bytes, &mut finder));
         is_read.then_some(finder.found)
     }
 }
