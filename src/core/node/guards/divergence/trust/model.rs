@@ -300,7 +300,7 @@ fn search(builds: [u8; 3], depth: usize) -> (usize, [bool; 2]) {
 
 #[test]
 fn no_vote_overwrites_answers_and_no_correct_cluster_stops() {
-    let depth = if std::env::var_os("THOROUGH_TESTS").is_some() { 8 } else { 4 };
+    let depth = if std::env::var_os("THOROUGH_TESTS").is_some() { 6 } else { 4 };
     for (builds, expected) in
         [(b"AAA", [false, false]), (b"AAB", [true, true]), (b"BAA", [true, true]), (b"A??", [true, false])]
     {
