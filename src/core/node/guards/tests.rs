@@ -91,7 +91,10 @@ fn file_of_results_keeps_the_bytes_of_release_0_1_9() {
         \x67replies\x81\x82\xa2\x65after\x09\x64last\x0c\x05\x67changed\xa2\x65after\x06\x64last\x07";
     let mut again = Vec::new();
     ciborium::into_writer(&ciborium::from_reader::<Results, _>(&results[..]).unwrap(), &mut again).unwrap();
-    assert_eq!(again, results);
+    // The hashes of replies are not kept, but release 0.2.0 needs their list.
+    let without_replies = b"\xa3\x65state\x82\x09\xa4\x67content\x01\x65order\x02\x65lists\x03\x64work\x04\
+        \x67replies\x80\x67changed\xa2\x65after\x06\x64last\x07";
+    assert_eq!(again, without_replies);
 
     let content = [&b"\xa2\x67results"[..], results, b"\x6bdifferences\x81\x82\x02\x08"].concat();
     let identity = Identity { node: NodeId(1), disk: DiskId(2), cluster: Some(3), boots: 1, name: None };

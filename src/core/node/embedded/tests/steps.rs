@@ -163,6 +163,16 @@ fn alignment_ends_if_its_node_leads_in_another_term() {
 }
 
 #[test]
+fn alignment_waits_while_its_node_collects_the_votes_of_a_transfer() {
+    let machine = &mut Hosts::of(3)[1];
+    machine.node.situation.role = crate::raft::Role::Candidate;
+    machine.align_states(1);
+    assert_eq!(align(machine, 0), None);
+    machine.node.situation.role = crate::raft::Role::Follower;
+    assert!(align(machine, 0).unwrap().contains("node 1 does not lead"));
+}
+
+#[test]
 fn batch_of_calls_is_full_at_a_quarter_of_the_longest_entry() {
     let mut config = founder(1, 1);
     config.node.raft.max_entry_bytes = 4_000;

@@ -34,6 +34,11 @@ impl Comparison<'_> {
         })
     }
 
+    /// Returns whether the node `id` is a member without a claim.
+    pub(super) fn is_missing(&self, id: NodeId) -> bool {
+        self.members.members.contains_key(&id) && !self.claims.contains_key(&id)
+    }
+
     fn of_leader(&self) -> Option<&Claim> {
         self.claims.get(&self.leader?)
     }
@@ -41,12 +46,16 @@ impl Comparison<'_> {
     /// Returns the claim of the state from which the cluster answers. Without the leader's claim, that state is unknown.
     ///
     /// The leader's state counts if the leader has answered writes from it, because reads must show those writes.
-    /// Otherwise a majority can overrule the leader, which then hands over.
+    /// A doubted leader gives way to a trusted node that has answered. Otherwise a majority can overrule the leader, which
+    /// then hands over.
     pub(super) fn reference(&self) -> Option<&Claim> {
         let of_leader = self.of_leader()?;
         let trusted = (!of_leader.is_withheld()).then_some(of_leader);
         trusted
             .filter(|it| it.has_answered || self.is_confirmed(it))
+            .or_else(|| {
+                self.claims.values().find(|it| of_leader.is_doubted && it.has_answered && !it.is_withheld())
+            })
             .or_else(|| self.claims.values().find(|it| self.is_confirmed(it)))
             .or(trusted)
     }

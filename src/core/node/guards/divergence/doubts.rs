@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::Divergence;
 use crate::node::context::{Context, Scene, Situation};
 use crate::raft::NodeId;
-use crate::replica::{Replica, StateMachine};
+use crate::replica::{Replica, StateMachine, Supervisor};
 
 impl Divergence {
     /// Passes the conclusions of a comparison on to the replica and to the disk.
@@ -40,7 +40,9 @@ impl Divergence {
         if cx.node.leader.is_some_and(|it| it != cx.node.id()) {
             self.trust.note_closed_term(cx.node.term);
         }
-        if self.trust.unanswered_until() != before {
+        // Users' tests compare the effects of single steps. There, the next comparison stores the record.
+        if self.trust.unanswered_until() != before && !cx.node.supervisor.is_some_and(Supervisor::is_lockstep)
+        {
             self.store_results(cx);
         }
     }
@@ -94,7 +96,7 @@ impl Divergence {
         let split = self.trust.split()?;
         let groups = Vec::from_iter(split.groups.iter().map(name)).join(", and another at ");
         let reason = if split.answered.is_empty() {
-            "No state has a majority, so no vote overwrites another".into()
+            "The leader's state has no majority, so no vote overwrites another".into()
         } else {
             let nodes = name(&split.answered);
             format!(

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::Divergence;
 use crate::node::Counters;
 use crate::node::context::{Context, Scene};
-use crate::raft::{LogIndex, NodeId, Term, is_majority};
+use crate::raft::{LogIndex, NodeId, Role, Term, is_majority};
 use crate::replica::{Request, StateMachine};
 use crate::time::Micros;
 
@@ -120,7 +120,10 @@ impl Divergence {
     #[inline]
     pub(in crate::node) fn tend_overwriting<S: StateMachine>(&mut self, cx: &mut Context<'_, S>) {
         let (now, leads) = (cx.node.now.mono, cx.node.leads());
-        let Some(mut attempt) = self.overwriting.attempt.take_if(|it| it.looks_at <= now || !leads) else {
+        // A transfer ends when the old leader steps down, so an operator's order may come before this node has won.
+        let awaits_votes = |it: &Attempt| cx.node.role == Role::Candidate && cx.node.term == it.term;
+        let is_due = |it: &mut Attempt| (it.looks_at <= now || !leads) && !awaits_votes(it);
+        let Some(mut attempt) = self.overwriting.attempt.take_if(is_due) else {
             return;
         };
         cx.out.is_replica_due = true;

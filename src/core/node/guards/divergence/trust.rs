@@ -28,7 +28,7 @@
 //! the answer if it crashes before that write is on disk.
 
 #[cfg(test)]
-mod model;
+mod model_tests;
 #[cfg(test)]
 mod tests;
 
@@ -146,7 +146,10 @@ impl Trust {
         if is_confirmed {
             self.agreed = self.agreed.max(index);
         }
-        if let Some(reference) = comparison.reference() {
+        // While a node that has answered alone is away, the others must not serve a state without those answers.
+        let keeps_doubt = self.doubted_at.is_some()
+            && self.split.as_ref().is_some_and(|it| it.answered.iter().any(|id| comparison.is_missing(*id)));
+        if let Some(reference) = comparison.reference().filter(|_| !keeps_doubt) {
             self.doubted_at = (!reference.agrees_with(ours)).then(|| self.doubted_at.unwrap_or(index));
         }
         self.judge_split(comparison);
@@ -158,11 +161,8 @@ impl Trust {
 
     /// Begins, updates or ends the split.
     fn judge_split(&mut self, comparison: &Comparison<'_>) {
-        let is_missing = |id: &NodeId| {
-            comparison.members.members.contains_key(id)
-                && !comparison.claims.contains_key(id)
-                && !planted!("split-ends-without-the-answers")
-        };
+        let is_missing =
+            |id: &NodeId| comparison.is_missing(*id) && !planted!("split-ends-without-the-answers");
         if comparison.must_stop_writes() {
             let split = self.split.get_or_insert_default();
             // While the claims are still arriving, the groups of the last comparison say more.
@@ -189,7 +189,7 @@ impl Trust {
         self.closed_term = self.closed_term.max(term);
     }
 
-    /// Records that `peer` has disconnected. Its next process must ask for a repair anew.
+    /// Records that `peer` has disconnected. Its next process must ask for a repair again.
     pub(super) fn note_lost(&mut self, peer: NodeId) {
         self.outlier.take_if(|it| it.0 == peer);
     }

@@ -1,4 +1,4 @@
-//! Single comparisons, also of the kinds that `model.rs` lacks: changed replays, and other numbers of nodes.
+//! Single comparisons, also of the kinds that `model_tests.rs` lacks: changed replays, and other numbers of nodes.
 
 use super::*;
 use crate::codec::letter::Content;
@@ -113,6 +113,18 @@ fn split_lasts_until_a_majority_agrees_and_the_node_that_has_answered_is_back_or
         judge(&mut trust, 1, 6, later);
         assert_eq!(trust.split.is_some(), is_split, "{later}");
     }
+}
+
+/// Node 3 has led and answered, and stops. One of the two others is elected.
+#[test]
+fn majority_stays_doubted_while_the_node_that_has_answered_is_away_and_after_its_return() {
+    let split = Some(Split { groups: Vec::new(), answered: [NodeId(3)].into() });
+    let mut other = Trust { doubted_at: Some(4), split: split.clone(), ..Trust::default() };
+    for (states, is_doubted) in [("Bd Bd -", true), ("Bd Bd Aa", true), ("Ad Ad Aa", false)] {
+        judge(&mut other, 2, 5, states);
+        assert_eq!(other.doubted_at.is_some(), is_doubted, "{states}");
+    }
+    assert_eq!(judged(3, "Bd Bd Aa").doubted_at, None);
 }
 
 #[test]
