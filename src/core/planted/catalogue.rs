@@ -462,6 +462,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("unused-field-has-no-mark", Replica, "an old build refuses the commands and snapshots of a new build", "embedded"),
     bug("unused-field-is-compared", Replica, "a node is doubted because its build has added a field", "embedded"),
     bug("key-covers-unused-fields", Replica, "a new build cannot repeat a keyed call of the old build", "embedded"),
+    bug("foreign-reply-is-passed-on", Node, "a new query fails at a new follower of an old leader", "embedded"),
     bug("order-of-a-set-is-compared", Replica, "a state with a hash set raises an alarm", "embedded"),
     bug("restart-forgets-a-difference", Node, "a restarted node hides that its state differs", "embedded"),
     bug("doubted-state-answers", Replica, "a node answers from a state that a majority contradicts", "embedded"),

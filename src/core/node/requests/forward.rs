@@ -18,6 +18,18 @@ use crate::time::Micros;
 /// reply that is larger gets a frame of its own.
 pub(in crate::node) const BATCH_BYTES: usize = 1 << 20;
 
+/// The longest reply of a leader, in bytes, that a follower decodes as a check.
+const MAX_CHECKED_REPLY: usize = 64 << 10;
+
+/// Returns whether `outcome` is a reply that this build cannot read, as when the leader lacks its query, or a field
+/// of its result. This node's own state then gives the reply.
+#[inline]
+pub(super) fn is_foreign_reply(outcome: &Outcome, node: &Situation) -> bool {
+    planted!("foreign-reply-is-passed-on" => return false);
+    let (Outcome::Reply(reply), Some(program)) = (outcome, &node.program) else { return false };
+    (1..=MAX_CHECKED_REPLY).contains(&reply.len()) && !(program.can_read_reply)(reply)
+}
+
 impl Requests {
     /// Converts a client request into the form in which it is forwarded under `id`, and schedules the check for
     /// its timeout. The deadline is sent as the remaining time, because the clocks of two nodes are unrelated.

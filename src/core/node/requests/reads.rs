@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::forward::is_foreign_reply;
 use super::queue::{Asked, Queue};
 use super::{Destination, Requests};
 use crate::codec::peer::PeerMessage;
@@ -50,7 +51,7 @@ pub(in crate::node) struct Reads {
     /// them.
     forwards_until: Option<Micros>,
     /// The time before which no read is forwarded for being slow, because a recent query or its reply was too
-    /// large for a frame.
+    /// large for a frame, or the leader's build could not answer it.
     stays_until: Micros,
     reported_at: Micros,
 }
@@ -314,7 +315,10 @@ impl Requests {
             // then waits for the next leader, so the retry cannot spin.
             self.reads.forwards_until = None;
             self.reads.retry_sent();
-        } else if is_query(&sent.asked) && outcome == Outcome::Undetermined && cx.node.defers_heavy_work() {
+        } else if is_query(&sent.asked)
+            && ((outcome == Outcome::Undetermined && cx.node.defers_heavy_work())
+                || is_foreign_reply(&outcome, cx.node))
+        {
             self.reads.keep_here(cx.node.now.mono.saturating_add(cx.node.config.request_timeout));
         } else if let Some(sent) = self.reads.sent.remove(&tag) {
             self.answer(&sent.asked, outcome, cx.out);

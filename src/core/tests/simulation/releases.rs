@@ -171,3 +171,22 @@ fn each_part_of_the_rule_for_fields_is_needed() {
         _ = run(1)
     });
 }
+
+/// On a slow link, a follower forwards its reads to the leader.
+#[test]
+fn new_follower_answers_a_query_that_its_leader_lacks() {
+    check(&["foreign-reply-is-passed-on"], || {
+        let mut world = World::empty(1);
+        world.add_cluster(3, Build::Release(0));
+        world.form();
+        let follower = (world.leader() + 1) % 3;
+        world.crash_into(follower, Build::Release(1));
+        world.await_readiness();
+        world.network.delay = 100 * MS;
+        let mut run = Run { world, positions: Vec::new(), calls: Vec::new() };
+        for _ in 0..3 {
+            let state = run.finish(follower, Call::Read((RELEASES[1].new_query)()));
+            assert_eq!((RELEASES[1].payments_in)(&state), []);
+        }
+    });
+}

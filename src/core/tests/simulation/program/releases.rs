@@ -1,8 +1,8 @@
 //! Releases of a shop, which differ by everyday changes. Each has its own derived types.
 //!
 //! A release adds its fields at every depth: to the state, to a struct and to the values of a map within it, to a variant in a
-//! list, to the arguments of a call and to a struct within those, and to the reply. It also adds a call and a variant, and has
-//! its own wording.
+//! list, to the arguments of a call and to a struct within those, and to the reply. It also adds a command, a query and a variant,
+//! and has its own wording.
 #![allow(clippy::disallowed_types, reason = "users keep hash tables in their states")]
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -22,6 +22,8 @@ pub struct Release {
     /// Encodes the payment with this id, and the call that only this release has.
     pub pay: fn(usize) -> Bytes,
     pub new_call: fn() -> Bytes,
+    /// Encodes a query that only this release has. Every release has the query `()`, and both return the state.
+    pub new_query: fn() -> Bytes,
     /// Returns the position that a reply gives its payment.
     pub position_in: fn(&[u8]) -> usize,
     /// Takes the reply to the query, checks that the state is the result of its payments alone, and returns their ids.
@@ -52,6 +54,7 @@ macro_rules! release {
             struct Item { article: usize, $($(#[$on_field])? $field: $type,)* gift: Option<String> }
             enum Event { $variant, Paid { id: usize, items: Vec<Item>, $($(#[$on_field])? $field: $type,)* } }
             enum Command { $variant, Pay { id: usize, items: Vec<Item>, $($(#[$on_field])? $field: $type,)* } }
+            enum Question { $variant }
             enum Reply { Receipt { position: usize, text: String, $($(#[$on_field])? $field: $type,)* }, State(Box<Shop>) }
         }
 
@@ -69,7 +72,7 @@ macro_rules! release {
 
         impl Model for Shop {
             type Command = Command;
-            type Query = ();
+            type Query = Option<Question>;
             type Reply = Reply;
 
             const LEVEL: u64 = $level;
@@ -87,7 +90,7 @@ macro_rules! release {
                 Reply::Receipt { position: self.events.len() - 1, text: $wording.into(), $($field: $default,)* }
             }
 
-            fn query(&self, _: Context, (): ()) -> Reply {
+            fn query(&self, _: Context, _: Option<Question>) -> Reply {
                 Reply::State(self.clone().into())
             }
         }
@@ -101,6 +104,7 @@ macro_rules! release {
             blueprint: Blueprint::erased::<Typed<Shop>>,
             pay: |id| encode_checked(&payment(id)).expect("it can be encoded"),
             new_call: || encode_checked(&Command::$variant).expect("it can be encoded"),
+            new_query: || encode_checked(&Some(Question::$variant)).expect("it can be encoded"),
             position_in: |reply| match read_reply(reply) {
                 Ok(Reply::Receipt { position, .. }) => position,
                 other => panic!("refused: {other:?}"),
