@@ -125,7 +125,8 @@ pub fn check_state<M: Default + Serialize + DeserializeOwned>(
         ),
         Flaw::Unread(_) | Flaw::Unwritten(..) => format!(
             "{what}. A restart would empty that field; nothing was changed. Replace that attribute with \
-             #[serde(default)], or rebuild the field in {hook}. If the field may be lost, leave that function empty"
+             #[serde(default)], or rebuild the field in {hook}. If the field may be lost, leave that function empty. A build that \
+             saves the field has another state, so give it to all nodes together, and align their states if health asks for that"
         ),
     })
 }
@@ -167,7 +168,7 @@ impl Search {
             let advice = match flaw {
                 Flaw::SharedCell(_) => "keep the plain value, which has the same encoding",
                 Flaw::Unread(_) | Flaw::Unwritten(..) => {
-                    "replace that with #[serde(default)], or rebuild the field in `after_load`"
+                    "use #[serde(default)] and restart all nodes together, or rebuild the field in `after_load`"
                 }
             };
             located(format!("{}; {advice}", flaw.describe()), &path)

@@ -308,6 +308,10 @@ impl<'de> MapAccess<'de> for Access<'_> {
     /// A derived struct reads a key into an enum with one variant for each field, which a name
     /// shares with its aliases.
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Finding> {
+        // An enum with `tag` and `content` poses as a struct, but has serde's own type for its keys.
+        if type_name::<S::Value>().starts_with("serde") && type_name::<S::Value>().contains("Content") {
+            return Err(Finding::Other);
+        }
         let (key, mut position) = (seed.deserialize(self.name()?)?, Discriminant(None));
         core::mem::discriminant(&key).hash(&mut position);
         self.position = position.0.ok_or(Finding::Other)?;

@@ -302,7 +302,7 @@ fn snapshot_fails_for_what_only_real_values_show() {
     assert_eq!([refusal::<User>(), refusal::<Job>()], ["", ""]);
     for before in [0, 1_100_000] {
         let why = save(before, User { id: [1].into(), hash: Some("secret".into()) }).unwrap_err();
-        let expected = "`User` has `skip_serializing` on its field `hash`; replace that with #[serde(default)], or \
+        let expected = "`User` has `skip_serializing` on its field `hash`; use #[serde(default)] and restart all nodes together, or \
                         rebuild the field in `after_load`, at `all[…][…]`";
         assert!(why.ends_with(expected), "{why}");
     }
@@ -325,4 +325,16 @@ fn struct_whose_deserialize_unwraps_errors_is_saved() {
         }
     }
     assert_eq!(save(0, User { name: "ann".into(), age: None }), Ok(()));
+}
+
+#[test]
+fn enum_with_a_tag_and_a_content_is_no_struct() {
+    types! {
+        #[serde(tag = "t", content = "c")]
+        enum Job { Idle, Mail { to: String, subject: String, text: String } }
+        #[serde(tag = "t", content = "c", deny_unknown_fields)]
+        enum Strict { Idle, Wide([u64; 20]) }
+    }
+    assert_eq!([refusal::<Job>(), refusal::<Strict>()], ["", ""]);
+    assert_eq!([save(0, Job::Idle), save(0, Strict::Idle)], [Ok(()), Ok(())]);
 }
