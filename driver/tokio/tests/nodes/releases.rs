@@ -199,7 +199,7 @@ rows! {
     "add a field to a result" "reword a result"
     fn caller_gets_the_result_of_either_build() {
         use fields::{Method, ShopCalls};
-        roll::<fields::Shop>(async |mixed| {
+        _ = roll::<fields::Shop>(async |mixed| {
             let stored = Keyed::new(&mixed.new, "a").pay(150, Method::Cash).await.unwrap();
             assert_eq!((stored.tax, &*stored.text), (0, "thnaks"));
             let fresh = mixed.new.pay(0, Method::Cash).await.unwrap();

@@ -239,10 +239,16 @@ impl Sink for Hasher<'_> {
                 position.path = outer.origin.1;
             }
             origin.1 = position.path;
-            if let Container::Variant(_, variant) = container {
+            if let Container::Variant(owner, variant) = container {
                 let name = xxh3_64(variant.as_bytes());
                 sums.add(*position, name);
                 *position = position.behind(name);
+                // With `tag` and `content`, an enum is a struct of its own name, whose first field is the variant.
+                if let Some(outer) =
+                    self.open.last_mut().filter(|it| it.container == Container::Struct(owner))
+                {
+                    outer.position = outer.position.map(|it| it.behind(name));
+                }
             }
         }
         if let Container::Variant(_, variant) = container {

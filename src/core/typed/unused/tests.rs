@@ -225,6 +225,25 @@ fn build_that_denies_unknown_fields_skips_an_unused_field() {
 }
 
 #[test]
+fn fields_are_added_to_variants_that_do_not_list_their_fields() {
+    types! {
+        #[serde(tag = "t", content = "c")]
+        enum Job1 { Mail { to: u8 }, Hook { retries: u32 } }
+        #[serde(tag = "t", content = "c")]
+        enum Job2 { Mail { to: u8, #[serde(default = "three")] retries: u32, cc: Option<u8> }, Hook { retries: u32 } }
+        #[serde(tag = "op", deny_unknown_fields)]
+        enum Strict1 { Pay { cents: u64 } }
+        #[serde(tag = "op", deny_unknown_fields)]
+        enum Strict2 { Pay { cents: u64, #[serde(default = "three")] retries: u32 } }
+    }
+    let new: Vec<Job2> = roll(&vec![Job1::Mail { to: 1 }, Job1::Hook { retries: 3 }]);
+    refuses::<Vec<Job1>, _>(&new, "cc", |it| it[0] = Job2::Mail { to: 1, retries: 3, cc: Some(0) });
+    refuses::<Vec<Job1>, _>(&new, "retries", |it| it.push(Job2::Mail { to: 1, retries: 0, cc: None }));
+    let new: Strict2 = roll(&Strict1::Pay { cents: 1 });
+    refuses::<Strict1, _>(&new, "retries", |it| *it = Strict2::Pay { cents: 1, retries: 4 });
+}
+
+#[test]
 fn recursive_type_has_a_fixed_number_of_paths() {
     types! { struct Tree<U> { user: U, left: Option<Box<Tree<U>>>, right: BTreeMap<u8, Tree<U>> } }
     fn tree(depth: u64) -> Tree<User1> {

@@ -225,8 +225,7 @@ impl<S: StateMachine> Startup<S> {
                 cx.out.halt(Fault::Directory(format!(
                     "the snapshot file is intact, but this build cannot load it: {error}; nothing was changed; start \
                      the build that wrote it, or correct this build: a new field needs #[serde(default)], and an old \
-                     field must stay. To go back to an older build, first start and stop the newer one with skip_serializing_if \
-                     on its new field"
+                     field must stay. An older build cannot load a field or a variant that a newer build has begun to use"
                 )));
             }
             Err(error @ LoadError::InDatabase) => cx.out.halt(Fault::Directory(error.to_string())),
