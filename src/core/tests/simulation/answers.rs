@@ -212,11 +212,14 @@ fn two_faulty_nodes_stop_the_writes_until_the_leader_that_has_answered_is_back_a
             world.crash_into(one, Build::WrongModel);
             world.crash_into(other, Build::WrongModel);
             world.run_for(10 * SECOND);
-            assert_eq!(world.try_call(one, Op::Write(0)), SPLIT);
+            for op in [Op::Write(0), Op::Read(0)] {
+                assert_eq!(world.try_call(one, op), Err(CallError::Refused(Refused::Doubted)));
+            }
             world.start(leader);
             world.run_for(10 * SECOND);
+            assert_eq!(world.try_call(leader, Op::Read(0)), Ok(()));
             assert_eq!(
-                (world.try_call(one, Op::Write(0)), world.installed(), world.fees()[leader]),
+                (world.try_call(leader, Op::Write(0)), world.installed(), world.fees()[leader]),
                 (SPLIT, 0, 0)
             );
 
