@@ -52,7 +52,7 @@ impl Run {
                         "payment {id} has run twice"
                     );
                 }
-                Some(Err(CallError::Undetermined)) => {}
+                Some(Err(CallError::Undetermined | CallError::TimedOut)) => {}
                 Some(Err(CallError::Refused(Refused::NoLeader | Refused::Stopping | Refused::TimedOut))) => {}
                 Some(other) => panic!("refused: payment {id} has ended with {other:?}"),
             }
