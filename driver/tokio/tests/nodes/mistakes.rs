@@ -369,8 +369,11 @@ async fn recovery_heeds_the_warning_of_a_node_that_no_log_can_bring_up_to_date()
     let right: Of<PLAIN> = spawn(settings(1), files(1), network.bind(1)).unwrap();
     let [odd, other]: [Of<ODD>; 2] =
         [2, 3].map(|id| spawn(settings(id), files(id), network.bind(id)).unwrap());
-    odd.transfer_leadership(Some(odd.id())).await.unwrap();
     let warning = async {
+        // The first leader may not have heard from this node yet.
+        while odd.transfer_leadership(Some(odd.id())).await.is_err() {
+            sleep(Duration::from_millis(20)).await;
+        }
         while !right.health().await.unwrap().to_string().contains("repaired once already") {
             odd.write((0, Some("x".into()))).await.unwrap().unwrap();
             sleep(Duration::from_millis(200)).await;
