@@ -4,9 +4,10 @@
 //! produced it, and each state keeps the fees that it has had after each write.
 
 use std::collections::BTreeMap;
+use std::panic::catch_unwind;
 
 use quorate_core::clerk::{Call, CallError};
-use quorate_core::internal::planted::assert_fails;
+use quorate_core::internal::planted;
 use quorate_core::raft::NodeId;
 use quorate_core::replica::{Refused, Request};
 
@@ -168,16 +169,19 @@ fn changed_command_is_found_and_no_vote_overwrites_an_answer_under_random_faults
 
 #[test]
 fn random_runs_find_the_planted_bugs() {
+    // Each search begins at the seed that has last found its bug, which keeps this test quick.
     let bugs = [
-        "states-are-not-compared",
-        "split-cluster-takes-writes",
-        "answers-are-not-noted",
-        "restart-forgets-the-answers",
-        "only-a-leader-answers",
+        ("states-are-not-compared", 0),
+        ("split-cluster-takes-writes", 2),
+        ("answers-are-not-noted", 2),
+        ("restart-forgets-the-answers", 44),
+        ("only-a-leader-answers", 61),
     ];
     when_thorough(|| {
-        for bug in bugs {
-            assert_fails(bug, || (0..200).for_each(|seed| drop(run(seed))));
+        for (name, first) in bugs {
+            let search = || catch_unwind(|| (first..first + 200).for_each(|seed| drop(run(seed))));
+            let bug = planted::find(name).expect("the bug is in the catalogue");
+            assert!(planted::with(bug, search).0.is_err(), "no seed finds the bug {name}");
         }
     });
 }

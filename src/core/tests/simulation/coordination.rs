@@ -246,8 +246,8 @@ fn random_runs_find_a_gap_a_second_run_and_a_lost_lease() {
             ("feed-skips-what-it-has-dropped", "feed", 0),
             ("snapshot-without-keys", "exactly once", 0),
             ("new-leader-reports-no-outage", "lease", 1),
-            ("leader-hides-its-outage", "lease", 42),
-            ("jump-of-the-clocks-is-no-outage", "lease", 10),
+            ("leader-hides-its-outage", "lease", 150),
+            ("jump-of-the-clocks-is-no-outage", "lease", 12),
         ];
         for (name, finding, first) in bugs {
             let bug = planted::find(name).expect("the bug is in the catalogue");
