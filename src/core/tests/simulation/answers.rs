@@ -173,8 +173,8 @@ fn random_runs_find_the_planted_bugs() {
     let bugs = [
         ("states-are-not-compared", 0),
         ("split-cluster-takes-writes", 2),
-        ("answers-are-not-noted", 2),
-        ("restart-forgets-the-answers", 44),
+        ("answers-are-not-noted", 92),
+        ("restart-forgets-the-answers", 148),
         ("only-a-leader-answers", 61),
     ];
     when_thorough(|| {
