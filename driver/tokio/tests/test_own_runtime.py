@@ -1,4 +1,7 @@
-"""Runs three nodes of the manual's own runtime, kills one and stops another, and starts them again: test_own_runtime.py PROGRAM"""
+"""Runs three nodes of the manual's own runtime, kills one and stops another, and starts them again.
+
+Usage: test_own_runtime.py PROGRAM
+"""
 
 import os
 import subprocess
