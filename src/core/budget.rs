@@ -15,6 +15,7 @@
 mod memory;
 pub(crate) mod work;
 
+pub(crate) use self::memory::EMPTY;
 pub use self::memory::{MemoryBudget, Pressure};
 pub(crate) use self::work::Work;
 

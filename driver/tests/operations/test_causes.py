@@ -156,12 +156,18 @@ def test_maxmemory(nodes):
     nodes.are_well()
 
 
-def test_a_follower_at_its_limit_of_memory(nodes):
-    client, follower = nodes.connect(), nodes.connect(2)
-    assert client("SET k v") == follower("CONFIG SET memory-limit 1mb") == "+OK"
+def test_followers_at_their_limit_of_memory(nodes):
+    client, followers = nodes.connect(), [nodes.connect(i) for i in (2, 3)]
+    assert client("SET k v") == "+OK"
+    assert all(it("EXISTS k") == 1 and it("CONFIG SET memory-limit 1mb") == "+OK" for it in followers)
     nodes.named("writes are refused: node 2 is at its limit of memory")
+    until(lambda: nodes.info(1)["writes"] == "refused")
     assert client("SET k v").startswith("-OOM") and client("EVAL redis.call('set','k','v') 0").startswith("-OOM")
-    assert client("DEL k") == 1 and follower("CONFIG SET memory-limit cgroup") == "+OK"
+    assert client("DEL k") == 1 and followers[1]("CONFIG SET memory-limit cgroup") == "+OK"
+    until(lambda: client("SET k v") == "+OK")
+    until(lambda: client("APPEND k v") and "waits for memory" in nodes.whole_log(2))
+    nodes.named("node 2 waits for memory")
+    assert followers[0]("CONFIG SET memory-limit cgroup") == "+OK"
     nodes.are_well()
 
 

@@ -30,6 +30,8 @@ def test_a_node_that_has_no_memory_for_the_events_of_a_command_closes_its_subscr
         admin, keys = nodes.connect(leader), [f"k{n}" for n in range(70_000)]
         assert admin("CONFIG SET notify-keyspace-events Kg") == "+OK"
         assert admin("MSET few 1", *(word for key in keys for word in (key, 1))) == "+OK"
+        # The node would wait for memory if these keys reached it after the limit.
+        assert nodes.connect(short)("EXISTS few") == 1
         assert nodes.connect(short)("CONFIG SET memory-limit 1mb") == "+OK"
         closed, served = (subscriber(nodes, i, "__keyspace@0__:few") for i in (short, leader))
         assert served("SUBSCRIBE __keyspace@0__:k49999")[2] == closed("SUBSCRIBE __keyspace@0__:k49999")[2] == 2

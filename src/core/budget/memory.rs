@@ -37,6 +37,9 @@ const LEAST_FOR_MESSAGES: u64 = 4 << 20;
 /// that are arriving, and the [`SPARE`] bytes of a write.
 const LEAST_MARGIN: u64 = 32 << 20;
 
+/// The memory, in bytes, of a server without any data.
+pub(crate) const EMPTY: u64 = 16 << 20;
+
 /// Returns the free memory, in bytes, below which a process with this `limit` is under critical pressure. It is a share
 /// of any large limit, because the waste that the defragmenter cannot remove is a share of the data.
 fn margin(limit: u64) -> u64 {
@@ -134,6 +137,43 @@ impl MemoryBudget {
     pub(crate) fn has_room_for_snapshot(&self, len: u64) -> bool {
         self.limit
             .is_none_or(|limit| self.used.saturating_add(len.saturating_mul(4)) <= limit - margin(limit))
+    }
+
+    /// Returns the most memory that a process needs after it has loaded a snapshot file of `len` bytes.
+    pub(crate) const fn most_for_snapshot(len: u64) -> u64 {
+        len.saturating_mul(4).saturating_add(EMPTY)
+    }
+
+    /// Returns the most memory that another process needs for the state of this one, whose data has `size` bytes. The
+    /// allocator takes up to half as much again as that size counts.
+    pub(crate) fn for_state(&self, size: Option<u64>) -> u64 {
+        size.map_or(u64::MAX, |size| size.saturating_add(size / 2).saturating_add(EMPTY)).min(self.used)
+    }
+
+    /// Returns the most memory that the process may need for a state that it loads, or `None` without a limit. This lies
+    /// beyond [exhaustion](Self::is_exhausted), so that a node can load the state of a full node with the same limit.
+    pub(crate) fn room_for_state(&self) -> Option<u64> {
+        self.limit.map(|limit| limit - margin(limit) / 4)
+    }
+
+    /// Returns whether a committed entry may take `bytes`. That is so for each write that fits into the
+    /// [headroom](Self::headroom).
+    pub(crate) fn has_room_for_entry(&self, bytes: u64) -> bool {
+        self.limit
+            .zip(self.headroom())
+            .is_none_or(|(limit, left)| bytes <= left + SPARE.max(margin(limit) / 4))
+    }
+
+    /// Returns whether this process is at its limit, while a node with this `headroom` is not, and can hold `most_data`
+    /// bytes that exceed this whole limit.
+    pub(crate) fn is_outgrown_by(&self, headroom: u64, most_data: u64) -> bool {
+        self.pressure == Pressure::Critical
+            && self.limit.is_some_and(|limit| most_data > limit && headroom > margin(limit))
+    }
+
+    /// Returns the bytes that are left below the limit.
+    pub(crate) fn unused(&self) -> u64 {
+        self.limit.unwrap_or(u64::MAX).saturating_sub(self.used)
     }
 
     /// Returns the bytes by which the process may grow before the pressure is critical, or `None` without a limit.

@@ -46,15 +46,24 @@ pub struct Vitals {
     /// the existing segments.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_segment: bool,
-    /// Whether the node's process has reached its memory limit.
+    /// Whether the node's process has reached its memory limit, or falls behind for lack of memory.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_memory: bool,
     /// The memory in bytes that further writes may take at the node, and the size of its data, if the node has
     /// a memory limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) headroom: Option<(u64, u64)>,
+    /// The length of the node's newest snapshot, and the memory that another node needs for it, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) snapshot_memory: Option<(u64, u64)>,
+    /// The bytes of memory that the node has for a snapshot, if only a snapshot lets it catch up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) room_for_snapshot: Option<u64>,
     /// The cluster version, according to the log entries that the node has applied.
     pub version: u16,
+    /// The feature level, according to the same entries.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) level: u64,
     /// The node's current Raft term.
     pub term: Term,
     /// The current leader, if the node knows of a leader.
@@ -110,6 +119,10 @@ pub struct Vitals {
     /// Whether the node's database is short of space.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(crate) lacks_space: bool,
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// The progress of replacing a member that has lost its data. See

@@ -16,7 +16,7 @@ use crate::codec::frame::Frame;
 use crate::defrag::{Pass, Walk};
 use crate::input::Input;
 use crate::node::embedded::{self, Embedded, Freshness};
-use crate::node::{self, Job, Node, Options, Reports};
+use crate::node::{self, Job, Node, Options};
 use crate::raft::{
     ClockCorrection, Configuration, Entry, LogId, LogIndex, Message, NodeId, Promise, Raft, Stamp, Term,
     Version,
@@ -191,10 +191,6 @@ expose! {
 
     impl OptionsMethods for Options {
         fn prefer_snapshots(self: Self, prefers_snapshots: bool) -> Self;
-    }
-
-    impl ReportsMethods for Reports {
-        fn silence(self: &Self, id: NodeId) -> Option<Micros>;
     }
 
     impl EmbeddedMethods<S: StateMachine, T> for Embedded<S, T> {

@@ -373,7 +373,9 @@ impl<S: StateMachine> Node<S> {
     pub fn set_allowance(&mut self, memory_budget: crate::budget::MemoryBudget) {
         self.situation.memory_budget = memory_budget;
         if let Some(member) = &mut self.member {
+            let has_waited = member.replica.waits_for_memory();
             member.replica.set_allowance(memory_budget);
+            self.out.replica_woken |= has_waited && !member.replica.waits_for_memory();
         }
     }
 

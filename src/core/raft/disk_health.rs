@@ -1,4 +1,5 @@
-//! Moves leadership away from a node whose disk hangs or is full, or whose state has stalled.
+//! Moves leadership away from a node whose disk hangs or is full, whose state has stalled, or that lacks
+//! memory.
 //!
 //! A leader whose disk hangs can still commit entries on the disks of its followers, but only until too many
 //! entries are waiting for its own disk. A leader with a full disk accepts no writes. In both cases its
@@ -33,6 +34,10 @@ pub enum DiskTrouble {
     StateDoubted,
     /// A command has panicked, and the node is loading its state again.
     StateLost,
+    /// The process is at its memory limit, and other voters have more memory.
+    LacksMemory,
+    /// The database is short of disk space, and another voter is not.
+    LacksSpace,
 }
 
 /// The condition of the state, as `replica/stalls.rs` judges it.
@@ -55,6 +60,8 @@ impl core::fmt::Display for DiskTrouble {
             Self::DatabaseDamaged => "the database of this node is damaged",
             Self::StateDoubted => "the state of this node may be wrong",
             Self::StateLost => "this node loads its state again",
+            Self::LacksMemory => "this node is at its limit of memory",
+            Self::LacksSpace => "the database of this node is short of disk space",
         })
     }
 }
@@ -80,6 +87,11 @@ impl Raft {
         self.state_health = health;
     }
 
+    /// Records whether this node has the `shortage`, with which it neither keeps nor accepts the leadership.
+    pub(crate) fn set_shortage(&mut self, shortage: DiskTrouble, holds: bool) {
+        self.shortage = if holds { Some(shortage) } else { self.shortage.filter(|it| *it != shortage) };
+    }
+
     #[cfg(test)]
     pub(crate) fn state_health(&self) -> StateHealth {
         self.state_health
@@ -96,7 +108,7 @@ impl Raft {
             _ if self.disk_stall().is_some() => Some(DiskTrouble::Hangs),
             _ if self.is_full => Some(DiskTrouble::Full),
             StateHealth::Unfit(trouble) => Some(trouble),
-            StateHealth::Fit | StateHealth::Slow => None,
+            StateHealth::Fit | StateHealth::Slow => self.shortage,
         }
     }
 
@@ -111,6 +123,7 @@ impl Raft {
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
         if self.writes.done() < self.writes.issued()
             || self.is_full
+            || self.shortage.is_some()
             || matches!(self.state_health, StateHealth::Unfit(_))
         {
             self.transfer_if_disk_fails(out);
@@ -155,7 +168,9 @@ impl Raft {
             | DiskTrouble::StateStalls
             | DiskTrouble::DatabaseDamaged
             | DiskTrouble::StateDoubted
-            | DiskTrouble::StateLost => true,
+            | DiskTrouble::StateLost
+            | DiskTrouble::LacksMemory
+            | DiskTrouble::LacksSpace => true,
         };
         let is_fit = |id: &NodeId| matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

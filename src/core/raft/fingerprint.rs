@@ -65,7 +65,8 @@ impl Raft {
             is_full,
             // Only a replica with a database sets this, and no search has one.
             state_health: _,
-            // Only a whole node sets this.
+            // Only a whole node sets these.
+            shortage: _,
             is_retired: _,
             commit,
             applied,

@@ -197,7 +197,7 @@ pub(crate) use packed::Packed;
 pub use priority::{DEFAULT_PRIORITY, Priority};
 pub(crate) use promise::Forgotten;
 pub use promise::Promise;
-pub(crate) use quorum::is_majority;
+pub(crate) use quorum::{agreed, is_majority};
 pub use recovered::Recovered;
 pub use status::{SnapshotPoint, Status};
 pub use transfer::{TransferFailed, TransferId};
@@ -287,6 +287,8 @@ pub struct Raft {
     /// Whether the disk has no space for the log.
     is_full: bool,
     state_health: StateHealth,
+    /// What this node lacks, and other voters have.
+    shortage: Option<DiskTrouble>,
     /// `Some` once the node is about to stop.
     is_retired: bool,
 
@@ -467,6 +469,7 @@ impl Raft {
             staged_bytes: 0,
             is_full: false,
             state_health: StateHealth::Fit,
+            shortage: None,
             is_retired: false,
             disk,
             life,

@@ -27,7 +27,7 @@ pub(super) enum Verdict {
 /// Returns the largest number that `value` reaches or exceeds for a quorum of voters, or 0 if there are no
 /// voters. For example, the match indexes 5, 7 and 9 give 7. In a joint configuration, the result is the lower
 /// of the results for the old and the new voters.
-pub(super) fn agreed(configuration: &Configuration, mut value: impl FnMut(NodeId) -> u64) -> u64 {
+pub(crate) fn agreed(configuration: &Configuration, mut value: impl FnMut(NodeId) -> u64) -> u64 {
     let incoming = agreed_half(&configuration.voters, &mut value);
     if configuration.outgoing.is_empty() {
         return incoming;

@@ -251,6 +251,20 @@ impl Raft {
 
     // --- Sending snapshots (leader) ---
 
+    /// Sends the newest snapshot to `follower`, although the log may still have the entries that it lacks. Returns
+    /// `false` if that snapshot would not help the follower.
+    pub(crate) fn send_snapshot(&mut self, follower: NodeId) -> bool {
+        let State::Leader(lead) = &mut self.state else { return false };
+        let newest = sendable(None, self.snapshot.as_ref());
+        let Some((peer, newest)) = lead.peers.get_mut(follower).zip(newest) else { return false };
+        let helps =
+            newest.id.last.index > peer.matched && is_followed(newest, self.log.base().index, self.stored);
+        if helps && !matches!(peer.sending, Sending::Snapshot(_)) {
+            peer.snapshot(newest.clone(), self.now.mono, &self.config);
+        }
+        helps
+    }
+
     /// Restarts the transfers of the `unreadable` snapshot, now that a new snapshot has been saved.
     ///
     /// All other transfers continue with their old snapshot. If they restarted too, and snapshots were taken

@@ -54,6 +54,8 @@ pub(super) struct SnapshotPolicy {
     free_bytes: u64,
     /// The length of the last snapshot's file, in bytes.
     last_len: u64,
+    /// The memory that the state in the last snapshot takes, if this process has saved that snapshot.
+    last_memory: Option<u64>,
     /// The size of the state in bytes, if the state machine reports it. `peak` is the largest size since the
     /// last snapshot was started.
     size: Option<u64>,
@@ -70,6 +72,8 @@ pub(super) struct SnapshotPolicy {
     pub(super) memory_budget: MemoryBudget,
     /// The memory budget at the time when the last snapshot began.
     budget_before: MemoryBudget,
+    /// The size of the state at that time.
+    size_before: Option<u64>,
     /// Whether a heavy entry has had to wait for the last snapshot.
     is_in_the_way: bool,
 }
@@ -111,6 +115,7 @@ impl SnapshotPolicy {
             entry_cost: None,
             free_bytes,
             last_len,
+            last_memory: None,
             size: None,
             peak: 0,
             grown,
@@ -118,6 +123,7 @@ impl SnapshotPolicy {
             failures: (0, 0),
             memory_budget: MemoryBudget::default(),
             budget_before: MemoryBudget::default(),
+            size_before: None,
             is_in_the_way: false,
             saving,
         }
@@ -255,6 +261,13 @@ impl SnapshotPolicy {
         self.grown.without(covered).bytes.checked_sub(self.threshold()?)
     }
 
+    /// Returns the most memory that a node needs in order to load the last snapshot. If this process has not saved that
+    /// snapshot, it has loaded it within its own limit.
+    pub(super) fn snapshot_memory(&self) -> u64 {
+        let most = self.last_memory.or(self.memory_budget.room_for_state()).unwrap_or(u64::MAX);
+        most.min(MemoryBudget::most_for_snapshot(self.last_len))
+    }
+
     /// Returns the status of snapshot saving, for status reports.
     pub(super) fn saves(&self) -> Saves {
         Saves { under_way: !self.is_free(), last_failed: self.retry_at > 0 }
@@ -269,6 +282,7 @@ impl SnapshotPolicy {
     pub(super) fn taken(&mut self) {
         (self.saving, self.peak) = (Saving::Since(self.grown), self.size.unwrap_or(0));
         (self.budget_before, self.is_in_the_way) = (self.memory_budget, false);
+        self.size_before = self.size;
     }
 
     /// Records that the snapshot was saved in a file of `len` bytes. Entries that were applied during the save
@@ -277,6 +291,8 @@ impl SnapshotPolicy {
         if let Saving::Since(covered) = self.saving {
             self.grown = self.grown.without(covered);
             self.last_len = len;
+            self.last_memory =
+                Some(self.budget_before.for_state(self.size_before)).filter(|bytes| *bytes > 0);
             (self.retry_at, self.failures) = (0, (0, 0));
         }
         self.saving = Saving::None;
@@ -315,7 +331,7 @@ impl SnapshotPolicy {
     pub(super) fn switched(&mut self, len: u64) {
         (self.grown, self.peak) = (Log::default(), 0);
         self.retry_at = 0;
-        self.last_len = len;
+        (self.last_len, self.last_memory) = (len, None);
         if !self.is_free() {
             self.saving = Saving::Superseded;
         }

@@ -47,9 +47,7 @@ impl Usage {
     /// Returns the memory in bytes that a process which uses `used` bytes will need after it has loaded a
     /// snapshot, where no value is shared.
     pub fn memory_after_restart(&self, used: u64) -> u64 {
-        /// The memory of a server without any data.
-        const EMPTY: u64 = 16 << 20;
-        self.unshared.saturating_add(EMPTY).clamp(used, used.saturating_add(self.copied))
+        self.unshared.saturating_add(crate::budget::EMPTY).clamp(used, used.saturating_add(self.copied))
     }
 
     /// Returns this usage with the event counters of an `earlier` state added, so that the counters continue

@@ -40,7 +40,8 @@ pub(in crate::event_loop) struct Pulse {
     refusal: Option<&'static str>,
     was_disk_full: bool,
     pub(in crate::event_loop) resumption: Resumption,
-    lacked_memory: [bool; 2],
+    /// `None` before the first report.
+    lacked_memory: Option<[bool; 2]>,
     /// The log index up to which `FLUSHALL` and `FLUSHDB` commands need no audit line, because they were
     /// already logged or were committed before this process started.
     flushed: Option<LogIndex>,
@@ -63,7 +64,9 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     pub(in crate::event_loop) fn is_pulse_due(&self) -> bool {
         // Report sooner when memory becomes critically low or recovers, because the other nodes must quickly
         // stop accepting writes from their clients.
-        let has_news = self.pulse.lacked_memory != self.lacks_memory();
+        // The first report is due at once, because only a node that reports can judge the leader's snapshot.
+        let Some(lacked_memory) = self.pulse.lacked_memory else { return true };
+        let has_news = lacked_memory != self.lacks_memory();
         self.now.mono.saturating_sub(self.pulse.at) >= if has_news { PERIOD / 50 } else { PERIOD }
     }
 
@@ -75,7 +78,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
 
     #[cold]
     pub(in crate::event_loop) fn take_pulse(&mut self) {
-        self.pulse.lacked_memory = self.lacks_memory();
+        self.pulse.lacked_memory = Some(self.lacks_memory());
         let resumption = self.resumption();
         let (now, pulse, syncs) = (self.now.mono, &mut self.pulse, self.log.times());
         self.measured = None;
@@ -97,7 +100,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let mut own = Box::<Vitals>::default();
         own.build =
             concat!(env!("CARGO_PKG_VERSION"), "+", env!("QUORATE_COMMIT")).trim_end_matches('+').into();
-        own.requests = all.saturating_mul(PERIOD) / (now - mem::replace(&mut pulse.at, now));
+        own.requests = all.saturating_mul(PERIOD) / (now - mem::replace(&mut pulse.at, now)).max(1);
         (own.latency_us, own.cpu_us) = (waited.checked_div(prompt).unwrap_or(0), cpu_us);
         let pending = syncs.pending().map_or(0, |time| micros(resumption.limit(now, time)));
         own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(pending);

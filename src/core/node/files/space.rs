@@ -183,6 +183,9 @@ impl<S: StateMachine> Files<S> {
             return Some(Ailment::NoDescriptors);
         }
         let replica = scene.replica()?;
+        if replica.lags_for_memory() {
+            return Some(Ailment::NoMemory);
+        }
         let stalls = if scene.node.has_database { Ailment::DatabaseStalls } else { Ailment::StateStalls };
         replica
             .raft()

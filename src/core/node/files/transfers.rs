@@ -337,6 +337,11 @@ impl<S: StateMachine> Files<S> {
         cx.out.start(Work::WriteChunk { snapshot: id, reception: self.transfers.receptions, write });
     }
 
+    /// Returns whether this node has begun to write the file of `snapshot`.
+    pub(in crate::node) fn is_receiving(&self, snapshot: &SnapshotMeta) -> bool {
+        self.transfers.receiving.as_ref().is_some_and(|it| it.snapshot == *snapshot)
+    }
+
     /// Removes what has arrived of a copy that does not fit. The leader starts again after a timeout.
     fn refuse_reception(&mut self, snapshot: SnapshotId, why: String, out: &mut Outbox<S>) {
         if !mem::replace(&mut self.transfers.is_refused, true) {

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::Reports;
+use super::{Reports, blocking_member};
 use crate::gather::gather;
 use crate::node::{Phase, Status, Vitals};
 use crate::raft::{NodeId, is_majority};
@@ -30,7 +30,7 @@ fn one_line(text: &str) -> String {
 
 impl Reports {
     /// Returns for how long the peer `id` has been silent, if that is too long.
-    pub(crate) fn silence(&self, id: NodeId) -> Option<Micros> {
+    pub(super) fn silence(&self, id: NodeId) -> Option<Micros> {
         Some(self.made_at.saturating_sub(*self.heard_at.get(&id)?)).filter(|time| *time >= SILENT)
     }
 
@@ -102,6 +102,16 @@ impl<'a> Diagnosis<'a> {
                 ));
             }
         }
+        for (id, it) in self.vitals().filter(|(_, it)| it.lacks_memory && it.ailment.is_none()) {
+            // A node names its own lack, and one that stops all writes, as the reason for its refusals.
+            if id != self.node.id && self.reports.lacks_memory != Some(id) {
+                let mebibytes = it.memory_bytes >> 20;
+                warnings.push(format!(
+                    "node {id} is at its limit of memory with {mebibytes} MiB, and falls behind if the data grows; \
+                     give it more"
+                ));
+            }
+        }
         self.warn_of_delays(&mut warnings);
         for (id, it) in self.vitals().filter(|(_, it)| !it.damaged_files.is_empty()) {
             let files = one_line(&it.damaged_files.join(", "));
@@ -116,10 +126,16 @@ impl<'a> Diagnosis<'a> {
     /// Adds warnings for the databases that are short of space, and for those of peers that are damaged or have another
     /// version than this node's.
     fn warn_of_databases(&self, warnings: &mut Vec<String>) {
+        let configuration = &self.node.roster.configuration;
+        let leader = self.node.raft.as_ref().and_then(|raft| raft.leader);
+        let is_short = |id| self.vitals().find(|it| it.0 == id).map(|(_, it)| it.lacks_space);
+        let blocking = blocking_member(configuration, leader, is_short);
         for (id, _) in self.vitals().filter(|(_, it)| it.lacks_space) {
-            warnings.push(format!(
-                "node {id} is short of disk space, so no database may grow; enlarge that disk, or delete rows"
-            ));
+            warnings.push(if blocking == Some(id) {
+                format!("node {id} is short of disk space, so no database may grow; enlarge that disk, or delete rows")
+            } else {
+                format!("node {id} is short of disk space, and falls behind if its disk fills up; enlarge that disk")
+            });
         }
         let own = self.node.id;
         let engine = self.reports.vitals.get(&own).and_then(|it| it.engine.as_ref());

@@ -6,8 +6,10 @@
 //! | `mod.rs` | the faults that keep a node from working |
 //! | `vitals.rs` | the reports that all members exchange once a second |
 //! | `diagnosis.rs` | what follows from those reports |
+//! | `majority.rs` | whose lack of memory or space limits all writes |
 
 mod diagnosis;
+mod majority;
 mod vitals;
 
 use core::fmt;
@@ -15,6 +17,7 @@ use core::fmt;
 use crate::time::Micros;
 
 pub use self::diagnosis::{Diagnosis, Obstacle};
+pub(super) use self::majority::blocking_member;
 pub use self::vitals::Reports;
 pub(super) use self::vitals::Watch;
 
@@ -27,6 +30,7 @@ pub(super) enum Ailment {
     NoDatabase,
     Refilling,
     NoDescriptors,
+    NoMemory,
     DiskHangs(Micros),
     DatabaseStalls(Micros),
     StateStalls(Micros),
@@ -42,6 +46,7 @@ impl Ailment {
             }
             Self::Refilling => ("it writes its deleted files again", "the deleted files are back"),
             Self::NoDescriptors => ("its process has no file descriptor left", "files can be opened again"),
+            Self::NoMemory => ("it waits for memory", "this node has enough memory again, and catches up"),
             Self::DiskHangs(_) => ("a write to its disk hangs", "the disk works again"),
             Self::DatabaseStalls(_) => ("its database has stalled", "the database works again"),
             Self::StateStalls(_) => ("its state has stalled", "the state works again"),
@@ -71,6 +76,10 @@ impl fmt::Display for Ailment {
             Self::NoDescriptors => f.write_str(
                 "cannot open a file, because its process has no file descriptor left; it waits, so close files or \
                  sockets, or raise the limit on open files",
+            ),
+            Self::NoMemory => f.write_str(
+                "waits for memory, and applies no writes, because the data does not fit into its limit; give it more \
+                 memory, and it catches up by itself. It also does so once the data has shrunk enough",
             ),
             Self::DiskHangs(time) => write!(f, "has waited {} ms for a write to its log; check its disk", time / 1000),
             Self::DatabaseStalls(time) => write!(

@@ -13,13 +13,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::Ailment;
+use super::{Ailment, blocking_member};
 use crate::codec::peer::PeerMessage;
 use crate::codec::vitals::Vitals;
 use crate::gather::gather;
 use crate::node::context::{Context, Scene, Situation};
 use crate::node::outbox::Outbox;
-use crate::node::{Action, Garbage, Status};
+use crate::node::{Action, Garbage, Member, Status};
 use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
@@ -52,6 +52,8 @@ pub struct Reports {
     pub first_leader_at: Option<Millis>,
     /// This node's election timeout, which is the yardstick for deciding whether a reported delay is a problem.
     pub election_timeout: Micros,
+    /// A member whose lack of memory stops the writes that add data: the leader, or a voter that a majority needs.
+    pub lacks_memory: Option<NodeId>,
     /// Whether a restart would not find this node's data.
     pub(super) is_only_in_memory: bool,
 }
@@ -215,14 +217,19 @@ impl Watch {
                 cx.node,
             );
         }
+        let room = new.room_for_snapshot.filter(|_| cx.node.leads());
         let reports = Arc::make_mut(&mut self.reports);
         reports.vitals.insert(id, new.into());
         reports.heard_at.insert(id, cx.node.now.mono);
-        let own = cx.node.id();
-        let heard = reports.vitals.iter().filter(|(id, _)| **id != own && reports.silence(**id).is_none());
-        if let Some(member) = &mut cx.member {
-            member.replica.set_headroom_of_peers(heard.filter_map(|(_, report)| report.headroom));
+        let Some(Member { replica, .. }) = &mut cx.member else { return };
+        let is_short = |id| reports.current(id).map(|it| it.lacks_memory);
+        reports.lacks_memory = blocking_member(replica.raft().configuration(), cx.node.leader, is_short);
+        let has_waited = replica.waits_for_memory();
+        reports.share_memory(cx.node.id(), &cx.node.memory_budget, replica);
+        if let Some(room) = room {
+            replica.relieve(id, room);
         }
+        cx.out.replica_woken |= room.is_some() || has_waited;
     }
 
     /// Records an incident for a newly elected leader, with the most likely cause of the election as this node
@@ -276,7 +283,7 @@ impl Watch {
         let committed = mem::replace(&mut self.committed, commit);
         (own.term, own.leader, own.last, own.applied) =
             (raft.term, raft.leader, raft.last.index, raft.applied);
-        own.version = cx.scene().version().cluster;
+        (own.version, own.level) = (cx.scene().version().cluster, cx.scene().version().machine);
         own.busy_with = cx.replica().and_then(Replica::busy_with).map(|(name, since)| {
             let name = name.map_or("a command or a closure".into(), |it| {
                 it[..it.len().min(64)].escape_ascii().to_string()
@@ -284,7 +291,12 @@ impl Watch {
             (name, cx.node.now.mono - since)
         });
         own.lacks_memory = cx.node.memory_budget.pressure == crate::budget::Pressure::Critical;
-        own.headroom = cx.member.as_mut().and_then(|member| member.replica.report_headroom());
+        if let Some(Member { replica, .. }) = &mut cx.member {
+            own.lacks_memory |= replica.lags_for_memory();
+            own.headroom = replica.report_headroom();
+            own.snapshot_memory = replica.report_snapshot();
+            own.room_for_snapshot = replica.report_room();
+        }
         own.stall_us = mem::take(&mut self.stall);
         own.round_trips_us = gather(self.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))));
         let behind = status.matched.iter().filter(|(id, at)| {

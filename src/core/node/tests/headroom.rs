@@ -11,7 +11,7 @@ pub(super) fn leave(world: &mut World, id: u64, mebibytes: u64) {
     world.machine(id).node.as_mut().unwrap().set_allowance(budget);
 }
 
-fn report(world: &mut World, nodes: &[u64]) {
+pub(super) fn report(world: &mut World, nodes: &[u64]) {
     for _ in 0..2 {
         nodes.iter().for_each(|id| world.tell(*id, Event::Vitals(Default::default())));
         world.run_for(10_000);
@@ -74,17 +74,20 @@ fn retry_of_a_write_that_has_run_gets_its_first_reply_although_it_would_not_fit_
 }
 
 #[test]
-fn write_must_fit_into_every_member_that_responds() {
+fn write_must_fit_into_a_majority_of_the_voters_that_respond() {
     let mut world = World::running(3);
-    let (leader, follower) = (world.leader(), world.follower());
-    leave(&mut world, follower, 20);
+    let (leader, small) = (world.leader(), world.follower());
+    let other = 6 - leader - small;
+    leave(&mut world, small, 20);
+    leave(&mut world, other, 30);
     report(&mut world, &[1, 2, 3]);
-    world.write_through(leader, b"take 21");
-    world.isolate(follower, true);
+    world.write_through(leader, b"take 31");
+    world.write_through(leader, b"take 30");
+    world.isolate(other, true);
     world.run_for(10_000_000);
-    report(&mut world, &[leader]);
-    world.write_through(leader, b"take 22");
-    assert_eq!(applied(&mut world), reply("refused,take 22,"));
+    report(&mut world, &[leader, small]);
+    world.write_through(leader, b"take 21");
+    assert_eq!(applied(&mut world), reply("refused,take 30,refused,"));
 }
 
 #[test]
@@ -106,9 +109,8 @@ fn writes_that_fit_only_one_by_one_are_weighed_one_after_the_other() {
 fn growth_since_the_report_of_a_member_is_deducted_unless_it_has_taken_no_memory() {
     let logs = [200, 185].map(|headroom_afterwards| {
         let mut world = World::running(3);
-        let (leader, follower) = (world.leader(), world.follower());
-        leave(&mut world, leader, 200);
-        leave(&mut world, follower, 20);
+        let leader = world.leader();
+        (1..=3).for_each(|id| leave(&mut world, id, if id == leader { 200 } else { 20 }));
         (0..2).for_each(|_| report(&mut world, &[1, 2, 3]));
         world.write_through(leader, b"take 15");
         leave(&mut world, leader, headroom_afterwards);

@@ -29,6 +29,7 @@
 //! | `rig` | no tests: one node whose peers a test plays, for `belonging/`, `network/` and `repair/` |
 //! | `routing` | the way of a request to the leader and back, and refusals within a pipeline |
 //! | `scripts` | long-running scripts |
+//! | `shortage` | a member that lacks the memory for what the others have committed |
 //! | `snapshots` | corrupt, missing and superseded snapshot files |
 //! | `steps` | what a single step does besides its event: timers, housekeeping and changes of role |
 //! | `upgrade` | upgrades of the cluster version |
@@ -59,6 +60,7 @@ mod rejections;
 pub(super) mod rig;
 mod routing;
 mod scripts;
+mod shortage;
 mod snapshots;
 mod steps;
 mod upgrade;

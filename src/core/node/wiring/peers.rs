@@ -261,6 +261,11 @@ impl<S: StateMachine> Node<S> {
         if message.is_reply() && !self.scene().is_known_member(peer) {
             return;
         }
+        if let Message::SnapshotChunk { snapshot, .. } = &message
+            && !self.has_memory_for(snapshot, peer)
+        {
+            return self.out.inbox.push(replica::Event::Contact { peer });
+        }
         match &message {
             // There is no space for the entries, so drop the append as if it were lost. The leader will send it
             // again. Still tell the replica that the leader is alive, so that no election starts.
@@ -296,6 +301,23 @@ impl<S: StateMachine> Node<S> {
             _ => {}
         }
         self.out.inbox.push(replica::Event::Receive { from: peer, message });
+    }
+
+    /// Returns whether this node may receive `snapshot` from its `leader`. A node that has begun to load a state cannot
+    /// stop, so it drops the chunks of a snapshot that does not fit. The leader tries again with its newest snapshot.
+    #[cold]
+    fn has_memory_for(&mut self, snapshot: &crate::raft::SnapshotMeta, leader: NodeId) -> bool {
+        let room = self.situation.memory_budget.room_for_state().filter(|_| !self.situation.has_database);
+        let (Some(room), Some(member)) = (room, &mut self.member) else { return true };
+        let index = snapshot.id.last.index;
+        if index <= member.replica.status().commit || self.files.is_receiving(snapshot) {
+            return true;
+        }
+        let fits = self.watch.reports().snapshot_fits(leader, snapshot.len, room);
+        if let Some(fits) = fits {
+            member.replica.note_snapshot(index, fits);
+        }
+        fits == Some(true)
     }
 
     /// Closes the connections that have been silent for too long, and pings the others. Runs once a second.

@@ -98,13 +98,15 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns whether this node must stop taking entries until it has caught up: too many pub/sub messages are
     /// undelivered, the log has grown too much while a snapshot is being saved, too many entries wait for the
-    /// state, the defragmenter must first free memory, or this leader lacks the upgrade to the floor.
+    /// state or for memory, the defragmenter must first free memory, or this leader lacks the upgrade to the floor.
     #[inline]
     pub(in crate::node) fn is_behind(&self) -> bool {
         let is_behind = self.listeners.undelivered().bytes() > budget::MESSAGES_BEHIND
             || self.situation.memory_budget.is_paused
             || self.replica().is_some_and(|it| {
-                it.is_snapshot_behind(self.situation.config.segment_bytes) || it.is_state_behind()
+                it.is_snapshot_behind(self.situation.config.segment_bytes)
+                    || it.is_state_behind()
+                    || it.waits_for_memory()
             });
         (is_behind && !planted!("writers-never-wait")) || self.floor.holds_requests()
     }

@@ -1,9 +1,9 @@
-//! Keeps a write out of the log if it would not fit into the memory of every node.
+//! Keeps a write out of the log if it would not fit into the memory of the leader and of a majority of the voters.
 //!
 //! Each node applies each entry, and applies it again after a restart. A write that needs more memory than the
 //! nodes have would therefore get them all killed, again and again. So the leader has the state machine
-//! [weigh](StateMachine::weigh_against_headroom) each write against the *headroom*, which is the least memory that any
-//! responsive member has left.
+//! [weigh](StateMachine::weigh_against_headroom) each write against the *headroom*, which is the memory that both the
+//! leader and a majority have left. A member that has less waits (`shortage.rs`).
 //!
 //! A write that does not fit is replaced by a command that only replies with an error. That command enters the
 //! log, because it must pass the write's session: the retry of a write that has already run then gets its first
@@ -25,7 +25,7 @@ use crate::replica::{Actions, Replica, Request, StateMachine, Wrapped};
 /// What the leader knows about memory, besides the budget of its own process.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Headroom {
-    /// The least headroom that another member has reported, and the least size of the data at which one would
+    /// The headroom that the other voters of a majority have reported, and the size of the data at which they would
     /// have none left, both in bytes.
     of_peers: Option<(u64, u64)>,
     /// The bytes that this process has used at its last few health reports.
@@ -37,21 +37,21 @@ pub(in crate::replica) struct Headroom {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Takes the reports of the other members that have a memory limit. Each has the member's headroom and the
-    /// size of its data at that time, in bytes.
-    pub(crate) fn set_headroom_of_peers(&mut self, reports: impl Iterator<Item = (u64, u64)>) {
-        let limits = reports.map(|(headroom, data)| (headroom, data.saturating_add(headroom)));
-        self.headroom.of_peers = limits.reduce(|one, other| (one.0.min(other.0), one.1.min(other.1)));
+    /// Takes the headroom of the voters that this node needs for a majority, and the most data that they can hold, in
+    /// bytes. `None` says that they have no memory limit.
+    pub(crate) fn set_headroom_of_peers(&mut self, of_peers: Option<(u64, u64)>) {
+        self.headroom.of_peers = of_peers;
     }
 
     /// Returns this node's headroom and the size of its data for its health report, if it has a memory limit.
     pub(crate) fn report_headroom(&mut self) -> Option<(u64, u64)> {
         self.headroom.recently_used.rotate_left(1);
         self.headroom.recently_used[3] = self.policy.memory_budget.used();
-        Some((self.policy.memory_budget.headroom()?, self.usage().bytes.unwrap_or(0)))
+        let headroom = self.policy.memory_budget.headroom()?;
+        Some((if self.lags_for_memory() { 0 } else { headroom }, self.usage().bytes.unwrap_or(0)))
     }
 
-    /// Estimates the least headroom that another member will have once it has applied what this node has.
+    /// Estimates the headroom that those voters will have once they have applied what this node has.
     ///
     /// A report may be a second old, and its member may lag. So the growth of the data since then is deducted,
     /// but only as far as this process has grown lately, because the gaps of a sparse string take no memory.
@@ -68,7 +68,7 @@ impl<S: StateMachine> Replica<S> {
         self.policy.memory_budget.limit.is_some() || self.headroom.of_peers.is_some()
     }
 
-    /// Returns the bytes that the next write may take, or `None` if no member has a memory limit.
+    /// Returns the bytes that the next write may take, or `None` if no memory limit applies.
     pub(in crate::replica) fn headroom(&self) -> Option<u64> {
         let least =
             [self.policy.memory_budget.headroom(), self.headroom_of_peers()].into_iter().flatten().min()?;

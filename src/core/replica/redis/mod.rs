@@ -8,7 +8,8 @@
 //! | --- | --- |
 //! | `blocked.rs`, `blocked/` | blocked commands |
 //! | `memory_limit.rs`, `eviction.rs` | `maxmemory`, and how the leader chooses keys to evict |
-//! | `headroom.rs` | refuses a write that would not fit into the memory of every node |
+//! | `headroom.rs` | refuses a write that would not fit into the memory of the leader and a majority |
+//! | `shortage.rs` | makes any other node wait until the committed entries fit |
 //! | `notifications.rs` | the Pub/Sub messages and cache invalidations of applied entries |
 //! | `fork.rs` | the leader's copy of the state that also reflects uncommitted entries |
 //! | `scripts.rs` | runs a script on the fork, so that only its effects enter the log |
@@ -24,6 +25,7 @@ pub(crate) mod memory_limit;
 pub(super) mod notifications;
 pub(super) mod queries;
 pub(super) mod scripts;
+pub(super) mod shortage;
 
 pub(crate) use super::state_machine::Answer;
 pub use super::usage::{StateSize, Usage};

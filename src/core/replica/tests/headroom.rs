@@ -6,7 +6,7 @@ use super::solo::Solo;
 /// Returns a leader whose peers have 60 MiB left. An eighth of that and of the spare bytes is 8 MiB.
 fn leader() -> Solo {
     let mut node = Solo::leader(config(1));
-    node.set_headroom_of_peers([(60 << 20, 0)].into_iter());
+    node.set_headroom_of_peers(Some((60 << 20, 60 << 20)));
     node
 }
 

@@ -431,7 +431,7 @@ fn request_that_has_left_the_queue_does_not_count_against_its_size() {
 #[test]
 fn late_request_is_refused_as_busy_before_it_is_weighed() {
     let mut node: Solo = Solo::leader(config(1));
-    node.set_headroom_of_peers([(60 << 20, 0)].into_iter());
+    node.set_headroom_of_peers(Some((60 << 20, 60 << 20)));
     node.set_log_space(LogSpace { bytes: 0, grows: false });
     let late = Waiter { tag: 9, client: 1, deadline: node.now };
     node.enqueue(late, write("take 9"));

@@ -1,11 +1,10 @@
 //! The conditions under which a server refuses commands before they reach the node: options such as
-//! `min-replicas-to-write`, and a member that is out of memory.
+//! `min-replicas-to-write`, and a lack of memory.
 
 use core::cell::Cell;
 
 use super::{Options, Process};
 use crate::budget::{MemoryBudget, Pressure};
-use crate::internal::methods::*;
 use crate::raft::{LogId, NodeId};
 use crate::time::Micros;
 
@@ -18,8 +17,8 @@ pub(in crate::gateway) struct Guards {
     pub(crate) is_guarded: Cell<bool>,
     /// The memory that this node may use, and how close to the limit it is.
     pub(crate) memory_budget: MemoryBudget,
-    /// The id of a member that has reached its memory limit, if any. While there is such a member, commands
-    /// that add data are refused.
+    /// This node, the leader or a voter that a majority needs, if it has reached its memory limit. While there is such
+    /// a member, commands that add data are refused.
     pub(crate) lacks_memory: Option<NodeId>,
     /// The log id of the catalog version from which [`Process::command_limits`] was computed. The limits are
     /// recomputed when the catalog changes.
@@ -36,14 +35,12 @@ impl Process {
         self.update_guard();
     }
 
-    /// Updates the memory budget of this node, whose id is `own`. While this node or another responsive member
-    /// is out of memory, commands that add data get `OOM`.
+    /// Updates the memory budget of this node, whose id is `own`. While this node, the leader or a voter that a
+    /// majority needs is out of memory, commands that add data get `OOM`.
     pub fn set_allowance(&mut self, own: NodeId, memory_budget: MemoryBudget) {
-        let reports = &self.reports;
-        let is_heard = |id| reports.heard_at.contains_key(id) && reports.silence(*id).is_none();
-        let other = reports.vitals.iter().find(|(id, it)| it.lacks_memory && **id != own && is_heard(*id));
+        let other = self.reports.lacks_memory.filter(|id| *id != own);
         self.guards.lacks_memory =
-            if memory_budget.pressure == Pressure::Critical { Some(own) } else { other.map(|it| *it.0) };
+            if memory_budget.pressure == Pressure::Critical { Some(own) } else { other };
         self.guards.memory_budget = memory_budget;
         self.update_guard();
     }

@@ -172,28 +172,56 @@ impl SharedDatabase for Database {
     }
 }
 
-#[test]
-fn log_says_that_space_is_short_for_as_long_as_a_running_node_says_so() {
+/// Returns three nodes with databases, and a function that makes the given nodes short of space.
+fn with_databases() -> (Hosts, impl Fn(&mut Hosts, &[u64])) {
     let (mut hosts, databases) = (Hosts::of(3), [(); 3].map(|()| Arc::new(Database::default())));
     for (id, database) in (1..).zip(&databases) {
         hosts[id].node.pretend_database(Some(database.clone()));
     }
-    let is_short = |hosts: &Hosts| {
-        let catalog = hosts[2].node.replica().unwrap().catalog();
-        !catalog.get(crate::replica::Catalog::LACKS_SPACE).is_empty()
-    };
-    for (at, lacks_space) in [(0, true), (0, false), (2, true), (2, false), (2, true)] {
-        *databases[at].lacks_space.lock().unwrap() = lacks_space;
-        hosts.run_for(200_000);
-        assert_eq!(is_short(&hosts), lacks_space);
+    hosts.run_for(2_000_000);
+    (hosts, move |hosts: &mut Hosts, short: &[u64]| {
+        for (id, database) in (1..).zip(&databases) {
+            *database.lacks_space.lock().unwrap() = short.contains(&id);
+        }
+        hosts.run_for(1);
+    })
+}
+
+fn refuses_growth(hosts: &Hosts) -> bool {
+    !hosts[1].node.replica().unwrap().catalog().get(crate::replica::Catalog::LACKS_SPACE).is_empty()
+}
+
+#[test]
+fn log_says_that_space_is_short_while_the_voters_with_space_are_no_majority() {
+    let (mut hosts, fill) = with_databases();
+    for (short, refuses, warning) in [
+        (&[2, 3][..], true, "node 2 is short of disk space, so no database may grow"),
+        (&[3], false, "node 3 is short of disk space, and falls behind"),
+    ] {
+        fill(&mut hosts, short);
+        hosts.run_for(3_000_000);
+        assert_eq!((refuses_growth(&hosts), hosts[1].node.leads()), (refuses, true));
+        assert!((1..=3).all(|id| hosts[id].health().to_string().contains(warning)), "{warning}");
     }
-    hosts.run_for(10_000_000);
-    for id in 1..=3 {
-        assert!(hosts[id].health().warnings.iter().any(|it| it.starts_with("node 3 is short of disk space")));
-    }
-    hosts.crash(3);
-    hosts.run_for(7_000_000);
-    assert!(!is_short(&hosts));
+    hosts.muted.insert(2);
+    hosts.run_until(refuses_growth);
+    hosts.muted.clear();
+    hosts.run_until(|hosts| !refuses_growth(hosts));
+}
+
+#[test]
+fn leader_that_is_short_of_space_refuses_growth_until_a_voter_with_space_leads() {
+    let (mut hosts, fill) = with_databases();
+    fill(&mut hosts, &[2, 3]);
+    hosts.run_for(100_000);
+    fill(&mut hosts, &[1, 2, 3]);
+    hosts.run_for(5_000_000);
+    assert!(refuses_growth(&hosts) && hosts[1].node.leads());
+    fill(&mut hosts, &[1, 2]);
+    hosts.run_until(|hosts| hosts[3].node.leads());
+    fill(&mut hosts, &[1]);
+    hosts.run_until(|hosts| !refuses_growth(hosts));
+    assert!(hosts[3].node.leads());
 }
 
 #[test]
