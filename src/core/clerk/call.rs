@@ -102,6 +102,9 @@ pub enum CallError {
         /// The feature level to which the cluster has been upgraded.
         cluster: u64,
     },
+    /// The upgrade of a database is in the log, but not all members have reported that they have applied it. The call can
+    /// be repeated. Holds those members.
+    UpgradeUnfinished(String),
     /// The call did not run: a migration of this node's build is still running, or has failed for the given reason.
     NotMigrated(String),
     /// The call failed with a session error. A write in the clerk's own session gets this error in two cases
@@ -162,7 +165,7 @@ impl CallError {
                 | SessionError::KeysFull,
             ) => false,
             Self::Session(SessionError::Expired | SessionError::Stale | SessionError::ReplyDropped) => true,
-            Self::Undetermined | Self::UnreadableReply(_) => true,
+            Self::Undetermined | Self::UnreadableReply(_) | Self::UpgradeUnfinished(_) => true,
         }
     }
 }
@@ -183,6 +186,11 @@ impl fmt::Display for CallError {
             Self::UnreadableCommand(why) => write!(
                 f,
                 "not done: {why}; call again when all nodes run a build that knows this call"
+            ),
+            Self::UpgradeUnfinished(members) => write!(
+                f,
+                "the upgrade is in the log, but it is not known to be applied at {members}; keep this build on all \
+                 nodes, let them run and catch up, then repeat the upgrade"
             ),
             Self::NotAligned(why) => write!(f, "{why}, then call align_states again"),
             Self::Denied(why) | Self::OtherCluster(why) => write!(f, "not done: {why}"),

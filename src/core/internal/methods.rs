@@ -197,6 +197,7 @@ expose! {
         fn abandon_write(self: &mut Self);
         fn admit(self: &mut Self, tag: T, freshness: Freshness, waited: Micros);
         fn await_founding_call(self: &mut Self);
+        fn awaits_upgrades(self: &Self) -> bool;
         fn confirmation(self: &Self) -> Option<Confirmation>;
         fn is_gathering(self: &Self) -> bool;
         fn is_gathering_writes(self: &Self) -> bool;

@@ -66,7 +66,8 @@ usage: quorate upgrade --yes [FLAGS]
 
 Enables the commands and the formats of a new build. Run it when all nodes have that build and it works
 well. Earlier builds then refuse the cluster and its directories, and this cannot be undone. 'quorate
-status' shows what each node supports. The command can be repeated.
+status' shows what each node supports. With a database, the command succeeds only once every member has
+applied the upgrade. The command can be repeated.
 
   --yes                    confirm that this cannot be undone
 

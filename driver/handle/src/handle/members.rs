@@ -1,6 +1,7 @@
 //! Changes the members, the leader and the version of a cluster.
 
 use quorate_core::clerk::{Call, CallError};
+use quorate_core::internal::methods::EmbeddedMethods;
 #[cfg(doc)]
 use quorate_core::raft::ChangeRefused;
 use quorate_core::raft::{CLUSTER_VERSION, Change, MemberChange, NodeId, Version};
@@ -126,10 +127,13 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
     /// ([`LEVEL`](quorate_core::Model::LEVEL)) and this library's newest formats. Call this after all members
     /// have been restarted with the new build. Older builds cannot join afterwards.
     ///
+    /// With a database, the call succeeds only once every member has applied the upgrade, even if an earlier call has put
+    /// it into the log. Deploy no further build until then.
+    ///
     /// # Errors
     ///
     /// A member is not connected, or runs an older build. It is not an error if the cluster is already up to
-    /// date.
+    /// date. After [`CallError::UpgradeUnfinished`], which names the members that lag, call this again.
     pub async fn upgrade(&self) -> Result<(), CallError> {
         let newest = Version::new(CLUSTER_VERSION, S::LEVEL);
         // If a member runs an older build, the upgrade may succeed only up to that member's version. Try again
@@ -141,5 +145,10 @@ impl<S: StateMachine, D: Driver> Handle<S, D> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns whether [`upgrade`](Self::upgrade) waits until all members have applied the upgrade.
+    pub(crate) async fn awaits_upgrades(&self) -> Result<bool, CallError> {
+        self.ask(|machine, sender| _ = sender.send(machine.awaits_upgrades())).await
     }
 }

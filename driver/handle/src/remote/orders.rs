@@ -142,7 +142,12 @@ async fn carry_out<S: StateMachine, D: Driver>(
             return written.map(|_| Bytes::new()).map_err(|error| OrderError::not_done(error.to_string()));
         }
         Order::Found if status.cluster.is_some() => return Ok(encode_checked(&false)?),
-        Order::Upgrade if status.version == status.build_version => return Ok(encode_checked(&false)?),
+        Order::Upgrade if status.version == status.build_version => {
+            if node.awaits_upgrades().await? {
+                node.upgrade().await?;
+            }
+            return Ok(encode_checked(&false)?);
+        }
         Order::Found => (node.found().await, None),
         Order::Upgrade => (node.upgrade().await, None),
         Order::Align => (node.align_states().await, None),

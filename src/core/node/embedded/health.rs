@@ -24,12 +24,21 @@ pub(super) struct Pulse {
     next_at: Micros,
     /// The number of reports since the cluster was last without trouble.
     troubled: u32,
+    /// The version that the node had applied at the last look.
+    version: Version,
 }
 
 impl Pulse {
     /// Makes the next step report, because the node's readiness has changed.
     pub(super) const fn hasten(&mut self) {
         self.next_at = 0;
+    }
+
+    /// Makes the next step report if the applied `version` is new, because an upgrade may wait for that report.
+    pub(super) fn follow_version(&mut self, version: Version) {
+        if core::mem::replace(&mut self.version, version) != version {
+            self.hasten();
+        }
     }
 }
 

@@ -4,12 +4,14 @@
 //! | --- | --- |
 //! | `mod.rs` | passes letters and timeouts to the other files |
 //! | `orders.rs` | the program's own changes, transfers and upgrades |
+//! | `upgrades.rs` | waits until all members have applied the upgrade of a database |
 //! | `leaving.rs` | the calls of `leave` |
 //! | `probes.rs` | asks a node that the program adds for its disk |
 
 mod leaving;
 mod orders;
 mod probes;
+mod upgrades;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -27,13 +29,20 @@ use crate::time::{Micros, earliest};
 pub(super) struct Members<T> {
     leaving: leaving::Leaving<T>,
     orders: Vec<orders::OpenOrder<T>>,
+    upgrades: Vec<upgrades::OpenUpgrade<T>>,
     probes: Vec<probes::Probe>,
     pub(super) wake_at: Option<Micros>,
 }
 
 impl<T> Members<T> {
     pub(super) fn new() -> Self {
-        Self { leaving: leaving::Leaving::new(), orders: Vec::new(), probes: Vec::new(), wake_at: None }
+        Self {
+            leaving: leaving::Leaving::new(),
+            orders: Vec::new(),
+            upgrades: Vec::new(),
+            probes: Vec::new(),
+            wake_at: None,
+        }
     }
 
     pub(super) fn has_orders(&self) -> bool {
@@ -83,9 +92,10 @@ impl<S: StateMachine, T> Embedded<S, T> {
             self.take_greeting(id, &address, answer);
         }
         self.tend_orders();
+        self.tend_upgrades(self.now.mono);
         let leaving = self.tend_leaving();
-        let Members { orders, probes, wake_at, .. } = &mut self.members;
-        let orders = orders.first().map(|_| self.now.mono.saturating_add(PAUSE));
+        let Members { orders, upgrades, probes, wake_at, .. } = &mut self.members;
+        let orders = (orders.len() + upgrades.len() > 0).then(|| self.now.mono.saturating_add(PAUSE));
         *wake_at = earliest([orders, leaving, probes.first().map(probes::Probe::deadline)]);
     }
 

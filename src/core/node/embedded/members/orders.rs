@@ -10,6 +10,7 @@ use alloc::string::String;
 use core::mem;
 
 use super::probes::Answer;
+use super::upgrades::OpenUpgrade;
 use super::{PAUSE, seal};
 use crate::clerk::CallError;
 use crate::codec::announcement::Announcement;
@@ -104,7 +105,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
     pub(in crate::node::embedded) fn begin_order(&mut self, tag: T, order: Order) {
         match () {
             () if self.stage != Stage::Serving => self.early.push(refusal(tag, Refused::Stopping)),
-            () if self.members.orders.len() >= MAX_ORDERS => self.early.push(refusal(tag, Refused::Busy)),
+            () if self.members.orders.len() + self.members.upgrades.len() >= MAX_ORDERS => {
+                self.early.push(refusal(tag, Refused::Busy))
+            }
             () => self.members.orders.push(OpenOrder::new(Caller::Program(tag), order, None, 0)),
         }
         self.members.wake_at = Some(0);
@@ -174,6 +177,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             let receipt = answered.or_else(|| self.observed_success(&open)).unwrap_or(open.failure());
             self.end_order(open, receipt);
         }
+        self.tend_upgrades(Micros::MAX);
     }
 
     fn end_order(&mut self, open: OpenOrder<T>, receipt: Receipt) {
@@ -181,6 +185,11 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Caller::Program(tag) => tag,
             Caller::Peer(link, id) => return self.send_frame(link, seal(Content::Receipt { id, receipt })),
         };
+        if let Some(version) = self.awaited_version(&open.order, receipt) {
+            let (is_repeated, deadline) =
+                (matches!(receipt, Receipt::Refused(_)), open.deadline.unwrap_or(0));
+            return self.members.upgrades.push(OpenUpgrade { tag, version, is_repeated, deadline });
+        }
         let result = match receipt {
             Receipt::Reconfigured(index) => Ok(Outcome::Reconfigured(index)),
             Receipt::Transferred => Ok(Outcome::Transferred),

@@ -316,3 +316,41 @@ fn leader_repeats_a_change_after_the_short_pause() {
     after(machine, PAUSE);
     assert_eq!(requests(machine).len(), 2);
 }
+
+#[test]
+fn upgrade_of_a_database_ends_only_when_every_member_has_reported_it() {
+    let mut hosts = Hosts::of(3);
+    (1..=3).for_each(|id| hosts[id].node.pretend_database(None));
+    hosts.run_for(2_000_000);
+    let (machine, version) = (&mut hosts[2], Version::new(crate::raft::CLUSTER_VERSION, 0));
+    let newest = Refused::Raise(RaiseRefused::Newest(version));
+    let report = |machine: &mut Embedded<Tape>, version| {
+        let (node, report) = (&mut machine.node, crate::node::Vitals { version, ..Default::default() });
+        node.watch.take_vitals(NodeId(3), report, &mut lend!(node));
+    };
+    for (receipt, ending) in [
+        (Receipt::Raised(version), Ok(Outcome::Raised(version))),
+        (Receipt::Refused(newest), refused(newest)),
+        (Receipt::Refused(Refused::Raise(RaiseRefused::Absent(NodeId(3)))), refused(newest)),
+    ] {
+        report(machine, version.cluster - 1);
+        begin(machine, Order::Raise(version));
+        assert_eq!(answer(machine, receipt), None);
+        assert_eq!(after(machine, TIMEOUT), Some(Err(CallError::UpgradeUnfinished("node 3".into()))));
+        begin(machine, Order::Raise(version));
+        assert_eq!(answer(machine, receipt), None);
+        report(machine, version.cluster);
+        assert_eq!(after(machine, PAUSE), Some(ending));
+    }
+
+    // No member has this feature level, and a call that is cut short says so too.
+    let next = Version::new(version.cluster, 1);
+    begin(machine, Order::Raise(next));
+    assert_eq!(answer(machine, Receipt::Raised(next)), None);
+    let mut actions = Vec::new();
+    machine.abort(&mut actions);
+    assert_eq!(
+        endings(actions),
+        [(1, Err(CallError::UpgradeUnfinished("node 1 and node 3 and node 2".into())))]
+    );
+}
