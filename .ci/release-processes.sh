@@ -65,6 +65,7 @@ sqlite_builds_beside_others() (
 
 # By default, one lightly optimized build serves the tests and the processes. The database is larger than their memory.
 step_databases() {
+  QUORATE_RUNS="$(amount 5 20)" tests sqlite rollout:: || return
   local example=(--quiet --manifest-path examples/databases/Cargo.toml) profile=debug
   is_full || local -x CARGO_PROFILE_DEV_OPT_LEVEL=1 CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
   cargo test "${example[@]}" || return

@@ -51,7 +51,7 @@ fn check_pragma(name: &str, value: Option<&str>) -> Verdict {
     )
 }
 
-pub(crate) fn suits_a_command(access: AuthContext<'_>, notes: &mut Notes, allows_recursion: bool) -> Verdict {
+pub(crate) fn suits_a_command(access: AuthContext<'_>, notes: &mut Notes) -> Verdict {
     use AuthAction::*;
     if notes.rules >= Rules::Of019
         && let Some(verdict) = current_verdict(access, notes)
@@ -71,7 +71,7 @@ pub(crate) fn suits_a_command(access: AuthContext<'_>, notes: &mut Notes, allows
         Pragma { pragma_name: "quick_check", .. } => {}
         Pragma { .. } | CreateVtable { .. } if notes.rules == Rules::Of017 => return Err(NOT_UPGRADED),
         Pragma { pragma_name, pragma_value } => return check_pragma(pragma_name, pragma_value),
-        Recursive if allows_recursion => {}
+        Recursive if notes.rules == Rules::Current || notes.allows_old_recursion => {}
         Recursive => return Err("a recursive command might never end; see App::ALLOWS_RECURSION"),
         Transaction { .. } | Savepoint { .. } => {
             return Err(
@@ -148,7 +148,7 @@ fn current_verdict(access: AuthContext<'_>, notes: &mut Notes) -> Option<Verdict
         | DropTempTrigger { .. } => (notes.changes_schema, notes.has_temporaries) = (true, true),
         // `CREATE TABLE temp.t` counts as an ordinary table, and this insert into the schema gives it away.
         Insert { .. } if is_temporary => notes.has_temporaries = true,
-        Savepoint { .. } => {}
+        Savepoint { .. } => notes.has_savepoints = true,
         Pragma { pragma_name, pragma_value: None }
             if is_among(pragma_name, &SWITCHES) || is_among(pragma_name, &["foreign_keys"]) => {}
         Pragma { pragma_name, .. } if is_temporary && is_among(pragma_name, &PRAGMAS[..2]) => {

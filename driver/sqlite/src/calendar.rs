@@ -22,7 +22,7 @@ const KEYWORDS: [(&str, &str); 3] =
 fn may_read_time(name: &str, notes: &mut Notes) -> bool {
     match notes.rules {
         Rules::Of017 | Rules::Of018 => !notes.changes_schema && !notes.dates.is_stored(name),
-        Rules::Of019 | Rules::Current => notes.dates.read_time(name),
+        Rules::Of019 | Rules::Of020 | Rules::Current => notes.dates.read_time(name),
     }
 }
 

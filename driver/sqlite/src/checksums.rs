@@ -37,7 +37,7 @@ use quorate_core::replica::StateError;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::files::{self, read_at, write_at};
-use crate::frames::{Frames, Placed};
+use crate::frames::{Frames, Mark, Placed};
 use crate::{CHECKSUMS, DATA, WAL, lock};
 
 const MAGIC: &[u8; 8] = b"QSUMS001";
@@ -362,6 +362,23 @@ impl Checksums {
         // The next start removes a link that is left.
         let _ = fs::remove_file(&self.link);
         Ok(())
+    }
+
+    /// Returns the bytes by which a checkpoint would lengthen the database.
+    pub(crate) fn growth(&self) -> u64 {
+        lock(&self.log).0.reach().saturating_sub(self.data.metadata().map_or(0, |it| it.len()))
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        lock(&self.log).0.mark()
+    }
+
+    /// Gives back the space that a transaction has taken in the log since `mark`, and which SQLite would keep after its
+    /// rollback.
+    pub(crate) fn cut_wal(&self, mark: Mark) -> io::Result<()> {
+        let mut log = lock(&self.log);
+        let len = log.0.rewind(mark);
+        if len < self.wal().metadata()?.len() { self.wal().set_len(len) } else { Ok(()) }
     }
 
     /// Returns the first `count` frames of the log.

@@ -8,7 +8,7 @@ use std::{fmt, io};
 
 use quorate_core::Context;
 use quorate_core::internal::Lender;
-use quorate_core::internal::{Damaged, SharedDatabase};
+use quorate_core::internal::{CannotApply, Damaged, SharedDatabase};
 use quorate_core::replica::{Durable, Export, Import, StateError};
 use quorate_core::typed::{Database, OnDisk, Reader};
 use quorate_files::FromDirectory;
@@ -22,7 +22,8 @@ use crate::readers::Readers;
 use crate::rules::Rules;
 use crate::shared::{self, Shared};
 use crate::source::{LOCK, Lock, Source, TEMPORARY, as_damage, structural_damage};
-use crate::writer::{WAL_BYTES, Writer};
+use crate::transaction::Mismatch;
+use crate::writer::{Aftermath, Obstacle, WAL_BYTES, Writer};
 use crate::{App, DATA, MEMORY, Outcome, lock, migration, vacuum};
 
 /// The length of the write-ahead log, in bytes, from which queries pause so that it can start over.
@@ -143,6 +144,44 @@ impl<A: App> Sqlite<A> {
         result
     }
 
+    /// Like [`write`](Self::write), for the `work` on the entry at `index`, or on the batch's commit. If the node
+    /// should try that again later, the error is a [`CannotApply`].
+    fn try_write<T>(
+        &mut self,
+        index: Option<u64>,
+        work: impl FnOnce(&mut Writer<A>) -> Result<T, Obstacle>,
+    ) -> Result<T, StateError> {
+        let place =
+            || index.map_or("its next entries".into(), |it| format!("the entry at the log index {it}"));
+        let text = match self.write(|writer| Ok::<_, StateError>(work(writer)))? {
+            Ok(done) => return Ok(done),
+            Err(Obstacle::Failure(error)) => {
+                return Err(index
+                    .map_or(error.clone(), |it| format!("at the log index {it}: {error}"))
+                    .into());
+            }
+            Err(Obstacle::Space) => {
+                format!("lacks the disk space for {}; enlarge its disk, or delete other files there", place())
+            }
+            Err(Obstacle::Mismatch(Mismatch::Build(why))) => format!(
+                "cannot run the SQL of {}: {why}; start this node with the build that the leader has, and give a level to \
+                 each call that needs a new function of `register`, or a newer SQLite",
+                place()
+            ),
+            Err(Obstacle::Mismatch(Mismatch::Data(why))) => {
+                let damage = format!(
+                    "{} has another effect here than at the leader: {why}; if several nodes say so, call align_states at the leader",
+                    place()
+                );
+                return Err(
+                    CannotApply(self.opened()?.readers.source.checksums.report(damage).to_string()).into()
+                );
+            }
+        };
+        lock(&self.shared.warnings).obstacle = Some(text.clone());
+        Err(CannotApply(text).into())
+    }
+
     /// Puts the imported file in the place of the database.
     fn replace_by(&mut self, incoming: Incoming) -> Result<(), StateError> {
         self.lock.set_mark(false)?;
@@ -226,6 +265,7 @@ impl<A: App> Open<A> {
             checksums,
             patience: shared.patience.clone(),
             register: A::register,
+            activity: Arc::clone(&shared.activity),
         };
         let open = || -> Result<Self, StateError> {
             let writer = Writer::open(source.connect(OpenFlags::SQLITE_OPEN_READ_WRITE)?)?;
@@ -292,9 +332,36 @@ impl<A: App> Database for Sqlite<A> {
     const LEVEL: u64 = A::LEVEL;
 
     fn apply(&mut self, context: Context, command: A::Command) -> Result<Outcome<A>, StateError> {
-        let located = |error| format!("at the log index {}: {error}", context.index);
         let lacks_space = self.shared.refuses_growth.load(Relaxed);
-        self.write(|writer| writer.apply(context, lacks_space, command).map_err(located))
+        self.try_write(Some(context.index), |writer| writer.apply(context, lacks_space, command))
+    }
+
+    fn rehearses(&self) -> bool {
+        true
+    }
+
+    fn rehearse(
+        &mut self,
+        context: Context,
+        command: (A::Command, &[u8]),
+        effects: &mut Vec<u8>,
+        write_reply: &mut dyn FnMut(&Outcome<A>),
+    ) -> Result<(), StateError> {
+        let shared = Arc::clone(&self.shared);
+        let lacks_space = shared.refuses_growth.load(Relaxed);
+        let rehearse = |writer: &mut Writer<A>| {
+            shared
+                .space
+                .without_verdicts(|| writer.rehearse(context, lacks_space, command, effects, write_reply))
+        };
+        let Aftermath { misfit, panic } = self.try_write(Some(context.index), rehearse)?;
+        self.shared.note_misfit(misfit);
+        panic.map_or(Ok(()), |it| std::panic::resume_unwind(it))
+    }
+
+    fn replay(&mut self, context: Context, command: &[u8], effects: &[u8]) -> Result<(), StateError> {
+        let lacks_space = self.shared.refuses_growth.load(Relaxed);
+        self.try_write(Some(context.index), |writer| writer.replay(context, lacks_space, command, effects))
     }
 
     fn query(&self, context: Context, query: A::Query) -> Result<Outcome<A>, StateError> {
@@ -385,7 +452,7 @@ impl<A: App> Durable for Sqlite<A> {
     }
 
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
-        self.write(|writer| writer.commit(records))?;
+        self.try_write(None, |writer| Ok(writer.commit(records)?))?;
         if self.opened()?.writer.is_vacuum_due.take() {
             self.vacuum()?;
         }
@@ -400,11 +467,14 @@ impl<A: App> Durable for Sqlite<A> {
         *lock(&open.readers.version) = (open.writer.level, open.writer.rules());
         // A directory that was deleted has no free space to tell.
         open.bound_wal(|| fs4::available_space(&self.directory).or(Ok(u64::MAX / 2)))?;
-        lock(&self.shared.warnings).has_long_wal = open.has_long_wal();
+        let mut warnings = lock(&self.shared.warnings);
+        warnings.has_long_wal = open.has_long_wal();
+        warnings.obstacle = None;
         Ok(())
     }
 
     fn roll_back(&mut self) -> Result<(), StateError> {
+        self.shared.activity.set_abandoned(false);
         self.write(Writer::roll_back)
     }
 

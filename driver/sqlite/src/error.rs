@@ -1,9 +1,11 @@
-//! Tells the errors that every node meets, which are replies, from the failures of one node's database.
+//! Tells the errors of a command, which are replies, from the failures of one node's database.
 
 use std::fmt;
 
 use rusqlite::{ErrorCode, ffi};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::words;
 
 const CODE: &str = "\0code ";
 
@@ -74,7 +76,8 @@ pub enum ErrorKind {
     Interrupted,
     /// `apply` or `query` has panicked.
     Panicked,
-    /// A node is short of disk space, so the statements that add data are refused on all nodes.
+    /// The command does not fit on the leader's disk. Or the cluster is short of disk space, and refuses the statements
+    /// that add data.
     Full,
     /// Anything else, such as a syntax error, a value of the wrong type, or a text of your own.
     #[serde(other)]
@@ -186,5 +189,28 @@ pub(crate) fn is_failure(error: &rusqlite::Error, is_command: bool, is_disk_full
         | ApiMisuse => false,
         // A query that lacks time, memory or temporary space says nothing about the database.
         _ => is_command,
+    }
+}
+
+/// Returns whether `error` says that a file of the database cannot grow.
+pub(crate) fn lacks_space(error: &rusqlite::Error) -> bool {
+    error.sqlite_error_code() == Some(ErrorCode::DiskFull)
+        || error.sqlite_extended_error_code() == Some(ffi::SQLITE_IOERR_SHMSIZE)
+}
+
+/// Returns whether the statement `sql` has failed with `error` because it was written for another schema.
+pub(crate) fn is_misfit(sql: &str, error: &Error) -> bool {
+    match error.code {
+        Some(ffi::SQLITE_ERROR) => ["no such table", "no such column", "has no column", " values "]
+            .iter()
+            .any(|it| error.message.contains(it)),
+        Some(ffi::SQLITE_CONSTRAINT_NOTNULL) => {
+            let column = error.message.rsplit('.').next().unwrap_or_default();
+            let mut words = words::tokens(sql).map(|it| it.1);
+            // An `INSERT` without a list of columns gives a value to each.
+            let has_list = words.by_ref().take_while(|it| !words::is(it, "values")).any(|it| it == "(");
+            has_list && !words::tokens(sql).any(|it| words::is(it.1, column))
+        }
+        _ => false,
     }
 }

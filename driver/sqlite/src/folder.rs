@@ -33,6 +33,8 @@ pub(crate) struct Folder {
     error_in: fn(Outcome) -> Option<String>,
     /// The number of migrations that have run, or the position of the first that has run with other SQL.
     progress: Mutex<Result<usize, usize>>,
+    /// The last error of a statement that was written for another schema.
+    misfit: Mutex<Option<String>>,
 }
 
 impl Folder {
@@ -47,7 +49,12 @@ impl Folder {
                 Err(error) => Some(error.to_string()),
             },
             progress: Mutex::new(Ok(0)),
+            misfit: Mutex::default(),
         })
+    }
+
+    pub(crate) fn note_misfit(&self, misfit: String) {
+        *lock(&self.misfit) = Some(misfit);
     }
 
     /// Takes the numbers and the hashes of the migrations that the last commit has.
@@ -73,6 +80,10 @@ impl Setup for Folder {
             )
         })?;
         Ok(done..done + self.files.iter().skip(done).take_while(|it| it.1.level() <= level).count())
+    }
+
+    fn take_misfit(&self) -> Option<String> {
+        lock(&self.misfit).take()
     }
 
     fn command(&self, at: usize) -> Option<Bytes> {

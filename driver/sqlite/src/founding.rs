@@ -51,8 +51,6 @@ impl App for Unknown {
     type Reply = ();
     type Error = Error;
 
-    const ALLOWS_RECURSION: bool = true;
-
     fn apply(_: &Transaction<'_>, (): ()) -> Result<(), Error> {
         Ok(())
     }
@@ -120,7 +118,7 @@ fn prepare<A: App>(file: NamedTempFile) -> Result<NamedTempFile, StateError> {
         "PRAGMA journal_mode = OFF; DROP TABLE IF EXISTS quorate_records; {CREATE_RECORDS}"
     ))?;
     db.execute(STORE_LEVEL, [0u64.to_le_bytes()])?;
-    let guarded = Guarded::writer(db, A::ALLOWS_RECURSION)?;
+    let guarded = Guarded::writer(db)?;
     guarded.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, A::FOREIGN_KEYS)?;
     drop_samples(&guarded)?;
     let problems = Vec::from_iter(problems(&guarded)?);

@@ -43,7 +43,17 @@ pub(crate) struct Frames {
     pub(crate) committed: usize,
     /// The number of pages in the database after that commit.
     pub(crate) pages: u32,
+    /// The highest page that any frame has.
+    highest: u32,
     all: Vec<Frame>,
+}
+
+/// The end of the last commit.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Mark {
+    salt: u64,
+    committed: usize,
+    pages: u32,
 }
 
 fn number(bytes: &[u8], at: usize) -> u32 {
@@ -120,10 +130,30 @@ impl Frames {
             return;
         }
         self.all[index].page = number(bytes, 0);
+        self.highest = self.highest.max(number(bytes, 0));
         if let pages @ 1.. = number(bytes, 4) {
             self.committed = index + 1;
             self.pages = pages;
         }
+    }
+
+    pub(crate) const fn mark(&self) -> Mark {
+        Mark { salt: self.salt, committed: self.committed, pages: self.pages }
+    }
+
+    /// Forgets the frames after `mark`, even if they end with a commit. Returns the length of the rest of the log.
+    pub(crate) fn rewind(&mut self, mark: Mark) -> u64 {
+        // The log may have started over since.
+        let mark = if mark.salt == self.salt { mark } else { Mark::default() };
+        (self.committed, self.pages) = (mark.committed, mark.pages);
+        self.all.truncate(self.committed);
+        self.highest = self.all.iter().map(|it| it.page).max().unwrap_or(0);
+        (HEADER + self.committed * (FRAME_HEADER + self.page_len)) as u64
+    }
+
+    /// Returns the length that the database has at least once it has got all frames.
+    pub(crate) const fn reach(&self) -> u64 {
+        self.highest as u64 * self.page_len as u64
     }
 
     /// Returns whether the `bytes` that were read at `offset` are those that were written.

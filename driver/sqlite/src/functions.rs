@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use quorate_core::planted;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::Value;
 use rusqlite::{Connection, ffi};
@@ -75,8 +76,14 @@ pub(crate) fn unfit_call(sql: &str, uses_originals: bool) -> Option<String> {
 /// secret. The time keeps a restored cluster from repeating the values of the indexes that it uses again.
 fn draw(notes: &mut Notes) -> [u8; 16] {
     let (index, time) = notes.context.map_or((0, 0), |it| (it.index, it.unix_ms));
-    notes.draws += 1;
-    let input = [index, time, notes.draws].map(u64::to_le_bytes);
+    let number = if notes.is_reading && !planted!("read-advances-the-draws") {
+        notes.draws_of_reads += 1;
+        !notes.draws_of_reads
+    } else {
+        notes.draws += 1;
+        notes.draws
+    };
+    let input = [index, time, number].map(u64::to_le_bytes);
     SipHasher24::new_with_key(&notes.secret.to_le_bytes()).hash(input.as_flattened()).as_bytes()
 }
 

@@ -1,13 +1,13 @@
 //! Watches a connection through SQLite's callbacks: asks `rules.rs` about each statement, and notes what it has done.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{Action, AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Row, types::ValueRef};
+use rusqlite::{Row, Statement, StatementStatus, types::ValueRef};
 
+use crate::activity::Activity;
 use crate::dates::Dates;
 use crate::notes::{Notes, Schema};
 use crate::rules::MAX_VALUE;
@@ -25,7 +25,6 @@ pub(crate) struct Guarded {
     pub(crate) db: Db,
     pub(crate) is_writer: bool,
     notes: Arc<Mutex<Notes>>,
-    steps_left: Arc<AtomicU64>,
 }
 
 /// Returns a text of the schema, which an older program may have written in Latin-1.
@@ -41,11 +40,9 @@ impl Guarded {
         Self::new(db, false, |access, _| authorizer::suits_a_query(access))
     }
 
-    pub(crate) fn writer(db: Db, allows_recursion: bool) -> rusqlite::Result<Self> {
-        let mut guarded = Self::new(db, true, move |access, notes| {
-            authorizer::suits_a_command(access, notes, allows_recursion)
-        })?;
-        let (notes, steps_left) = (Arc::clone(&guarded.notes), Arc::clone(&guarded.steps_left));
+    pub(crate) fn writer(db: Db) -> rusqlite::Result<Self> {
+        let mut guarded = Self::new(db, true, authorizer::suits_a_command)?;
+        let (notes, activity) = (Arc::clone(&guarded.notes), Arc::clone(&guarded.db.environment().activity));
         functions::replace(&guarded.db, &notes)?;
         guarded.db.update_hook(Some(move |action, _: &str, table: &str, rowid| {
             let mut notes = lock(&notes);
@@ -57,15 +54,14 @@ impl Guarded {
                 scarcity.count_row();
                 // The command will fail, so stop it before it fills the disk.
                 if scarcity.is_exceeded() {
-                    steps_left.store(0, Relaxed);
+                    activity.limit(0, false);
                 }
             }
         }))?;
-        let steps_left = Arc::clone(&guarded.steps_left);
+        let activity = Arc::clone(&guarded.db.environment().activity);
         let count = move || {
-            let left = steps_left.load(Relaxed).saturating_sub(STEPS.into());
-            steps_left.store(left, Relaxed);
-            left == 0
+            activity.spend(STEPS.into());
+            activity.is_exhausted()
         };
         guarded.db.progress_handler(STEPS.into(), Some(count))?;
         guarded.reload_schema()?;
@@ -98,7 +94,7 @@ impl Guarded {
                 Authorization::Deny
             })
         }))?;
-        Ok(Self { db, is_writer, notes, steps_left: Arc::new(u64::MAX.into()) })
+        Ok(Self { db, is_writer, notes })
     }
 
     pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
@@ -181,12 +177,14 @@ impl Guarded {
         Ok(())
     }
 
-    /// Lets the statements from now on take about this number of `steps` together.
-    pub(crate) fn limit_steps(&self, steps: u64) {
-        self.steps_left.store(steps, Relaxed);
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.db.environment().activity
     }
 
-    pub(crate) fn is_out_of_steps(&self) -> bool {
-        self.steps_left.load(Relaxed) == 0
+    /// Counts the last steps of a `statement`, which were too few for the progress handler, and lets its next run begin
+    /// at 0.
+    pub(crate) fn count_rest(&self, statement: &Statement<'_>) {
+        let steps = statement.reset_status(StatementStatus::VmStep).cast_unsigned();
+        self.activity().spend((steps % u32::from(STEPS)).into());
     }
 }

@@ -1,5 +1,5 @@
-//! A replicated SQLite. You write functions that take a transaction, under [`#[calls]`](calls). Each command then runs your
-//! Rust code on every node, exactly once.
+//! A replicated SQLite. You write functions that take a transaction, under [`#[calls]`](calls). The leader runs a
+//! command's function, and the log carries its SQL to the other nodes. Each command takes effect exactly once.
 //!
 //! **[The guide](https://docs.rs/quorate/latest/quorate/docs/database/)** explains migrations,
 //! backups, damage, recovery and the limits.
@@ -25,9 +25,10 @@
 //! | file | job |
 //! | --- | --- |
 //! | `database.rs`, `shared.rs` | implement the node's traits: for its batches, and for all other threads |
-//! | `writer.rs`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
+//! | `writer.rs`, `writer/`, `readers.rs` | make each command atomic within its batch; run queries beside the commands |
 //! | `transaction.rs`, `error.rs`, `migration.rs`, `drops.rs` | what `apply` and `query` work with |
-//! | `folder.rs`, `space.rs` | tell the node which migrations are due, and when the disk runs short |
+//! | `transaction/rehearsal.rs`, `effects.rs` | record a command's statements at the leader, and run them again elsewhere |
+//! | `folder.rs`, `space.rs`, `activity.rs` | tell the node which migrations are due, when the disk runs short, and that a long command is at work |
 //! | `rules.rs`, `authorizer.rs`, `words.rs`, `dates.rs` | refuse the SQL that would make nodes differ |
 //! | `functions.rs`, `calendar.rs` | replace the functions that would |
 //! | `transaction/controls.rs`, `dumps.rs`, `vacuum.rs` | the statements that the crate runs in place of SQLite |
@@ -37,6 +38,7 @@
 //! | `export.rs`, `import.rs`, `contents.rs` | copy, replace and hash a live database |
 //! | `plain.rs`, `founding.rs` | convert to and from ordinary files |
 
+mod activity;
 mod authorizer;
 mod calendar;
 mod checksums;
@@ -48,6 +50,7 @@ mod dates;
 mod docs;
 mod drops;
 mod dumps;
+mod effects;
 mod error;
 mod export;
 mod files;
@@ -96,9 +99,9 @@ pub mod internal {
 
 /// Your commands and queries. Callers get a `Result<Self::Reply, Self::Error>`. [`#[calls]`](calls) implements this trait.
 ///
-/// The functions have no `self`, because all state belongs in the database. They follow [the rules of a
-/// `Model`](quorate_core::Model#the-rules): read no clock, draw no random number, and never change what an old command
-/// does.
+/// The functions have no `self`, because all state belongs in the database. Only the leader runs a command's function,
+/// so that may read a clock, draw random numbers, and change with any release. [The
+/// guide](https://docs.rs/quorate/latest/quorate/docs/database/#releases) has the three rules for releases.
 pub trait App: 'static {
     /// The requests that change the database. They are written to the log.
     type Command: Serialize + DeserializeOwned + Clone + Send;
@@ -112,18 +115,16 @@ pub trait App: 'static {
     /// The highest [feature level](Self::level) of any command that this build supports.
     const LEVEL: u64 = 0;
 
-    /// Whether commands may have recursive common table expressions. Queries always may.
-    ///
-    /// A recursion that never ends holds up all writes until [`MAX_STEPS`](Self::MAX_STEPS) stops it. Give each recursion a
-    /// `LIMIT` before you turn this on.
+    /// What this was in release 0.2.0. The commands in the log of that release must be refused or run as they were then.
+    #[doc(hidden)]
     const ALLOWS_RECURSION: bool = false;
 
-    /// The number of SQLite's instructions after which a command is stopped, and fails on all nodes. The default is enough
-    /// to rewrite about 50 million rows, and takes up to a minute.
+    /// The number of SQLite's instructions after which a command is stopped, and fails. The default is enough to
+    /// rewrite about 50 million rows, and takes up to a minute.
     ///
-    /// Nodes may count a few thousand steps differently, so keep this far above what any command needs. Raise it in one
-    /// release, and send the commands that need it in the next.
-    const MAX_STEPS: u64 = 2_000_000_000;
+    /// A migration gets at least the default. The value in the leader's build counts, so bring a higher value to all
+    /// nodes before the migration that needs it.
+    const MAX_STEPS: u64 = activity::DEFAULT_STEPS;
 
     #[doc(hidden)]
     const MIGRATIONS: Option<internal::Migrations<Self>> = None;
@@ -133,8 +134,6 @@ pub trait App: 'static {
     const IS_PRIVATE: bool = true;
 
     /// Whether each command begins with foreign keys on. A command can change that with `PRAGMA foreign_keys`.
-    ///
-    /// Like the code of a command, this must not change while old commands are in the log.
     const FOREIGN_KEYS: bool = true;
 
     /// The time after which the SQL of a query is interrupted. Keep it below the timeout of a call.
@@ -143,8 +142,8 @@ pub trait App: 'static {
     /// Adds your functions and collations to a new connection, with `create_scalar_function`, `create_aggregate_function` and
     /// `create_collation`. Do nothing else with the connection.
     ///
-    /// Their results must depend only on their arguments, and must never change, because indexes store them. Give the
-    /// commands that use a new function a [feature level](Self::level).
+    /// Their results must depend only on their arguments, and must never change, because indexes store them. Every
+    /// node evaluates them, so give the commands that use a new function a [feature level](Self::level).
     ///
     /// # Errors
     ///
@@ -154,9 +153,10 @@ pub trait App: 'static {
         Ok(())
     }
 
-    /// Runs a command. If this returns an error or panics, the command changes nothing, and its caller gets the error.
+    /// Runs a command at the leader. If this returns an error or panics, the command changes nothing, and its caller
+    /// gets the error.
     ///
-    /// A node may call this again after it has undone the first call, so have no effect outside the database.
+    /// This call may be undone and repeated, as after a change of the leader, so have no effect outside the database.
     fn apply(tx: &Transaction<'_>, command: Self::Command) -> Result<Self::Reply, Self::Error>;
 
     /// Answers a query on one node, beside the commands. All of its statements see the same data.

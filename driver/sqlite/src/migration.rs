@@ -9,6 +9,7 @@ use rusqlite::OptionalExtension;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
+use crate::activity::DEFAULT_STEPS;
 use crate::error::is_failure;
 use crate::guard::{Guarded, lossy};
 use crate::rules::Rules;
@@ -20,7 +21,7 @@ const HASH: &str = "hash:";
 /// A numbered change of the schema, for an [`App`](crate::App) that is written by hand. Put it into a command, and pass it to
 /// [`Transaction::migrate`]. [`#[calls]`](crate::calls) does all that for a folder of files.
 ///
-/// The command carries the SQL, so every node runs the same text at the same place in the log, whichever build it has.
+/// The command carries the SQL, so a leader of an earlier build can run it.
 /// A migration that has run is skipped, so each node can send all migrations at each start. Comments, spacing, line endings,
 /// byte order marks and spare semicolons may change afterwards.
 ///
@@ -117,7 +118,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the number of the last migration that has run, or 0. A build that must work before and after a migration
-    /// can choose its SQL by this.
+    /// with a level can choose its SQL by this.
     pub fn last_migration(&self) -> Result<u32, Error> {
         self.own(|it| {
             if !it.has_table("quorate_migrations")? {
@@ -132,7 +133,7 @@ impl Transaction<'_> {
     fn try_migration(&self, Migration { number, level, sql }: &Migration) -> Result<bool, Error> {
         let refuse =
             |why: String| Err(Error::refused(format!("migration {number} was not run, because {why}")));
-        let (next, has_hashes) = (self.last_migration()? + 1, self.rules() == Rules::Current);
+        let (next, has_hashes) = (self.last_migration()? + 1, self.rules() >= Rules::Of020);
         if *level > self.command_level {
             return refuse(format!(
                 "its command lacks the level {level}; return Migration::level from App::level"
@@ -156,11 +157,26 @@ impl Transaction<'_> {
         }
         // A node takes no call before its migrations have run, so refusing this would also block the deletions.
         self.guarded.notes().scarcity = None;
+        // The leader's build may be older than this migration, and have a low limit for its own commands.
+        if self.recorder.is_some() {
+            self.guarded.activity().allow(DEFAULT_STEPS);
+        }
+        self.note_migration(*number, &if has_hashes { hash(sql).into() } else { sql.clone() })?;
+        let result = self.execute_batch(sql).map(|()| true);
+        // The statements of a migration are not the build's.
+        self.misfit.take();
+        result
+    }
+
+    /// Stores that the migration `number` has run with the SQL whose hash or text is `stored`.
+    pub(crate) fn note_migration(&self, number: u32, stored: &str) -> Result<(), Error> {
         self.has_changed_schema.set(true);
+        if let Some(recorder) = &self.recorder {
+            recorder.borrow_mut().add_migration(number, stored);
+        }
         self.own(|it| {
             it.db.execute_batch("CREATE TABLE IF NOT EXISTS quorate_migrations (number INTEGER PRIMARY KEY, sql TEXT NOT NULL)")?;
-            it.db.execute("INSERT INTO quorate_migrations VALUES (?, ?)", (number, if has_hashes { hash(sql).into() } else { sql.clone() }))
-        })?;
-        self.execute_batch(sql).map(|()| true)
+            it.db.execute("INSERT INTO quorate_migrations VALUES (?, ?)", (number, stored)).map(drop)
+        })
     }
 }

@@ -15,6 +15,13 @@ pub(crate) struct Notes {
     /// The key of `random()`, and the number of values that the command has drawn.
     pub(crate) secret: u128,
     pub(crate) draws: u64,
+    /// Whether the running statement is a read, which no replay repeats, and the number of values that reads have drawn.
+    pub(crate) is_reading: bool,
+    pub(crate) draws_of_reads: u64,
+    /// Whether the rules of release 0.2.0 and earlier allow recursion.
+    pub(crate) allows_old_recursion: bool,
+    /// Whether any command on this connection has used a savepoint of its own.
+    pub(crate) has_savepoints: bool,
     /// The reason why the current statement was refused.
     pub(crate) refusal: Option<String>,
     pub(crate) changes_schema: bool,
@@ -51,6 +58,8 @@ impl Notes {
     pub(crate) fn begin(&mut self, context: Context) {
         self.context = Some(context);
         self.draws = 0;
+        self.draws_of_reads = 0;
+        self.is_reading = false;
         self.has_last_rowid = false;
         self.has_temporaries = false;
         self.refusal = None;

@@ -14,6 +14,9 @@ pub(crate) enum Rules {
     Of019,
     /// Adds the hashes of migrations, the limits on steps and on growth, and byte order marks between words. The schema
     /// is read again once for each command, and not for each statement.
+    Of020,
+    /// Allows recursion, counts the steps of short statements too, and gives reads their own random numbers. Under these
+    /// rules, a node runs a command's function only while it leads.
     #[default]
     Current,
 }
@@ -23,7 +26,8 @@ impl Rules {
         match version {
             ..10 => Self::Of018,
             10 => Self::Of019,
-            11.. => Self::Current,
+            11 => Self::Of020,
+            12.. => Self::Current,
         }
     }
 }

@@ -11,12 +11,13 @@ use quorate_core::internal::{CLOSURE, Condition, Damaged, ReadClosure, Setup, Sh
 use quorate_core::replica::{StateError, View};
 use rusqlite::Connection;
 
+use crate::activity::Activity;
 use crate::contents::Contents;
 use crate::files::Patience;
 use crate::folder::Folder;
 use crate::readers::{Loan, Readers};
 use crate::space::Space;
-use crate::{App, Error, ErrorKind, Outcome, lock};
+use crate::{App, Error, ErrorKind, Outcome, Transaction, lock};
 
 type Closures = Arc<Mutex<BTreeMap<[u8; 9], ReadClosure>>>;
 
@@ -35,6 +36,8 @@ pub(crate) struct Warnings {
     pub(crate) has_long_wal: bool,
     /// Why the last `VACUUM` has failed.
     pub(crate) vacuum: Option<String>,
+    /// Why the last batch could not be applied, and what to do.
+    pub(crate) obstacle: Option<String>,
 }
 
 pub(crate) struct Shared {
@@ -43,7 +46,8 @@ pub(crate) struct Shared {
     pub(crate) patience: Patience,
     pub(crate) folder: Option<Folder>,
     pub(crate) space: Space,
-    /// Whether the log says that some node is short of space, as of the command that is being applied.
+    pub(crate) activity: Arc<Activity>,
+    /// Whether the log says that the cluster is short of space, as of the command that is being applied.
     pub(crate) refuses_growth: AtomicBool,
     timeout: Duration,
     closures: Closures,
@@ -62,6 +66,7 @@ impl Shared {
             patience,
             folder,
             space,
+            activity: Arc::default(),
             refuses_growth,
             timeout,
             closures,
@@ -122,6 +127,12 @@ impl Shared {
             .and_then(|(result, is_interrupted)| (!is_interrupted).then_some(result)))
     }
 
+    pub(crate) fn note_misfit(&self, misfit: Option<String>) {
+        if let Some((folder, misfit)) = self.folder.as_ref().zip(misfit) {
+            folder.note_misfit(misfit);
+        }
+    }
+
     /// Answers a query. `waits` says whether this thread may take part in a pause of the queries.
     pub(crate) fn query<A: App>(
         &self,
@@ -129,8 +140,12 @@ impl Shared {
         query: A::Query,
         waits: bool,
     ) -> Result<Outcome<A>, StateError> {
-        let answer = self
-            .lend(waits, |loan| loan.read(context, self.timeout, |tx| tx.call(|tx| A::query(tx, query))))?;
+        let run = |tx: &Transaction<'_>| {
+            let outcome = tx.call(|tx| A::query(tx, query));
+            self.note_misfit(tx.misfit.take());
+            outcome
+        };
+        let answer = self.lend(waits, |loan| loan.read(context, self.timeout, run))?;
         Ok(match answer {
             Ok((outcome, _)) => outcome,
             Err(why) => {
@@ -177,6 +192,7 @@ impl SharedDatabase for Shared {
         warnings.extend(
             troubles.vacuum.iter().map(|why| format!("has skipped a VACUUM: {why}; then send it again")),
         );
+        warnings.extend(troubles.obstacle.clone());
         Condition {
             engine: format!("SQLite {}", rusqlite::version()),
             warnings,
@@ -199,6 +215,14 @@ impl SharedDatabase for Shared {
         if let Ok(Some(readers)) = self.readers() {
             readers.cancellations.fetch_add(1, Relaxed);
         }
+    }
+
+    fn steps(&self) -> u64 {
+        self.activity.total()
+    }
+
+    fn interrupt_rehearsal(&self) {
+        self.activity.set_abandoned(true);
     }
 
     fn keep(&self, closure: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync> {

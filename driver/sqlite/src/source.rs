@@ -17,8 +17,10 @@ use quorate_core::replica::StateError;
 use quorate_files::internal::system;
 use rusqlite::{Connection, ErrorCode, OpenFlags};
 
+use crate::activity::Activity;
 use crate::checksums::Checksums;
 use crate::files::{self, Patience, sync_directory};
+use crate::space::Allowance;
 use crate::vfs::{Db, Environment};
 use crate::{DATA, WAL};
 
@@ -96,11 +98,16 @@ pub(crate) struct Source {
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) patience: Patience,
     pub(crate) register: Register,
+    /// That of the connection that writes.
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl Source {
     pub(crate) fn connect(&self, access: OpenFlags) -> rusqlite::Result<Db> {
+        let writes = access.contains(OpenFlags::SQLITE_OPEN_READ_WRITE);
         let environment = Environment {
+            activity: if writes { Arc::clone(&self.activity) } else { Arc::default() },
+            allowance: Allowance::within(&self.directory),
             checksums: Some(Arc::clone(&self.checksums)),
             temporary: std::env::var_os("SQLITE_TMPDIR").is_none().then(|| self.directory.join(TEMPORARY)),
             patience: self.patience.clone(),

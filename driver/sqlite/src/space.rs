@@ -1,17 +1,20 @@
-//! Decides whether this node is short of disk space.
+//! Keeps the database from filling its disk, which the node's log needs too.
 //!
-//! A commit that finds the disk full halts its node, and all nodes have the same data. So a node tells its leader in time.
-//! The leader puts that into the log, and from that entry on all nodes refuse the statements that add data
-//! (`node/embedded/space.rs` of the core).
+//! * A node that runs short tells its leader in time. If the leader is short, or no majority has space, the leader puts
+//!   that into the log, and from that entry on the statements that add data are refused (`node/embedded/space.rs` of
+//!   the core).
+//! * One command can still need more than is free. Its writes then fail while a reserve is left. At the leader that
+//!   fails the command. A follower rolls back, and waits for space.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 /// The bytes that stay free for the logs, for the commands that are on their way, and for deletions. A small disk keeps a
 /// quarter of its size instead.
 const RESERVE: u64 = 256 << 20;
 
-/// The limits of one command while some node is short of space.
+/// The limits of one command while the cluster is short of space.
 ///
 /// A deletion needs space too, because each page that it touches goes to the write-ahead log. Rows that lie apart take a
 /// page each, and another for each index. The limit counts rows, because only their number is the same on all nodes.
@@ -35,11 +38,56 @@ impl Scarcity {
     }
 }
 
+/// The bytes that a rehearsal leaves free, or an eighth of a small disk. A replay leaves half as much, so that a
+/// follower whose disk is like the leader's can repeat whatever the leader has done.
+const LAST_RESERVE: u64 = 64 << 20;
+
+/// The bytes that a command writes between two looks at the disk.
+const STRIDE: u64 = 1 << 20;
+
+/// Stops the writes of one command before the disk is full.
+#[derive(Default)]
+pub(crate) struct Allowance {
+    directory: PathBuf,
+    /// The number of halves of the reserve that the running command leaves, or 0 between two commands.
+    halves: AtomicU64,
+    written: AtomicU64,
+}
+
+impl Allowance {
+    pub(crate) fn within(directory: &Path) -> Self {
+        Self { directory: directory.into(), ..Self::default() }
+    }
+
+    pub(crate) fn begin(&self, is_rehearsal: bool) {
+        self.halves.store(1 + u64::from(is_rehearsal), Relaxed);
+        self.written.store(0, Relaxed);
+    }
+
+    pub(crate) fn end(&self) {
+        self.halves.store(0, Relaxed);
+    }
+
+    /// Counts a write of `len` bytes, or refuses it. `growth` returns the further bytes that the next checkpoint needs.
+    pub(crate) fn spend(&self, len: u64, growth: impl FnOnce() -> u64) -> io::Result<()> {
+        let (halves, before) = (self.halves.load(Relaxed), self.written.fetch_add(len, Relaxed));
+        if halves > 0
+            && before / STRIDE != (before + len) / STRIDE
+            && let Ok(disk) = fs4::statvfs(&self.directory)
+            && disk.available_space() < growth() + LAST_RESERVE.min(disk.total_space() / 8) / 2 * halves
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Space {
     /// The bytes of the database's free pages, as of the last commit on a disk that was nearly short.
     reusable: AtomicU64,
     is_short: AtomicBool,
+    is_rehearsing: AtomicBool,
 }
 
 impl Space {
@@ -54,7 +102,19 @@ impl Space {
         }
     }
 
+    /// Runs `rehearse`, and keeps the last verdict meanwhile. A command that does not fit gives its space back. If that
+    /// space counted, the node would hand its leadership over, and each successor would try the same command.
+    pub(crate) fn without_verdicts<T>(&self, rehearse: impl FnOnce() -> T) -> T {
+        self.is_rehearsing.store(true, Relaxed);
+        let result = rehearse();
+        self.is_rehearsing.store(false, Relaxed);
+        result
+    }
+
     fn judge(&self, free: u64, total: u64, reusable: impl FnOnce() -> Option<u64>) {
+        if self.is_rehearsing.load(Relaxed) {
+            return;
+        }
         let reserve = RESERVE.min(total / 4);
         // A shortage ends only well above the reserve, so that it does not begin again with the next command.
         let needed = if self.is_short() { reserve + reserve / 8 } else { reserve };
@@ -88,5 +148,7 @@ mod tests {
         }
         space.judge(30 << 20, 100 << 20, || Some(0));
         assert!(!space.is_short(), "a small disk has a small reserve");
+        space.without_verdicts(|| space.judge(0, 100 << 20, || Some(0)));
+        assert!(!space.is_short(), "a rehearsal may give its space back");
     }
 }

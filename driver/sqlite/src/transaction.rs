@@ -1,9 +1,10 @@
 //! Runs the statements of one command or query.
 //!
-//! The user never gets the connection. Every result passes through here, so that a full disk halts the node even if
-//! `apply` ignores the error.
+//! The user never gets the connection. Every statement passes through here, so that the leader can record it, and so
+//! that a failure of the database counts even if `apply` ignores the error.
 
 mod controls;
+mod rehearsal;
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -14,12 +15,14 @@ use std::{fmt, mem};
 
 use quorate_core::Context;
 use rusqlite::fallible_iterator::FallibleIterator;
-use rusqlite::{Batch, ErrorCode, Params, Row, Statement};
+use rusqlite::{Batch, ErrorCode, Params, Row, Rows, Statement};
 
 use self::controls::{Control, Controls};
-pub(crate) use self::controls::{FOREIGN_KEY, drop_samples};
+pub(crate) use self::controls::{FOREIGN_KEY, drop_samples, reset_switches};
+pub(crate) use self::rehearsal::Mismatch;
 use crate::drops::Drops;
-use crate::error::is_failure;
+use crate::effects::{Ending, Manner, Recorder};
+use crate::error::{is_failure, is_misfit};
 use crate::guard::Guarded;
 use crate::rules::Rules;
 use crate::space::Scarcity;
@@ -45,6 +48,9 @@ pub type Read<'a> = Transaction<'a>;
 ///
 /// # What a command may use
 ///
+/// Only the leader runs a command's Rust code, but every node runs its statements. So those must have the same effect
+/// everywhere:
+///
 /// | SQL | in a command |
 /// | --- | --- |
 /// | `CURRENT_TIMESTAMP`, `'now'`, the added `now_ms()` | the [time of the command](Self::context) |
@@ -61,24 +67,20 @@ pub type Read<'a> = Transaction<'a>;
 /// | `ANALYZE` | as usual, but without `sqlite_stat4` |
 /// | `VACUUM`, `PRAGMA incremental_vacuum` | give free space back after the command, and keep all row ids |
 /// | virtual tables | only `fts3`, `fts4`, `fts5`, `fts5vocab`, `rtree` and `rtree_i32` |
-/// | `WITH RECURSIVE` | only with [`ALLOWS_RECURSION`](crate::App::ALLOWS_RECURSION) |
 /// | `'localtime'`, `'utc'` | refused: give an offset |
 /// | `ATTACH`, `EXPLAIN`, other pragmas, `total_changes()`, `sqlite_version()`, page numbers, `quorate_records` | refused |
 /// | more than [`MAX_STEPS`](crate::App::MAX_STEPS) steps | stopped, and the command changes nothing |
-/// | `INSERT`, `UPDATE`, `CREATE`, `ALTER`, or deleting over 2,000 rows, while a node is short of space | fail with [`ErrorKind::Full`], except in a migration |
+/// | `INSERT`, `UPDATE`, `CREATE`, `ALTER`, or deleting over 2,000 rows, while the cluster is short of space | fail with [`ErrorKind::Full`], except in a migration |
+/// | more changed pages than the leader's disk has space for | fails with [`ErrorKind::Full`], and the command changes nothing |
 /// | the row id 2⁶³ − 1 | refused, because later rows would get random ids |
-///
-/// A cluster of release 0.1.8 keeps that release's rules until it is upgraded. They also refuse `random()`,
-/// `last_insert_rowid()`, `changes()`, transactions, temporary objects, the pragmas that set anything, `ANALYZE`, `VACUUM`,
-/// `fts3`, `fts4`, SQLite's own tables, and `'now'` in a function that any index uses.
 ///
 /// These checks catch mistakes. They do not make it safe to run the SQL of strangers: a command that runs for a
 /// minute holds up all writes for a minute.
 ///
 /// A query may call any function, and its `'now'` is the clock of its node.
 ///
-/// Another version of SQLite may choose another query plan. So give an `ORDER BY` wherever the order of rows matters,
-/// as with `LIMIT` and `group_concat`.
+/// Another version of SQLite may choose another query plan. So give an `ORDER BY` wherever the order of rows decides
+/// what a statement writes, as with `LIMIT` and `group_concat`.
 pub struct Transaction<'a> {
     pub(crate) guarded: &'a Guarded,
     context: Context,
@@ -99,9 +101,35 @@ pub struct Transaction<'a> {
     pub(crate) controls: Controls,
     /// The panic that has ended the command.
     pub(crate) panic: Cell<Option<Box<dyn Any + Send>>>,
+    /// The encoded command and its statements so far, while the leader rehearses it.
+    pub(crate) command: &'a [u8],
+    pub(crate) recorder: Option<RefCell<Recorder>>,
+    /// How the last statement has ended, unless it was recorded.
+    ending: Cell<Ending>,
+    /// The error of a statement that was written for another schema.
+    pub(crate) misfit: Cell<Option<String>>,
 }
 
 type Visit<'a> = &'a mut dyn FnMut(&Row<'_>) -> rusqlite::Result<bool>;
+
+/// Shows the rows that `begin` gets of `statement` to `visit`, for as long as that returns `true`. Returns the last
+/// result of `visit` within that of the statement.
+fn show_rows<'db>(
+    statement: &mut Statement<'db>,
+    begin: impl for<'s> FnOnce(&'s mut Statement<'db>) -> rusqlite::Result<Rows<'s>>,
+    visit: Visit<'_>,
+) -> rusqlite::Result<rusqlite::Result<bool>> {
+    let (writes, mut rows, mut goes_on) = (!statement.readonly(), begin(statement)?, Ok(true));
+    // A write with `RETURNING` can report its error after its last row.
+    while (writes || matches!(goes_on, Ok(true)))
+        && let Some(row) = rows.next()?
+    {
+        if matches!(goes_on, Ok(true)) {
+            goes_on = visit(row);
+        }
+    }
+    Ok(goes_on)
+}
 
 impl Transaction<'_> {
     /// Returns the log index and the time of the command or the query.
@@ -118,11 +146,7 @@ impl Transaction<'_> {
     pub fn execute(&self, sql: &str, params: impl Params) -> Result<u64, Error> {
         let (db, before) = (&self.guarded.db, self.guarded.db.total_changes());
         self.statement(sql, params, true, &mut |_| Ok(true))?;
-        // After any other kind of statement, `changes` has the count of some earlier command.
-        let first = words::tokens(sql).next().unwrap_or_default().1;
-        let counts =
-            ["insert", "update", "delete", "replace", "with"].iter().any(|it| it.eq_ignore_ascii_case(first));
-        Ok(if counts && db.total_changes() != before { db.changes() } else { 0 })
+        Ok(if words::counts_changes(sql) && db.total_changes() != before { db.changes() } else { 0 })
     }
 
     /// Runs statements without parameters, up to the first that fails.
@@ -134,7 +158,9 @@ impl Transaction<'_> {
         let sql = self.text(sql)?;
         let mut batch = Batch::new(&self.guarded.db, &sql);
         while self
-            .watch(|| batch.next()?.map(|mut it| self.step(&mut it, [], &mut |_| Ok(true))).transpose())?
+            .watch(|| {
+                batch.next()?.map(|mut it| self.step(&mut it, None, [], &mut |_| Ok(true))).transpose()
+            })?
             .is_some()
         {}
         Ok(())
@@ -187,10 +213,12 @@ impl Transaction<'_> {
 
     /// Makes this command behave as in the SQL server of release 0.1.7, whose logs must replay with the same results.
     /// Dates, pragmas and virtual tables are refused, `DROP TABLE` cascades, `OR FAIL` keeps its rows, and any row id is
-    /// allowed. The caller checks the words.
+    /// allowed. The caller checks the words. A rehearsal keeps the current rules.
     #[doc(hidden)]
     pub fn use_old_rules(&self) {
-        self.guarded.notes().rules = Rules::Of017;
+        if self.recorder.is_none() {
+            self.guarded.notes().rules = Rules::Of017;
+        }
     }
 }
 
@@ -216,6 +244,10 @@ impl<'a> Transaction<'a> {
             drops,
             controls,
             panic: Cell::new(None),
+            command: &[],
+            recorder: None,
+            ending: Cell::new(Ending::Failed),
+            misfit: Cell::new(None),
         }
     }
 
@@ -227,6 +259,10 @@ impl<'a> Transaction<'a> {
         self.guarded.notes().begin(self.context);
         let result = panic::catch_unwind(AssertUnwindSafe(|| function(self)));
         self.guarded.notes().context = None;
+        // The function has caught a panic of its own closure, so a statement has no ending that a replay could reach.
+        if result.is_ok() && self.depth.get() > 0 && self.recorder.is_some() {
+            self.doom.get_or_init(|| Error::of_panic("a closure has panicked while it was reading a row"));
+        }
         let result = result.unwrap_or_else(|payload| {
             let text =
                 payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref().copied());
@@ -266,7 +302,7 @@ impl<'a> Transaction<'a> {
     }
 
     fn without_marks<'s>(&self, sql: &'s str) -> Cow<'s, str> {
-        if self.rules() == Rules::Current { words::without_marks(sql) } else { sql.into() }
+        if self.rules() >= Rules::Of020 { words::without_marks(sql) } else { sql.into() }
     }
 
     /// Runs one statement. The statements of a script are not cached, because few of them run twice.
@@ -286,27 +322,43 @@ impl<'a> Transaction<'a> {
             if self.has_controls()
                 && let Some(control) = Control::of(&text)?
             {
-                return self.perform(control);
+                if self.depth.get() > 0 {
+                    return Err(Error::refused(
+                        "this statement cannot run while rows are being read; collect them first",
+                    ));
+                }
+                let result = self.perform(control);
+                self.record_control(sql, &result);
+                return result;
             }
             if is_cached && text == sql && self.rules() > Rules::Of017 {
                 self.guarded.notes().approved.insert(sql);
             }
         }
-        self.watch(|| match is_cached {
-            true => self.step(&mut *self.guarded.db.prepare_cached(&text)?, params, visit),
-            false => self.step(&mut self.guarded.db.prepare(&text)?, params, visit),
-        })
+        let db = &self.guarded.db;
+        let result = self.watch(|| match is_cached {
+            true => self.step(&mut *db.prepare_cached(&text)?, Some((sql, Manner::Cached)), params, visit),
+            false => self.step(&mut db.prepare(&text)?, Some((sql, Manner::Uncached)), params, visit),
+        });
+        if let Err(error) = &result
+            && is_misfit(sql, error)
+        {
+            self.misfit.set(Some(error.to_string()));
+        }
+        result
     }
 
-    /// Runs a statement of the user that has passed the checks of its words.
+    /// Runs a statement of the user that has passed the checks of its words, and is recorded as a control.
     pub(crate) fn run_checked(&self, sql: &str) -> Result<(), Error> {
-        self.watch(|| self.step(&mut self.guarded.db.prepare(sql)?, [], &mut |_| Ok(true)))
+        self.watch(|| self.step(&mut self.guarded.db.prepare(sql)?, None, [], &mut |_| Ok(true)))
     }
 
-    /// Runs a prepared statement, and shows its rows to `visit` for as long as that returns `true`.
+    /// Runs a prepared statement, and shows its rows to `visit` for as long as that returns `true`. A rehearsal records
+    /// the statement as `source`, if it has one.
     fn step(
         &self,
         statement: &mut Statement<'_>,
+        source: Option<(&str, Manner)>,
         params: impl Params,
         visit: Visit<'_>,
     ) -> rusqlite::Result<()> {
@@ -321,16 +373,14 @@ impl<'a> Transaction<'a> {
         if let Some(table) = dropped.filter(|_| rules > Rules::Of017) {
             self.drops.borrow_mut().prepare(db, table, rules)?;
         }
-        let (writes, mut rows, mut goes_on) = (!statement.readonly(), statement.query(params)?, Ok(true));
-        // A write with `RETURNING` can report its error after its last row.
-        while (writes || matches!(goes_on, Ok(true)))
-            && let Some(row) = rows.next()?
-        {
-            if matches!(goes_on, Ok(true)) {
-                goes_on = visit(row);
-            }
-        }
-        goes_on.map(drop)
+        let Some(source) = source.filter(|_| self.guarded.is_writer && rules == Rules::Current) else {
+            return show_rows(statement, |it| it.query(params), visit)?.map(drop);
+        };
+        let was_reading = mem::replace(&mut self.guarded.notes().is_reading, rehearsal::is_read(statement));
+        let result = self.run_recorded(statement, source, params, visit);
+        self.guarded.notes().is_reading = was_reading;
+        self.guarded.count_rest(statement);
+        result?.map(drop)
     }
 
     /// Follows a change of the schema. All nodes begin a command with a schema that was just read, and take the same steps
@@ -387,7 +437,7 @@ impl<'a> Transaction<'a> {
         let (refusal, altered) = (notes.refusal.take(), notes.altered_table.take().filter(|_| !is_oldest));
         let (has_last_rowid, suspects) = (notes.has_last_rowid && !is_oldest, notes.dates.take_suspects());
         let needs_reload = mem::take(&mut notes.needs_reload)
-            || notes.rules < Rules::Current
+            || notes.rules < Rules::Of020
             || notes.has_temporaries
             || (notes.frees_pages && notes.dates.are_stored());
         let has_too_many_rows = notes.scarcity.as_ref().is_some_and(Scarcity::is_exceeded);
@@ -399,7 +449,7 @@ impl<'a> Transaction<'a> {
                 .doom
                 .get_or_init(|| Error::new(ErrorKind::Full, Scarcity::TOO_MANY_ROWS))
                 .clone());
-        } else if self.guarded.is_out_of_steps() {
+        } else if self.guarded.activity().is_exhausted() {
             return Err(self.doom.get_or_init(|| Error::new(ErrorKind::Interrupted, ENDLESS)).clone());
         }
         self.check_dates(suspects)?;

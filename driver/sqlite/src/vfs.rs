@@ -6,6 +6,7 @@
 //! * Reads and writes of the database and of its write-ahead log pass through `checksums.rs`.
 //! * The clock shows the time of the running command.
 //! * Temporary files lie beside the database, because a container may have no other writable directory.
+//! * A command's writes fail before the disk is full (`space.rs`).
 //! * A file that cannot be opened for lack of descriptors is tried again.
 //!
 //! SQLite hides some errors, above all those of a checkpoint. So this layer classifies each error of the database's files:
@@ -13,7 +14,7 @@
 //! | operation | error | meaning | the node |
 //! | --- | --- | --- | --- |
 //! | read | any, or a wrong checksum | damage | repairs itself |
-//! | write, truncation | no space | nothing is lost | halts only if a commit fails |
+//! | write, truncation | no space | nothing is lost | fails the command, or waits |
 //! | write, truncation | any other | failure | halts, and writes nothing further |
 //! | sync | any | failure | the same |
 #![allow(unsafe_code)]
@@ -28,8 +29,10 @@ use std::{io, ptr, slice};
 use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_vfs};
 use rusqlite::{Connection, OpenFlags, functions};
 
+use crate::activity::Activity;
 use crate::checksums::{Checksums, Part};
 use crate::files::Patience;
+use crate::space::Allowance;
 
 /// The start of Unix time on SQLite's clock, which counts the milliseconds of Julian days.
 const UNIX_EPOCH: i64 = 210_866_760_000_000;
@@ -43,6 +46,8 @@ pub(crate) struct Environment {
     pub(crate) patience: Patience,
     /// The time in Unix milliseconds, or 0 for the system's clock.
     pub(crate) time: AtomicU64,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) allowance: Allowance,
     pub(crate) has_met_damage: AtomicBool,
     pub(crate) has_met_full_disk: AtomicBool,
 }
@@ -344,6 +349,7 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 
 unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, len: c_int, offset: i64) -> c_int {
     let (code, own) = unsafe { (pass!(file.xRead(buffer, len, offset)), &*file.cast::<File>()) };
+    own.vfs.environment.activity.spend(0);
     let Some((checksums, part)) = own.checked() else { return code };
     // A short read fills the rest of the buffer with zeros.
     let verdict = if matches!(code, SQLITE_OK | ffi::SQLITE_IOERR_SHORT_READ) {
@@ -365,6 +371,9 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buffer: *mut c_void, len: c_i
 unsafe extern "C" fn write(file: *mut sqlite3_file, buffer: *const c_void, len: c_int, offset: i64) -> c_int {
     let (own, bytes) = unsafe { (&*file.cast::<File>(), slice::from_raw_parts(buffer.cast(), len as usize)) };
     own.change("write", |checked| {
+        let Environment { activity, allowance, checksums, .. } = &own.vfs.environment;
+        activity.spend(0);
+        allowance.spend(bytes.len() as u64, || checksums.as_deref().map_or(0, Checksums::growth))?;
         // The record comes first, so that a scrub never meets a write that the checksums do not expect.
         checked.map_or(Ok(()), |(checksums, part)| checksums.record(part, offset as u64, bytes))?;
         Ok(unsafe { pass!(file.xWrite(buffer, len, offset)) })

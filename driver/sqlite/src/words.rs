@@ -191,3 +191,9 @@ pub(crate) fn may_grow(sql: &str) -> bool {
         is_among(it, &["insert", "replace", "update", "create", "alter", "reindex", "analyze"])
     })
 }
+
+/// Returns whether the statement `sql` may set `changes()`. After any other statement, that has the count of an earlier
+/// one.
+pub(crate) fn counts_changes(sql: &str) -> bool {
+    is_among(tokens(sql).next().unwrap_or_default().1, &["insert", "update", "delete", "replace", "with"])
+}

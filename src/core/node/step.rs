@@ -13,9 +13,9 @@ use core::mem;
 
 use super::files::job::Work;
 use super::guards::verdict;
-use super::{Action, Event, Fault, Member, Node, Phase};
+use super::{Action, Event, Fault, Member, Node, Phase, Vitals};
 use crate::codec::peer::PeerMessage;
-use crate::raft::{Message, NodeId, Role, RoleChange};
+use crate::raft::{DiskTrouble, Message, NodeId, Role, RoleChange};
 use crate::redis::pubsub::Interest;
 use crate::replica::{self, LogSpace, Outcome, Refused, Replica, StateMachine};
 
@@ -362,8 +362,12 @@ impl<S: StateMachine> Node<S> {
             replica::Action::HandingOver { to, trouble } => {
                 // Do not log the attempt if the target is full or busy. Such a node declines the transfer and is
                 // asked again and again, which would flood the log.
-                if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full && it.busy_with.is_none())
-                {
+                let declines = |it: &Vitals| {
+                    it.is_disk_full
+                        || it.busy_with.is_some()
+                        || (it.is_unready && trouble == DiskTrouble::NotMigrated)
+                };
+                if !self.reports().vitals.get(&to).is_some_and(|it| declines(it)) {
                     self.out.warn(format!(
                         "{}: transferring leadership to node {to}",
                         self.files.describe_trouble(trouble, self.scene())

@@ -38,6 +38,10 @@ pub enum DiskTrouble {
     LacksMemory,
     /// The database is short of disk space, and another voter is not.
     LacksSpace,
+    /// The state on disk cannot apply a committed entry yet, for example for lack of space.
+    DatabaseWaits,
+    /// A migration of this node's build has failed, so its functions may not fit the database.
+    NotMigrated,
 }
 
 /// The condition of the state, as `replica/stalls.rs` judges it.
@@ -62,6 +66,8 @@ impl core::fmt::Display for DiskTrouble {
             Self::StateLost => "this node loads its state again",
             Self::LacksMemory => "this node is at its limit of memory",
             Self::LacksSpace => "the database of this node is short of disk space",
+            Self::DatabaseWaits => "the database of this node cannot apply the next entry",
+            Self::NotMigrated => "a migration of this node has failed",
         })
     }
 }
@@ -170,7 +176,9 @@ impl Raft {
             | DiskTrouble::StateDoubted
             | DiskTrouble::StateLost
             | DiskTrouble::LacksMemory
-            | DiskTrouble::LacksSpace => true,
+            | DiskTrouble::LacksSpace
+            | DiskTrouble::DatabaseWaits
+            | DiskTrouble::NotMigrated => true,
         };
         let is_fit = |id: &NodeId| matched(*id) >= others && self.can_succeed(*id);
         let fit = || latest.voters.iter().copied().filter(is_fit).filter(|_| is_better);

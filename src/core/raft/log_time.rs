@@ -307,6 +307,7 @@ impl Raft {
         if let State::Leader(lead) = &mut self.state {
             (lead.reserved, lead.stamp) = (stamp, None);
         }
+        self.release_reads_from_reserved();
     }
 
     /// Makes the entries appended in this batch use the reserved timestamp, until the reservation ends. No

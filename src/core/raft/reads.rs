@@ -187,6 +187,28 @@ impl Raft {
         }
     }
 
+    /// Makes later reads wait for the entries that get the [reserved timestamp](Self::reserve_stamp), whichever those
+    /// are.
+    pub(crate) fn hold_reads_for_reserved(&mut self) {
+        if let State::Leader(lead) = &mut self.state
+            && lead.reserved.is_some()
+        {
+            lead.reads.floor = LogIndex::MAX;
+        }
+    }
+
+    /// Lets the reads that wait for a reservation wait only for the entries that are in the log now.
+    pub(super) fn release_reads_from_reserved(&mut self) {
+        if let State::Leader(lead) = &mut self.state
+            && lead.reads.floor == LogIndex::MAX
+        {
+            lead.reads.floor = self.log.last().index;
+            if self.commit >= lead.reads.floor {
+                lead.reads.open(self.commit);
+            }
+        }
+    }
+
     /// Makes later reads wait, or lets them go on in the next step. Returns whether that has changed anything. A pause
     /// ends with the leadership.
     pub(crate) fn pause_reads(&mut self, is_paused: bool) -> bool {

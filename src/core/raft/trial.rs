@@ -55,6 +55,14 @@ impl Raft {
         }
     }
 
+    /// Ends the trials, because the embedder runs each command before it proposes it. A step must follow.
+    pub(crate) fn end_trials(&mut self) {
+        if mem::take(&mut self.trials.are_on) {
+            self.trials.has_news = true;
+            self.commit_to(self.agreed());
+        }
+    }
+
     /// Returns the index from which this leader can still take entries back.
     #[inline]
     pub(crate) fn first_on_trial(&self) -> LogIndex {

@@ -56,7 +56,7 @@
 //! **3. The leader's fork never runs a heavy entry.** The leader applies uncommitted entries to a fork of its
 //! state for scripts and blocking commands. It does so within a step, so a heavy entry would stop the
 //! heartbeats after all. The leader drops the fork, and takes a new one when the entry is applied.
-//! (`replica/redis/fork.rs`; `fork-runs-a-heavy-entry`)
+//! (`replica/rehearsal/fork.rs`; `fork-runs-a-heavy-entry`)
 //!
 //! **4. The time behind a task does not count toward the request timeout.** Otherwise one slow command would
 //! turn the waiting commands of all other clients into errors. The replica moves the deadlines each time that
@@ -296,6 +296,14 @@ impl<S: StateMachine> Replica<S> {
         let stand_in = mem::replace(&mut self.machine, machine);
         self.journal.collect(&mut self.machine);
         stand_in
+    }
+
+    /// Ends the loan, and takes only the database of `machine` back. The replica keeps the position and the sessions
+    /// from before the loan, because the database has committed nothing.
+    pub(super) fn regain_database(&mut self, machine: &mut Machine<S>) {
+        (self.heavy.loan, self.done.has_regained_state) = (None, true);
+        mem::swap(&mut self.machine.state, &mut machine.state);
+        self.journal.collect(&mut self.machine);
     }
 
     /// Repeats on the real state the changes of node-local settings that reached only its `stand_in`.

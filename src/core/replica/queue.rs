@@ -3,7 +3,8 @@
 //!
 //! A step has time for only a limited number of scripts, so scripts wait in a queue. Later writes wait behind
 //! them, which preserves the order of each client's requests. Writes also pass through this queue while heavy
-//! work is pending (`lag.rs`), and while blocked writes are due for a check (`redis/blocked.rs`).
+//! work is pending (`lag.rs`), and while blocked writes are due for a check (`redis/blocked.rs`). All writes to a
+//! database that [rehearses](super::rehearsal) wait here for its next job.
 //!
 //! Effects may be much longer than their script, so the free space of the log is checked when a request leaves
 //! the queue.
@@ -45,13 +46,22 @@ pub(crate) struct LogSpace {
     pub(crate) grows: bool,
 }
 
+/// Whether the disk has space for a further entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    Free,
+    /// More space is being allocated.
+    Later,
+    Full,
+}
+
 /// The leader's write queue, and the long writes and reads in progress.
 pub(super) struct Queue {
     pub(super) requests: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
     pub(super) space: LogSpace,
     /// Whether the request at the front of the queue is waiting for more log space to be allocated.
-    awaits_space: bool,
+    pub(super) awaits_space: bool,
     pub(super) turns: Turns,
     pub(super) long_write: Option<LongWrite>,
     pub(super) long_reads: LongReads,
@@ -133,6 +143,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(super) fn must_queue(&mut self, request: &Request) -> bool {
         !self.queue.requests.is_empty()
+            || self.rehearsals.are_offered
             || self.blocked.has_turns()
             || self.machine.applied.index < self.queue.queues_until
             || ((self.kind().is_script)(command_of(request)) && self.scripts.runner.is_some())
@@ -154,6 +165,28 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn enqueue(&mut self, waiter: Waiter, request: Request) {
         self.queue.queued_bytes += counted(&request, &self.config.raft);
         self.queue.requests.push_back((waiter, request));
+    }
+
+    /// Puts a request that has left the queue back at its front.
+    pub(super) fn requeue(&mut self, waiter: Waiter, request: Request) {
+        self.queue.queued_bytes += counted(&request, &self.config.raft);
+        self.queue.requests.push_front((waiter, request));
+    }
+
+    pub(super) fn dequeue(&mut self) -> Option<(Waiter, Request)> {
+        let (waiter, request) = self.queue.requests.pop_front()?;
+        self.queue.queued_bytes -= counted(&request, &self.config.raft);
+        Some((waiter, request))
+    }
+
+    /// Returns whether the disk has space for `len` bytes of effects or fragments, beside the entries of this step.
+    pub(super) fn room_for(&self, len: usize) -> Room {
+        let fits = self.raft.staged_bytes() + len + ENTRY_OVERHEAD <= self.log_space();
+        match (self.disk_room, fits, self.queue.space.grows) {
+            (true, true, _) => Room::Free,
+            (true, false, true) => Room::Later,
+            (true, false, false) | (false, ..) => Room::Full,
+        }
     }
 
     /// Returns whether a long script or a fragmented request has reserved the next log entry, or has been
@@ -182,6 +215,7 @@ impl<S: StateMachine> Replica<S> {
     /// - The leader is new, and has not yet applied the entries of earlier terms.
     /// - A background task holds the state, or the entry `awaits_entry` has not been applied.
     /// - The next segment of the log is still being allocated.
+    /// - Each write must first be rehearsed by the database.
     ///
     /// Always returns `false` on a node that is not the leader, so its queue drains and the core refuses the
     /// requests. A queued write must not survive into a later term, because its sender may have sent it again
@@ -191,7 +225,8 @@ impl<S: StateMachine> Replica<S> {
         let (applied, heavy) = (self.machine.applied, self.queue.awaits_entry);
         let is_busy = self.is_state_stalled() || (heavy.term == applied.term && heavy.index > applied.index);
         let waits = |next: LogId| next.term != applied.term || is_busy || self.queue.awaits_space;
-        self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
+        (self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next)))
+            || self.holds_queue_for_rehearsal()
     }
 
     /// Returns the time at which the write queue or a long script next needs a step: at once if progress is

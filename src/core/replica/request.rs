@@ -189,6 +189,15 @@ impl Request {
         }
     }
 
+    /// Returns whether the request is a command within a session, or has a key.
+    pub(crate) fn has_session(&self) -> bool {
+        use super::envelope::Envelope;
+        match self.bare() {
+            Self::Wrapped(Wrapped(data)) => matches!(Envelope::decode(data), Some(Envelope::Once { .. })),
+            bare => matches!(bare, Self::Once { .. }),
+        }
+    }
+
     /// Returns a mutable reference to the command of a `Write` or `Once` request, or to the query of a `Read`
     /// or `ReadLocal` request.
     pub(crate) fn command_mut(&mut self) -> Option<&mut Bytes> {

@@ -7,8 +7,10 @@
 //! leadership while its own state is slow, and for a while afterwards. A state counts as slow in half of the time in
 //! which it counts as stalled, so nodes of similar speed do not pass the leadership around. The exception is an entry on
 //! trial (`raft/trial.rs`), which no follower has begun: it moves the leadership once.
+//!
+//! A database that counts its steps has not stalled for as long as it makes any. So a long migration keeps its leader.
 
-use super::{Replica, StateMachine};
+use super::{Migrations, Replica, StateMachine};
 use crate::raft::{DiskTrouble, PATIENCE, StateHealth};
 use crate::time::Micros;
 
@@ -17,11 +19,17 @@ use crate::time::Micros;
 /// keeps its state busy meanwhile.
 const BACKLOG_BYTES: usize = 16 << 20;
 
+/// A rehearsal gets this many times the usual patience. The user's function may take its time without any step of the
+/// database, and each successor would only begin it again.
+const REHEARSAL_PATIENCE: u64 = 10;
+
 /// The work for which the state is away, as far as it decides whether another leader would help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     /// Work that every node has to do.
     Entries,
+    /// Commands that only the leader runs.
+    Rehearsal,
     /// Work of this node alone. The leader stays until a write waits for it.
     Reading,
     /// A backup or an inspection of a database. The leader stays until the writes of other nodes stop, as they do when
@@ -36,6 +44,8 @@ pub(super) enum Purpose {
 pub(super) struct Stalls {
     /// The running task or job, and its start.
     running: Option<(Purpose, Micros)>,
+    /// The database's count of its steps, and the time at which it was last seen to change.
+    progress: (u64, Micros),
     slow_until: Micros,
     is_damaged: bool,
     /// Whether the next step must judge the state.
@@ -74,10 +84,17 @@ impl Stalls {
         self.is_in_doubt
     }
 
+    /// Returns for how long the running work has shown no progress.
+    fn idle_time(&self, now: Micros) -> Micros {
+        self.running.map_or(0, |(_, since)| now - since.max(self.progress.1))
+    }
+
     /// Returns the health of the state, and whether it is at work that has not stalled yet.
     fn judge(&mut self, it: &Circumstances) -> (StateHealth, bool) {
         let (purpose, since) = self.running.unwrap_or((Purpose::Entries, it.now));
-        let time = it.now - since;
+        let (time, idle) = (it.now - since, self.idle_time(it.now));
+        let has_stalled =
+            idle / if purpose == Purpose::Rehearsal { REHEARSAL_PATIENCE } else { 1 } >= it.patience;
         let is_slow = time >= it.patience / 2;
         if is_slow && purpose == Purpose::Entries {
             // A node that needs 20 s for a command does not relieve a leader that needs 25 s.
@@ -87,7 +104,7 @@ impl Stalls {
             StateHealth::Unfit(trouble)
         } else if self.is_damaged && !planted!("damaged-database-leads") {
             StateHealth::Unfit(DiskTrouble::DatabaseDamaged)
-        } else if time >= it.patience && it.holds_up_writes && !planted!("stalled-database-leads") {
+        } else if has_stalled && it.holds_up_writes && !planted!("stalled-database-leads") {
             StateHealth::Unfit(if it.is_database {
                 DiskTrouble::DatabaseStalls
             } else {
@@ -100,7 +117,7 @@ impl Stalls {
         };
         self.is_in_doubt = health != StateHealth::Fit || self.running.is_some();
         let is_unfit = matches!(health, StateHealth::Unfit(_));
-        (health, self.running.is_some() && time < it.patience && !is_unfit)
+        (health, self.running.is_some() && !has_stalled && !is_unfit)
     }
 }
 
@@ -112,8 +129,14 @@ impl<S: StateMachine> Replica<S> {
     /// Returns how long the state has been away, if it counts as stalled.
     #[inline]
     pub(crate) fn stall(&self) -> Option<Micros> {
-        let (_, since) = self.stalls.running.filter(|it| it.0 != Purpose::Import)?;
-        Some(self.mono - since).filter(|time| *time >= self.patience())
+        self.stalls.running.filter(|it| it.0 != Purpose::Import)?;
+        Some(self.stalls.idle_time(self.mono)).filter(|time| *time >= self.patience())
+    }
+
+    /// Returns the start of the running batch of entries, if the database has been seen to make steps in it.
+    pub(crate) fn applying_since(&self) -> Option<Micros> {
+        let (purpose, since) = self.stalls.running?;
+        (purpose == Purpose::Entries && self.stalls.progress.1 > since).then_some(since)
     }
 
     /// Returns whether the node must take no further entries, because too many wait for the state. They would
@@ -123,6 +146,7 @@ impl<S: StateMachine> Replica<S> {
         (self.on_disk.is_some() || self.stall().is_some())
             && self.raft.committed_bytes_after(self.machine.applied.index)
                 > BACKLOG_BYTES.min(self.config.raft.max_uncommitted_bytes)
+            && !self.awaits_join()
             && !planted!("slow-database-takes-any-backlog")
     }
 
@@ -135,14 +159,22 @@ impl<S: StateMachine> Replica<S> {
     /// Tells the Raft core whether the state is fit for a leader.
     #[cold]
     pub(super) fn judge_state(&mut self) {
+        let steps = self.shared_database().map_or(0, |it| it.steps());
+        if steps != self.stalls.progress.0 && !planted!("working-database-has-stalled") {
+            self.stalls.progress = (steps, self.mono);
+        }
         let holds_up_writes = match self.stalls.running.map_or(Purpose::Entries, |it| it.0) {
-            Purpose::Entries => true,
+            Purpose::Entries | Purpose::Rehearsal => true,
             Purpose::Reading | Purpose::Import => self.backlog.len() > 0 || !self.queue.requests.is_empty(),
             Purpose::Visit => self.is_state_behind() || self.raft.is_on_trial(self.raft.agreed()),
             Purpose::Export => false,
         };
         let trouble = if self.is_too_doubted_to_lead() {
             Some(DiskTrouble::StateDoubted)
+        } else if self.lacks_entry() {
+            Some(DiskTrouble::DatabaseWaits)
+        } else if self.rehearsals.migrations == Migrations::Failed && self.rehearses() {
+            Some(DiskTrouble::NotMigrated)
         } else {
             self.is_state_lost().then_some(DiskTrouble::StateLost)
         };

@@ -98,6 +98,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the number of open sessions and the number of requests in progress, in that order.
     pub fn load(&self) -> (usize, usize) {
-        (self.machine.sessions.len(), self.pending.len() + self.queue.requests.len() + self.held_reads())
+        let queued = self.queue.requests.len() + self.rehearsals.taken();
+        (self.machine.sessions.len(), self.pending.len() + queued + self.held_reads())
     }
 }

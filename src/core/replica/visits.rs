@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(super) fn wake_for_visits(&self) -> Option<Micros> {
         let (deadline, _) = self.visits.waiting.front()?;
-        Some(if self.is_state_lent() { *deadline } else { self.mono })
+        Some(if self.is_state_lent() || self.rehearsals.is_open() { *deadline } else { self.mono })
     }
 
     /// Runs the quick visits, and refuses those that cannot wait any longer.

@@ -3,15 +3,19 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cell::Cell;
+use core::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::replica::durable::ReadClosure;
+use bytes::Bytes;
+
+use crate::replica::durable::{CannotApply, ReadClosure, Setup};
 use crate::replica::{
-    Condition, Context, Damaged, Durable, Export, Import, NoRestorer, RawReader, SharedDatabase, StateError,
-    StateMachine, View,
+    Condition, Context, Damaged, Durable, Export, Import, NoRestorer, Outcome, RawReader, SharedDatabase,
+    StateError, StateMachine, View,
 };
 use crate::rng::Rng;
 use crate::typed::{decode, encode};
@@ -97,6 +101,12 @@ pub struct Storage {
     /// The number of MiB that follow the data in an export. Such an export cannot be imported.
     pub padding: usize,
     pub trap: Option<Trap>,
+    /// Whether no command can be applied.
+    pub lacks_space: bool,
+    /// The number of steps so far, if the database counts them. Each look finds one more.
+    pub steps: Option<u64>,
+    /// The command that this node's build needs first, and the id that it adds.
+    pub migration: Option<(Bytes, u32)>,
     /// The calls that have failed.
     pub failed: Vec<Call>,
     /// The number of calls of each kind, indexed by `Call`.
@@ -145,6 +155,7 @@ impl Storage {
                 return Err(Box::new(damage()));
             }
             (Call::ImportEnd, page) => *page = None,
+            (Call::Apply, _) if self.lacks_space => return Err(Box::new(CannotApply("no space".into()))),
             _ => {}
         }
         let Some(trap) = self.trap.as_mut().filter(|it| it.from.is_none_or(|from| from == call)) else {
@@ -196,12 +207,40 @@ impl SharedDatabase for Files {
 
     fn interrupt(&self) {}
 
+    fn steps(&self) -> u64 {
+        let steps = &mut self.lock().steps;
+        *steps = steps.map(|it| it + 1);
+        steps.unwrap_or(0)
+    }
+
+    fn setup(&self) -> Option<&dyn Setup> {
+        self.lock().migration.is_some().then_some(self)
+    }
+
     fn keep(&self, _: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync> {
         unreachable!("a journal has no connection to lend")
     }
 
     fn run(&self, _: Context, _: &[u8]) -> Result<(), StateError> {
         Ok(())
+    }
+}
+
+impl Setup for Files {
+    fn due(&self, _: u64) -> Result<Range<usize>, String> {
+        let storage = self.lock();
+        let is_due = |(_, id): &(_, u32)| storage.content().ids.iter().all(|it| *it as u32 != *id);
+        Ok(0..storage.migration.as_ref().is_some_and(is_due).into())
+    }
+
+    fn command(&self, _: usize) -> Option<Bytes> {
+        self.lock().migration.as_ref().map(|it| it.0.clone())
+    }
+
+    fn failure(&self, _: usize, outcome: Outcome) -> Option<String> {
+        let has_failed =
+            matches!(outcome, Outcome::Reply(reply) if crate::replica::panic_in(&reply).is_some());
+        has_failed.then(|| "the migration has failed".into())
     }
 }
 

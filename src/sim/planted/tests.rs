@@ -32,6 +32,7 @@ fn sources(directory: &Path, found: &mut Vec<String>) {
 fn every_planted_bug_appears_exactly_once_in_the_source() {
     let mut found = Vec::new();
     sources(&source_root(), &mut found);
+    sources(&source_root().join("../driver/sqlite/src"), &mut found);
     let places: BTreeMap<&str, usize> = all()
         .iter()
         .chain(guards())

@@ -59,7 +59,7 @@ pub(crate) enum Control<'s> {
 #[derive(Default)]
 pub(crate) struct Controls {
     has_begun: Cell<bool>,
-    has_switched: Cell<bool>,
+    pub(crate) has_switched: Cell<bool>,
     pub(crate) wants_vacuum: Cell<bool>,
 }
 
@@ -120,11 +120,6 @@ impl<'s> Control<'s> {
 
 impl Transaction<'_> {
     pub(crate) fn perform(&self, control: Control<'_>) -> Result<(), Error> {
-        if self.depth.get() > 0 {
-            return Err(Error::refused(
-                "this statement cannot run while rows are being read; collect them first",
-            ));
-        }
         let Controls { has_begun, has_switched, wants_vacuum } = &self.controls;
         let run = |sql: &str| self.own(|it| it.db.execute_batch(sql));
         match (control, has_begun.get()) {
@@ -186,15 +181,12 @@ impl Transaction<'_> {
         }
         if self.guarded.notes().has_temporaries { self.change_schema(drop_temporaries) } else { Ok(()) }
     }
+}
 
-    /// Gives the connection the settings of the next command, however this command has ended.
-    pub(crate) fn reset_switches(&self) -> rusqlite::Result<()> {
-        if self.controls.has_switched.get() {
-            self.guarded.db.execute_batch(&SWITCHES.map(|name| format!("PRAGMA {name} = OFF;")).concat())?;
-            self.guarded.db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true)?;
-        }
-        Ok(())
-    }
+/// Gives the connection the settings of the next command, after one that has switched any.
+pub(crate) fn reset_switches(guarded: &Guarded) -> rusqlite::Result<()> {
+    guarded.db.execute_batch(&SWITCHES.map(|name| format!("PRAGMA {name} = OFF;")).concat())?;
+    guarded.db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true).map(drop)
 }
 
 /// Collects statistics, but keeps none of the node's records, which differ between nodes, and no samples (`rules.rs`).

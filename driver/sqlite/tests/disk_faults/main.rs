@@ -11,9 +11,9 @@ use quorate_core::node::testing::Cluster;
 use quorate_core::raft::NodeId;
 use quorate_core::rng::Rng;
 use quorate_sqlite::rusqlite::{Connection, OpenFlags};
-use quorate_sqlite::{Error, Read, Sqlite, State, Write, calls};
+use quorate_sqlite::{Error, ErrorKind, Read, Sqlite, State, Write, calls};
 
-use self::system::{Call, DISK, Disk};
+use self::system::{Call, DISK, Disk, FULL};
 
 struct Rows;
 
@@ -139,4 +139,44 @@ fn one_failed_call_on_the_files_of_a_database_loses_no_row() {
     }
     println!("{seeds} runs; halts after a read, a write, a sync and a truncation: {halts:?}");
     assert!(halts[Call::Write as usize] > 0 && halts[Call::Sync as usize] > 0);
+}
+
+/// Returns a cluster with one row, and the parent of its databases.
+fn cluster_of_three() -> (Run, tempfile::TempDir) {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().to_owned();
+    DISK.set(Disk::default());
+    let open = move |id: NodeId| Sqlite::<Rows>::open(&path.join(id.to_string())).unwrap().into();
+    let mut run =
+        Run { cluster: Cluster::on_disk(3, |_| (), open).like_drivers(), acknowledged: [0].into(), halts: 0 };
+    run.cluster.add(0, 1, String::new()).unwrap().unwrap();
+    (run, root)
+}
+
+#[test]
+fn command_that_overfills_the_leaders_disk_fails_alone() {
+    let (mut run, root) = cluster_of_three();
+    let leader = run.cluster.leader();
+    DISK.with_borrow_mut(|disk| disk.full = Some(root.path().into()));
+    assert_eq!(run.cluster.add(1, 10 * FULL, String::new()).unwrap().unwrap_err().kind(), ErrorKind::Full);
+    assert_eq!((run.cluster.add(1, 1, String::new()), run.cluster.leader()), (Ok(Ok(1)), leader));
+    assert!(run.cluster.ids().all(|id| run.check(id)));
+}
+
+#[test]
+fn follower_without_space_waits_and_says_so() {
+    let (mut run, root) = cluster_of_three();
+    let follower = run.cluster.ids().find(|id| Some(*id) != run.cluster.leader()).unwrap();
+    DISK.with_borrow_mut(|disk| disk.full = Some(root.path().join(follower.to_string())));
+    // The first row fits into SQLite's cache, so only its commit meets the full disk.
+    for (id, len) in [(1, FULL + FULL / 4), (2, 10 * FULL), (3, 1)] {
+        assert_eq!(run.cluster.add(id, len, String::new()), Ok(Ok(1)));
+        run.acknowledged.insert(id);
+        run.cluster.run_for(3_000_000);
+        let health = run.cluster.health(follower);
+        assert!(health.not_ready.as_ref().is_some_and(|it| it.contains("cannot apply")), "{health:?}");
+    }
+    DISK.with_borrow_mut(|disk| disk.full = None);
+    run.cluster.run_for(3_000_000);
+    assert!(run.cluster.health(follower).is_ready() && run.check(follower));
 }

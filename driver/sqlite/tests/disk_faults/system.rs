@@ -7,6 +7,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::{c_int, c_void};
+use std::path::PathBuf;
+
+pub const FULL: i64 = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Call {
@@ -22,6 +25,8 @@ pub struct Disk {
     pub counts: [u64; 4],
     /// The kind and the number of the call that fails, until it has failed.
     pub fault: Option<(Call, u64)>,
+    /// The files below this directory cannot grow beyond [`FULL`] bytes.
+    pub full: Option<PathBuf>,
     /// For each inode, the offsets and the bytes that writes have replaced since its last sync.
     unsynced: BTreeMap<u64, Vec<(i64, Vec<u8>)>>,
 }
@@ -68,6 +73,13 @@ unsafe fn read(fd: c_int, buffer: *mut c_void, len: usize, at: i64) -> isize {
 
 /// A write that fails has written its first half.
 unsafe fn write(fd: c_int, buffer: *const c_void, len: usize, at: i64) -> isize {
+    let is_below = |full: &PathBuf| {
+        std::fs::read_link(format!("/proc/self/fd/{fd}")).is_ok_and(|it| it.starts_with(full))
+    };
+    if at + len as i64 > FULL && DISK.with_borrow(|disk| disk.full.as_ref().is_some_and(is_below)) {
+        unsafe { *libc::__errno_location() = libc::ENOSPC };
+        return -1;
+    }
     let mut old = vec![0_u8; len];
     unsafe { libc::syscall(libc::SYS_pread64, fd, old.as_mut_ptr(), len, at) };
     with_unsynced(fd, |it| it.push((at, old)));

@@ -33,7 +33,6 @@ macro_rules! build {
             #[calls(migrations = $folder)]
             impl Users {
                 const MAX_STEPS: u64 = 1_000_000;
-                const ALLOWS_RECURSION: bool = true;
 
                 fn register(db: &Connection) -> rusqlite::Result<()> {
                     Plain::register(db)

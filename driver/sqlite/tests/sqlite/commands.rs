@@ -34,9 +34,9 @@ fn failed_command_leaves_nothing_and_keeps_its_batch() {
         ("CREATE INDEX stale ON t (date('now'))", Refused),
         ("COMMIT TRANSACTION quorate_records", Refused),
         ("ATTACH '' AS other", Refused),
-        ("WITH n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT * FROM n", Refused),
     ];
     let before_the_upgrade = [
+        "WITH n (i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT * FROM n",
         "SELECT random()",
         "SELECT last_insert_rowid()",
         "DELETE FROM sqlite_stat1",

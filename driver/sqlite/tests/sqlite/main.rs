@@ -4,13 +4,17 @@ mod calls;
 mod commands;
 mod copies;
 mod damage;
+mod effects;
 mod golden;
 mod migrations;
 mod nodes;
 mod random;
+mod releases;
+#[cfg(unix)]
+mod rollout;
 
 use quorate_core::Context;
-use quorate_core::internal::Fingerprint;
+use quorate_core::internal::{Fingerprint, planted};
 use quorate_core::replica::{Durable, Export, Import};
 use quorate_core::typed::Database;
 use quorate_sqlite::rusqlite::functions::FunctionFlags;
@@ -115,6 +119,13 @@ impl Node {
 
     fn run(&mut self, sql: &str) -> Result<String, Error> {
         self.db.apply(NOW, Command::Sql(sql.into())).unwrap()
+    }
+
+    /// Runs `command` as a leader does. Returns its reply and its effects.
+    fn rehearse(&mut self, context: Context, command: Command) -> (Result<String, Error>, Vec<u8>) {
+        let (mut reply, mut effects) = (None, Vec::new());
+        self.db.rehearse(context, (command, b""), &mut effects, &mut |it| reply = Some(it.clone())).unwrap();
+        (reply.unwrap(), effects)
     }
 
     fn between_batches<T>(&mut self, then: impl FnOnce(&mut Sqlite<Plain>) -> T) -> T {

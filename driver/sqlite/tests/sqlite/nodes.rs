@@ -21,6 +21,7 @@ pub struct Site {
     root: TempDir,
     ports: Vec<TcpListener>,
     pub call_timeout: Duration,
+    pub log_bytes: u64,
 }
 
 type Member<A = Plain> = Handle<OnDisk<Sqlite<A>>>;
@@ -31,6 +32,7 @@ impl Site {
             root: tempfile::tempdir().unwrap(),
             ports: (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect(),
             call_timeout: Duration::from_secs(60),
+            log_bytes: 1 << 16,
         }
     }
 
@@ -38,10 +40,14 @@ impl Site {
         self.root.path().join(at.to_string()).join(name)
     }
 
+    pub fn address(&self, at: usize) -> std::net::SocketAddr {
+        self.ports[at].local_addr().unwrap()
+    }
+
     pub fn start<A: App>(&self, at: usize) -> Member<A> {
         let peers = self.ports.iter().enumerate().map(|(at, it)| (at as u64 + 1, it.local_addr().unwrap()));
         let mut config = Config::cluster("site", at as u64 + 1, peers);
-        (config.node.snapshot_log_bytes, config.node.segment_bytes) = (Some(1 << 16), 1 << 16);
+        (config.node.snapshot_log_bytes, config.node.segment_bytes) = (Some(self.log_bytes), 1 << 16);
         config.call_timeout = self.call_timeout;
         let state = OnDisk::from(Sqlite::open(&self.path(at, "database")).unwrap());
         let port = self.ports[at].try_clone().unwrap().into();
@@ -271,7 +277,7 @@ fn cluster_is_recovered_from_an_old_database_and_the_logs_of_the_others() {
     let recovery = Recovery::read_on_disk(survivor(), [0, 1, 2].map(|at| site.path(at, "log"))).unwrap();
     assert_eq!(recovery.report().loss, Loss::None, "{}", recovery.report());
     fs::create_dir(new.path(0, "")).unwrap();
-    recovery.found(new.path(0, "log"), 1, new.ports[0].local_addr().unwrap()).unwrap();
+    recovery.found(new.path(0, "log"), 1, new.address(0)).unwrap();
     let node = new.start(0);
     assert_eq!((node.write_once(session, 1, last()).unwrap(), rows(&node)), (reply, expected));
     node.shutdown().unwrap();

@@ -9,7 +9,9 @@ use quorate_core::rng::Rng;
 use super::*;
 
 /// `@` is a table, `%` a column, `#` a number, and `~` a way to resolve a conflict.
-const ROWS: [&str; 27] = [
+const ROWS: [&str; 29] = [
+    "SELECT random() FROM @ LIMIT # | UPDATE @ SET b = random() & 7 WHERE a = #",
+    "SAVEPOINT s | INSERT INTO @ (a) VALUES (#)",
     "INSERT INTO @ (a, b) VALUES (last_insert_rowid(), changes()) RETURNING *",
     "BEGIN | INSERT INTO @ (a) VALUES (#) | SAVEPOINT s | DELETE FROM @ WHERE a < # | ROLLBACK TO s | COMMIT",
     "PRAGMA foreign_keys = OFF | INSERT INTO @ (a, b) VALUES (#, #)",
@@ -107,9 +109,13 @@ fn dump(node: &mut Node) -> Vec<String> {
         .collect()
 }
 
+fn wanted_statements() -> usize {
+    std::env::var("QUORATE_STATEMENTS").map_or(10_000, |it| it.parse().unwrap())
+}
+
 #[test]
 fn replies_and_dumps_do_not_depend_on_batches_restarts_or_imports() {
-    let wanted: usize = std::env::var("QUORATE_STATEMENTS").map_or(20_000, |it| it.parse().unwrap());
+    let wanted = wanted_statements();
     let (mut statements, mut outcomes, mut seeds) = (0, [0, 0], 0..);
     while statements < wanted {
         let seed = seeds.next().unwrap();
@@ -150,6 +156,47 @@ fn replies_and_dumps_do_not_depend_on_batches_restarts_or_imports() {
     }
     println!("{statements} statements; {} commands have failed, and {} succeeded", outcomes[0], outcomes[1]);
     assert!(outcomes.iter().all(|it| *it > statements / 8));
+}
+
+/// The leader rehearses each command. Two followers replay the effects, and end their batches at other commands.
+fn followers_have_the_rows_of_their_leader(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        let (mut rng, [mut leader, mut long, mut restless]) =
+            (Rng::new(seed), ["SELECT 1"; 3].map(Node::with));
+        let mut replayed = 0;
+        for index in 0..2_000 {
+            let (sql, context) = (command(&mut rng), Context::at(index, NOW.unix_ms + 777_777 * index));
+            let (reply, effects) = leader.rehearse(context, Command::Sql(sql.clone()));
+            assert!(reply.is_ok() || effects.is_empty(), "seed {seed}, command {index}: {sql}");
+            replayed += u64::from(!effects.is_empty());
+            for node in [&mut long, &mut restless] {
+                let result = node.db.replay(context, b"", &effects);
+                result.unwrap_or_else(|it| panic!("seed {seed}, command {index}, {sql}: {it}"));
+            }
+            match rng.below(200) {
+                0 => restless.import(long.export()),
+                1..4 => restless = restless.restart(),
+                4..30 => restless.between_batches(|_| ()),
+                30..60 => leader.between_batches(|_| ()),
+                // Another node becomes the leader.
+                60..62 => std::mem::swap(&mut leader, &mut restless),
+                _ => {}
+            }
+            if index % 200 == 199 {
+                let expected = dump(&mut leader);
+                for node in [&mut long, &mut restless] {
+                    assert_eq!(dump(node), expected, "seed {seed}, command {index}");
+                    assert_eq!(node.fingerprint(), leader.fingerprint(), "seed {seed}, command {index}");
+                }
+            }
+        }
+        assert!(replayed > 300, "{replayed}");
+    }
+}
+
+#[test]
+fn replayed_statements_leave_the_rows_that_the_rehearsal_has_left() {
+    followers_have_the_rows_of_their_leader(0..wanted_statements() as u64 / 10_000);
 }
 
 #[test]

@@ -177,7 +177,9 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     fn why_not_ready(&self) -> Option<String> {
-        let is_stale = |at: u64| self.now.mono - at > self.call_timeout.saturating_add(INTERVAL);
+        // Every node must work off a long migration. Its readers are served from the last commit meanwhile.
+        let until = self.node.replica().and_then(|it| it.applying_since()).unwrap_or(self.now.mono);
+        let is_stale = |at: u64| until.saturating_sub(at) > self.call_timeout.saturating_add(INTERVAL);
         match self.stage {
             Stage::Serving => {
                 self.node.why_not_ready().or_else(|| self.migrating.obstacle().map(String::from)).or_else(

@@ -11,15 +11,18 @@
 //!
 //! The barrier shows whether the database only lags, so a restart writes nothing to the log. A follower first gives the
 //! leader time to send the same migration. If a migration fails, the node goes on as a member, so that the cluster keeps its
-//! majority. But it is not ready, fails its own calls with the reason, and tries again after a minute. All nodes
-//! stand still during an attempt, so after a slow attempt that pause is longer.
+//! majority. But it is not ready, fails its own calls with the reason, and tries again after a minute. All writes
+//! wait during an attempt, so after a slow attempt that pause is longer.
+//!
+//! A leader runs the commands of all nodes with its own functions. So until its own migrations have run, its replica
+//! refuses those commands as busy. If one of them has failed, it hands its leadership over.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Action, Embedded, Stage};
 use crate::clerk::{self, AttemptId, CallError};
-use crate::replica::{Outcome, Refused, Request, StateMachine};
+use crate::replica::{Migrations, Outcome, Refused, Request, StateMachine};
 use crate::time::Micros;
 
 /// The time for which a follower leaves a migration to the leader.
@@ -114,6 +117,17 @@ impl Migrating {
 impl<S: StateMachine, T> Embedded<S, T> {
     /// Runs before the clerk's first step, and after the node's step.
     pub(super) fn tend_setup(&mut self, out: &mut Vec<Action<S, T>>) {
+        self.follow_migrations(out);
+        if let Some(member) = &mut self.node.member {
+            member.replica.set_migrations(match (&self.migrating.failure, self.migrating.due) {
+                (Some(_), _) => Migrations::Failed,
+                (None, Some(_)) => Migrations::Due,
+                (None, None) => Migrations::Done,
+            });
+        }
+    }
+
+    fn follow_migrations(&mut self, out: &mut Vec<Action<S, T>>) {
         let Some(setup) = self.node.files.shared_database().and_then(|it| it.setup()) else { return };
         let (level, now, own) = (self.node.version().machine, self.now.mono, &mut self.migrating);
         own.done_at.take_if(|it| *it != level || self.node.member.is_none());

@@ -186,6 +186,9 @@ impl<S: StateMachine> Files<S> {
         if replica.lags_for_memory() {
             return Some(Ailment::NoMemory);
         }
+        if replica.lacks_entry() {
+            return Some(Ailment::DatabaseWaits);
+        }
         let stalls = if scene.node.has_database { Ailment::DatabaseStalls } else { Ailment::StateStalls };
         replica
             .raft()

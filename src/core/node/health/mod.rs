@@ -32,6 +32,7 @@ pub(super) enum Ailment {
     NoDescriptors,
     NoMemory,
     DiskHangs(Micros),
+    DatabaseWaits,
     DatabaseStalls(Micros),
     StateStalls(Micros),
 }
@@ -48,6 +49,9 @@ impl Ailment {
             Self::NoDescriptors => ("its process has no file descriptor left", "files can be opened again"),
             Self::NoMemory => ("it waits for memory", "this node has enough memory again, and catches up"),
             Self::DiskHangs(_) => ("a write to its disk hangs", "the disk works again"),
+            Self::DatabaseWaits => {
+                ("its database cannot apply the next entry of the log", "the database applies the log again")
+            }
             Self::DatabaseStalls(_) => ("its database has stalled", "the database works again"),
             Self::StateStalls(_) => ("its state has stalled", "the state works again"),
         }
@@ -82,6 +86,9 @@ impl fmt::Display for Ailment {
                  memory, and it catches up by itself. It also does so once the data has shrunk enough",
             ),
             Self::DiskHangs(time) => write!(f, "has waited {} ms for a write to its log; check its disk", time / 1000),
+            Self::DatabaseWaits => f.write_str(
+                "waits, because its database cannot apply the next entry of the log; it loses nothing, and tries again by itself",
+            ),
             Self::DatabaseStalls(time) => write!(
                 f,
                 "has waited {} ms for its database, which has stalled; look for a slow command, query or disk, or for \

@@ -25,12 +25,22 @@ use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Context, Key, Request, SessionId};
 
 /// The execution of the command at one log index, as recorded on the first node that applied it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Execution {
     pub(super) node: NodeId,
     pub(super) context: Context,
     pub(super) command: Bytes,
     pub(super) reply: Option<Bytes>,
+}
+
+/// What the checks know about the commands of one process.
+#[derive(Debug, Default)]
+pub(super) struct Position {
+    /// The log index of the last command that the node's state machine has applied.
+    pub(super) applied: LogIndex,
+    /// The rehearsals in the open transaction of its database, and how many of them were committed in the log.
+    rehearsed: Vec<Execution>,
+    answered: usize,
 }
 
 /// A move that `Cluster::play` has made.
@@ -134,24 +144,43 @@ impl Checker {
         }
     }
 
-    /// Checks one recorded command of `node` against the history, or stores the answer to a query. `applied` is
-    /// the index of the last command that the node applied, and is updated.
-    pub(super) fn check(&mut self, node: NodeId, applied: &mut LogIndex, record: Record) {
+    /// Checks one recorded command of `node` against the history, or stores the answer to a query.
+    pub(super) fn check(&mut self, node: NodeId, position: &mut Position, record: Record) {
         match record {
             Record::Query { index, query, reply } => {
                 _ = self.answers.entry((query, reply)).or_default().insert(index)
             }
             Record::Command { context, command, reply } => {
-                let index = context.index;
-                if index <= *applied {
-                    self.fail(format!(
-                        "exactly once: node {node} applies index {index} after index {applied}"
-                    ));
+                self.check_applied(position, Execution { node, context, command, reply });
+            }
+            Record::Rehearsal { context, command, reply } => {
+                position.rehearsed.push(Execution { node, context, command, reply: Some(reply) });
+            }
+            Record::End { is_committed } => {
+                position.answered = 0;
+                for run in core::mem::take(&mut position.rehearsed).into_iter().filter(|_| is_committed) {
+                    self.check_applied(position, run);
                 }
-                *applied = index;
-                self.check_run(index, Execution { node, context, command, reply });
             }
         }
+    }
+
+    /// Checks the rehearsals up to `index`, whose callers a leader may answer before its database has committed them.
+    pub(super) fn check_answered(&mut self, position: &mut Position, index: LogIndex) {
+        while let Some(run) = position.rehearsed.get(position.answered).filter(|it| it.context.index <= index)
+        {
+            self.check_run(run.context.index, run.clone());
+            position.answered += 1;
+        }
+    }
+
+    fn check_applied(&mut self, Position { applied, .. }: &mut Position, run: Execution) {
+        let (node, index) = (run.node, run.context.index);
+        if index <= *applied {
+            self.fail(format!("exactly once: node {node} applies index {index} after index {applied}"));
+        }
+        *applied = index;
+        self.check_run(index, run);
     }
 
     /// Checks the execution of a command at log index `index`. The first node to apply an index defines its

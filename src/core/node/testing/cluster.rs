@@ -30,7 +30,7 @@ use super::network::{Network, Route};
 use super::{Flight, Message, Recorded};
 use crate::node::embedded::{self, Embedded, Health};
 use crate::node::{Actions, Addresses, Config, Fault, Job, LinkId, Node, Options, RequestId};
-use crate::raft::{ConfigError, DiskId, LogIndex, NodeId};
+use crate::raft::{ConfigError, DiskId, NodeId};
 use crate::replica::{Durable, Outcome, StateMachine, Supervisor, TaskDone};
 use crate::rng::Rng;
 use crate::storage::testing::MemoryDisk;
@@ -73,8 +73,7 @@ struct Process<S: StateMachine> {
     jobs: Vec<Job<Recorded<S>>>,
     /// The results of the tasks in progress, each with the time at which the node gets it.
     tasks: Vec<(Micros, Box<TaskDone<Recorded<S>>>)>,
-    /// The log index of the last command that the node's state machine has applied.
-    applied: LogIndex,
+    position: super::checker::Position,
 }
 
 /// The function that creates a node at each of its starts.
@@ -460,9 +459,9 @@ impl<S: StateMachine> Cluster<S> {
         config.options.may_found.get_or_insert(true);
         let embedded = Embedded::created_by(&mut self.start, config, self.supervisor, now)
             .unwrap_or_else(|error| panic!("the settings of node {id} cannot work: {error}"));
-        let (machine, (links, batches, jobs, tasks, applied)) = (self.machine_mut(id), Default::default());
+        let (machine, (links, batches, jobs, tasks, position)) = (self.machine_mut(id), Default::default());
         (machine.process, machine.fault) =
-            (Some(Process { embedded, links, batches, jobs, tasks, applied }), None);
+            (Some(Process { embedded, links, batches, jobs, tasks, position }), None);
         self.step_events(id, Vec::new());
     }
 

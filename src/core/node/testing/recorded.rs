@@ -13,8 +13,8 @@ use bytes::Bytes;
 
 use crate::raft::{LogIndex, Version};
 use crate::replica::{
-    Answer, Context, Durable, Export, Hooks, Import, Recipient, RestoreError, Restorer, StateError,
-    StateKind, StateMachine,
+    Answer, Context, Durable, Export, Hooks, Import, Recipient, Rehearser, RestoreError, Restorer,
+    StateError, StateKind, StateMachine,
 };
 use crate::time::Millis;
 
@@ -27,6 +27,16 @@ pub(super) enum Record {
         context: Context,
         command: Bytes,
         reply: Option<Bytes>,
+    },
+    /// A command that the leader has rehearsed. It counts once its entry is committed.
+    Rehearsal {
+        context: Context,
+        command: Bytes,
+        reply: Bytes,
+    },
+    /// The end of the transaction that has the rehearsals so far.
+    End {
+        is_committed: bool,
     },
     Query {
         index: LogIndex,
@@ -180,10 +190,41 @@ impl<S: Durable> Durable for Recorded<S> {
 
     forward! { mut
         begin() -> Result<(), StateError>;
-        commit(records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError>;
         sync() -> Result<(), StateError>;
         import(step: Import<'_>) -> Result<(), StateError>;
         take_error() -> Option<StateError>;
+    }
+
+    fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
+        self.state.commit(records).map(|()| self.records.get_mut().push(Record::End { is_committed: true }))
+    }
+
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        // The commands of an open transaction will run again.
+        let records = self.records.get_mut();
+        let kept = records.iter().rposition(|it| !matches!(it, Record::Command { .. }));
+        records.truncate(kept.map_or(0, |at| at + 1));
+        records.push(Record::End { is_committed: false });
+        self.state.roll_back()
+    }
+
+    fn rehearser(&mut self) -> Option<&mut dyn Rehearser> {
+        self.state.rehearser().is_some().then_some(self)
+    }
+}
+
+impl<S: Durable> Rehearser for Recorded<S> {
+    fn rehearse(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>, effects: &mut Vec<u8>) {
+        let (Some(rehearser), start) = (self.state.rehearser(), reply.len()) else { return };
+        rehearser.rehearse(context, command, reply, effects);
+        let [command, reply] = [command, &reply[start..]].map(Bytes::copy_from_slice);
+        self.records.get_mut().push(Record::Rehearsal { context, command, reply });
+    }
+
+    fn replay(&mut self, context: Context, command: &[u8], reply: &[u8], effects: &[u8]) {
+        let Some(rehearser) = self.state.rehearser() else { return };
+        rehearser.replay(context, command, reply, effects);
+        self.record_command(context, command, Some(reply));
     }
 }
 

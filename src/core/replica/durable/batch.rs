@@ -8,11 +8,13 @@ use bytes::Bytes;
 
 use super::export::Exported;
 use super::records::{self, Home};
-use super::{Casts, Damaged, Durable, QUERY_LANES, RawReader, StateError};
-use crate::raft::{Entry, Fault, LogIndex};
+use super::{CannotApply, Casts, Damaged, Durable, QUERY_LANES, RawReader, StateError};
+use crate::raft::{Entry, EntryKind, Fault, LogIndex};
 use crate::replica::apply::{Effect, Machine};
+use crate::replica::envelope::is_fragment;
 use crate::replica::failed_entry::Progress;
 use crate::replica::panics::Panic;
+use crate::replica::rehearsal::Stage;
 use crate::replica::visits::PreparedVisit;
 use crate::replica::{Catalog, Kind, Outcome, StateMachine, Supervisor, Tag, View};
 use crate::time::Millis;
@@ -64,6 +66,8 @@ pub(crate) struct Batch<S> {
     /// The length in bytes below which an export fits on the disk.
     pub(super) room: u64,
     pub(super) entries: Vec<Entry>,
+    /// What the batch does in place of applying its entries.
+    pub(super) stage: Option<Stage>,
     /// The index from which the entries are on trial.
     pub(super) first_on_trial: LogIndex,
     pub(super) ending: Ending,
@@ -85,6 +89,8 @@ pub(super) struct Results {
     pub(super) sample: Option<Box<dyn View>>,
     /// The panic that has ended the batch, and the result of rolling back. No entry of the batch is applied then.
     pub(super) panic: Option<(Box<Panic>, Result<(), StateError>)>,
+    /// The [`CannotApply`] for which the batch was rolled back.
+    pub(super) obstacle: Option<StateError>,
     failure: Option<Failure>,
     /// Whether the database has failed in a way that no import cures.
     is_broken: bool,
@@ -92,7 +98,13 @@ pub(super) struct Results {
 
 impl<S: StateMachine> Batch<S> {
     /// Returns a batch that only applies `entries`.
-    pub(super) fn of_entries(machine: Machine<S>, casts: Casts<S>, home: Home, entries: Vec<Entry>) -> Self {
+    pub(super) fn of_entries(
+        mut machine: Machine<S>,
+        casts: Casts<S>,
+        home: Home,
+        entries: Vec<Entry>,
+    ) -> Self {
+        machine.database = Some(casts.exclusive);
         Self {
             machine,
             casts,
@@ -105,6 +117,7 @@ impl<S: StateMachine> Batch<S> {
             readers: 0,
             room: 0,
             entries,
+            stage: None,
             first_on_trial: LogIndex::MAX,
             ending: Ending::Nothing,
             sample_at: None,
@@ -118,7 +131,14 @@ impl<S: StateMachine> Batch<S> {
             (kind, Supervisor::time(self.supervisor, || run(&self.machine)).1)
         };
         self.results.visit_costs = self.visits.drain(..).map(timed).collect();
-        self.results.failure = self.run_queries().and_then(|()| self.apply()).and_then(|()| self.end()).err();
+        self.results.failure = match self.run_queries().and_then(|()| self.change()) {
+            Ok(()) => self.end().err(),
+            Err(Failure::State(error)) if error.is::<CannotApply>() => {
+                self.results.obstacle = Some(error);
+                self.database().roll_back().err().map(Failure::State)
+            }
+            Err(failure) => Some(failure),
+        };
         self.results.is_broken = match &self.results.failure {
             Some(Failure::State(error)) => !error.is::<Damaged>(),
             Some(Failure::Entry(_)) => true,
@@ -172,6 +192,18 @@ impl<S: StateMachine> Batch<S> {
         Ok(())
     }
 
+    fn change(&mut self) -> Result<(), Failure> {
+        match &mut self.stage {
+            None => self.apply(),
+            Some(Stage::Rehearse(job)) => job.run(&mut self.machine, self.casts.exclusive, self.supervisor),
+            Some(Stage::Commit(has_new_catalog)) => {
+                let has_new_catalog = *has_new_catalog;
+                self.commit(has_new_catalog)
+            }
+            Some(Stage::RollBack) => Ok(self.database().roll_back()?),
+        }
+    }
+
     fn apply(&mut self) -> Result<(), Failure> {
         if self.entries.is_empty() {
             return Ok(());
@@ -180,7 +212,7 @@ impl<S: StateMachine> Batch<S> {
         let shared = self.database().shared_database();
         self.database().begin()?;
         while let Some(entry) = self.entries.get(self.results.effects.len())
-            && replies.total < REPLY_BYTES
+            && (replies.total < REPLY_BYTES || self.machine.parts.len > 0)
         {
             if let Some(shared) = &shared {
                 shared.refuse_growth(!self.machine.catalog.get(Catalog::LACKS_SPACE).is_empty());
@@ -196,19 +228,18 @@ impl<S: StateMachine> Batch<S> {
             {
                 self.machine.progress = Progress::Begun;
                 return Err(error.into());
-            } else if self.database().is_batch_full() {
+            } else if self.machine.parts.len == 0 && self.database().is_batch_full() {
                 break;
             }
-        }
-        if self.machine.parts.len > 0 {
-            let what = "the log has a command in several entries, which a state on disk cannot take";
-            return Err(Failure::Entry(Fault::Invariant(what)));
         }
         if planted!("records-have-their-own-transaction") {
             self.database().commit(&[])?;
             self.database().begin()?;
         }
-        let has_new_catalog = self.machine.catalog.changed() != catalog;
+        self.commit(self.machine.catalog.changed() != catalog)
+    }
+
+    fn commit(&mut self, has_new_catalog: bool) -> Result<(), Failure> {
         let records = records::changed(&mut self.machine, self.home, has_new_catalog);
         let committed = self.database().commit(&records);
         planted!("failed-commit-is-acknowledged" => return Ok(()));
@@ -246,6 +277,31 @@ impl<S: StateMachine> Batch<S> {
         }
         Ok(())
     }
+}
+
+/// Returns the entries of the next batch: the first of `entries` for which `fits` holds, given their number so far.
+///
+/// The records have no place for fragments. So a batch that has the first fragment of a request also has the entry
+/// after the last.
+pub(super) fn whole_requests<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    fits: impl Fn(usize, &Entry) -> bool,
+) -> Vec<Entry> {
+    let (mut taken, mut whole) = (Vec::new(), 0);
+    for entry in entries {
+        if taken.len() == whole && !fits(whole, entry) {
+            break;
+        }
+        taken.push(entry.clone());
+        if entry.kind != EntryKind::Command
+            || !is_fragment(&entry.data)
+            || planted!("batch-ends-within-fragments")
+        {
+            whole = taken.len();
+        }
+    }
+    taken.truncate(whole);
+    taken
 }
 
 /// The buffer into which the state machine writes a reply, and the total length of the replies so far.

@@ -42,7 +42,10 @@ impl<S: StateMachine> Restorer for Importer<S> {
 
     fn push(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         let database = (self.casts.exclusive)(&mut self.state);
-        let outcome = self.outcome.get_or_insert_with(|| database.import(Import::Begin));
+        let outcome = self.outcome.get_or_insert_with(|| {
+            super::end_rehearsal(database);
+            database.import(Import::Begin)
+        });
         let mut sink = |chunk: &[u8]| {
             if outcome.is_ok() {
                 *outcome = database.import(Import::Chunk(chunk));

@@ -7,23 +7,26 @@
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::{fmt, mem};
 
-use super::Casts;
-use super::batch::{Batch, Ending};
+use super::batch::{Batch, Ending, whole_requests};
 use super::export::Exported;
 use super::import::{Imported, Importer};
 use super::readers::{QUERY_LANES, Readers};
 use super::records::Home;
-use crate::raft::{self, Entry, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
+use super::{Casts, SharedDatabase};
+use crate::raft::{self, Entry, EntryKind, LogIndex, SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::apply::Machine;
+use crate::replica::envelope::is_fragment;
+use crate::replica::rehearsal::Stage;
 use crate::replica::stalls::Purpose;
 use crate::replica::{Action, Actions, Garbage, Outcome, Phase, Replica, Restored, StateMachine};
 use crate::time::Micros;
 
 /// The maximum number of entries in a batch, and of queries. No reply leaves before the batch has ended.
-pub(super) const BATCH_LEN: usize = 1024;
+pub(in crate::replica) const BATCH_LEN: usize = 1024;
 
 /// The time for which a follower gathers entries after a batch of at least `BUSY_LEN` entries: 25 ms. No client waits
 /// for a follower's database, and a commit costs about as much as ten small inserts.
@@ -33,6 +36,11 @@ const BUSY_LEN: usize = 8;
 /// The number of checkpoints within `Config::snapshot_log_bytes` of log. A checkpoint costs only a sync, and
 /// bounds both the log in memory and the entries that a power failure makes the node apply again.
 const CHECKPOINTS: u64 = 8;
+
+/// The pause after a batch that the database could not apply: a second, and at least this many times as long as the
+/// attempt.
+const RETRY: Micros = 1_000_000;
+const REST: u64 = 10;
 
 /// A replica's bookkeeping for a state on disk.
 pub(in crate::replica) struct OnDisk<S> {
@@ -54,6 +62,11 @@ pub(in crate::replica) struct OnDisk<S> {
     queries_since: Option<Micros>,
     export: Exporting,
     pub(super) readers: Readers,
+    pub(super) shared: Option<Arc<dyn SharedDatabase>>,
+    /// The start of the last batch, and whether it was an ordinary one. Those take turns with the stages of a rehearsal.
+    last_batch: (Micros, bool),
+    /// The time of the next attempt, while the database [cannot apply](super::CannotApply) its next entries.
+    retry_at: Option<Micros>,
 }
 
 /// The place at which the database is.
@@ -93,6 +106,9 @@ impl<S> OnDisk<S> {
             queries_since: None,
             export,
             readers: Readers::default(),
+            shared: None,
+            last_batch: (0, false),
+            retry_at: None,
         }
     }
 }
@@ -115,9 +131,61 @@ impl<S: StateMachine> Replica<S> {
         {
             return None;
         }
+        if !self.rehearsals.are_offered {
+            return self.next_ordinary_batch(room);
+        }
+        if self.on_disk.as_ref()?.last_batch.1 {
+            self.next_stage(room).or_else(|| self.next_ordinary_batch(room))
+        } else {
+            self.next_ordinary_batch(room).or_else(|| self.next_stage(room))
+        }
+    }
+
+    /// Returns the batch for the next stage of a rehearsal, if one is due.
+    fn next_stage(&mut self, room: Option<u64>) -> Option<Box<Batch<S>>> {
+        let (stage, machine, effects) = self.begin_stage(self.must_drain(room.is_some()))?;
+        let entries: Vec<Entry> = self.backlog.iter().take(effects.len()).cloned().collect();
+        let (purpose, ending, sample_at) = match stage {
+            Stage::Rehearse(_) => (Purpose::Rehearsal, Ending::Nothing, None),
+            Stage::RollBack => (Purpose::Entries, Ending::Nothing, None),
+            Stage::Commit(_) => {
+                let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
+                self.snapshot_asked = false;
+                (
+                    if ending == Ending::Export { Purpose::Export } else { Purpose::Entries },
+                    ending,
+                    self.next_sample(),
+                )
+            }
+        };
+        self.stalls.begin(purpose, self.mono);
+        let (supervisor, on_disk) = (self.supervisor(), self.on_disk.as_mut()?);
+        (on_disk.place, on_disk.last_batch) = (Place::InBatch, (self.mono, false));
+        let mut batch = Box::new(Batch {
+            stage: Some(stage),
+            supervisor,
+            room: room.unwrap_or(0),
+            ending,
+            sample_at,
+            ..Batch::of_entries(machine, on_disk.casts, on_disk.home, entries)
+        });
+        batch.results.effects = effects;
+        Some(batch)
+    }
+
+    /// Returns whether work waits that cannot be done while a transaction is open.
+    pub(in crate::replica) fn must_drain(&self, may_export: bool) -> bool {
+        !self.visits.is_empty() || self.ending(may_export, 0) != Ending::Nothing
+    }
+
+    /// Returns the batch that applies committed entries, or does any other work than a rehearsal.
+    fn next_ordinary_batch(&mut self, room: Option<u64>) -> Option<Box<Batch<S>>> {
+        let (is_running, is_open) = (self.phase == Phase::Running, self.rehearsals.is_open());
         let (applied, sample_at) = (self.machine.applied.index, self.next_sample().filter(|_| is_running));
-        let is_due = |entry: &&Entry| is_running && sample_at.is_none_or(|at| entry.id.index <= at);
-        let entries: Vec<Entry> = self.applicable().take(BATCH_LEN).take_while(is_due).cloned().collect();
+        let may_apply = is_running && !is_open && !self.is_database_waiting();
+        let entries = whole_requests(self.applicable(), |count, entry| {
+            may_apply && count < BATCH_LEN && sample_at.is_none_or(|at| entry.id.index <= at)
+        });
         let on_disk = self.on_disk.as_ref()?;
         let (query_limit, lanes) = match on_disk.readers.are_offered {
             true if on_disk.readers.are_live => (0, on_disk.readers.missing()),
@@ -127,8 +195,15 @@ impl<S: StateMachine> Replica<S> {
         };
         let queries: Vec<_> = self.waiting_queries(applied).take(query_limit).collect();
         let readers = self.waiting_queries(applied + entries.len() as u64).take(lanes).count();
-        let ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
-        let visits = self.take_visits();
+        let (mut ending, mut visits) = (Ending::Nothing, Vec::new());
+        if !is_open {
+            ending = self.ending(room.is_some(), entries.iter().map(Entry::packed_len).sum());
+            visits = self.take_visits();
+        }
+        // The commands before an upgrade may not have been rehearsed, and the next build may have other functions.
+        if self.rehearsals.are_offered && entries.iter().any(|it| it.kind == EntryKind::Version) {
+            ending = ending.max(Ending::Sync);
+        }
         if entries.is_empty()
             && queries.is_empty()
             && readers == 0
@@ -138,10 +213,10 @@ impl<S: StateMachine> Replica<S> {
         {
             return None;
         }
-        self.snapshot_asked = false;
+        self.snapshot_asked &= is_open;
         self.read_times.advance(&self.raft, &mut self.machine);
         let on_disk = self.on_disk.as_mut()?;
-        on_disk.place = Place::InBatch;
+        (on_disk.place, on_disk.last_batch) = (Place::InBatch, (self.mono, true));
         let purpose = match (ending, visits.len(), entries.len()) {
             (Ending::Export, ..) => Purpose::Export,
             (_, 1.., _) => Purpose::Visit,
@@ -243,9 +318,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Exports the database for a backup. Returns `None` for a state in memory, before the first entry is applied,
-    /// and while a job has the database.
+    /// and while a job or a rehearsal has the database.
     pub(crate) fn export(&self) -> Option<(SnapshotPoint, Exported)> {
-        let casts = self.on_disk.as_ref().filter(|_| !self.is_state_lent())?.casts;
+        let casts =
+            self.on_disk.as_ref().filter(|_| !self.is_state_lent() && !self.rehearsals.is_open())?.casts;
         Some((self.raft.snapshot_point(self.machine.applied.index)?, Exported::of(&self.machine, casts)))
     }
 
@@ -281,7 +357,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether a stopping node must wait for the database to finish a batch, or to sync for the last time.
     pub(crate) fn is_database_busy(&self) -> bool {
         self.on_disk.as_ref().is_some_and(|it| match it.place {
-            Place::Home => it.has_unsynced_commits,
+            Place::Home => it.has_unsynced_commits || self.rehearsals.is_open(),
             Place::InBatch | Place::AfterBatch(_) => true,
             Place::InImport | Place::AfterImport(..) | Place::Outdated(_) => false,
         })
@@ -296,6 +372,38 @@ impl<S: StateMachine> Replica<S> {
         let mut durable = self.raft.persisted();
         planted!("database-runs-ahead-of-the-log" => durable = LogIndex::MAX);
         self.backlog.iter().take_while(move |entry| entry.id.index <= durable)
+    }
+
+    pub(in crate::replica) fn shared_database(&self) -> Option<&Arc<dyn SharedDatabase>> {
+        self.on_disk.as_ref()?.shared.as_ref()
+    }
+
+    /// Ends the job of a rehearsal soon, if one is running.
+    pub(in crate::replica) fn interrupt_rehearsal(&self) {
+        if let Some(shared) = self.shared_database().filter(|_| self.is_state_lent()) {
+            shared.interrupt_rehearsal();
+        }
+    }
+
+    /// Returns whether the database has [failed to apply](super::CannotApply) its next entries.
+    pub(crate) fn lacks_entry(&self) -> bool {
+        self.on_disk.as_ref().is_some_and(|it| it.retry_at.is_some()) && self.backlog.len() > 0
+    }
+
+    /// Returns whether the pause after that failure lasts.
+    pub(in crate::replica) fn is_database_waiting(&self) -> bool {
+        self.on_disk.as_ref().and_then(|it| it.retry_at).is_some_and(|at| self.mono < at)
+    }
+
+    /// Returns whether all waiting entries are fragments, so that the database needs further entries in order to go on.
+    pub(in crate::replica) fn awaits_join(&self) -> bool {
+        self.on_disk.is_some()
+            && self.backlog.iter().all(|it| it.kind == EntryKind::Command && is_fragment(&it.data))
+    }
+
+    pub(in crate::replica) fn wake_for_database(&self) -> Option<Micros> {
+        let retry_at = self.on_disk.as_ref()?.retry_at.filter(|at| self.mono < *at);
+        crate::time::earliest([retry_at, self.wake_for_rehearsal()])
     }
 
     /// Returns the time until which the waiting entries are left to become a longer batch. Only a busy follower without
@@ -333,7 +441,8 @@ impl<S: StateMachine> Replica<S> {
     /// come at once. In any other step, the node starts a due batch without a wake-up.
     pub(crate) fn pauses_between_batches(&self) -> bool {
         (self.on_disk.is_some() && self.done.has_regained_state && self.gathers_until().is_none())
-            && (self.applicable().next().is_some()
+            && ((self.applicable().next().is_some() && !self.rehearsals.is_open())
+                || self.has_stage(self.must_drain(true))
                 || self.pending.has_answerable(self.machine.applied.index)
                 || !self.visits.is_empty()
                 || self.next_sample() == Some(self.machine.applied.index)
@@ -363,7 +472,7 @@ impl<S: StateMachine> Replica<S> {
                 out.push(Action::Discard(Garbage::Leftovers(Box::new(batch.results))));
             }
             Place::AfterImport(snapshot, imported) if awaited == Some(snapshot) => {
-                (on_disk.import, on_disk.has_unsynced_commits) = (None, false);
+                (on_disk.import, on_disk.has_unsynced_commits, on_disk.retry_at) = (None, false, None);
                 let stand_in = self.regain(imported.0);
                 self.repeat_settings(&stand_in);
                 self.report_checkpoint();
@@ -375,9 +484,20 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn conclude_batch(&mut self, batch: Batch<S>, out: &mut Actions<S>) {
+    fn conclude_batch(&mut self, mut batch: Batch<S>, out: &mut Actions<S>) {
         if batch.results.panic.is_some() {
             return self.undo_batch(batch);
+        } else if batch.results.obstacle.is_some() {
+            return self.put_batch_off(batch);
+        }
+        match batch.stage.take() {
+            Some(Stage::Rehearse(job)) => {
+                self.regain_database(&mut batch.machine);
+                return self.conclude_rehearsal(*job, batch.machine);
+            }
+            Some(Stage::RollBack) => return self.regain_database(&mut batch.machine),
+            Some(Stage::Commit(_)) => self.rehearsals.committed_at = Some(self.mono),
+            None => {}
         }
         let Batch { machine, queries, entries, ending, readers, sample_at, results, .. } = batch;
         let stand_in = self.regain(machine);
@@ -411,6 +531,7 @@ impl<S: StateMachine> Replica<S> {
             on_disk.readers.opened(self.machine.applied.index, results.readers);
         }
         on_disk.grown += bytes;
+        on_disk.retry_at.take_if(|_| bytes > 0);
         on_disk.has_unsynced_commits = ending < Ending::Sync && (on_disk.has_unsynced_commits || bytes > 0);
         if let Some(exported) = results.exported
             && let Some(point) = self.raft.snapshot_point(self.machine.applied.index)
@@ -419,6 +540,19 @@ impl<S: StateMachine> Replica<S> {
         }
         if ending >= Ending::Checkpoint {
             self.report_checkpoint();
+        }
+    }
+
+    /// Goes back to the state before a `batch` that the database could not apply, and pauses before the next attempt.
+    #[cold]
+    fn put_batch_off(&mut self, mut batch: Batch<S>) {
+        self.regain_database(&mut batch.machine);
+        self.abandon_rehearsal();
+        self.snapshot_asked |= batch.ending == Ending::Checkpoint;
+        self.stalls.review();
+        if let Some(on_disk) = &mut self.on_disk {
+            let pause = RETRY.max((self.mono - on_disk.last_batch.0).saturating_mul(REST));
+            (on_disk.retry_at, on_disk.queries_since) = (Some(self.mono.saturating_add(pause)), None);
         }
     }
 
@@ -461,6 +595,7 @@ impl<S: StateMachine> Replica<S> {
     /// Moves the replica to the position and the sessions of `snapshot`, which `restored` holds. The database
     /// counts as lent until it has imported the snapshot, so no entry is applied and no query runs meanwhile.
     pub(in crate::replica) fn await_import(&mut self, snapshot: SnapshotMeta, restored: Restored<S>) {
+        self.forget_rehearsal();
         if !self.is_state_lent() {
             self.shelve_database();
         }

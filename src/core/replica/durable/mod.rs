@@ -10,7 +10,8 @@
 //!
 //! 1. An entry is applied only after it is durable in this node's log. So the database is never ahead of the log.
 //! 2. The log is cut only after the database has synced. So the database is never behind the log.
-//! 3. A reply leaves only after the commit of its batch. After any error, the node halts and nothing leaves.
+//! 3. A reply leaves only after the commit of its batch, unless the log has it (`../rehearsal/`). After any error, the
+//!    node halts and nothing leaves. The exception is [`CannotApply`], after which the node rolls back and tries again.
 //! 4. A leader's snapshot is imported only after the log has durably switched to its file, and the file stays
 //!    until the import has synced. A start that finds the database behind such a file imports it again.
 //! 5. A start compares the database's position and owner with the log, and refuses any other combination.
@@ -51,10 +52,10 @@ pub(crate) use batch::{Batch, Failure};
 pub(crate) use export::Exported;
 pub(super) use export::{Chunks, Sink};
 pub(crate) use import::{Imported, Importer};
-pub(super) use jobs::OnDisk;
+pub(super) use jobs::{BATCH_LEN, OnDisk};
 pub(crate) use readers::{QUERY_LANES, Queries};
 pub(crate) use records::Home;
-pub use shared::{CLOSURE, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
+pub use shared::{CLOSURE, CannotApply, Condition, Damaged, ReadClosure, Setup, SharedDatabase};
 pub(crate) use start::{Handed, Misfit, Start};
 pub use survivor::Survivor;
 pub(crate) use unpack::Unpacker;
@@ -66,7 +67,7 @@ use core::fmt;
 use core::marker::PhantomData;
 
 use super::erased::Erased;
-use super::{Context, RestoreError, Restorer, StateMachine};
+use super::{Context, Rehearser, RestoreError, Restorer, StateMachine};
 
 /// An error of a state on disk. The `?` operator converts any error into this type, and so does `"text".into()`.
 pub type StateError = Box<dyn core::error::Error + Send + Sync>;
@@ -202,6 +203,12 @@ pub trait Durable {
         None
     }
 
+    /// Returns the side of a database whose commands run only at the leader.
+    #[doc(hidden)]
+    fn rehearser(&mut self) -> Option<&mut dyn Rehearser> {
+        None
+    }
+
     /// Returns the error of the last command or query, if the state machine has kept one. Called after each entry
     /// and each query. A [`Database`](crate::typed::Database) returns its errors directly, and needs no
     /// implementation.
@@ -235,6 +242,14 @@ impl<S: 'static> Restorer for NoRestorer<S> {
 
     fn finish(self) -> Result<S, RestoreError> {
         Err(RestoreError::Malformed("this state is on disk, so only a node with its database can load it"))
+    }
+}
+
+/// Ends a transaction that a rehearsal may have left open, before the database starts over. A database that is too
+/// damaged for that has no transaction.
+fn end_rehearsal(database: &mut dyn Durable) {
+    if database.rehearser().is_some() {
+        _ = database.roll_back();
     }
 }
 

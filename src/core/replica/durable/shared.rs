@@ -27,6 +27,22 @@ impl fmt::Display for Damaged {
 
 impl core::error::Error for Damaged {}
 
+/// The error of a database that cannot apply or commit an entry now, but is sound, for example because its disk is
+/// full. The text says why, and what to do.
+///
+/// The node rolls the transaction back, goes on as a member, and tries again. The database reports the reason in its
+/// [`Condition`].
+#[derive(Debug, Clone)]
+pub struct CannotApply(pub String);
+
+impl fmt::Display for CannotApply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl core::error::Error for CannotApply {}
+
 /// What a database says about itself.
 #[derive(Debug, Clone, Default)]
 pub struct Condition {
@@ -63,6 +79,14 @@ pub trait SharedDatabase: Any + Send + Sync {
     /// Ends long fingerprints and waits soon, because the node stops or starts again. This must return at once.
     fn interrupt(&self);
 
+    /// Returns a count that grows while a batch makes progress. This must return at once.
+    fn steps(&self) -> u64 {
+        0
+    }
+
+    /// Ends the running rehearsal soon, because the next batch rolls it back. This must return at once.
+    fn interrupt_rehearsal(&self) {}
+
     /// Keeps `closure`, and returns the query that runs it. That query begins with [`CLOSURE`]. Dropping the result drops
     /// the closure too, unless it has begun.
     fn keep(&self, closure: ReadClosure) -> Box<dyn AsRef<[u8]> + Send + Sync>;
@@ -98,6 +122,12 @@ pub trait Setup {
 
     /// Returns a sentence if that command's `outcome` is a failure that another attempt would meet too.
     fn failure(&self, at: usize, outcome: Outcome) -> Option<String>;
+
+    /// Returns the error of a statement since the last call that was written for another schema. The test kit asks for
+    /// this.
+    fn take_misfit(&self) -> Option<String> {
+        None
+    }
 }
 
 /// The first byte of a query that stands for a closure. No CBOR value begins with this byte.

@@ -100,6 +100,7 @@ impl<S: StateMachine> Handed<S> {
 
     /// Reads the records. This blocks for as long as the database does.
     pub(crate) fn read_records(&mut self) -> Result<(), StateError> {
+        super::end_rehearsal((self.casts.exclusive)(&mut self.state));
         let database = (self.casts.shared)(&self.state);
         self.content = match database.records() {
             Ok(records) if records.is_empty() => Content::New,
@@ -245,8 +246,10 @@ impl<S: StateMachine> Replica<S> {
         (database, home): (Handed<S>, Home),
         now: Now,
     ) -> Result<Self, ConfigError> {
-        let Handed { state, casts, content, live_readers, .. } = database;
+        let Handed { mut state, casts, content, live_readers, .. } = database;
         let (mut on_disk, is_damaged) = (OnDisk::new(casts, home), matches!(content, Content::Damaged(_)));
+        let rehearses = (casts.exclusive)(&mut state).rehearser().is_some();
+        on_disk.shared = (casts.shared)(&state).shared_database();
         on_disk.readers.are_live = !live_readers.is_empty();
         on_disk.readers.opened(0, live_readers);
         let import = recovered.snapshot.clone().zip(snapshot);
@@ -265,6 +268,7 @@ impl<S: StateMachine> Replica<S> {
         machine.sessions.track_changes();
         let mut replica = Self::with_machine(config, recovered, machine, base, now)?;
         replica.on_disk = Some(Box::new(on_disk));
+        replica.rehearsals.are_offered = rehearses;
         replica.snapshot_asked = has_file && import.is_none();
         if is_damaged {
             replica.shelve_database();

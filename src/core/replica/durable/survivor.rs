@@ -5,7 +5,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::batch::{Batch, Failure};
+use super::batch::{Batch, Failure, whole_requests};
 use super::export::Exported;
 use super::jobs::BATCH_LEN;
 use super::records::{self, Home};
@@ -19,6 +19,8 @@ pub struct Survivor<S> {
     machine: Machine<S>,
     casts: Casts<S>,
     home: Home,
+    /// The fragments of a request whose last entry has not come yet.
+    unapplied: Vec<Entry>,
 }
 
 impl<S> fmt::Debug for Survivor<S> {
@@ -38,7 +40,7 @@ impl<S: StateMachine + Durable> Survivor<S> {
             .map_err(|error| format!("the node's records in the database cannot be read: {error}"))?;
         let mut machine = Machine::restored(Restored { state, ..restored });
         machine.sessions.track_changes();
-        Ok(Self { machine, casts: Casts::new(), home })
+        Ok(Self { machine, casts: Casts::new(), home, unapplied: Vec::new() })
     }
 }
 
@@ -53,18 +55,20 @@ impl<S: StateMachine> Survivor<S> {
         (self.machine.applied, self.machine.stamp, self.machine.version)
     }
 
-    /// Applies and commits `entries`, which directly follow the position.
-    pub fn apply(mut self, mut entries: &[Entry]) -> Result<Self, StateError> {
-        while !entries.is_empty() {
-            let next = Vec::from_iter(entries.iter().take(BATCH_LEN).cloned());
+    /// Applies and commits `entries`, which directly follow those of the last call, or the position.
+    pub fn apply(mut self, entries: &[Entry]) -> Result<Self, StateError> {
+        self.unapplied.extend_from_slice(entries);
+        while let next = whole_requests(self.unapplied.iter(), |count, _| count < BATCH_LEN)
+            && !next.is_empty()
+        {
             let mut batch = Batch::of_entries(self.machine, self.casts, self.home, next);
             batch.run();
-            match batch.take_failure() {
+            match batch.take_failure().or(batch.results.obstacle.take().map(Failure::State)) {
                 Some(Failure::State(error)) => return Err(error),
                 Some(Failure::Entry(fault)) => {
                     return Err(batch.refused_entry().unwrap_or_else(|| fault.to_string()).into());
                 }
-                None => entries = entries.get(batch.results.effects.len()..).unwrap_or_default(),
+                None => drop(self.unapplied.drain(..batch.results.effects.len())),
             }
             self.machine = batch.machine;
         }

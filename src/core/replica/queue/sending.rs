@@ -6,13 +6,13 @@
 
 use bytes::Bytes;
 
-use super::command_of;
 use super::long_write::{LongWrite, Stage};
+use super::{Room, command_of};
 use crate::raft;
 use crate::replica::envelope::{Envelope, head_of};
 use crate::replica::parts::{WINDOW, is_long, part_len};
 use crate::replica::pending::Waiter;
-use crate::replica::{ENTRY_OVERHEAD, MAX_REQUEST, Refused, Replica, Request, StateMachine};
+use crate::replica::{MAX_REQUEST, Refused, Replica, Request, StateMachine};
 use crate::time::{Micros, Now};
 
 pub(in crate::replica) struct Sending {
@@ -51,10 +51,19 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether the next fragment may be appended. The bytes that are uncommitted or not yet on this
     /// node's disk must amount to fewer than `WINDOW` fragments.
     pub(super) fn may_send_part(&self) -> bool {
-        let under_way = self.raft.uncommitted_bytes().max(self.raft.unwritten_bytes());
         matches!(self.queue.long_write, Some(LongWrite { stage: Stage::Sending(_), .. }))
-            && under_way < WINDOW * part_len(&self.config.raft)
+            && self.bytes_under_way() < self.fragment_window()
             && !self.is_log_held()
+    }
+
+    /// Returns the bytes of the entries that are uncommitted, or not yet on this node's disk.
+    pub(in crate::replica) fn bytes_under_way(&self) -> usize {
+        self.raft.uncommitted_bytes().max(self.raft.unwritten_bytes())
+    }
+
+    /// Returns the most bytes that may be under way while fragments are sent.
+    pub(in crate::replica) fn fragment_window(&self) -> usize {
+        WINDOW * part_len(&self.config.raft)
     }
 
     /// Appends further fragments of the long write until the in-flight limit is reached. After the last
@@ -65,12 +74,12 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn send_parts(&mut self, now: Now, core: &mut raft::Actions) {
         let len = part_len(&self.config.raft);
         while self.may_send_part() {
-            let has_space = self.raft.staged_bytes() + len + ENTRY_OVERHEAD <= self.log_space();
+            let room = self.room_for(len);
             let Some(long) = &mut self.queue.long_write else { return };
             let (first, Stage::Sending(sending)) = (long.waiter, &mut long.stage) else { return };
             match sending.rest.iter_mut().find(|rest| !rest.is_empty()) {
                 None => long.stage = Stage::Sent(sending.sent),
-                Some(rest) if has_space && self.disk_room => {
+                Some(rest) if room == Room::Free => {
                     let bytes = rest.split_to(len.min(rest.len()));
                     let data =
                         Envelope::Part { offset: sending.sent, bytes: &bytes }.encode(&mut self.entries);
@@ -80,7 +89,7 @@ impl<S: StateMachine> Replica<S> {
                     self.raft.use_reserved_stamp();
                     self.feed_core(now, core);
                 }
-                Some(_) if self.queue.space.grows && self.disk_room => self.queue.awaits_space = true,
+                Some(_) if room == Room::Later => self.queue.awaits_space = true,
                 Some(_) => {
                     self.refuse_queued(Refused::DiskFull, |it| it.tag == first.tag);
                     self.refuse_queued(Refused::AfterRefusal, |it| it.client == first.client);

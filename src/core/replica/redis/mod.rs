@@ -11,14 +11,12 @@
 //! | `headroom.rs` | refuses a write that would not fit into the memory of the leader and a majority |
 //! | `shortage.rs` | makes any other node wait until the committed entries fit |
 //! | `notifications.rs` | the Pub/Sub messages and cache invalidations of applied entries |
-//! | `fork.rs` | the leader's copy of the state that also reflects uncommitted entries |
 //! | `scripts.rs` | runs a script on the fork, so that only its effects enter the log |
 //! | `job.rs` | the input and the result of a script that runs on another thread |
 //! | `queries.rs` | read-only scripts, and queries that kill a long script |
 
 pub(super) mod blocked;
 pub(crate) mod eviction;
-pub(super) mod fork;
 pub(super) mod headroom;
 pub(super) mod job;
 pub(crate) mod memory_limit;

@@ -7,18 +7,10 @@
 //! commands that the script has called, and its reply. Followers and restarts apply the effects, and never
 //! run a script that writes.
 //!
-//! The difficulty is which state the script should see. The leader's state contains only committed entries,
-//! but the effects will be appended behind entries that are not committed yet. If a script ignored those, two
-//! clients could both take the last item of a stock. If the leader waited for them, each script would need a
-//! round of commits to itself.
-//!
-//! The leader therefore runs the script on a *fork*: a copy of the state to which it has also applied the
-//! uncommitted end of its log. Every data structure of the store is copy-on-write, so taking a fork needs
-//! constant time.
-//!
-//! This is safe because of Raft's Log Matching property (section 5.3 of [the
-//! paper](https://raft.github.io/raft.pdf)): the index and term of an entry determine all entries before it.
-//! If the effects are ever committed, they follow exactly the entries that the fork had applied.
+//! This is a [rehearsal](crate::replica::rehearsal), whose general rules are in that module. The script runs on a fork
+//! of the state, to which the leader has also applied the uncommitted end of its log. Otherwise two clients could both
+//! take the last item of a stock. Every data structure of the store is copy-on-write, so taking a fork needs constant
+//! time.
 //!
 //! # Two scripts, step by step
 //!
@@ -57,37 +49,18 @@
 //! node 1. Node 3 sends both scripts again, and node 2 runs them on a fork of its own. A script may thus run
 //! several times, but only one run takes effect.
 //!
-//! # The rules
+//! # Further rules for scripts
 //!
 //! Parentheses name the other files that enforce or test a rule, and the planted bugs that remove it.
 //!
-//! **1. The fork follows the log itself, after Raft has handled every earlier event.** Raft may refuse a
-//! proposal, and appends entries of its own, such as membership changes. Only the log shows what really
-//! precedes the script, and which index and time its entry gets. (`replica/redis/fork.rs`;
-//! `script-overlooks-its-step`)
+//! **1. The leader drops the fork after a script that was aborted.** The next script would otherwise read writes that
+//! no node will ever apply. (`replica/queue.rs`; `fork-keeps-an-aborted-script`)
 //!
-//! **2. The leader drops the fork if a script's changes do not enter the log.** That happens when the script
-//! is aborted, or when Raft refuses the entry. The next script would otherwise read writes that no node will
-//! ever apply. (`replica/queue.rs`; `fork-keeps-an-aborted-script`, `fork-keeps-a-refused-script`)
-//!
-//! **3. The leader drops the fork when the log does not continue it,** because the term has changed or the
-//! real state has caught up. After a change of term, another leader may have replaced the entries that the
-//! fork has applied. An old fork is replaced too, because it shares less memory with the state after each
-//! write. (`replica/redis/fork.rs`; `fork-outlives-its-log`)
-//!
-//! **4. The fork checks sessions as the real state does.** If a client repeats a script with `ONCE`, the
-//! nodes return the stored reply and apply nothing. So the script must not run on the fork either.
-//! (`replica/apply.rs`; `fork-repeats-a-script`)
-//!
-//! **5. The leader checks the disk's free space after the script has run.** A short script can have long
-//! effects, so the length of the request says nothing about the space that its entry needs.
-//! (`replica/queue.rs`; `effects-need-no-space`)
-//!
-//! **6. Eviction for `maxmemory` happens before a script, never within it.** Otherwise a key that the script
+//! **2. Eviction for `maxmemory` happens before a script, never within it.** Otherwise a key that the script
 //! has just read could disappear before the script writes it. (`src/store/script/mod.rs`;
 //! `script-evicts-at-its-first-write`)
 //!
-//! **7. A script that meets a limit is aborted as a whole.** Redis does not have that limit, so the script's
+//! **3. A script that meets a limit is aborted as a whole.** Redis does not have that limit, so the script's
 //! author does not expect the call to fail. Returning an error to the script would leave half of its writes
 //! done. (`src/store/script/calls.rs`, `src/store/kv/scripts/effects.rs`; `script-goes-on-after-a-limit`,
 //! `script-grows-without-a-ceiling`)
@@ -129,13 +102,13 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::fork::Ahead;
 use super::job::{Kill, Run};
 use crate::raft::{LogId, Stamp};
 use crate::redis::pubsub::Audience;
 use crate::replica::apply::Numbered;
 use crate::replica::pending::Waiter;
 use crate::replica::queue::long_write::Stage;
+use crate::replica::rehearsal::fork::Ahead;
 use crate::replica::{Actions, Context, Replica, StateKind, StateMachine};
 
 /// An interpreter for the [scripts](super) of a state machine. A runner need not be
@@ -250,7 +223,7 @@ impl<S: StateMachine> Replica<S> {
         // the same decision when it applies the entry, so the entry needs no command.
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
         let (mut is_long, mut run) = (false, None);
-        ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
+        ahead.machine.rehearse((id, stamp), (once, &[]), unread, |fork, context, out| {
             fork.hooks_mut().limit_scripts(headroom);
             if turns.is_long(waiter)
                 && let Some(own) = StateKind::fork_of(fork)

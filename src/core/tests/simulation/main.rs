@@ -37,6 +37,7 @@
 //! | `builds.rs` | second builds that change a command, or add one without a feature level |
 //! | `answers.rs` | changed commands at one, two or all nodes, and the answers that no vote may undo |
 //! | `releases.rs` | everyday releases, which roll out and back without a doubt or a refusal |
+//! | `rehearsals.rs` | a database whose commands run only at the leader, with another build at each node |
 //! | `panics.rs` | commands that panic |
 
 mod answers;
@@ -58,6 +59,7 @@ mod panics;
 mod program;
 mod random;
 mod readers;
+mod rehearsals;
 mod releases;
 mod remote;
 mod slow_links;

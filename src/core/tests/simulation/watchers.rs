@@ -44,10 +44,14 @@ impl Watcher {
         while feed.refill(&mut self.cursor) {
             while let Some(change) = self.cursor.pop() {
                 let Journaled::Command(_, command, reply) = &change else { return false };
-                let (Command::Quick(id) | Command::Costly(id, _) | Command::Risky(id, _)) =
-                    decode::<NextCommand>(command).expect("a command").into();
-                assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
+                let command = decode::<NextCommand>(command).expect("a command").into();
+                let (Command::Quick(id) | Command::Costly(id, _) | Command::Risky(id, _)) = command;
                 let reply = decode(reply).ok().map(without_run);
+                // A rehearsal that has panicked has an entry, like any command that has failed.
+                if reply.is_none() && matches!(command, Command::Risky(..)) {
+                    continue;
+                }
+                assert_eq!(copy.insert(id, copy.len() + 1), None, "a watcher hears of write {id} twice");
                 assert_eq!(reply, Some((copy.len(), false)), "a watcher has missed a write");
             }
         }

@@ -117,7 +117,7 @@ impl Divergence {
             && self.has_fingerprints(cx.node)
             && !planted!("states-are-not-compared");
         let Some(replica) = cx.replica().filter(|it| may_ask && !it.has_copy()) else { return };
-        let (index, own, now) = (replica.status().last.index, cx.node.id(), cx.node.now.mono);
+        let (index, own, now) = (replica.first_open_index(), cx.node.id(), cx.node.now.mono);
         let is_quick = replica.is_quick_to_compare() || replica.is_doubted() || self.is_split();
         let takes_part = self.states.needs_leader(index, now) || is_quick;
         let states = &self.states;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use super::*;
 use crate::node::testing::conformance::tests::{Adder, Content, Flaw};
 use crate::node::{Action, Event};
+use crate::raft::LogIndex;
 use crate::storage::FileName;
 use crate::typed::OnDisk;
 

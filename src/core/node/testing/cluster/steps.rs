@@ -173,7 +173,8 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = &mut machine.process else { return Vec::new() };
         process.take(input);
         let actions = process.step(now);
-        let (node, mut applied) = (process.embedded.node(), process.applied);
+        let mut position = core::mem::take(&mut process.position);
+        let (node, before) = (process.embedded.node(), position.applied);
         if node.leads() {
             self.checker.note_leader(id, node.situation.term);
         }
@@ -188,9 +189,11 @@ impl<S: StateMachine> Cluster<S> {
             }
             let state = process.state().unwrap_or(replica.state());
             for record in state.take_records() {
-                self.checker.check(id, &mut applied, record);
+                self.checker.check(id, &mut position, record);
             }
-            let is_changed = applied != process.applied && node.leads() && !node.situation.has_database;
+            self.checker.check_answered(&mut position, replica.answered_ahead());
+            let applied = position.applied;
+            let is_changed = applied != before && node.leads() && !node.situation.has_database;
             let trial =
                 self.trial_bytes.as_mut().filter(|_| is_changed).and_then(|it| try_snapshot(state, it));
             if let Some(why) = trial.or_else(|| node.files.view_error().map(String::from)) {
@@ -199,7 +202,7 @@ impl<S: StateMachine> Cluster<S> {
                 ));
             }
         }
-        process.applied = applied;
+        process.position = position;
         self.perform(id, actions)
     }
 }

@@ -4,15 +4,13 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
-
 use super::build::{Saving, State};
 use super::host::referee;
-use super::referee::{Cause, Change, Doing};
+use super::referee::{Cause, Change, Doing, check_encoding};
 use crate::raft::NodeId;
 use crate::replica::{
-    Context, Durable, Export, Fingerprint, Hooks, Import, RestoreError, SharedDatabase, StateError,
-    StateKind, StateMachine, Whole,
+    Context, Durable, Export, Fingerprint, Hooks, Import, Rehearser, RestoreError, SharedDatabase,
+    StateError, StateKind, StateMachine, Whole,
 };
 use crate::time::Millis;
 
@@ -23,12 +21,14 @@ pub(super) struct Subject {
     pub(super) state: Box<dyn State>,
     /// The last change within the open transaction of a database.
     pub(super) uncommitted: Option<Change>,
+    /// The commands that were rehearsed in that transaction, and which the log may never get.
+    pub(super) rehearsed: Vec<Change>,
 }
 
 impl Subject {
     pub(super) fn new(state: Box<dyn State>) -> Self {
         let (node, build) = referee().current();
-        Self { node, build, state, uncommitted: None }
+        Self { node, build, state, uncommitted: None, rehearsed: Vec::new() }
     }
 
     /// Returns the shared side of a database. The nodes do not get it, because the checks need the
@@ -86,11 +86,7 @@ impl StateMachine for Subject {
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        let referee = referee();
-        let context = referee.clock.borrow_mut().context(context);
-        out.extend(
-            referee.change(self, Change { context, cause: Cause::Command(Bytes::copy_from_slice(command)) }),
-        );
+        out.extend(referee().change(self, Change::of_command(context, command)));
     }
 
     fn next_deadline(&self) -> Option<Millis> {
@@ -173,10 +169,23 @@ impl Durable for Subject {
 
     fn commit(&mut self, records: &[(u64, Option<Vec<u8>>)]) -> Result<(), StateError> {
         self.durable_mut().commit(records)?;
+        for change in core::mem::take(&mut self.rehearsed) {
+            referee().note_effects(self, change);
+        }
         if let Some(change) = self.uncommitted.take() {
             referee().check_commit(self, change)?;
         }
         self.take_error().map_or(Ok(()), Err)
+    }
+
+    fn roll_back(&mut self) -> Result<(), StateError> {
+        self.uncommitted = None;
+        self.rehearsed.clear();
+        self.durable_mut().roll_back()
+    }
+
+    fn rehearser(&mut self) -> Option<&mut dyn Rehearser> {
+        self.durable_mut().rehearser().is_some().then_some(self)
     }
 
     fn sync(&mut self) -> Result<(), StateError> {
@@ -202,5 +211,26 @@ impl Durable for Subject {
 
     fn take_error(&mut self) -> Option<StateError> {
         self.durable_mut().take_error()
+    }
+}
+
+impl Rehearser for Subject {
+    fn rehearse(&mut self, context: Context, command: &[u8], reply: &mut Vec<u8>, effects: &mut Vec<u8>) {
+        let (referee, change, start) = (referee(), Change::of_command(context, command), reply.len());
+        referee.check_decoding(self, &change);
+        referee.blame(Doing::Change(self.node, change.clone()), || {
+            let rehearser = self.durable_mut().rehearser().expect("the database rehearses");
+            rehearser.rehearse(change.context, command, reply, effects);
+        });
+        check_encoding(command, &reply[start..]);
+        referee.check_schema(self, &change);
+        self.rehearsed.push(change);
+    }
+
+    fn replay(&mut self, context: Context, command: &[u8], reply: &[u8], effects: &[u8]) {
+        let change = Change::of_command(context, command);
+        let rehearser = self.durable_mut().rehearser().expect("the database rehearses");
+        rehearser.replay(change.context, command, reply, effects);
+        referee().note_effects(self, change);
     }
 }

@@ -97,19 +97,26 @@ fn failed_query_fails_its_batch_before_any_entry() {
 }
 
 #[test]
-fn batch_with_an_unknown_entry_or_a_fragment_is_not_committed() {
-    let fragment = Envelope::Part { offset: 0, bytes: b"\x01a" }.encode(&mut BytesMut::new());
-    for (data, is_unknown) in [(Bytes::from_static(b"\xee"), true), (fragment, false)] {
-        let mut node = follower();
-        node.receive(vec![data]);
+fn batch_with_an_unknown_entry_is_not_committed() {
+    let mut node = follower();
+    node.receive(vec![Bytes::from_static(b"\xee")]);
+    node.sync();
+    let mut batch = node.begin().unwrap();
+    batch.run();
+    assert!(matches!(batch.take_failure(), Some(Failure::Entry(Fault::Outdated { .. }))));
+    assert!(calls() == "begin" && batch.refused_entry().is_some_and(|it| it.contains("at index 3")));
+    assert!(batch.into_database().is_none());
+}
+
+#[test]
+fn fragment_waits_for_the_last_entry_of_its_request() {
+    let mut node = follower();
+    let batches = [Envelope::Part { offset: 0, bytes: b"\x01a" }, Envelope::Join { len: 2 }].map(|it| {
+        node.receive(vec![it.encode(&mut BytesMut::new())]);
         node.sync();
-        let mut batch = node.begin().unwrap();
-        batch.run();
-        let Some(Failure::Entry(fault)) = batch.take_failure() else { panic!("the entry was applied") };
-        assert_eq!((matches!(fault, Fault::Outdated { .. }), &*calls()), (is_unknown, "begin"));
-        assert_eq!(batch.refused_entry().is_some_and(|it| it.contains("at index 3")), is_unknown);
-        assert!(batch.into_database().is_none());
-    }
+        node.run_batch()
+    });
+    assert_eq!((batches, &*node.items()), ([None, Some("begin commit".into())], "a"));
 }
 
 #[test]

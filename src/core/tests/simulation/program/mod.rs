@@ -30,6 +30,8 @@ pub enum Build {
     /// The same with a fee that is another each time, as if it came from a clock.
     RandomModel,
     Database,
+    /// The database, but only the leader runs a command. What it writes depends on its host, and on chance.
+    Rehearsed,
     Coordinator,
     /// The release of a shop with this number.
     Release(usize),

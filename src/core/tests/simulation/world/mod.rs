@@ -49,7 +49,8 @@ pub struct World {
     pub calls: Calls,
     pub answers: Answers,
     pub remote: Remote,
-    /// Whether snapshots come after 4 KiB of log, so that a short run installs some, and needs new segments.
+    /// Whether snapshots come after 4 KiB of log, so that a short run installs some, and needs new segments. Long
+    /// effects then also need fragments.
     pub has_small_files: bool,
     /// Whether nodes may warn that their states differ. Otherwise that fails the test.
     pub may_differ: bool,
@@ -62,6 +63,8 @@ pub struct World {
     pub session_ttl_ms: Option<u64>,
     /// Whether reads run on their callers' threads.
     pub has_readers: bool,
+    /// The number of steps since any node has had an output.
+    silent_steps: u64,
     /// The history of each cluster.
     clusters: Vec<Safety>,
 }
@@ -85,6 +88,7 @@ impl World {
             max_sessions: None,
             session_ttl_ms: None,
             has_readers: false,
+            silent_steps: 0,
             clusters: Vec::new(),
         }
     }
@@ -193,6 +197,9 @@ impl World {
             config.node.snapshot_log_bytes = Some(4 << 10);
             config.node.raft.trailing_bytes = 0;
             config.options = config.options.prefer_snapshots(true);
+            if settings.build == Build::Rehearsed {
+                config.node.raft.max_entry_bytes = 2 << 10;
+            }
         }
         *process = Some(process::start(settings.build, config, database, clock.read(self.now)));
     }
@@ -304,6 +311,8 @@ impl World {
         let stepped = program::catch(|| process.step(self.now, clock.read(self.now), &mut self.rng));
         let Some((end, outputs)) = stepped else { return self.end_by_panic(host) };
         *busy_until = end;
+        self.silent_steps = if outputs.is_empty() { self.silent_steps + 1 } else { 0 };
+        assert!(self.silent_steps < 1_000, "host {host} asks for step after step, and does nothing");
         let has_failures = outputs.iter().any(|it| matches!(it, Output::Done(_, Err(_))));
         let is_ending = has_failures && matches!(process.status().phase, Phase::Stopping | Phase::Halted);
         self.check_safety(host);

@@ -108,8 +108,9 @@ pub fn start(build: Build, config: Config, database: &Files, now: Now) -> Box<dy
         Build::NextModel => running::<Typed<Ledger<NextCommand, 1>>>(Embedded::new(config, SUPERVISOR, now)),
         Build::Coordinator => running::<Typed<Coordinator>>(Embedded::new(config, SUPERVISOR, now)),
         Build::Release(number) => running(embed(config, (RELEASES[number].blueprint)(), SUPERVISOR, now)),
-        Build::Database => {
-            running(Embedded::open(config, OnDisk::from(Table::open(database)), SUPERVISOR, now))
+        Build::Database | Build::Rehearsed => {
+            let table = Table::open(database, build == Build::Rehearsed);
+            running(Embedded::open(config, OnDisk::from(table), SUPERVISOR, now))
         }
     }
 }

@@ -53,6 +53,12 @@ pub(super) struct Change {
 type Position = (LogIndex, u8);
 
 impl Change {
+    /// Returns the change that `command` makes, with the scenario's time in place of that in `context`.
+    pub(super) fn of_command(context: Context, command: &[u8]) -> Self {
+        let context = host::referee().clock.borrow_mut().context(context);
+        Self { context, cause: Cause::Command(Bytes::copy_from_slice(command)) }
+    }
+
     const fn position(&self) -> Position {
         let order = match self.cause {
             Cause::Outage(_) => 0,
@@ -226,11 +232,7 @@ impl Referee {
         if let Cause::Command(command) = &change.cause {
             check_encoding(command, &reply);
         }
-        self.precedents.borrow_mut().entry(change.position()).or_insert_with(|| Precedent {
-            change: change.clone(),
-            observed: [None, None],
-            fingerprints: [None, None],
-        });
+        self.note_precedent(&change);
         if !is_checked {
             return reply;
         } else if is_on_disk {
@@ -248,6 +250,22 @@ impl Referee {
             self.check_copies(subject, before, &change, &reply, &found);
         }
         reply
+    }
+
+    fn note_precedent(&self, change: &Change) {
+        self.precedents.borrow_mut().entry(change.position()).or_insert_with(|| Precedent {
+            change: change.clone(),
+            observed: [None, None],
+            fingerprints: [None, None],
+        });
+    }
+
+    /// Takes note that a database has the effects of a committed `change`. It is checked after its own commit.
+    pub(super) fn note_effects(&self, subject: &mut Subject, change: Change) {
+        self.note_precedent(&change);
+        if change.context.index >= self.checked_from.get() {
+            subject.uncommitted = Some(change);
+        }
     }
 
     /// Returns whether no node of the subject's build has been observed after `change`.
@@ -302,6 +320,7 @@ impl Referee {
         } else {
             self.observe(node, build, &*subject.state, change, saving)
         };
+        self.check_schema(subject, &format_args!("a query after {change}"));
         let mut precedents = self.precedents.borrow_mut();
         let precedent = precedents.get_mut(&change.position()).expect("the change was made");
         if let Some((first, expected)) = &precedent.observed[build] {
@@ -322,7 +341,7 @@ impl Referee {
     }
 }
 
-fn check_encoding(request: &[u8], reply: &[u8]) {
+pub(super) fn check_encoding(request: &[u8], reply: &[u8]) {
     if let [typed::FAILED, why @ ..] = reply {
         panic!("encoding: the caller of {} gets no reply: {}", show(request), String::from_utf8_lossy(why));
     }

@@ -7,6 +7,7 @@
 
 use alloc::format;
 use alloc::string::String;
+use core::fmt::Display;
 
 use super::{Cause, Change, Precedent, Referee};
 use crate::node::testing::scenario::build::Saving;
@@ -20,7 +21,7 @@ const SCHEMA_RULE: &str = "A migration needs a level too, unless the old build w
 
 impl Referee {
     /// Checks that each build that may have to apply `change` can decode it.
-    pub(super) fn check_decoding(&self, subject: &Subject, change: &Change) {
+    pub(in crate::node::testing::scenario) fn check_decoding(&self, subject: &Subject, change: &Change) {
         let (Cause::Command(command), [old, new]) = (&change.cause, &self.builds[..]) else { return };
         if self.may_roll_back.get()
             && let Err(why) = (old.level_of)(command)
@@ -37,6 +38,24 @@ impl Referee {
             panic!(
                 "upgrade: the new build cannot decode {change} in its log: {why}. Never rename or remove a variant or a \
                  field of a command; #[serde(rename = \"…\")] keeps the old name."
+            );
+        }
+    }
+
+    /// Checks that the statements of the last `call` at `subject` were written for the schema that its database has.
+    /// Nodes that log their effects stay equal even if that is not so, and only the calls fail.
+    pub(in crate::node::testing::scenario) fn check_schema(&self, subject: &Subject, call: &dyn Display) {
+        let misfit = subject.shared_side().and_then(|it| it.setup()?.take_misfit());
+        if let Some(why) = misfit.filter(|_| self.builds.len() > 1 && !subject.lacks_migrations(self.level()))
+        {
+            let (build, rule) = match subject.build {
+                0 => ("old", SCHEMA_RULE),
+                _ => {
+                    ("new", "Until the upgrade, a build must work without its migrations that have a level.")
+                }
+            };
+            panic!(
+                "upgrade: {call} fails in the {build} build, because the schema does not fit: {why}. {rule}"
             );
         }
     }

@@ -33,6 +33,10 @@ impl Run {
         self.cluster.crash(node);
         self.assign(node, build);
         self.restart(node);
+        // A node that may lead must have its schema, because it runs the calls of all nodes.
+        if self.cluster.node(node).replica().is_some_and(|it| it.rehearses()) {
+            self.migrate(node);
+        }
     }
 
     /// Returns `command` as the build of `node` would encode it, or `None` if that build has no

@@ -3,7 +3,7 @@
 //!
 //! Scripts and blocked writes are evaluated before their entry is appended, so they must see the state that
 //! this entry will find. The fork is created on demand, and catches up with the log within the step's work
-//! budget. `scripts.rs` explains why this is safe, and when the fork must be dropped.
+//! budget. `mod.rs` explains why this is safe, and when the fork must be dropped.
 
 use alloc::boxed::Box;
 
