@@ -44,16 +44,21 @@ enum Work {
     LocalRead,
     LinearizableRead,
     Insert,
+    /// Each caller inserts and reads linearizably in turn.
+    Mixed,
     Transaction,
 }
 
-const WORKS: [(&str, Work, i64); 7] = [
+const WORKS: [(&str, Work, i64); 10] = [
     ("local read", Work::LocalRead, 1),
     ("linearizable read", Work::LinearizableRead, 64),
+    ("insert", Work::Insert, 1),
     ("insert", Work::Insert, 4),
     ("insert", Work::Insert, 16),
     ("insert", Work::Insert, 64),
     ("insert", Work::Insert, 256),
+    ("half inserts, half linearizable reads", Work::Mixed, 16),
+    ("half inserts, half linearizable reads", Work::Mixed, 256),
     ("100 inserts in a transaction", Work::Transaction, 16),
 ];
 
@@ -100,7 +105,10 @@ async fn call_in_a_loop(
     for number in 0.. {
         match work {
             Work::LocalRead => check(leader.read_locally(id_of_read(number)).await?)?,
-            Work::LinearizableRead => check(leader.read_linearizably(id_of_read(number)).await?)?,
+            Work::Mixed if number % 2 == 0 => leader.insert(row(next_id.fetch_add(1, Relaxed))).await?,
+            Work::LinearizableRead | Work::Mixed => {
+                check(leader.read_linearizably(id_of_read(number)).await?)?
+            }
             Work::Insert => leader.insert(row(next_id.fetch_add(1, Relaxed))).await?,
             Work::Transaction => {
                 let first = next_id.fetch_add(ROWS_OF_A_TRANSACTION, Relaxed);
