@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::internal::Answer;
-use quorate::internal::{Hooks, RawReader, Recipient, SharedDatabase, StateKind};
+use quorate::internal::{Hooks, RawReader, Recipient, Rehearser, SharedDatabase, StateKind};
 use quorate::raft::Version;
 use quorate::replica::{Context, Durable, Export, Import, RestoreError, Restorer, StateError, StateMachine};
 use quorate::time::Millis;
@@ -244,6 +244,10 @@ impl<S: Durable> Durable for Timed<S> {
 
     fn raw_reader(&self) -> Result<Option<RawReader>, StateError> {
         self.state.raw_reader()
+    }
+
+    fn rehearser(&mut self) -> Option<&mut dyn Rehearser> {
+        self.state.rehearser()
     }
 
     fn shared_database(&self) -> Option<Arc<dyn SharedDatabase>> {

@@ -1,7 +1,5 @@
 //! A leader runs a function, and a follower runs only its statements.
 
-use std::collections::HashSet;
-
 use quorate_core::internal::CannotApply;
 use quorate_sqlite::ErrorKind;
 use quorate_sqlite::rusqlite::{named_params, params_from_iter};
@@ -77,9 +75,10 @@ fn rows_after(function: Function) -> String {
 }
 
 #[test]
+#[allow(clippy::disallowed_types, reason = "users iterate over such sets")]
 fn function_need_not_be_deterministic() {
     let rows = rows_after(|tx| {
-        for number in HashSet::<u8>::from_iter(0..50) {
+        for number in std::collections::HashSet::<u8>::from_iter(0..50) {
             let time = std::time::UNIX_EPOCH.elapsed().unwrap();
             tx.execute("INSERT INTO t VALUES (?, ?)", (number, time.subsec_nanos()))?;
         }

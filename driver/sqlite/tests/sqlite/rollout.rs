@@ -20,12 +20,11 @@ use super::*;
 
 const NODE: &str = "QUORATE_TEST_NODE";
 
+/// Adds a user with this email, and returns the name in the reply.
+type Add<A> = fn(&Handle<State<A>>, &str) -> Result<Option<String>, CallError>;
+
 /// Runs a node until SIGTERM, with four writers. Prints the email and the name of each user that `add` has acknowledged.
-fn serve<A: App>(
-    id: u64,
-    peers: &str,
-    add: fn(&Handle<State<A>>, &str) -> Result<Option<String>, CallError>,
-) {
+fn serve<A: App>(id: u64, peers: &str, add: Add<A>) {
     let port = TcpListener::from(std::io::stdin().as_fd().try_clone_to_owned().unwrap());
     let config = Config::cluster("users", id, (1..).zip(peers.split(',')));
     let state = Sqlite::<A>::open(format!("{id}/database").as_ref()).unwrap().into();
