@@ -5,8 +5,6 @@ use std::fmt;
 use rusqlite::{ErrorCode, ffi};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::words;
-
 const CODE: &str = "\0code ";
 
 /// Why a statement, a command or a query has failed.
@@ -196,21 +194,4 @@ pub(crate) fn is_failure(error: &rusqlite::Error, is_command: bool, is_disk_full
 pub(crate) fn lacks_space(error: &rusqlite::Error) -> bool {
     error.sqlite_error_code() == Some(ErrorCode::DiskFull)
         || error.sqlite_extended_error_code() == Some(ffi::SQLITE_IOERR_SHMSIZE)
-}
-
-/// Returns whether the statement `sql` has failed with `error` because it was written for another schema.
-pub(crate) fn is_misfit(sql: &str, error: &Error) -> bool {
-    match error.code {
-        Some(ffi::SQLITE_ERROR) => ["no such table", "no such column", "has no column", " values "]
-            .iter()
-            .any(|it| error.message.contains(it)),
-        Some(ffi::SQLITE_CONSTRAINT_NOTNULL) => {
-            let column = error.message.rsplit('.').next().unwrap_or_default();
-            let mut words = words::tokens(sql).map(|it| it.1);
-            // An `INSERT` without a list of columns gives a value to each.
-            let has_list = words.by_ref().take_while(|it| !words::is(it, "values")).any(|it| it == "(");
-            has_list && !words::tokens(sql).any(|it| words::is(it.1, column))
-        }
-        _ => false,
-    }
 }

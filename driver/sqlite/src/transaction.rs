@@ -22,7 +22,7 @@ pub(crate) use self::controls::{FOREIGN_KEY, drop_samples, reset_switches};
 pub(crate) use self::rehearsal::Mismatch;
 use crate::drops::Drops;
 use crate::effects::{Ending, Manner, Recorder};
-use crate::error::{is_failure, is_misfit};
+use crate::error::is_failure;
 use crate::guard::Guarded;
 use crate::rules::Rules;
 use crate::space::Scarcity;
@@ -341,7 +341,7 @@ impl<'a> Transaction<'a> {
             false => self.step(&mut db.prepare(&text)?, Some((sql, Manner::Uncached)), params, visit),
         });
         if let Err(error) = &result
-            && is_misfit(sql, error)
+            && words::is_misfit(sql, error)
         {
             self.misfit.set(Some(error.to_string()));
         }

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::iter;
 
+use rusqlite::ffi;
+
 use crate::Error;
 use crate::rules::{Rules, is_among};
 
@@ -196,4 +198,23 @@ pub(crate) fn may_grow(sql: &str) -> bool {
 /// one.
 pub(crate) fn counts_changes(sql: &str) -> bool {
     is_among(tokens(sql).next().unwrap_or_default().1, &["insert", "update", "delete", "replace", "with"])
+}
+
+/// Returns whether the statement `sql` has failed with `error` because it was written for another schema.
+pub(crate) fn is_misfit(sql: &str, error: &Error) -> bool {
+    let message = || error.to_string();
+    match error.extended_code() {
+        Some(ffi::SQLITE_ERROR) => ["no such table", "no such column", "has no column", " values "]
+            .iter()
+            .any(|it| message().contains(it)),
+        Some(ffi::SQLITE_CONSTRAINT_NOTNULL) => {
+            let message = message();
+            let column = message.rsplit('.').next().unwrap_or_default();
+            let mut words = tokens(sql).map(|it| it.1);
+            // An `INSERT` without a list of columns gives a value to each.
+            let has_list = words.by_ref().take_while(|it| !is(it, "values")).any(|it| it == "(");
+            has_list && !tokens(sql).any(|it| is(it.1, column))
+        }
+        _ => false,
+    }
 }
