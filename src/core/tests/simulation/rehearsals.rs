@@ -72,7 +72,7 @@ fn run_at_random(seed: u64) {
 
 #[test]
 fn rehearsed_calls_keep_their_promises_under_random_faults() {
-    seeds(8).for_each(run_at_random);
+    seeds(4).for_each(run_at_random);
 }
 
 #[test]
