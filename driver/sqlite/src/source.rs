@@ -98,7 +98,7 @@ pub(crate) struct Source {
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) patience: Patience,
     pub(crate) register: Register,
-    /// That of the connection that writes.
+    /// Counts and limits the steps of the connection that writes.
     pub(crate) activity: Arc<Activity>,
 }
 

@@ -92,7 +92,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             self.take_greeting(id, &address, answer);
         }
         self.tend_orders();
-        self.tend_upgrades(self.now.mono);
+        self.end_upgrades(self.now.mono);
         let leaving = self.tend_leaving();
         let Members { orders, upgrades, probes, wake_at, .. } = &mut self.members;
         let orders = (orders.len() + upgrades.len() > 0).then(|| self.now.mono.saturating_add(PAUSE));

@@ -177,7 +177,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             let receipt = answered.or_else(|| self.observed_success(&open)).unwrap_or(open.failure());
             self.end_order(open, receipt);
         }
-        self.tend_upgrades(Micros::MAX);
+        self.end_upgrades(Micros::MAX);
     }
 
     fn end_order(&mut self, open: OpenOrder<T>, receipt: Receipt) {
@@ -185,7 +185,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
             Caller::Program(tag) => tag,
             Caller::Peer(link, id) => return self.send_frame(link, seal(Content::Receipt { id, receipt })),
         };
-        if let Some(version) = self.awaited_version(&open.order, receipt) {
+        if let Some(version) = self.version_to_apply(&open.order, receipt) {
             let (is_repeated, deadline) =
                 (matches!(receipt, Receipt::Refused(_)), open.deadline.unwrap_or(0));
             return self.members.upgrades.push(OpenUpgrade { tag, version, is_repeated, deadline });

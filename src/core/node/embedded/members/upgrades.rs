@@ -31,7 +31,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Returns the version that all members must apply before `order` ends with `receipt`.
-    pub(super) fn awaited_version(&self, order: &Order, receipt: Receipt) -> Option<Version> {
+    pub(super) fn version_to_apply(&self, order: &Order, receipt: Receipt) -> Option<Version> {
         let (Order::Raise(wanted), true) = (order, self.awaits_upgrades()) else { return None };
         match receipt {
             Receipt::Raised(version) | Receipt::Refused(Refused::Raise(RaiseRefused::Newest(version))) => {
@@ -48,7 +48,7 @@ impl<S: StateMachine, T> Embedded<S, T> {
     }
 
     /// Ends the calls whose version all members have applied, and those whose deadline is not after `now`.
-    pub(super) fn tend_upgrades(&mut self, now: Micros) {
+    pub(super) fn end_upgrades(&mut self, now: Micros) {
         for open in core::mem::take(&mut self.members.upgrades) {
             let lagging = self.members_below(open.version);
             let result = match (lagging.is_empty(), open.is_repeated) {
